@@ -4,6 +4,7 @@
 use std::time::{Duration, SystemTime};
 
 use quoin_tests::faults::{
+    client::PAUSE_MAX,
     fault::Fault,
     live::Live,
     means::Means,
@@ -20,6 +21,7 @@ fn settings(seed: u64, faults: &[Fault], seconds: u64) -> Settings {
         seed,
         faults: faults.to_vec(),
         length: Duration::from_secs(seconds),
+        pause_max: PAUSE_MAX,
         workloads: vec![Workload::draw(seed, &Workload::ALL)],
         target: Target::Own(Means::default()),
         live: Live::default(),

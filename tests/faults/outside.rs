@@ -6,6 +6,7 @@ use quoin_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quoin_tests::{
     cluster::{Cluster, Options},
     faults::{
+        client::PAUSE_MAX,
         fault::Fault,
         live::Live,
         outside::Outside,
@@ -30,6 +31,7 @@ async fn a_cluster_of_others_is_left_as_it_was() {
         faults: vec![Fault::MoveLeader, Fault::KillAll],
         workloads: vec![Workload::Bank],
         length: Duration::from_secs(2),
+        pause_max: PAUSE_MAX,
         target: Target::Outside(Outside {
             urls: cluster.urls(),
             prefix: "theirs/ours/".to_owned(),

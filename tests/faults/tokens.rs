@@ -6,7 +6,7 @@ use quoin_tests::{
     cluster::{Cluster, Options},
     faults::{
         addresses::Addresses,
-        client::Shared,
+        client::{PAUSE_MAX, Shared},
         recorder::{How, Recorder},
         told::Told,
         wire::Wire,
@@ -23,6 +23,7 @@ async fn only_a_token_keeps_a_holder_that_stalled_from_harm() {
         recorder,
         addresses: Addresses::new(cluster.urls()),
         told: Told::new(1),
+        pause_max: PAUSE_MAX,
         stop: Arc::new(AtomicBool::new(false)),
     };
     let (late, counters) = stalled(&shared).await.unwrap();

@@ -11,6 +11,7 @@ use quoin_failpoint::{Listed, PLANTS, VARIABLE};
 use crate::{
     Result,
     faults::{
+        client::PAUSE_MAX,
         fault::Fault,
         live::Live,
         means::Means,
@@ -102,6 +103,7 @@ async fn violation(seed: u64, variables: Vec<(String, String)>) -> Option<String
         faults: Fault::ALL.to_vec(),
         workloads: Workload::ALL.to_vec(),
         length: ROUND,
+        pause_max: PAUSE_MAX,
         target: Target::Own(means),
         live: Live::default(),
     };

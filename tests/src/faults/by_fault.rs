@@ -3,14 +3,12 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
+use serde::{Deserialize, Serialize};
+
 use super::{
     fault::Fault,
-    nemesis::{Recovery, Span},
+    nemesis::{RECOVERY_GOAL, Recovery, Span},
 };
-
-/// Within so much after a fault, a cluster is to serve again: three election timeouts
-/// of one second.
-pub const RECOVERY_GOAL: Duration = Duration::from_secs(3);
 
 /// One kind of fault over many rounds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,28 +17,36 @@ pub struct Figure {
     pub count: u64,
     /// How often it had its effect.
     pub bitten_count: u64,
-    /// From its end until every member served, ascending; only where it was the last
-    /// one to end, and the next one did not begin before.
-    pub recoveries: Vec<Duration>,
-    /// How often the next fault began while a member did not serve yet, later than
-    /// [`RECOVERY_GOAL`].
-    pub unfinished_count: u64,
+    /// How soon members served again, where it was the last fault to end.
+    pub served: Served,
 }
 
-impl Figure {
-    /// How often it took longer than [`RECOVERY_GOAL`].
-    #[must_use]
-    pub fn late_count(&self) -> u64 {
-        let late = self.recoveries.iter().filter(|took| **took > RECOVERY_GOAL);
-        self.unfinished_count + u64::try_from(late.count()).unwrap_or(u64::MAX)
-    }
+/// The times of many a [`Recovery`], in milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Served {
+    /// Until most members served.
+    pub majority: Vec<u64>,
+    /// Until all did.
+    pub all: Vec<u64>,
+}
 
-    /// The recovery that so many percent of all do not exceed.
-    #[must_use]
-    pub fn recovery(&self, percent: usize) -> Option<Duration> {
-        let last = self.recoveries.len().checked_sub(1)?;
-        self.recoveries.get(last * percent.min(100) / 100).copied()
-    }
+/// The one of `times` that so many percent of them do not exceed.
+#[must_use]
+pub fn percentile(times: &[u64], percent: usize) -> Option<u64> {
+    let position = times.len().checked_sub(1)? * percent.min(100) / 100;
+    Some(*times.to_vec().select_nth_unstable(position).1)
+}
+
+/// How many of `times`, in milliseconds, are longer than [`RECOVERY_GOAL`].
+#[must_use]
+pub fn late_count(times: &[u64]) -> usize {
+    let goal = milliseconds(RECOVERY_GOAL);
+    times.iter().filter(|took| **took > goal).count()
+}
+
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// All kinds.
@@ -56,13 +62,9 @@ impl ByFault {
             figure.bitten_count += u64::from(span.proof.is_some());
         }
         for recovery in recoveries {
-            let figure = self.0.entry(recovery.fault).or_default();
-            if recovery.is_complete {
-                figure.recoveries.push(recovery.took);
-                figure.recoveries.sort_unstable();
-            } else if recovery.took > RECOVERY_GOAL {
-                figure.unfinished_count += 1;
-            }
+            let served = &mut self.0.entry(recovery.fault).or_default().served;
+            served.majority.extend(recovery.majority.map(milliseconds));
+            served.all.extend(recovery.all.map(milliseconds));
         }
     }
 
@@ -78,28 +80,21 @@ impl ByFault {
 
 impl fmt::Display for ByFault {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            formatter,
-            "{:<16} {:>6} {:>7} {:>9} {:>8} {:>8} {:>8} {:>5}",
-            "fault", "done", "effect", "measured", "median", "95%", "longest", "late"
-        )?;
+        let (majority, all) = ("a majority serves after, ms", "all serve after, ms");
+        writeln!(formatter, "{majority:>64}{all:>33}")?;
+        let heads = "  measured  median  longest  late";
+        writeln!(formatter, "{:<19}done  effect{heads}{heads}", "fault")?;
         for (fault, figure) in &self.0 {
-            let recovery = |percent| match figure.recovery(percent) {
-                Some(took) => format!("{took:.2?}"),
-                None => String::new(),
-            };
-            writeln!(
-                formatter,
-                "{:<16} {:>6} {:>7} {:>9} {:>8} {:>8} {:>8} {:>5}",
-                fault.name(),
-                figure.count,
-                figure.bitten_count,
-                figure.recoveries.len(),
-                recovery(50),
-                recovery(95),
-                recovery(100),
-                figure.late_count(),
-            )?;
+            let (name, done, bitten) = (fault.name(), figure.count, figure.bitten_count);
+            write!(formatter, "{name:<16}{done:>7}{bitten:>8}")?;
+            for times in [&figure.served.majority, &figure.served.all] {
+                let [median, longest] = [50, 100].map(|percent| {
+                    percentile(times, percent).map_or_else(String::new, |took| took.to_string())
+                });
+                let (count, late) = (times.len(), late_count(times));
+                write!(formatter, "{count:>10}{median:>8}{longest:>9}{late:>6}")?;
+            }
+            writeln!(formatter)?;
         }
         Ok(())
     }
@@ -118,20 +113,19 @@ mod tests {
             to: 1,
             proof: proof.map(str::to_owned),
         };
-        let recovery = |seconds, is_complete| Recovery {
+        let recovery = |seconds: Option<u64>| Recovery {
             fault: Fault::Kill,
-            took: Duration::from_secs(seconds),
-            is_complete,
+            majority: Some(Duration::from_secs(1)),
+            all: seconds.map(Duration::from_secs),
         };
         let mut by_fault = ByFault::default();
         let spans = [span(Fault::Kill, Some("killed")), span(Fault::Ring, None)];
-        let recoveries = [(4, true), (1, true), (2, false), (5, false)];
-        by_fault.add(&spans, &recoveries.map(|(took, is)| recovery(took, is)));
+        by_fault.add(&spans, &[Some(5), Some(1), None, Some(4)].map(recovery));
         assert_eq!(by_fault.toothless(1), [Fault::Ring]);
-        let kill = &by_fault.0[&Fault::Kill];
-        assert_eq!(kill.late_count(), 2);
-        assert_eq!(kill.recovery(50), Some(Duration::from_secs(1)));
-        assert_eq!(kill.recovery(100), Some(Duration::from_secs(4)));
+        let Served { majority, all } = &by_fault.0[&Fault::Kill].served;
+        assert_eq!((late_count(majority), late_count(all)), (0, 2));
+        assert_eq!(percentile(all, 50), Some(4000));
+        assert_eq!(percentile(all, 100), Some(5000));
         assert!(by_fault.to_string().contains("kill"), "{by_fault}");
     }
 }

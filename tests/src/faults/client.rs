@@ -29,8 +29,8 @@ use crate::{
 /// become known.
 pub const CALL_DEADLINE: Duration = Duration::from_secs(4);
 
-/// Longest pause between two calls of a client.
-const PAUSE_MAX: Duration = Duration::from_millis(8);
+/// Longest pause between two calls of a client, unless a round is told another one.
+pub const PAUSE_MAX: Duration = Duration::from_millis(8);
 
 /// What everybody in a round shares.
 #[derive(Clone, Debug)]
@@ -43,6 +43,8 @@ pub struct Shared {
     pub wire: Wire,
     /// How far watches are: compactions go no further.
     pub told: Told,
+    /// Longest pause between two calls of a client.
+    pub pause_max: Duration,
     /// Set at the end of the round.
     pub stop: Arc<AtomicBool>,
 }
@@ -114,7 +116,9 @@ impl Caller {
 
     /// A short while between two calls.
     pub async fn pause(&mut self) {
-        let pause = self.random.random_range(Duration::ZERO..PAUSE_MAX);
+        let pause = self
+            .random
+            .random_range(Duration::ZERO..=self.shared.pause_max);
         tokio::time::sleep(pause).await;
     }
 

@@ -64,6 +64,8 @@ pub struct Settings {
     pub workloads: Vec<Workload>,
     /// How long faults begin.
     pub length: Duration,
+    /// Longest pause between two calls of a client.
+    pub pause_max: Duration,
     /// What is broken.
     pub target: Target,
     /// Shows the round while it goes on.
@@ -220,6 +222,7 @@ impl Round {
             wire: Wire::new(prefix, Arc::clone(&recorder)),
             recorder,
             told: Told::new(shapes.len()),
+            pause_max: settings.pause_max,
             stop: Arc::new(AtomicBool::new(false)),
             addresses,
         };

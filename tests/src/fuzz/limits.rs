@@ -11,7 +11,7 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use mimalloc::MiMalloc;
@@ -24,8 +24,9 @@ use super::{Target, Verdict};
 #[derive(Debug)]
 pub struct Counted;
 
-static HELD: AtomicUsize = AtomicUsize::new(0);
-static HELD_MAX: AtomicUsize = AtomicUsize::new(0);
+/// Bytes taken less bytes given back, since the input began.
+static HELD: AtomicIsize = AtomicIsize::new(0);
+static HELD_MAX: AtomicIsize = AtomicIsize::new(0);
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
 /// Processor time at which the input that runs began, in milliseconds; 0 between inputs.
 static BEGAN: AtomicU64 = AtomicU64::new(0);
@@ -34,32 +35,36 @@ static IS_WATCHED: AtomicBool = AtomicBool::new(false);
 // SAFETY: everything is mimalloc's; only numbers are added up beside it.
 unsafe impl GlobalAlloc for Counted {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        taken(layout.size());
+        count(layout.size().cast_signed());
         // SAFETY: as the caller promises.
         unsafe { MiMalloc.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        taken(layout.size());
+        count(layout.size().cast_signed());
         // SAFETY: as the caller promises.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
-        HELD.fetch_sub(layout.size(), Ordering::Relaxed);
+        count(-layout.size().cast_signed());
         // SAFETY: as the caller promises.
         unsafe { MiMalloc.dealloc(place, layout) }
     }
 
     unsafe fn realloc(&self, place: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        taken(size);
-        HELD.fetch_sub(layout.size(), Ordering::Relaxed);
+        count(size.cast_signed());
+        count(-layout.size().cast_signed());
         // SAFETY: as the caller promises.
         unsafe { MiMalloc.realloc(place, layout, size) }
     }
 }
 
-fn taken(bytes: usize) {
+/// Only while an input runs: simulations have the same allocator, and no use for the count.
+fn count(bytes: isize) {
+    if BEGAN.load(Ordering::Relaxed) == 0 {
+        return;
+    }
     let held = HELD
         .fetch_add(bytes, Ordering::Relaxed)
         .saturating_add(bytes);
@@ -107,12 +112,12 @@ impl Finding {
 pub fn observe(target: &Target, input: &[u8]) -> Result<(), Finding> {
     remember_panics();
     PANIC.lock().take();
-    let before = HELD.load(Ordering::Relaxed);
-    HELD_MAX.store(before, Ordering::Relaxed);
+    HELD.store(0, Ordering::Relaxed);
+    HELD_MAX.store(0, Ordering::Relaxed);
     BEGAN.store(processor_time().max(1), Ordering::Relaxed);
     let verdict: Result<Verdict, _> = catch_unwind(AssertUnwindSafe(|| (target.run)(input)));
     let took = processor_time().saturating_sub(BEGAN.swap(0, Ordering::Relaxed));
-    let held = HELD_MAX.load(Ordering::Relaxed).saturating_sub(before);
+    let held = HELD_MAX.load(Ordering::Relaxed).unsigned_abs();
     if let Some(panic) = PANIC.lock().take() {
         return Err(Finding::new("panic", &panic));
     }

@@ -9,6 +9,7 @@
 mod bugs;
 mod page;
 mod run;
+mod served;
 #[cfg(test)]
 mod tests;
 mod to;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use super::{Bug, Catch, FOLDER, Figures, Record, Run, Verb};
+use super::{Bug, Catch, FOLDER, Figures, Record, Run, Verb, served};
 
 /// Makes the page.
 #[must_use]
@@ -20,6 +20,9 @@ pub fn page(record: &Record) -> String {
         .filter(|run| run.target == "quoin")
         .collect();
     totals(&mut page, &ours, &record.bugs);
+    simulated(&mut page, &ours);
+    served::serving_again(&mut page, &ours);
+    served::beside_etcd(&mut page, &record.runs);
     faults(&mut page, &record.runs);
     for verb in Verb::ALL {
         runs(&mut page, verb, &record.runs);
@@ -32,7 +35,7 @@ pub fn page(record: &Record) -> String {
 /// A figure of the totals, the verb that it comes from, and how many make one.
 type Total = (&'static str, Verb, fn(&Figures) -> u64, u64);
 
-const TOTALS: [Total; 13] = [
+const TOTALS: [Total; 14] = [
     ("simulated seeds", Verb::Simulate, |it| it.seeds, 1),
     (
         "simulated hours",
@@ -47,7 +50,12 @@ const TOTALS: [Total; 13] = [
         1,
     ),
     ("rounds on real processes", Verb::Soak, |it| it.rounds, 1),
-    ("minutes of them", Verb::Soak, |it| it.real_seconds, 60),
+    (
+        "minutes of them, added up over clusters that ran at once",
+        Verb::Soak,
+        |it| it.cluster_seconds,
+        60,
+    ),
     ("histories judged", Verb::Soak, |it| it.histories, 1),
     ("operations in them", Verb::Soak, |it| it.operations, 1),
     ("rounds with violations", Verb::Soak, |it| it.violations, 1),
@@ -64,6 +72,12 @@ const TOTALS: [Total; 13] = [
         1,
     ),
     ("failpoint runs", Verb::Failpoints, |it| it.rounds, 1),
+    (
+        "failpoint runs with violations",
+        Verb::Failpoints,
+        |it| it.violations,
+        1,
+    ),
     ("fuzz inputs", Verb::Fuzz, |it| it.inputs, 1),
     (
         "fuzz inputs with violations",
@@ -147,6 +161,22 @@ fn totals(page: &mut String, runs: &[&Run], bugs: &[Bug]) {
     page.push('\n');
 }
 
+/// How much time was simulated, and how fast.
+fn simulated(page: &mut String, runs: &[&Run]) {
+    let simulations = || runs.iter().filter(|run| run.verb == Verb::Simulate);
+    let seconds: u64 = simulations().map(|it| it.figures.simulated_seconds).sum();
+    let cpu_seconds: u64 = simulations().map(|it| it.figures.cpu_seconds).sum();
+    if let Some(speed) = seconds.checked_div(cpu_seconds) {
+        let years = seconds as f64 / YEAR_SECONDS;
+        let _ = writeln!(
+            page,
+            "That is {years:.2} simulated years, at {speed} simulated hours per CPU hour.\n"
+        );
+    }
+}
+
+const YEAR_SECONDS: f64 = 365.25 * 86_400.0;
+
 /// Faults by kind: simulated, on real processes, on etcd.
 fn faults(page: &mut String, runs: &[Run]) {
     let columns: [(&str, Verb, &str); 3] = [
@@ -185,10 +215,10 @@ fn faults(page: &mut String, runs: &[Run]) {
 }
 
 /// A column, and its figure.
-type Count = (&'static str, fn(&Figures) -> u64);
+pub(super) type Count = (&'static str, fn(&Figures) -> u64);
 
 /// What a run counts besides faults, for its row.
-const COUNTS: [Count; 10] = [
+const COUNTS: [Count; 11] = [
     ("seeds", |it| it.seeds),
     ("simulated h", |it| it.simulated_seconds / 3600),
     ("CPU min", |it| it.cpu_seconds / 60),
@@ -198,6 +228,7 @@ const COUNTS: [Count; 10] = [
     ("open", |it| it.open),
     ("images", |it| it.images),
     ("inputs", |it| it.inputs),
+    ("cluster min", |it| it.cluster_seconds / 60),
     ("real min", |it| it.real_seconds / 60),
 ];
 
@@ -240,7 +271,6 @@ fn runs(page: &mut String, verb: Verb, runs: &[Run]) {
         let _ = writeln!(page, "What violations turned out to be:\n\n{explained}");
     }
     by_name(page, &runs);
-    recovery(page, &runs);
 }
 
 /// What the runs of a verb count by name, added up per target.
@@ -261,26 +291,6 @@ fn by_name(page: &mut String, runs: &[&Run]) {
             "{target}: {}.\n",
             counts.collect::<Vec<_>>().join(", ")
         );
-    }
-}
-
-/// Until a cluster served again: of the newest run that measured it, per target.
-fn recovery(page: &mut String, runs: &[&Run]) {
-    let measured = runs
-        .iter()
-        .filter(|run| !run.figures.recovery_ms.is_empty());
-    let newest: BTreeMap<&str, &Run> = measured.map(|run| (run.target.as_str(), *run)).collect();
-    for (target, run) in newest {
-        let _ = writeln!(
-            page,
-            "All members of {target} serve again after a fault is over ({}), milliseconds:\n\n\
-             | fault | median | longest |\n|---|---:|---:|",
-            run.commit
-        );
-        for (kind, (median, longest)) in &run.figures.recovery_ms {
-            line(page, &[kind, &grouped(*median), &grouped(*longest)]);
-        }
-        page.push('\n');
     }
 }
 
@@ -332,13 +342,13 @@ fn bugs(page: &mut String, bugs: &[Bug]) {
     }
 }
 
-fn line<S: AsRef<str>>(page: &mut String, cells: &[S]) {
+pub(super) fn line<S: AsRef<str>>(page: &mut String, cells: &[S]) {
     let cells: Vec<_> = cells.iter().map(AsRef::as_ref).collect();
     let _ = writeln!(page, "| {} |", cells.join(" | "));
 }
 
 /// A number with a space between thousands.
-fn grouped(number: u64) -> String {
+pub(super) fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
     for (place, digit) in digits.chars().enumerate() {

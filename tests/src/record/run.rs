@@ -4,6 +4,8 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
+use crate::faults::by_fault::Served;
+
 /// What was run: a verb of `faults`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -102,6 +104,10 @@ pub struct Figures {
     /// Time that passed in truth, in seconds.
     #[serde(skip_serializing_if = "is_none")]
     pub real_seconds: u64,
+    /// Time of all rounds added up, in seconds: more than has passed if clusters ran side by
+    /// side.
+    #[serde(skip_serializing_if = "is_none")]
+    pub cluster_seconds: u64,
     /// Processor time, in seconds.
     #[serde(skip_serializing_if = "is_none")]
     pub cpu_seconds: u64,
@@ -136,10 +142,9 @@ pub struct Figures {
     /// Planted bugs, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub planted: BTreeMap<String, Catch>,
-    /// Until the cluster served again after a fault, in milliseconds: by kind, the
-    /// median and the longest.
+    /// How soon members served again, by the kind of fault.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub recovery_ms: BTreeMap<String, (u64, u64)>,
+    pub served_ms: BTreeMap<String, Served>,
 }
 
 /// How surely a planted bug is seen.

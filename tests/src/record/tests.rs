@@ -1,6 +1,7 @@
 //! Lines lead to the page, and what is not a line is refused with its place.
 
 use super::{to::DATE_CHARS, *};
+use crate::faults::by_fault::Served;
 
 fn run(verb: Verb, target: &str, figures: Figures) -> Run {
     Run {
@@ -61,6 +62,38 @@ fn runs_of_the_newest_server_are_counted_apart() {
     assert!(page.contains("- `faults simulate` (abcdef0): a | mistake\n"));
     // Added up before it is rounded.
     assert!(page.contains("| simulated hours | 6 | 3 | 3 |"), "{page}");
+}
+
+#[test]
+fn times_of_one_server_are_taken_together_and_compared_where_plans_were_the_same() {
+    let measured = |verb: &str, target, product: &str, took: u64| {
+        let (majority, all) = (vec![took], vec![took * 10]);
+        let figures = Figures {
+            rounds: took,
+            served_ms: [("kill".to_owned(), Served { majority, all })].into(),
+            ..Figures::default()
+        };
+        Run {
+            product: product.to_owned(),
+            command: format!("faults {verb}"),
+            ..run(Verb::Soak, target, figures)
+        }
+    };
+    let runs = vec![
+        measured("compare", "quoin", "old", 9000),
+        measured("soak", "quoin", "new", 400),
+        measured("compare", "quoin", "new", 20),
+        measured("compare", "etcd", "new", 30),
+    ];
+    let bugs = Vec::new();
+    let page = page(&Record { runs, bugs });
+    for row in [
+        "| kill | 2 | 20 | 400 | 0 | 2 | 200 | 4 000 | 1 |",
+        "| rounds | 20 | 30 |",
+        "| kill | 20 / 20 (1) | 30 / 30 (1) | 200 / 200 (1) | 300 / 300 (1) |",
+    ] {
+        assert!(page.contains(row), "{row} is not in {page}");
+    }
 }
 
 #[test]

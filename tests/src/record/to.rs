@@ -68,8 +68,8 @@ impl RecordTo {
 }
 
 impl Entry {
-    /// The run is over and came to `figures`; real time is filled in where it is not
-    /// given. Does nothing without `--record`.
+    /// The run is over and came to `figures`; real time is filled in. Does nothing without
+    /// `--record`.
     ///
     /// # Errors
     /// The line cannot be written.
@@ -78,10 +78,7 @@ impl Entry {
             return Ok(());
         };
         self.run.figures = figures;
-        // Who runs in turns with others knows better.
-        if self.run.figures.real_seconds == 0 {
-            self.run.figures.real_seconds = self.started.elapsed().as_secs();
-        }
+        self.run.figures.real_seconds = self.started.elapsed().as_secs();
         let line = serde_json::to_string(&self.run);
         let line = line.map_err(|error| Error::malformed(&*path, error.to_string()))?;
         // One write: runs that end together do not mix their lines.

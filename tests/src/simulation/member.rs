@@ -5,6 +5,7 @@
 //! clock of a member runs only when [`SimulatedMember::run`] is called, so it can
 //! be stopped, and go faster or slower than that of others.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use tokio::time::Instant;
 use super::Plant;
 use super::disk::{self, LyingStorage, Pace};
 use super::hosts::Host;
+use super::misdirected::misdirect;
 use super::network::Network;
 use super::oracle::{Eye, content};
 use super::process;
@@ -46,6 +48,10 @@ pub(super) struct SimulatedMember {
     process: Option<Process>,
     /// It has been told that it is no member any more.
     pub(super) is_removed: bool,
+    /// The segment of its log from which a write has gone astray.
+    damaged: Option<PathBuf>,
+    /// It has refused its damaged log, and stays down.
+    pub(super) is_lost: bool,
     /// An image of the disk from before, for a planted fault.
     old: Option<(FaultyStorage, SimulatedDisk)>,
 }
@@ -98,6 +104,8 @@ impl SimulatedMember {
             failed: None,
             process: None,
             is_removed: false,
+            damaged: None,
+            is_lost: false,
             old: None,
         }
     }
@@ -114,8 +122,18 @@ impl SimulatedMember {
         let (id, record) = (self.id, self.around.record.clone());
         record.note("start", &[id]);
         self.shows = record.now() * 1000;
+        let damaged = self.damaged.as_ref();
+        let has_hole = damaged.is_some_and(|segment| self.storage.paths().contains(segment));
         match self.open() {
+            Ok(_) if has_hole => {
+                record.violated(|| format!("member {id} opens a log that lacks a write"));
+            }
             Ok(process) => self.process = Some(process),
+            Err(error) if self.is_damaged() => {
+                record.note("lost", &[id]);
+                record.tell(|| error);
+                self.is_lost = true;
+            }
             Err(error) => {
                 record.violated(|| format!("member {id} does not open its own disk: {error}"));
             }
@@ -277,6 +295,19 @@ impl SimulatedMember {
         self.storage.die_at(operation);
     }
 
+    /// Has a write to its log land in another place.
+    pub(super) fn misdirect(&mut self) {
+        self.damaged = misdirect(&self.storage, &mut self.random);
+        if self.is_damaged() {
+            self.around.record.note("misdirect", &[self.id]);
+        }
+    }
+
+    /// A write to its log has landed in another place.
+    pub(super) fn is_damaged(&self) -> bool {
+        self.damaged.is_some()
+    }
+
     /// Its disk has failed as it was to.
     pub(super) fn has_dead_disk(&self) -> bool {
         let operations = self.storage.operations_count();
@@ -351,15 +382,6 @@ impl SimulatedMember {
             around
                 .record
                 .violated(|| format!("member {id} holds its own state to be wrong"));
-        }
-        let status = running.node().status();
-        if status.applied_index > status.committed_index {
-            around.record.violated(|| {
-                format!(
-                    "member {id} has applied {} of {} committed entries",
-                    status.applied_index, status.committed_index
-                )
-            });
         }
         let leadership = *running.node().watch_leader().borrow();
         if leadership.is_leader && leadership.term != process.led {

@@ -22,6 +22,7 @@ mod hosts;
 mod judge;
 mod leases;
 mod member;
+mod misdirected;
 mod nemesis;
 pub mod network;
 mod oracle;

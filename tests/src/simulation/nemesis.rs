@@ -32,6 +32,8 @@ pub(super) enum Fault {
     DiskFull { victim: Victim, bytes: usize },
     /// The disk answers nothing for a while.
     DiskHangs { victim: Victim, time: u64 },
+    /// A write to the log has landed in another place.
+    Misdirect { victim: Victim },
     /// Space is to be given back: the state moves into a new engine.
     Defragment { victim: Victim },
     /// Disks are slow.
@@ -172,7 +174,7 @@ fn restart(random: &mut Random) -> Fault {
 
 fn disk(random: &mut Random) -> Fault {
     let victim = victim(random);
-    match random.below(6) {
+    match random.below(7) {
         0 => Fault::DiskError {
             victim,
             operations: random.below(30),
@@ -186,6 +188,7 @@ fn disk(random: &mut Random) -> Fault {
             time: random.between(100, 8000),
         },
         3 => Fault::Defragment { victim },
+        4 => Fault::Misdirect { victim },
         _ => Fault::DiskSlow {
             latency_max: random.pick(&[1, 5, 30, 200]).unwrap_or(5),
         },

@@ -247,7 +247,7 @@ impl Inner {
     }
 
     fn deliver(&mut self, now: u64, later: &mut Later) {
-        let (record, cut) = (self.record.clone(), self.cut.clone());
+        let (record, cut) = (&self.record, &self.cut);
         for (id, pipe) in &mut self.pipes {
             if pipe.is_frozen || pipe.is_reset || cut.contains(&(pipe.from, pipe.to)) {
                 continue;

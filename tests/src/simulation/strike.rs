@@ -78,6 +78,7 @@ impl World {
                     .note("weather", &[weather.latency_max, weather.lost]);
                 self.network.set_weather(weather);
             }
+            Fault::Misdirect { victim } => self.misdirect(victim),
             Fault::Add => self.add(),
             Fault::Remove => self.remove(),
             Fault::Transfer => self.transfer(),
@@ -132,6 +133,20 @@ impl World {
                 Fault::DiskSlow { latency_max } => member.pace.set_latency(latency_max),
                 _ => {}
             }
+        }
+    }
+
+    /// The member may be lost by it, so the cluster must be able to do without one for good.
+    fn misdirect(&mut self, victim: Victim) {
+        let is_whole = !self.members.values().any(SimulatedMember::is_damaged);
+        if !is_whole || self.kinds.members || self.members.len() < 3 {
+            return;
+        }
+        if let Some(id) = self.victims(victim).pop()
+            && !self.is_excused(id)
+            && let Some(member) = self.members.get_mut(&id)
+        {
+            member.misdirect();
         }
     }
 

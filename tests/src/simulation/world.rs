@@ -33,7 +33,7 @@ pub(super) struct World {
     pub(super) members: BTreeMap<u64, SimulatedMember>,
     clients: Clients,
     pub(super) random: Random,
-    kinds: Kinds,
+    pub(super) kinds: Kinds,
     /// Milliseconds of a step.
     step: u64,
     pub(super) next_id: u64,
@@ -251,7 +251,6 @@ impl World {
         let stopped = stopped.filter_map(|(id, member)| Some((*id, member.stopped()?)));
         let stopped: Vec<_> = stopped.collect();
         for (id, reason) in stopped {
-            let is_excused = self.excused.contains(&id) || self.dying.contains_key(&id);
             match reason {
                 StopReason::Removed => {
                     self.record.note("removed", &[id]);
@@ -259,7 +258,7 @@ impl World {
                         member.is_removed = true;
                     }
                 }
-                _ if is_excused => self.record.note("stopped", &[id]),
+                _ if self.is_excused(id) => self.record.note("stopped", &[id]),
                 reason => self
                     .record
                     .violated(|| format!("member {id} stopped by itself: {reason}")),
@@ -267,6 +266,14 @@ impl World {
             let back_after = self.random.between(1, 3000);
             self.crash(id, Loss::Mix, false, back_after);
         }
+    }
+
+    /// Whether something was done to a member for which it may stop.
+    pub(super) fn is_excused(&self, id: u64) -> bool {
+        let member = self.members.get(&id);
+        self.excused.contains(&id)
+            || self.dying.contains_key(&id)
+            || member.is_some_and(SimulatedMember::is_damaged)
     }
 
     pub(super) fn leader(&self) -> Option<&SimulatedMember> {
@@ -310,8 +317,8 @@ impl World {
         }
     }
 
-    /// Every member that belongs to the cluster is where the newest is, no lease lives,
-    /// and all watches were told.
+    /// Every member that belongs to the cluster and is not lost is where the newest is, no
+    /// lease lives, and all watches were told.
     fn is_settled(&self) -> bool {
         let Some(node) = self.leader().and_then(SimulatedMember::node) else {
             return false;
@@ -319,6 +326,9 @@ impl World {
         let newest = self.oracle.newest();
         let are_equal = node.membership().iter().all(|member| {
             let member = self.members.get(&member.id);
+            if member.is_some_and(|member| member.is_lost) {
+                return true;
+            }
             let running = member.and_then(SimulatedMember::running);
             running
                 .is_some_and(|running| running.position() == newest && running.leases().is_empty())

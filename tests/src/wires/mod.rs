@@ -103,9 +103,7 @@ impl Wires {
     /// Lays a wire to the member at `position`, which listens on `member_port`;
     /// returns the port to dial. Peers are told apart by their sockets, clients not.
     pub(crate) fn lay(&self, position: usize, member_port: u16, for_peers: bool) -> Result<u16> {
-        let port = ports::free()?;
-        let listener = std::net::TcpListener::bind(("127.0.0.1", port));
-        let listener = listener.map_err(Error::io("a wire"))?;
+        let (port, listener) = ports::listen()?;
         let nonblocking = listener.set_nonblocking(true);
         nonblocking.map_err(Error::io("a wire"))?;
         let listener = TcpListener::from_std(listener).map_err(Error::io("a wire"))?;

@@ -1,17 +1,23 @@
 //! The same rounds on Quoin and on etcd, side by side: the same seeds, workloads and
 //! plans of faults. What one of them leaves out is left out for both, and said.
 
-use std::{path::PathBuf, time::Instant};
+use std::path::PathBuf;
 
 use clap::Args;
 use quoin_tests::{
-    faults::{by_fault::Figure, fault::Fault, means::Means, round, workloads::Workload},
+    faults::{
+        by_fault::{Figure, percentile},
+        fault::Fault,
+        means::Means,
+        round,
+        workloads::Workload,
+    },
     record::{RecordTo, Verb},
 };
 
 use crate::{
+    matrix::{Matrix, Side},
     simulate::Fallible,
-    soak::{Matrix, print_head},
     target::Target,
     totals::Totals,
 };
@@ -37,42 +43,38 @@ pub(crate) struct Compare {
 impl Compare {
     /// Runs the rounds, in turns so that the machine is the same for both, and prints
     /// the table.
-    pub(crate) async fn run(&self) -> Fallible<Vec<Totals>> {
+    pub(crate) fn run(&self) -> Fallible<[Totals; 2]> {
         let mut matrix = self.matrix.allowed(&Target::Quoin, true)?;
-        let mut sides = Vec::new();
-        for (target, binary) in [(Target::Quoin, &self.binary), (Target::Etcd, &self.etcd)] {
-            let entry = self.record.begin(Verb::Soak, target.name())?;
-            let means = Means {
-                binary: binary.clone(),
-                members_count: matrix.nodes,
-                ..Means::default()
-            };
-            let of_round = target.of_round(means, "")?;
-            matrix.print_left_out(&target, &of_round);
-            sides.push((target, of_round, entry, Totals::default()));
+        let sides = [
+            self.side(Target::Quoin, self.binary.clone())?,
+            self.side(Target::Etcd, self.etcd.clone())?,
+        ];
+        let mut entries = Vec::new();
+        for side in &sides {
+            entries.push(self.record.begin(Verb::Soak, side.target.name())?);
+            matrix.print_left_out(side);
+            // The same plans for both: what one of them leaves out is left out for both.
+            matrix.faults = round::possible(&side.of_round, &matrix.faults);
         }
-        // The same plans for both: what one of them leaves out is left out for both.
-        matrix.faults.retain(|fault| {
-            let mut means = sides.iter().map(|(_, of_round, ..)| of_round);
-            means.all(|of_round| !round::possible(of_round, &[*fault]).is_empty())
-        });
-        print_head();
-        for round in 0..self.rounds {
-            let seed = matrix.seed.saturating_add(round);
-            for (target, of_round, _, totals) in &mut sides {
-                let began = Instant::now();
-                let added = matrix.add_round(seed, (target, of_round), true, totals);
-                added.await?;
-                totals.took += began.elapsed();
-            }
-        }
-        let mut all = Vec::new();
-        for (_, _, entry, totals) in sides {
+        let all = matrix.run(&sides, |round| round < self.rounds)?;
+        for (entry, totals) in entries.into_iter().zip(&all) {
             entry.append(totals.figures())?;
-            all.push(totals);
         }
         print(&all);
         Ok(all)
+    }
+
+    fn side(&self, target: Target, binary: Option<PathBuf>) -> Fallible<Side> {
+        let means = Means {
+            binary,
+            members_count: self.matrix.nodes,
+            ..Means::default()
+        };
+        Ok(Side {
+            of_round: target.of_round(means, "")?,
+            target,
+            may_disturb: true,
+        })
     }
 }
 
@@ -118,15 +120,15 @@ fn print(sides: &[Totals]) {
         });
     }
     let heading = "median / longest";
-    println!("{:<28}{heading:>18}{heading:>18}", "all serve again after");
+    println!(
+        "{:<28}{heading:>18}{heading:>18}",
+        "a majority serves after"
+    );
     for fault in Fault::ALL {
         shown(fault, &|it| {
-            let (median, longest) = (it.recovery(50)?, it.recovery(100)?);
-            Some(format!(
-                "{:.2} / {:.2} s",
-                median.as_secs_f64(),
-                longest.as_secs_f64()
-            ))
+            let times = &it.served.majority;
+            let (median, longest) = (percentile(times, 50)?, percentile(times, 100)?);
+            Some(format!("{median} / {longest} ms"))
         });
     }
 }

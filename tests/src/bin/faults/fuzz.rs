@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quoin_tests::fuzz::engine::{self, Found, Outcome, Plan};
 use quoin_tests::fuzz::{self, Target, apart, corpus, coverage, limits};
+use quoin_tests::record::{Figures, RecordTo, Verb};
 
 use crate::simulate::Fallible;
 
@@ -42,6 +43,8 @@ pub(crate) struct Fuzz {
     /// List the targets
     #[arg(long)]
     list: bool,
+    #[command(flatten)]
+    record: RecordTo,
 }
 
 /// A campaign in this process, for one that watches it.
@@ -97,6 +100,7 @@ impl Fuzz {
     /// Rounds over all targets until the time is over.
     #[expect(clippy::print_stdout, reason = "its output is what it is for")]
     fn campaigns(&self, targets: &[Target]) -> Fallible<ExitCode> {
+        let entry = self.record.begin(Verb::Fuzz, "quoin")?;
         let place = apart::Place {
             binary: current_exe()?,
             kept: self.folder.join("inputs"),
@@ -142,6 +146,7 @@ impl Fuzz {
                 break;
             }
         }
+        entry.append(figures(&totals))?;
         Ok(summary(&totals))
     }
 
@@ -168,6 +173,17 @@ fn line(outcome: &Outcome) -> String {
         outcome.edges,
         outcome.findings.len()
     )
+}
+
+/// For the record.
+fn figures(totals: &BTreeMap<&str, Outcome>) -> Figures {
+    let mut figures = Figures::default();
+    for (name, outcome) in totals {
+        figures.inputs += outcome.inputs;
+        figures.violations += outcome.findings.len() as u64;
+        figures.by_name.insert((*name).to_owned(), outcome.inputs);
+    }
+    figures
 }
 
 fn add(total: &mut Outcome, outcome: Outcome) {

@@ -9,6 +9,8 @@ mod compare;
 mod engines;
 mod failpoints;
 mod fuzz;
+mod jobs;
+mod matrix;
 mod planted;
 mod power_loss;
 mod record;
@@ -38,7 +40,7 @@ enum Verb {
     List,
     /// Brings members to every failpoint and checks that they survive it.
     Failpoints(failpoints::Failpoints),
-    /// Runs rounds of faults on clusters of three real processes.
+    /// Runs rounds of faults on clusters of real processes.
     Soak(soak::Soak),
     /// Runs the same rounds on Quoin and on etcd and prints one table.
     Compare(compare::Compare),
@@ -82,17 +84,13 @@ fn run(verb: Verb) -> simulate::Fallible<ExitCode> {
             failpoints::list();
             Ok(ExitCode::SUCCESS)
         }
-        Verb::Soak(soak) => {
-            let runtime = tokio::runtime::Runtime::new()?;
-            Ok(runtime.block_on(soak.run())?.status())
-        }
+        Verb::Soak(soak) => Ok(soak.run()?.status()),
         Verb::Failpoints(failpoints) => {
             let runtime = tokio::runtime::Runtime::new()?;
             Ok(runtime.block_on(failpoints.run())?)
         }
         Verb::Compare(compare) => {
-            let runtime = tokio::runtime::Runtime::new()?;
-            let sides = runtime.block_on(compare.run())?;
+            let sides = compare.run()?;
             let is_violated = sides.iter().any(|side| side.violated_count > 0);
             Ok(ExitCode::from(u8::from(is_violated)))
         }

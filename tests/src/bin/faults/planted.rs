@@ -20,6 +20,9 @@ pub(crate) struct Planted {
     /// Runs with each bug.
     #[arg(long, default_value_t = 20)]
     seeds: u64,
+    /// Simulations with a bug that none of these has seen, until one does.
+    #[arg(long, default_value_t = 1000)]
+    seeds_max: u64,
     /// Rounds on real processes instead of simulations: slower, for all that the
     /// simulation leaves out.
     #[arg(long)]
@@ -77,7 +80,7 @@ impl Planted {
         );
         entry.append(figures)?;
         for name in &unseen {
-            println!("NOT SEEN: {name}; more runs: faults planted --bugs {name} --seeds 500");
+            println!("NOT SEEN: {name}; more runs: faults planted --bugs {name} --seeds 5000");
         }
         Ok(ExitCode::from(u8::from(!unseen.is_empty())))
     }
@@ -86,7 +89,11 @@ impl Planted {
     async fn tries(&self, hunt: &Hunt, figures: &mut Figures) -> Result<Catch> {
         let binary = current_exe().map_err(Error::io("own executable"))?;
         let (mut catch, mut first) = (Catch::default(), None);
-        for seed in self.from..self.from.saturating_add(self.seeds) {
+        for seed in self.from..u64::MAX {
+            let is_sought = !self.real && first.is_none() && catch.tried < self.seeds_max;
+            if catch.tried >= self.seeds && !is_sought {
+                break;
+            }
             catch.tried += 1;
             let seen = if self.real {
                 figures.rounds += 1;

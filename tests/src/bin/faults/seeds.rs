@@ -3,20 +3,15 @@
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write as _, stderr};
 use std::num::NonZero;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::path::Path;
-use std::sync::mpsc::{Receiver, channel};
-use std::sync::{
-    Mutex,
-    atomic::{AtomicBool, Ordering},
-};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use quoin_tests::record::Figures;
 use quoin_tests::simulation::{Outcome, Settings, run_apart};
 
 use crate::simulate::Fallible;
+use crate::{jobs, shown};
 
 /// How seeds are run.
 #[derive(Debug)]
@@ -95,7 +90,7 @@ impl Totals {
 }
 
 /// Kinds of events that are no faults.
-const ORDINARY: [&str; 26] = [
+const ORDINARY: [&str; 27] = [
     "apply",
     "arrive",
     "calm",
@@ -108,6 +103,7 @@ const ORDINARY: [&str; 26] = [
     "install",
     "keep_alive",
     "lead",
+    "lost",
     "put",
     "read",
     "read_old",
@@ -130,28 +126,24 @@ impl Many<'_> {
     #[expect(clippy::print_stdout, reason = "its output is what it is for")]
     pub(crate) fn run(&self, seeds: Range<u64>) -> Fallible<Totals> {
         let asked = seeds.end.saturating_sub(seeds.start);
-        let jobs = self.jobs.or_else(|| thread::available_parallelism().ok());
-        let (next, is_over) = (Mutex::new(seeds), AtomicBool::new(false));
-        let (done, outcomes) = channel();
-        let totals = thread::scope(|scope| {
-            for _ in 0..jobs.map_or(1, NonZero::get) {
-                let (done, next, is_over) = (done.clone(), &next, &is_over);
-                scope.spawn(move || {
-                    while !is_over.load(Ordering::Relaxed) {
-                        let seed = next.lock().ok().and_then(|mut seeds| seeds.next());
-                        let Some(seed) = seed else { break };
-                        let outcome = run_apart(self.binary, seed, self.settings);
-                        if done.send(outcome).is_err() {
-                            break;
-                        }
-                    }
-                });
+        let (mut totals, mut progress) = (Totals::default(), Progress::new(asked));
+        let jobs = self.jobs.unwrap_or_else(jobs::processors);
+        let work = |seed| run_apart(self.binary, seed, self.settings);
+        jobs::each(seeds, jobs, work, |outcome| {
+            let outcome = outcome?;
+            totals.add(&outcome);
+            if let Some(violation) = &outcome.violation {
+                shown::clear();
+                let seed = outcome.seed;
+                println!("seed {seed}: {violation}\n  again: faults replay {seed}");
+                if !self.goes_on {
+                    return Ok(ControlFlow::Break(()));
+                }
             }
-            drop(done);
-            let totals = self.collect(asked, &outcomes, &is_over);
-            is_over.store(true, Ordering::Relaxed);
-            totals
+            progress.show(&totals);
+            Ok(ControlFlow::Continue(()))
         })?;
+        shown::clear();
         println!(
             "{} seeds, {} with violations; {} writes, {} reads; {:.2} simulated hours, {:.0} per \
              hour of CPU",
@@ -162,29 +154,6 @@ impl Many<'_> {
             totals.simulated_hours(),
             totals.speed(),
         );
-        Ok(totals)
-    }
-
-    #[expect(clippy::print_stdout, reason = "its output is what it is for")]
-    fn collect(
-        &self,
-        asked: u64,
-        outcomes: &Receiver<quoin_tests::Result<Outcome>>,
-        is_over: &AtomicBool,
-    ) -> Fallible<Totals> {
-        let (mut totals, mut progress) = (Totals::default(), Progress::new(asked));
-        for outcome in outcomes {
-            let outcome = outcome?;
-            totals.add(&outcome);
-            if let Some(violation) = &outcome.violation {
-                progress.clear();
-                let seed = outcome.seed;
-                println!("seed {seed}: {violation}\n  again: faults replay {seed}");
-                is_over.fetch_or(!self.goes_on, Ordering::Relaxed);
-            }
-            progress.show(&totals);
-        }
-        progress.clear();
         Ok(totals)
     }
 }
@@ -231,12 +200,5 @@ impl Progress {
             ("", "\n")
         };
         let _ = write!(stderr(), "{before}{line}{after}");
-    }
-
-    /// Makes room for other lines.
-    fn clear(&self) {
-        if self.is_terminal {
-            let _ = write!(stderr(), "\r\x1b[K");
-        }
     }
 }

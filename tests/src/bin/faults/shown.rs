@@ -6,7 +6,7 @@ use std::{
 };
 
 use quoin_tests::faults::live::Live;
-use tokio::task::JoinHandle;
+use tokio::{sync::Mutex, task::JoinHandle};
 
 /// Between two lines about progress.
 const EVERY: Duration = Duration::from_millis(250);
@@ -22,7 +22,15 @@ pub(crate) fn verdict(is_good: bool) -> &'static str {
     }
 }
 
-/// A line that is rewritten while it lives. Nothing where nobody looks.
+/// Takes the line about progress away, to make room for other lines.
+pub(crate) fn clear() {
+    if stderr().is_terminal() {
+        let _ = write!(stderr(), "\r\x1b[K");
+    }
+}
+
+/// A line that is rewritten while it lives; of several, one is shown. Nothing where nobody
+/// looks.
 #[derive(Debug)]
 pub(crate) struct Progress(Option<JoinHandle<()>>);
 
@@ -33,6 +41,8 @@ impl Progress {
             return Self(None);
         }
         Self(Some(tokio::spawn(async move {
+            static LINE: Mutex<()> = Mutex::const_new(());
+            let _line = LINE.lock().await;
             loop {
                 if let Some(line) = live.line() {
                     let _ = write!(stderr(), "\r\x1b[K{what} {line}");
@@ -47,7 +57,7 @@ impl Drop for Progress {
     fn drop(&mut self) {
         if let Some(task) = self.0.take() {
             task.abort();
-            let _ = write!(stderr(), "\r\x1b[K");
+            clear();
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{fmt, path::PathBuf, process::Command, str::FromStr};
 
+use quoin_tests::binaries;
 use quoin_tests::faults::{
     means::{Means, Server},
     outside::Outside,
@@ -24,14 +25,20 @@ impl Target {
     /// (quoin) or in the path (etcd), `prefix` for keys in a cluster that is not ours.
     pub(crate) fn of_round(&self, means: Means, prefix: &str) -> Result<round::Target, String> {
         match self {
-            Self::Quoin => Ok(round::Target::Own(means)),
+            Self::Quoin => {
+                // Built now, so that the time of a run does not go into that.
+                if means.binary.is_none() {
+                    binaries::quoin().map_err(|error| error.to_string())?;
+                }
+                Ok(round::Target::Own(means))
+            }
             Self::Etcd => {
                 let binary = means.binary.unwrap_or_else(|| PathBuf::from("etcd"));
                 let answer = Command::new(&binary).arg("--version").output();
                 if answer.is_err() {
                     let binary = binary.display();
                     return Err(format!(
-                        "{binary} cannot be run: name etcd with --binary PATH"
+                        "{binary} cannot be run: name etcd with --binary (soak) or --etcd (compare)"
                     ));
                 }
                 Ok(round::Target::Own(Means {

@@ -27,13 +27,14 @@ pub(crate) struct Totals {
     pub(crate) workloads: BTreeMap<Workload, u64>,
     /// What each kind of fault came to.
     pub(crate) by_fault: ByFault,
-    /// How long it all took.
+    /// How long the rounds took, added up.
     pub(crate) took: Duration,
 }
 
 impl Totals {
     /// One more round.
-    pub(crate) fn add(&mut self, outcome: &Outcome) {
+    pub(crate) fn add(&mut self, outcome: &Outcome, took: Duration) {
+        self.took += took;
         let verdict = &outcome.verdict;
         self.rounds_count += 1;
         self.violated_count += u64::from(!verdict.violations.is_empty());
@@ -53,11 +54,8 @@ impl Totals {
     /// For the record.
     pub(crate) fn figures(&self) -> Figures {
         let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let recoveries = self.by_fault.0.iter().filter_map(|(fault, figure)| {
-            let (median, longest) = (figure.recovery(50)?, figure.recovery(100)?);
-            Some((fault.to_string(), (ms(median), ms(longest))))
-        });
+        let served = self.by_fault.0.iter();
+        let served = served.map(|(fault, figure)| (fault.to_string(), figure.served.clone()));
         let faults = self.by_fault.0.iter();
         // One that had no effect was none.
         let faults = faults.map(|(fault, figure)| (fault.to_string(), figure.bitten_count));
@@ -65,14 +63,14 @@ impl Totals {
         let workloads = workloads.map(|(one, count)| (one.to_string(), *count));
         Figures {
             violations: self.violated_count,
-            real_seconds: self.took.as_secs(),
+            cluster_seconds: self.took.as_secs(),
             rounds: self.rounds_count,
             histories: self.rounds_count,
             operations: count(self.answered_count),
             open: count(self.open_count),
             faults: faults.collect(),
             by_name: workloads.collect(),
-            recovery_ms: recoveries.collect(),
+            served_ms: served.collect(),
             ..Figures::default()
         }
     }

@@ -30,7 +30,10 @@ use std::{
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::{excused::Excused, holds::Holds, load::Load, recovery::Measuring, rot::Rot};
-pub use self::{recovery::Recovery, span::Span};
+pub use self::{
+    recovery::{RECOVERY_GOAL, Recovery},
+    span::Span,
+};
 use super::{
     addresses::Addresses,
     admin,

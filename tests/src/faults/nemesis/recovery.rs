@@ -1,19 +1,23 @@
 //! How soon a cluster serves again after a fault.
 //!
-//! Measured whenever nothing is wrong any more: from that moment until every member
-//! has answered a linearizable read. When the next fault begins before, the
-//! measurement ends without a result.
+//! Measured whenever nothing is wrong any more: from that moment until a majority of the
+//! members, and until all of them, have answered a linearizable read. The next fault ends
+//! the measurement, whatever it has found until then.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use quoin_proto::etcdserverpb::{RangeRequest, kv_client::KvClient};
 use tokio::{
-    task::JoinHandle,
+    task::JoinSet,
     time::{Instant, sleep, timeout},
 };
 
 use super::Nemesis;
 use crate::{cluster::channel, faults::fault::Fault};
+
+/// Within so much after a fault, a cluster is to serve again: three election timeouts
+/// of one second.
+pub const RECOVERY_GOAL: Duration = Duration::from_secs(3);
 
 /// One attempt: far more than an answer takes, less than an election.
 const ATTEMPT: Duration = Duration::from_millis(500);
@@ -21,15 +25,50 @@ const ATTEMPT: Duration = Duration::from_millis(500);
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// From the end of a fault until every member served.
+/// From the end of a fault until members served.
+///
+/// A time is missing if the next fault came first and within [`RECOVERY_GOAL`]. If that came
+/// later, the time is how long was waited: what is known to be late is never left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recovery {
     /// The fault that was the last one to end.
     pub fault: Fault,
-    /// How long it took, or how long it had taken when the next fault began.
-    pub took: Duration,
-    /// All members served before the next fault began.
-    pub is_complete: bool,
+    /// Until most members served.
+    pub majority: Option<Duration>,
+    /// Until the last one did, which may have had to start and to catch up.
+    pub all: Option<Duration>,
+}
+
+impl Recovery {
+    /// Of `members_count` members some have `served` after these times while it was `waited`.
+    fn new(fault: Fault, members_count: usize, served: &mut [Duration], waited: Duration) -> Self {
+        served.sort_unstable();
+        let overdue = (waited > RECOVERY_GOAL).then_some(waited);
+        let until = |position: usize| served.get(position).copied().or(overdue);
+        Self {
+            fault,
+            majority: until(members_count / 2),
+            all: until(members_count.saturating_sub(1)),
+        }
+    }
+
+    /// Whether any member took longer than [`RECOVERY_GOAL`].
+    #[must_use]
+    pub fn is_late(&self) -> bool {
+        self.all > Some(RECOVERY_GOAL)
+    }
+}
+
+impl fmt::Display for Recovery {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "after {}", self.fault)?;
+        for (who, took) in [("a majority", self.majority), ("all", self.all)] {
+            if let Some(took) = took {
+                write!(formatter, ", {who} took {took:.2?}")?;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// A measurement that goes on.
@@ -37,8 +76,9 @@ pub struct Recovery {
 pub(super) struct Measuring {
     fault: Fault,
     began: Instant,
-    /// Ends when all have answered.
-    task: JoinHandle<Duration>,
+    /// One for each member that is not in `served`; it ends when that one has answered.
+    probes: JoinSet<Duration>,
+    served: Vec<Duration>,
 }
 
 impl Nemesis {
@@ -46,44 +86,45 @@ impl Nemesis {
     pub(super) fn measure(&mut self, fault: Fault) {
         let serving = self.at_hand().into_iter();
         let serving = serving.filter(|member| !self.learners.contains(member));
-        let urls: Vec<String> = serving.map(|member| self.cluster.url(member)).collect();
         let began = Instant::now();
-        let task = tokio::spawn(async move {
-            for url in urls {
-                // One after the other: whoever answered before the last one served.
-                while !answers(&url).await {
-                    sleep(PAUSE).await;
-                }
+        let probe = |url: String| async move {
+            while !answers(&url).await {
+                sleep(PAUSE).await;
             }
             began.elapsed()
+        };
+        let probes = serving.map(|member| probe(self.cluster.url(member)));
+        self.measuring = Some(Measuring {
+            fault,
+            began,
+            probes: probes.collect(),
+            served: Vec::new(),
         });
-        self.measuring = Some(Measuring { fault, began, task });
     }
 
     /// Members have gone or come since the last fault ended: whoever is gone would be
     /// waited for in vain.
     pub(super) fn measure_again(&mut self) {
         if let Some(measuring) = self.measuring.take() {
-            measuring.task.abort();
             self.measure(measuring.fault);
         }
     }
 
     /// The next fault begins.
     pub(super) fn stop_measuring(&mut self) {
-        let Some(measuring) = self.measuring.take() else {
+        let Some(Measuring {
+            fault,
+            began,
+            mut probes,
+            mut served,
+        }) = self.measuring.take()
+        else {
             return;
         };
-        if !measuring.task.is_finished() {
-            measuring.task.abort();
-            self.recoveries.push(Recovery {
-                fault: measuring.fault,
-                took: measuring.began.elapsed(),
-                is_complete: false,
-            });
-            return;
-        }
-        self.note(measuring);
+        let members_count = served.len() + probes.len();
+        served.extend(std::iter::from_fn(|| probes.try_join_next()).flatten());
+        let recovery = Recovery::new(fault, members_count, &mut served, began.elapsed());
+        self.recoveries.push(recovery);
     }
 
     /// Waits for the last measurement.
@@ -91,26 +132,13 @@ impl Nemesis {
         if let Some(measuring) = &mut self.measuring {
             // Who does not answer then is told by name, elsewhere.
             let _ = timeout(within, async {
-                while !measuring.task.is_finished() {
-                    sleep(PAUSE).await;
+                while let Some(took) = measuring.probes.join_next().await {
+                    measuring.served.extend(took);
                 }
             })
             .await;
         }
         self.stop_measuring();
-    }
-
-    /// A measurement that has ended.
-    fn note(&mut self, measuring: Measuring) {
-        use futures_util::FutureExt;
-        let took = measuring.task.now_or_never();
-        if let Some(Ok(took)) = took {
-            self.recoveries.push(Recovery {
-                fault: measuring.fault,
-                took,
-                is_complete: true,
-            });
-        }
     }
 }
 
@@ -127,4 +155,23 @@ async fn answers(url: &str) -> bool {
     let mut client = KvClient::new(channel);
     let answer = timeout(ATTEMPT, client.range(request)).await;
     matches!(answer, Ok(Ok(_)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_has_not_served_counts_once_it_is_late() {
+        let of_three = |served: &[u64], waited| {
+            let mut served: Vec<_> = served.iter().copied().map(Duration::from_secs).collect();
+            let it = Recovery::new(Fault::Kill, 3, &mut served, Duration::from_secs(waited));
+            let seconds = |took: Option<Duration>| took.map(|took| took.as_secs());
+            (seconds(it.majority), seconds(it.all), it.is_late())
+        };
+        assert_eq!(of_three(&[2, 0, 1], 9), (Some(1), Some(2), false));
+        assert_eq!(of_three(&[0, 1], 2), (Some(1), None, false));
+        assert_eq!(of_three(&[0, 1], 4), (Some(1), Some(4), true));
+        assert_eq!(of_three(&[0], 4), (Some(4), Some(4), true));
+    }
 }

@@ -91,8 +91,8 @@ fn verdict(head: &Head<'_>, outcome: &Outcome) -> serde_json::Value {
     let recoveries = outcome.recoveries.iter().map(|recovery| {
         json!({
             "fault": recovery.fault.name(),
-            "ms": u64::try_from(recovery.took.as_millis()).unwrap_or(u64::MAX),
-            "before_the_next": recovery.is_complete,
+            "majority_ms": recovery.majority.map(|took| took.as_millis()),
+            "all_ms": recovery.all.map(|took| took.as_millis()),
         })
     });
     json!({

@@ -49,8 +49,8 @@ fn outcome(violations: &[&str]) -> Outcome {
         recovery: Duration::from_millis(7),
         recoveries: vec![Recovery {
             fault: Fault::Pause,
-            took: Duration::from_millis(12),
-            is_complete: true,
+            majority: Some(Duration::from_millis(12)),
+            all: None,
         }],
         logs: vec![("m0".to_owned(), "a line\n".to_owned())],
     }
@@ -80,7 +80,7 @@ fn a_folder_has_what_its_page_links() {
     assert_eq!(verdict["good"], false);
     assert_eq!(verdict["faults"][0]["fault"], "pause");
     assert_eq!(verdict["faults"][0]["effect"], "stopped");
-    assert_eq!(verdict["served_again"][0]["ms"], 12);
+    assert_eq!(verdict["served_again"][0]["majority_ms"], 12);
     let history = read("history.jsonl");
     let lines: Vec<serde_json::Value> = history
         .lines()
