@@ -7,6 +7,9 @@ use std::time::SystemTime;
 use quoin_tests::record::{self, Record};
 use quoin_tests::simulation::{Outcome, Plant, Settings, run_apart};
 
+/// A seed in which a member is started on a log with a misdirected write.
+const MISDIRECTED: u64 = 24;
+
 fn run(seed: u64, settings: &Settings) -> Outcome {
     run_apart(Path::new(env!("CARGO_BIN_EXE_faults")), seed, settings).unwrap()
 }
@@ -51,6 +54,14 @@ fn without_faults_everything_is_answered() {
 #[test]
 fn fixed_seeds_keep_their_promises() {
     (1000..1004).for_each(keeps_its_promises);
+}
+
+#[test]
+fn a_cluster_goes_on_without_a_member_that_refuses_a_misdirected_write() {
+    let outcome = run(MISDIRECTED, &Settings::default());
+    assert_eq!(outcome.violation, None);
+    let count = |kind| outcome.by_kind.get(kind).copied();
+    assert_eq!([count("misdirect"), count("lost")], [Some(1); 2]);
 }
 
 /// The seeds that the fault record names beside a bug.

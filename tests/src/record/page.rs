@@ -10,8 +10,9 @@ pub fn page(record: &Record) -> String {
     let mut page = format!(
         "# Fault record\n\nMade by `faults record` from the lines in `{FOLDER}`, one for each long \
          run; not to be edited. What is broken, how, and what judges it: \
-         [TESTING.md](TESTING.md). Commands stand for `cargo run --release --bin \
-         COMMAND`, or without `--release` where the build is `debug`. A `+` behind a commit means \
+         [TESTING.md](TESTING.md). Commands stand for `cargo run --profile BUILD --bin COMMAND`; \
+         leave the profile out where the build is `debug` or `fuzz`. The build `faults` is \
+         optimised, with assertions and failpoints. A `+` behind a commit means \
          that its tree had changes.\n\n"
     );
     let ours: Vec<&Run> = record

@@ -79,7 +79,7 @@ pub struct Run {
     pub date: String,
     /// The command that repeats it.
     pub command: String,
-    /// `debug` or `release`.
+    /// Cargo's profile: `debug`, `release`, `faults` or `fuzz`.
     pub build: String,
     /// What came out.
     pub figures: Figures,

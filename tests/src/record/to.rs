@@ -50,12 +50,7 @@ impl RecordTo {
             product,
             date: utc(SystemTime::now()).chars().take(DATE_CHARS).collect(),
             command: command(std::env::args().skip(1)),
-            build: if cfg!(debug_assertions) {
-                "debug"
-            } else {
-                "release"
-            }
-            .to_owned(),
+            build: profile(),
             figures: Figures::default(),
             remark: String::new(),
         };
@@ -85,6 +80,22 @@ impl Entry {
         let written = file.write_all(format!("{line}\n").as_bytes());
         written.map_err(Error::io(path.display().to_string()))
     }
+}
+
+/// See [`Run::build`]. Cargo names the folder of a binary after its profile.
+fn profile() -> String {
+    let binary = std::env::current_exe().unwrap_or_default();
+    let is_in = |profile: &&str| binary.parent().is_some_and(|it| it.ends_with(profile));
+    let usual = if cfg!(debug_assertions) {
+        "debug"
+    } else {
+        "release"
+    };
+    ["faults", "fuzz"]
+        .into_iter()
+        .find(is_in)
+        .unwrap_or(usual)
+        .to_owned()
 }
 
 fn open(path: &Path) -> Result<(PathBuf, File)> {

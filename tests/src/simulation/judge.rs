@@ -29,12 +29,7 @@ pub(super) fn judge(shared: &Shared, times: Times, is_searched: bool) -> Result<
         return Err(format!("replay: {}", broken.join("; ")));
     }
     if is_searched {
-        let happened = history.iter().filter(|operation| {
-            let mut put = operation.changes.iter().filter_map(|(_, value)| *value);
-            !operation.is_open() || operation.deletes_only() || put.any(|value| log.has(value))
-        });
-        let happened: Vec<_> = happened.cloned().collect();
-        let searched = register::check_keys(&happened);
+        let searched = register::check_keys(&replay::happened(&history, &log));
         searched.map_err(|broken| format!("linearizability: {broken}"))?;
     }
     watches(shared, &log)?;

@@ -86,9 +86,7 @@ fn print(sides: &[Totals]) {
         println!("{name:<28}{}", cells.collect::<String>());
     };
     if cfg!(debug_assertions) {
-        println!(
-            "\nthis is a debug build, and so is its quoin: counts and times are no comparison"
-        );
+        println!("\nthis build has debug assertions, and so has its quoin: a release is faster");
     }
     println!("\n{:<28}{:>18}{:>18}", "", "quoin", "etcd");
     row("rounds", &|it| it.rounds_count.to_string());

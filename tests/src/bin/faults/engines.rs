@@ -107,7 +107,7 @@ impl Engines {
 
     fn command(&self) -> String {
         let build = match cfg!(debug_assertions) {
-            true => "",
+            true => " --profile faults",
             false => " --release",
         };
         format!(

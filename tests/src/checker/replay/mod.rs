@@ -8,7 +8,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashMap},
 };
 
 use super::operation::{Answer, Change, Key, Operation, Pair, Value};
@@ -19,8 +19,6 @@ pub struct Log {
     revisions: BTreeMap<i64, BTreeMap<Key, Option<Value>>>,
     /// What each key was from a revision on.
     timelines: HashMap<Key, Vec<(i64, Option<Pair>)>>,
-    /// Every value that was ever written.
-    values: HashSet<Value>,
 }
 
 impl Log {
@@ -45,19 +43,12 @@ impl Log {
                 version: before.map_or(1, |pair| pair.version + 1),
             });
             timeline.push((revision, pair));
-            log.values.extend(value);
             let changed = log.revisions.entry(revision).or_default();
             if changed.insert(key, value).is_some() {
                 return Err(format!("revision {revision} changes key {key} twice"));
             }
         }
         Ok(log)
-    }
-
-    /// Somebody wrote this value.
-    #[must_use]
-    pub fn has(&self, value: Value) -> bool {
-        self.values.contains(&value)
     }
 
     /// The pair of `key` at `revision`.
@@ -104,6 +95,19 @@ pub fn check(history: &[Operation], log: &Log) -> Result<(), Vec<String>> {
     }
 }
 
+/// The history without those operations of open outcome that the log does not need. That
+/// makes a search for an order short, and hides nothing from it: an order of these is one of
+/// the whole history, in which the others never happened.
+#[must_use]
+pub fn happened(history: &[Operation], log: &Log) -> Vec<Operation> {
+    let mut replay = Replay::new(history, log);
+    replay.attribute();
+    let all = history.iter().zip(replay.revisions);
+    all.filter(|(operation, revision)| !operation.is_open() || revision.is_some())
+        .map(|(operation, _)| operation.clone())
+        .collect()
+}
+
 /// Broken promises that are told; one cause has many effects.
 const BROKEN_MAX: usize = 20;
 
@@ -112,17 +116,36 @@ struct Replay<'a> {
     log: &'a Log,
     /// The revision at which each operation made its changes, where it made some.
     revisions: Vec<Option<i64>>,
+    /// The times of answers, ascending, each with the highest revision answered until then.
+    floors: Vec<(u64, i64)>,
     broken: Vec<String>,
 }
 
 impl<'a> Replay<'a> {
     fn new(history: &'a [Operation], log: &'a Log) -> Self {
+        let told = |it: &Operation| Some((it.answered?, it.answer.as_ref()?.revision));
+        let mut floors: Vec<_> = history.iter().filter_map(told).collect();
+        floors.sort_unstable();
+        let mut floor = 0;
+        for (_, revision) in &mut floors {
+            floor = floor.max(*revision);
+            *revision = floor;
+        }
         Self {
+            floors,
             history,
             log,
             revisions: vec![None; history.len()],
             broken: Vec::new(),
         }
+    }
+
+    /// The highest revision that was answered before an operation was called.
+    fn floor(&self, operation: &Operation) -> i64 {
+        let before = self
+            .floors
+            .partition_point(|(at, _)| *at < operation.called);
+        self.floors[..before].last().map_or(0, |(_, floor)| *floor)
     }
 
     fn note(&mut self, problem: String) {
@@ -236,8 +259,8 @@ impl<'a> Replay<'a> {
         None
     }
 
-    /// Who may have made a revision of deletions only, of those who asked for no
-    /// more and whose conditions held: first those that were told this revision and have
+    /// Who may have made a revision of deletions only, of those who asked in time, for no
+    /// more, and whose conditions held: first those that were told this revision and have
     /// seen or wanted a key there, then those that were told it, then those that were told
     /// nothing.
     fn claimants(
@@ -250,7 +273,7 @@ impl<'a> Replay<'a> {
         let claims = first.and_then(|first| deleters.get(first));
         let claim = |position: usize| {
             let operation = &self.history[position];
-            if !self.holds(operation, revision - 1) {
+            if !self.holds(operation, revision - 1) || revision <= self.floor(operation) {
                 return None;
             }
             // Who asked later may have found nothing any more.
@@ -364,23 +387,8 @@ impl<'a> Replay<'a> {
 
     /// What was answered before a call is part of what the call sees.
     fn real_time(&mut self) {
-        let history = self.history;
-        let mut by_call: Vec<usize> = (0..history.len()).collect();
-        by_call.sort_unstable_by_key(|position| history[*position].called);
-        let mut answered: Vec<(u64, i64)> = history
-            .iter()
-            .filter_map(|operation| {
-                Some((operation.answered?, operation.answer.as_ref()?.revision))
-            })
-            .collect();
-        answered.sort_unstable();
-        let mut answered = answered.into_iter().peekable();
-        let mut floor = 0;
-        for position in by_call {
-            let operation = &history[position];
-            while let Some((_, revision)) = answered.next_if(|(at, _)| *at < operation.called) {
-                floor = floor.max(revision);
-            }
+        for (position, operation) in self.history.iter().enumerate() {
+            let floor = self.floor(operation);
             let changed = self.revisions.get(position).copied().flatten();
             let told = operation.answer.as_ref();
             let told = told.filter(|answer| !answer.is_serializable);

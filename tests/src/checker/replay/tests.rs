@@ -255,3 +255,28 @@ fn open_deletions_are_given_their_revisions_together() {
     history.remove(2);
     assert!(broken(&history, &changes).contains("nobody asked for"));
 }
+
+/// Found by `faults soak`, seed 500007: a deletion that finds nothing is answered with the
+/// revision of somebody else.
+#[test]
+fn a_deletion_that_found_nothing_does_not_stand_in_for_an_open_one() {
+    let lost = |key| Operation {
+        called: 2,
+        changes: vec![(key, None)],
+        ..Operation::default()
+    };
+    let gone = [(2, (1, Some(10))), (3, (1, None))];
+    for key in [1, 2] {
+        let mut history = vec![
+            put((0, 1), 10, 2),
+            lost(1),
+            read((3, 4), 3, &[(1, None)]),
+            change((5, 6), vec![(key, None)], 3),
+            lost(2),
+        ];
+        assert_eq!(broken(&history, &gone), "");
+        assert_eq!(happened(&history, &log(&gone)), history[..4]);
+        history.remove(1);
+        assert!(broken(&history, &gone).contains("nobody asked"));
+    }
+}

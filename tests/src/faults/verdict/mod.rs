@@ -151,33 +151,11 @@ fn keys(seen: &Seen, log: &Log, verdict: &mut Verdict) {
         let lines = broken.into_iter().map(|line| format!("replay: {line}"));
         verdict.violations.extend(lines);
     }
-    // What nobody answered and no watch was told has never happened: to leave it out
-    // makes the search short.
-    let deleted = deleted_by_nobody(&seen.history, log);
-    let happened = |operation: &&Operation| {
-        let mut put = operation.changes.iter().filter_map(|(_, value)| *value);
-        let mut keys = operation.changes.iter().map(|(key, _)| key);
-        let may_delete = operation.deletes_only() && keys.any(|key| deleted.contains(key));
-        !operation.is_open() || may_delete || put.any(|value| log.has(value))
-    };
-    let searched: Vec<Operation> = seen.history.iter().filter(happened).cloned().collect();
-    if let Err(broken) = register::check_keys(&searched) {
+    if let Err(broken) = register::check_keys(&replay::happened(&seen.history, log)) {
         verdict
             .violations
             .push(format!("linearizability: {broken}"));
     }
-}
-
-/// Keys of which the log tells a deletion that no answer is about: only there can one
-/// have been made whose outcome is open.
-fn deleted_by_nobody(history: &[Operation], log: &Log) -> BTreeSet<Key> {
-    let answers = history.iter().filter(|operation| operation.may_change());
-    let answers = answers.filter_map(|operation| operation.answer.as_ref());
-    let answered: BTreeSet<i64> = answers.map(|answer| answer.revision).collect();
-    let changes = log.between(0, i64::MAX);
-    let open = changes.filter(|(revision, _)| !answered.contains(revision));
-    open.filter_map(|(_, (key, value))| value.is_none().then_some(key))
-        .collect()
 }
 
 fn watches(seen: &Seen, log: &Log, verdict: &mut Verdict) {

@@ -243,31 +243,3 @@ fn a_lease_may_live_longer_only_where_something_was_wrong() {
         "there may have been an election"
     );
 }
-
-#[test]
-fn an_open_deletion_counts_only_where_the_log_has_one_that_nobody_was_told_of() {
-    let mut answered = Operation {
-        changes: vec![(2, None)],
-        answered: Some(1),
-        answer: Some(Answer {
-            revision: 5,
-            succeeded: true,
-            ..Answer::default()
-        }),
-        ..Operation::default()
-    };
-    let log = [
-        (2, (1, Some(7))),
-        (3, (2, Some(8))),
-        (4, (1, None)),
-        (5, (2, None)),
-    ];
-    let log = Log::new(log).unwrap();
-    let found = deleted_by_nobody(std::slice::from_ref(&answered), &log);
-    assert_eq!(found, BTreeSet::from([1]));
-    // One whose condition did not hold has deleted nothing.
-    if let Some(answer) = &mut answered.answer {
-        answer.succeeded = false;
-    }
-    assert_eq!(deleted_by_nobody(&[answered], &log), BTreeSet::from([1, 2]));
-}
