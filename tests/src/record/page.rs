@@ -269,7 +269,10 @@ fn runs(page: &mut String, verb: Verb, runs: &[Run]) {
         explained.map(|run| format!("- `{}` ({}): {}\n", run.command, run.commit, run.remark));
     let explained: String = explained.collect();
     if !explained.is_empty() {
-        let _ = writeln!(page, "What violations turned out to be:\n\n{explained}");
+        let _ = writeln!(
+            page,
+            "Remarks, and what violations turned out to be:\n\n{explained}"
+        );
     }
     by_name(page, &runs);
 }

@@ -83,7 +83,8 @@ pub struct Run {
     pub build: String,
     /// What came out.
     pub figures: Figures,
-    /// Written by hand: what its violations turned out to be.
+    /// Written by hand: what its violations turned out to be, and what its command does
+    /// not tell.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub remark: String,
 }
