@@ -4,7 +4,6 @@
 use std::path::Path;
 use std::time::SystemTime;
 
-use quoin_tests::record::{self, Record};
 use quoin_tests::simulation::{Outcome, Plant, Settings, run_apart};
 
 /// A seed in which a member is started on a log with a misdirected write.
@@ -62,21 +61,6 @@ fn a_cluster_goes_on_without_a_member_that_refuses_a_misdirected_write() {
     assert_eq!(outcome.violation, None);
     let count = |kind| outcome.by_kind.get(kind).copied();
     assert_eq!([count("misdirect"), count("lost")], [Some(1); 2]);
-}
-
-/// The seeds that the fault record names beside a bug.
-#[test]
-fn seeds_that_met_a_bug_keep_their_promises() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let record = Record::read(&root.join(record::FOLDER)).unwrap();
-    let seeds = record.bugs.iter();
-    let seeds = seeds.filter_map(|bug| bug.test.strip_prefix("seed ")?.parse().ok());
-    let seeds: Vec<u64> = seeds.collect();
-    assert!(!seeds.is_empty());
-    for seed in seeds {
-        let violation = run(seed, &Settings::default()).violation;
-        assert_eq!(violation, None, "again: faults replay {seed}");
-    }
 }
 
 #[test]

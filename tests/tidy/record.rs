@@ -25,14 +25,10 @@ fn every_bug_of_the_fault_record_is_kept_away_by_something() {
     let record = Record::read(&root().join(FOLDER)).unwrap();
     assert!(!record.bugs.is_empty(), "no bugs were read");
     let files = files();
-    let is_kept_away = |test: &str| match test.strip_prefix("seed ") {
-        Some(seed) => seed.parse::<u64>().is_ok(),
-        None => introduction(&files, test).is_some(),
-    };
     let complaints: Vec<_> = record
         .bugs
         .iter()
-        .filter(|bug| !is_kept_away(&bug.test))
+        .filter(|bug| introduction(&files, &bug.test).is_none())
         .map(|bug| format!("{}: there is no {}", bug.seen, bug.test))
         .collect();
     none("bugs of the fault record", &complaints);

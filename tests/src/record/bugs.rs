@@ -14,6 +14,6 @@ pub struct Bug {
     pub cause: String,
     /// The commit that mended it; the subject where the id is not known yet.
     pub commit: String,
-    /// The test that keeps it away, `path::name`, or `seed N` of `faults simulate`.
+    /// The test that keeps it away, `path::name`.
     pub test: String,
 }

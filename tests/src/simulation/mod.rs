@@ -29,6 +29,8 @@ mod oracle;
 pub mod process;
 pub mod random;
 pub mod record;
+#[cfg(test)]
+mod staged;
 mod strike;
 mod surroundings;
 mod watching;

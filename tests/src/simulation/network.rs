@@ -249,6 +249,9 @@ impl Inner {
     fn deliver(&mut self, now: u64, later: &mut Later) {
         let (record, cut) = (&self.record, &self.cut);
         for (id, pipe) in &mut self.pipes {
+            if pipe.flight.is_empty() && !pipe.is_write_closed {
+                continue;
+            }
             if pipe.is_frozen || pipe.is_reset || cut.contains(&(pipe.from, pipe.to)) {
                 continue;
             }

@@ -148,7 +148,7 @@ impl World {
     }
 
     /// Steps until `until` or until it `is_over`, which is returned.
-    fn run_until(&mut self, until: u64, is_over: impl Fn(&Self) -> bool) -> bool {
+    pub(super) fn run_until(&mut self, until: u64, is_over: impl Fn(&Self) -> bool) -> bool {
         while self.record.now() < until && self.record.violation().is_none() {
             if is_over(self) {
                 return true;

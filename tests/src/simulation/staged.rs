@@ -1,0 +1,76 @@
+//! What rare seeds once ran into, brought about on purpose: a seed means another run as soon
+//! as the code changes.
+
+use quoin_raft::MembershipChange;
+use quoin_raft::storage::Loss;
+
+use super::Settings;
+use super::member::SimulatedMember;
+use super::world::World;
+
+/// Simulated milliseconds within which what is awaited happens.
+const DEADLINE: u64 = 30_000;
+
+/// Three members, one of which leads and has applied something.
+fn led(seed: u64) -> World {
+    let settings = Settings {
+        is_calm: true,
+        ..Settings::default()
+    };
+    let mut world = World::new(seed, &settings).unwrap();
+    world.members.values_mut().for_each(SimulatedMember::start);
+    let has_applied = |leader: &SimulatedMember| leader.applied_index() > 5;
+    assert!(world.run_until(DEADLINE, |world| world.leader().is_some_and(has_applied)));
+    world
+}
+
+/// Asks a member, if it runs, to remove one, and lets a step pass.
+fn ask_to_remove(world: &mut World, asked: u64, gone: u64) {
+    world.around.oracle.asks_to_remove(gone);
+    let member = &world.members[&asked];
+    if let Some(node) = member.node().cloned() {
+        let change = MembershipChange::Remove(gone);
+        member.spawn(async move { drop(node.change_membership(change).await) });
+    }
+    world.run_until(world.record.now() + 1, |_| false);
+}
+
+/// Asks a leader that is being removed for a further change at every step, until it is gone.
+fn pester(world: &mut World, leader: u64) {
+    while !world.members[&leader].is_removed {
+        ask_to_remove(world, leader, leader % 3 + 1);
+        assert_eq!(world.record.violation(), None);
+        assert!(world.record.now() < DEADLINE, "member {leader} stays");
+    }
+}
+
+/// Seed 20076: openraft panics at a change by a leader that is no member any more.
+#[test]
+fn a_leader_that_has_removed_itself_makes_no_further_change() {
+    for mut world in (0..4).map(led) {
+        let leader = world.leader().unwrap().id;
+        ask_to_remove(&mut world, leader, leader);
+        pester(&mut world, leader);
+    }
+}
+
+/// Seed 30002070: openraft merges a change with the joint configuration that it finds, and
+/// panics if that one removes the leader.
+#[test]
+fn a_leader_that_finds_its_removal_half_done_makes_no_other_change() {
+    for mut world in (0..4).map(led) {
+        let leader = world.leader().unwrap().id;
+        let others = (1..=3).filter(|id| *id != leader);
+        // With their slow clocks the others do not stand before it does again.
+        world.clocks = others.clone().map(|id| (id, 300)).collect();
+        let unheard = others.map(|id| (id, leader));
+        world.network.set_cut(unheard.collect());
+        ask_to_remove(&mut world, leader, leader);
+        world.run_until(world.record.now() + 100, |_| false);
+        for id in 1..=3 {
+            world.crash(id, Loss::Mix, false, 1);
+        }
+        world.network.set_cut([].into());
+        pester(&mut world, leader);
+    }
+}
