@@ -48,7 +48,7 @@ async fn ended(cluster: &mut Cluster) -> String {
         status.code().is_some_and(|code| code != 0),
         "{status}: {output}"
     );
-    assert!(!output.contains("panicked"), "{output}");
+    assert!(!process.has_panicked(), "{output}");
     cluster.kill(0).unwrap();
     output
 }

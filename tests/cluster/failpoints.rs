@@ -38,7 +38,9 @@ fn the_server_has_failpoints_exactly_in_debug_builds() {
             .map(|listed| listed.name.as_bytes())
     };
     let firsts: BTreeSet<u8> = names().filter_map(|name| name.first().copied()).collect();
-    let binary = fs::read(binaries::quoin().unwrap()).unwrap();
+    let server = binaries::quoin().unwrap();
+    assert_eq!(binaries::has_failpoints(&server), is_built_in());
+    let binary = fs::read(server).unwrap();
     let mut found = BTreeSet::new();
     for (at, byte) in binary.iter().enumerate() {
         if firsts.contains(byte) {

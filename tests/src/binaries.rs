@@ -51,6 +51,14 @@ pub fn interpose() -> Result<PathBuf> {
     )))
 }
 
+/// Whether a server was built with failpoints: only then their names are in its binary.
+#[must_use]
+pub fn has_failpoints(server: &Path) -> bool {
+    let name = b"apply-before-commit";
+    let binary = fs::read(server).unwrap_or_default();
+    binary.windows(name.len()).any(|bytes| bytes == name)
+}
+
 fn folder() -> Result<PathBuf> {
     static FOLDER: OnceLock<std::result::Result<PathBuf, String>> = OnceLock::new();
     let folder = FOLDER.get_or_init(|| locate().map_err(|error| error.to_string()));

@@ -6,7 +6,7 @@
 
 use std::{
     ffi::OsString,
-    fs, mem,
+    fs,
     path::{Path, PathBuf},
     thread,
     time::Duration,
@@ -316,6 +316,21 @@ impl Cluster {
         Ok(process.output())
     }
 
+    /// Names and logs of all members, over all their starts.
+    #[must_use]
+    pub fn logs(&self) -> Vec<(String, String)> {
+        let named = |member: &Member| {
+            let log = fs::read(&member.log).unwrap_or_default();
+            (member.name.clone(), String::from_utf8_lossy(&log).into())
+        };
+        self.members.iter().map(named).collect()
+    }
+
+    /// Leaves logs and data on the disk when the cluster is dropped; says where, once.
+    pub fn keep(&mut self) -> Option<PathBuf> {
+        self.folder.take().map(TempDir::keep)
+    }
+
     /// The running process of a member.
     ///
     /// # Errors
@@ -511,7 +526,7 @@ impl Drop for Cluster {
             .for_each(|member| drop(member.process.take()));
         if thread::panicking() {
             self.report();
-            mem::forget(self.folder.take().map(TempDir::keep));
+            self.keep();
         }
     }
 }

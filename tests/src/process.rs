@@ -29,6 +29,9 @@ del) rest=; for one in $live; do [ "$one" = "$pid" ] || rest="$rest $one"; done;
 esac; done
 [ -z "$live" ] || kill -9 $live 2>/dev/null"#;
 
+/// What marks a panic in a log: Rust's own line, Go's, and the one of Quoin's panic hook.
+pub const PANIC_MARKS: [&str; 3] = ["panicked at", "panic:", r#""level":"panic""#];
+
 /// A running or ended child.
 #[derive(Debug)]
 pub struct Process {
@@ -142,6 +145,13 @@ impl Process {
             .unwrap_or(usize::MAX)
             .min(text.len());
         String::from_utf8_lossy(text.get(start..).unwrap_or_default()).into_owned()
+    }
+
+    /// Whether its output tells of a panic.
+    #[must_use]
+    pub fn has_panicked(&self) -> bool {
+        let output = self.output();
+        PANIC_MARKS.iter().any(|mark| output.contains(mark))
     }
 
     /// The last `lines` lines of its output.

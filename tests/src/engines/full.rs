@@ -48,7 +48,7 @@ pub async fn full(engine: &str, rounds_count: u64, seed: u64) -> Result<Full> {
             Ok(status) => {
                 full.ended_after_max = full.ended_after_max.max(refused.elapsed());
                 let output = process.output();
-                if status.code().is_none() || status.success() || output.contains("panicked") {
+                if status.code().is_none() || status.success() || process.has_panicked() {
                     let end = process.output_end(3);
                     full.violations
                         .push(format!("round {round}: {status}: {end}"));

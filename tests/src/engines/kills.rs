@@ -42,7 +42,7 @@ pub async fn kills(engine: &str, rounds_count: u64, seed: u64) -> Result<Kills> 
         cluster.control(0)?.kill_after(random.between(1, 300))?;
         let process = cluster.process(0)?;
         let status = process.wait_ended(wait::DEADLINE).await?;
-        if status.signal() != Some(KILL) || process.output().contains("panicked") {
+        if status.signal() != Some(KILL) || process.has_panicked() {
             let end = process.output_end(3);
             let ended = format!("round {round}: not killed, but {status}: {end}");
             kills.violations.push(ended);

@@ -106,7 +106,7 @@ pub async fn soak(engine: &str, length: Duration, seed: u64) -> Result<Soak> {
     soak.read_max = Duration::from_micros(counters.read_max_us.load(Ordering::Acquire));
     let output = cluster.process(0)?.output();
     soak.moves_count = output.matches("gave space back").count() as u64;
-    if output.contains("panicked") {
+    if cluster.process(0)?.has_panicked() {
         soak.violations.push("a thread panicked".to_owned());
     }
     // What is on the disk is what was served.

@@ -143,7 +143,7 @@ async fn own_round(means: &Means, settings: &Settings, plan: &[Planned]) -> Resu
     let spans = std::mem::take(&mut nemesis.spans);
     let mut outcome = round.end(healed, settings, spans).await;
     outcome.recoveries = nemesis.recoveries.clone();
-    outcome.logs = nemesis.logs();
+    outcome.logs = nemesis.cluster.logs();
     let violations = &mut outcome.verdict.violations;
     violations.append(&mut nemesis.problems);
     violations.extend(verdict::panics(&outcome.logs));

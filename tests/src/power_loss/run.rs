@@ -93,7 +93,7 @@ async fn step(cluster: &mut Cluster, load: &Load, random: &mut Random) -> Result
             cluster.control(member)?.kill_after(calls_count)?;
             let process = cluster.process(member)?;
             let ended = process.wait_ended(KILL_WAIT).await;
-            if process.output().contains("panicked") {
+            if process.has_panicked() {
                 return Err(process.ended_error());
             }
             cluster.control(member)?.kill_after(0)?;

@@ -60,7 +60,7 @@ impl Compare {
         for (entry, totals) in entries.into_iter().zip(&all) {
             entry.append(totals.figures())?;
         }
-        print(&all);
+        print(&sides[0], &all);
         Ok(all)
     }
 
@@ -80,13 +80,13 @@ impl Compare {
 
 /// One table; the first column is Quoin's.
 #[expect(clippy::print_stdout, reason = "a command prints its results")]
-fn print(sides: &[Totals]) {
+fn print(quoin: &Side, sides: &[Totals]) {
     let row = |name: &str, cell: &dyn Fn(&Totals) -> String| {
         let cells = sides.iter().map(|totals| format!("{:>18}", cell(totals)));
         println!("{name:<28}{}", cells.collect::<String>());
     };
-    if cfg!(debug_assertions) {
-        println!("\nthis build has debug assertions, and so has its quoin: a release is faster");
+    if matches!(&quoin.of_round, round::Target::Own(means) if means.has_failpoints) {
+        println!("\nthis quoin has debug assertions: a release build is faster");
     }
     println!("\n{:<28}{:>18}{:>18}", "", "quoin", "etcd");
     row("rounds", &|it| it.rounds_count.to_string());

@@ -202,4 +202,8 @@ engine: minutes of load with history that is compacted away, images of its disk 
 of power, disks that are full at any moment, kills behind any call on its files. How fast
 something was depends on the machine, which did other things too.
 
+redb is the default for new data directories, for two things that the table does not show: sled
+has the whole machine `sync` when it opens and after every 128 MB, while reads wait, and one
+flipped bit in its metadata made it search for ever (soak seed 140026; such a file is refused now).
+
 ";

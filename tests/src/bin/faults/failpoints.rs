@@ -24,7 +24,7 @@ pub(crate) struct Failpoints {
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// The engine of the members.
-    #[arg(long, default_value = "sled")]
+    #[arg(long, default_value = "redb")]
     engine: String,
     #[command(flatten)]
     record: RecordTo,

@@ -27,10 +27,12 @@ impl Target {
         match self {
             Self::Quoin => {
                 // Built now, so that the time of a run does not go into that.
-                if means.binary.is_none() {
-                    binaries::quoin().map_err(|error| error.to_string())?;
-                }
-                Ok(round::Target::Own(means))
+                let binary = means.binary.clone().map_or_else(binaries::quoin, Ok);
+                let binary = binary.map_err(|error| error.to_string())?;
+                Ok(round::Target::Own(Means {
+                    has_failpoints: binaries::has_failpoints(&binary),
+                    ..means
+                }))
             }
             Self::Etcd => {
                 let binary = means.binary.unwrap_or_else(|| PathBuf::from("etcd"));

@@ -16,6 +16,7 @@ use super::{
 use crate::{
     Error, Result, binaries,
     cluster::{Cluster, Options, refused},
+    faults::verdict::panics,
     wait,
 };
 
@@ -174,7 +175,7 @@ async fn serve_again(cluster: &mut Cluster, member: usize) -> Result<()> {
         }
         match cluster.wait_member_ready(member).await {
             Err(Error::Ended { .. }) if starts < 3 => {}
-            ready => return ready,
+            ready => return ready.and_then(|()| kept(panics(&cluster.logs()))),
         }
     }
 }

@@ -18,6 +18,7 @@ use super::{
 use crate::{
     Error, Result,
     cluster::{Cluster, Options, refused},
+    faults::verdict::panics,
     wait,
 };
 
@@ -48,6 +49,7 @@ pub(super) struct Lab {
     pub(super) removed: BTreeSet<usize>,
     /// Cases so far: whom the next one meets.
     pub(super) turn: usize,
+    opened_at: Instant,
 }
 
 /// How a case went.
@@ -76,7 +78,14 @@ impl Lab {
             counters,
             removed: BTreeSet::new(),
             turn: 0,
+            opened_at: Instant::now(),
         })
+    }
+
+    /// Whether it may serve for another case. Its store grows with the load, until a
+    /// snapshot of it takes longer than a case waits.
+    pub(super) fn is_young(&self) -> bool {
+        self.opened_at.elapsed() < AGE_MAX
     }
 
     /// Members that should run.
@@ -217,11 +226,7 @@ impl Lab {
                 "members differ at revision {revision}: {hashes:x?}"
             ));
         }
-        for member in self.members() {
-            let output = self.cluster.process(member)?.output();
-            let panic = output.lines().find(|line| line.contains("panicked at"));
-            broken.extend(panic.map(|line| format!("m{member}: {line}")));
-        }
+        broken.extend(panics(&self.cluster.logs()));
         if broken.is_empty() {
             return Ok(());
         }
@@ -273,6 +278,8 @@ pub(super) fn never(case: &Case, began: Instant) -> Error {
     }
 }
 
+/// No case begins in a cluster that is older.
+const AGE_MAX: Duration = Duration::from_secs(15);
 /// Until a place must have been reached.
 pub(super) const STRIKE_DEADLINE: Duration = Duration::from_secs(45);
 /// Between two steps that stir.

@@ -54,30 +54,33 @@ pub fn sample(mut cases: Vec<Case>, seed: u64, count: usize) -> Vec<Case> {
     cases
 }
 
-/// Plays cases one after the other and tells `told` of each. A cluster serves for as
-/// many as it survives.
+/// Plays cases one after the other and tells `told` of each. A cluster serves for
+/// several; one in which a case fails is left on the disk.
 pub async fn run(cases: &[Case], engine: &str, mut told: impl FnMut(&Outcome)) -> Vec<Outcome> {
     let mut lab: Option<Lab> = None;
     let mut outcomes = Vec::new();
     for case in cases {
-        let opened = match lab.take() {
+        let opened = match lab.take().filter(Lab::is_young) {
             Some(lab) => Ok(lab),
             None => Lab::open(3, engine).await,
         };
         let played = match opened {
-            Ok(mut open) => {
-                let played = scenes::play(&mut open, case).await;
-                // What went wrong must not count against the next one.
-                if played.is_ok() {
+            Ok(mut open) => match scenes::play(&mut open, case).await {
+                Ok(played) => {
                     lab = Some(open);
+                    Ok(played)
                 }
-                played
-            }
-            Err(error) => Err(error),
+                // What went wrong must not count against the next one.
+                Err(error) => {
+                    let kept = open.cluster.keep().unwrap_or_default();
+                    Err(format!("{error}; logs and data: {}", kept.display()))
+                }
+            },
+            Err(error) => Err(error.to_string()),
         };
         let outcome = Outcome {
             case: *case,
-            played: played.map_err(|error| error.to_string()),
+            played,
         };
         told(&outcome);
         outcomes.push(outcome);

@@ -1,5 +1,6 @@
 //! What makes members do the rarer things while a point waits for them.
 
+use futures_util::future::try_join_all;
 use quoin_proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, DeleteRangeRequest, LeaseGrantRequest,
     LeaseRevokeRequest, MoveLeaderRequest, PutRequest, maintenance_client::MaintenanceClient,
@@ -9,7 +10,7 @@ use super::lab::Lab;
 use crate::{Error, Result, cluster::refused};
 
 /// Kinds of steps of [`step`].
-const STEPS: usize = 7;
+const STEPS: usize = 8;
 
 /// One step after the other: a bit of everything that happens in a cluster. `member`
 /// is the one that is to come somewhere.
@@ -21,7 +22,8 @@ pub(super) async fn step(lab: &mut Lab, member: usize, number: usize) -> Result<
         3 => deletions(lab, member).await,
         4 => defragment(lab, member).await,
         5 => lead(lab, lab.other(member)).await,
-        _ => diverge(lab, member).await,
+        6 => diverge(lab, member).await,
+        _ => outgrow_spares(lab, member).await,
     }
 }
 
@@ -74,6 +76,18 @@ async fn deletions(lab: &Lab, member: usize) -> Result<()> {
     };
     kv.delete_range(delete).await.map_err(refused("delete"))?;
     compact(lab, member).await
+}
+
+/// Fills more segments than a log keeps for use again, so that it has to make one.
+async fn outgrow_spares(lab: &Lab, member: usize) -> Result<()> {
+    let put = PutRequest {
+        key: "large".into(),
+        value: vec![b'l'; 1 << 20].into(),
+        ..PutRequest::default()
+    };
+    let kv = lab.cluster.kv(member)?;
+    let puts = (0..12).map(async |_| kv.clone().put(put.clone()).await);
+    try_join_all(puts).await.map(drop).map_err(refused("put"))
 }
 
 async fn defragment(lab: &Lab, member: usize) -> Result<()> {

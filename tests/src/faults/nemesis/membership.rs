@@ -1,5 +1,5 @@
 //! Members that come and go. Whatever is refused is left as it is: a cluster that is
-//! not healthy refuses, and must.
+//! not healthy refuses, and must. A change that got no answer may still be carried out.
 
 use std::time::Duration;
 
@@ -15,6 +15,9 @@ use crate::{
 /// How long an addition may take: etcd takes none before all members have been connected
 /// for five seconds, and may keep a call for seven more.
 const ADD_DEADLINE: Duration = Duration::from_secs(30);
+
+/// What a member logs before it ends because it was removed.
+const REMOVED: &str = "the member has been permanently removed from the cluster";
 
 impl Nemesis {
     pub(super) async fn begin_membership(&mut self, planned: &Planned, target: usize) -> Begun {
@@ -52,15 +55,56 @@ impl Nemesis {
             return false;
         };
         self.note_crash(gone);
+        self.leaving.insert(gone);
         let removed = timeout(CALL_DEADLINE, self.cluster.remove_member(through, gone)).await;
         if !matches!(removed, Ok(Ok(_))) {
             return false;
         }
+        self.note_removal(gone);
+        true
+    }
+
+    fn note_removal(&mut self, gone: usize) {
         let _ended = self.cluster.kill(gone);
         self.removed.insert(gone);
+        self.leaving.remove(&gone);
         self.learners.remove(&gone);
         self.tell_addresses();
-        true
+    }
+
+    /// Whether a member that was to be removed says that it has been.
+    pub(super) fn has_left(&mut self, member: usize) -> bool {
+        let process = self.cluster.process(member);
+        self.leaving.contains(&member)
+            && process.is_ok_and(|process| process.output().contains(REMOVED))
+    }
+
+    /// Notes the removals that were carried out after all.
+    pub(super) fn see_who_left(&mut self) {
+        for member in self.leaving.clone() {
+            if self.has_left(member) {
+                self.note_removal(member);
+            }
+        }
+    }
+
+    /// The same once all faults are over, by asking the others: a member that is down, or
+    /// was cut off, has not heard of its removal.
+    pub(super) async fn settle_leaving(&mut self) -> Result<()> {
+        self.see_who_left();
+        for member in self.leaving.clone() {
+            let url = self.cluster.member(member)?.peer_url();
+            for through in self.others(member) {
+                if let Ok(Ok(listed)) = timeout(CALL_DEADLINE, self.cluster.members(through)).await
+                {
+                    if !listed.iter().any(|listed| listed.peer_urls.contains(&url)) {
+                        self.note_removal(member);
+                    }
+                    break;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Adds a member and starts it.
@@ -159,5 +203,42 @@ impl Nemesis {
             return Some("removed before".to_owned());
         }
         self.remove(added).await.then(|| "removed".to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::super::tests::of;
+    use crate::{
+        cluster::{Cluster, Options},
+        wait,
+    };
+
+    /// Soak seed 640067.
+    #[tokio::test]
+    async fn a_removal_without_an_answer_may_be_carried_out() {
+        let mut nemesis = of(Cluster::start(Options::new(5)).await.unwrap());
+        let (stays, ends, is_down) = (2, 3, 4);
+        for member in [stays, ends, is_down] {
+            assert_eq!(nemesis.remove(member).now_or_never(), None);
+        }
+        nemesis.cluster.kill(is_down).unwrap();
+        for member in [is_down, ends] {
+            nemesis.cluster.remove_member(0, member).await.unwrap();
+        }
+        let process = nemesis.cluster.process(ends).unwrap();
+        process.wait_ended(wait::DEADLINE).await.unwrap();
+        nemesis.note_crash(ends);
+        nemesis.run(&[]).await.unwrap();
+        nemesis.recovered(wait::DEADLINE).await.unwrap();
+        assert_eq!(nemesis.problems, Vec::<String>::new());
+        assert_eq!(nemesis.removed, [ends, is_down].into());
+
+        // Any other end is still a crash.
+        nemesis.cluster.process(stays).unwrap().kill().unwrap();
+        nemesis.note_crash(stays);
+        assert_eq!(nemesis.problems.len(), 1);
     }
 }

@@ -22,7 +22,6 @@ mod span;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
     sync::Arc,
     time::Duration,
 };
@@ -125,6 +124,8 @@ pub struct Nemesis {
     removed: BTreeSet<usize>,
     /// Members that may have been added, without a process.
     doubtful: BTreeSet<usize>,
+    /// Members whose removal got no answer: it may be carried out at any time.
+    leaving: BTreeSet<usize>,
     /// When the last member was added.
     added_at: Option<Instant>,
     /// Members without a vote: they do not serve.
@@ -161,6 +162,7 @@ impl Nemesis {
             addresses,
             removed: BTreeSet::new(),
             doubtful: BTreeSet::new(),
+            leaving: BTreeSet::new(),
             added_at: None,
             learners: BTreeSet::new(),
             holds: Holds::default(),
@@ -181,6 +183,7 @@ impl Nemesis {
         for (at, moment, position) in moments(plan) {
             sleep_until(started + at).await;
             let began = Instant::now();
+            self.see_who_left();
             match (moment, plan.get(position)) {
                 (Moment::Begin, Some(planned)) => self.begin(position, *planned).await?,
                 (Moment::Step(step), _) => self.step(position, step).await?,
@@ -322,6 +325,7 @@ impl Nemesis {
 
     /// What others than the faults have to be done before the end.
     async fn settle(&mut self) -> Result<()> {
+        self.settle_leaving().await?;
         self.settle_excused().await?;
         if !self.forget_doubtful().await {
             let names = format!("{:?}", self.doubtful);
@@ -354,21 +358,6 @@ impl Nemesis {
             ready.await.map_err(late)??;
         }
         Ok(())
-    }
-
-    /// Names and logs of all members.
-    #[must_use]
-    pub fn logs(&self) -> Vec<(String, String)> {
-        let members = 0..self.cluster.members_count();
-        let members = members.filter_map(|member| self.cluster.member(member).ok());
-        let log = |member: &Member| {
-            let log = fs::read(&member.log).unwrap_or_default();
-            (
-                member.name.clone(),
-                String::from_utf8_lossy(&log).into_owned(),
-            )
-        };
-        members.map(log).collect()
     }
 
     /// Whether a member has a reason to end by itself.
@@ -425,8 +414,12 @@ mod tests {
     /// One for a cluster without members.
     fn of_nobody() -> Nemesis {
         let options = Options::new(0).binary(Some("none".into()));
+        of(Cluster::prepare(options).unwrap())
+    }
+
+    pub(super) fn of(cluster: Cluster) -> Nemesis {
         Nemesis::new(
-            Cluster::prepare(options).unwrap(),
+            cluster,
             Means::default(),
             Arc::default(),
             Told::new(0),

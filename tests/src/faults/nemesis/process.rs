@@ -110,7 +110,7 @@ impl Nemesis {
     /// Notes that a member has ended by itself without a reason, before it is started anew
     /// or replaced. One that was added may have given up joining.
     pub(super) fn note_crash(&mut self, member: usize) {
-        let may_end = self.may_end(member);
+        let may_end = self.may_end(member) || self.has_left(member);
         let is_founder = member < self.means.members_count;
         let Ok(process) = self.cluster.process(member) else {
             return;

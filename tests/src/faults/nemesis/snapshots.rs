@@ -101,7 +101,7 @@ impl Nemesis {
 
     fn snapshots_count(&self) -> usize {
         let says = |line: &str| SENDING.iter().any(|text| line.contains(text));
-        let logs = self.logs();
+        let logs = self.cluster.logs();
         let lines = logs.iter().flat_map(|(_, log)| log.lines());
         lines.filter(|line| says(line)).count()
     }

@@ -18,6 +18,7 @@ use crate::checker::{
     replay::{self, Log},
     watch,
 };
+use crate::process::PANIC_MARKS;
 
 /// How long after its time a lease may be seen: a look every half second, a proposal,
 /// and a machine that has other things to do.
@@ -104,7 +105,7 @@ pub fn judge(seen: &Seen, recorder: &Recorder) -> Verdict {
 /// Lines in which a member says that it panicked.
 #[must_use]
 pub fn panics(logs: &[(String, String)]) -> Vec<String> {
-    saying(logs, &["panicked at", "panic:", r#""level":"panic""#])
+    saying(logs, &PANIC_MARKS)
 }
 
 /// Lines in which a member says that states differ, unless files were damaged on purpose:
