@@ -109,6 +109,13 @@ async fn strike_steadily(lab: &mut Lab, case: &Case, member: usize) -> Result<Du
 
 async fn start(lab: &mut Lab, case: &Case) -> Result<Played> {
     let member = lab.next_member();
+    // A start has a state to open only after the first checkpoint.
+    let current = lab
+        .cluster
+        .member(member)?
+        .data
+        .join("member/backend/CURRENT");
+    wait::until_true("a checkpoint", wait::DEADLINE, || current.exists()).await?;
     let prelude = PRELUDES.iter().find(|(point, _)| *point == case.point.name);
     if let Some((point, _)) = prelude.and_then(|(_, before)| quoin_failpoint::find(before)) {
         let before = Case {

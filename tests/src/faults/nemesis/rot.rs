@@ -248,7 +248,37 @@ fn flip(bytes: &mut [u8], places: impl IntoIterator<Item = usize>) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use quoin_proto::etcdserverpb::PutRequest;
+
+    use super::{super::tests::of, *};
+    use crate::cluster::{Cluster, Options};
+
+    /// Soak seed 91053.
+    #[tokio::test]
+    async fn damage_that_nobody_has_read_is_found_before_the_round_is_judged() {
+        const VALUE: &[u8] = b"a value that no client asks for again";
+        let mut cluster = Cluster::start(Options::new(3)).await.unwrap();
+        let put = PutRequest {
+            key: "unread".into(),
+            value: VALUE.into(),
+            ..PutRequest::default()
+        };
+        cluster.kv(2).unwrap().put(put).await.unwrap();
+        cluster.terminate(2).await.unwrap();
+        for path in files_under(&cluster.member(2).unwrap().data.join("member/backend")) {
+            let mut bytes = fs::read(&path).unwrap();
+            let places = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(VALUE));
+            let places: Vec<_> = places.collect();
+            flip(&mut bytes, places);
+            fs::write(path, bytes).unwrap();
+        }
+        cluster.start_member(2).unwrap();
+        cluster.wait_ready().await.unwrap();
+        let mut nemesis = of(cluster);
+        nemesis.rot.suspects.extend([1, 2]);
+        nemesis.settle_rot().await.unwrap();
+        assert_eq!(nemesis.at_hand(), [0, 1, 3]);
+    }
 
     #[test]
     fn a_log_loses_one_bit_and_a_store_one_in_each_page() {
