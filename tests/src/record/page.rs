@@ -72,9 +72,14 @@ const TOTALS: [Total; 14] = [
         |it| it.violations,
         1,
     ),
-    ("failpoint runs", Verb::Failpoints, |it| it.rounds, 1),
     (
-        "failpoint runs with violations",
+        "failpoint cases",
+        Verb::Failpoints,
+        |it| it.failpoints.values().sum::<u64>() + it.violations,
+        1,
+    ),
+    (
+        "failpoint cases that failed",
         Verb::Failpoints,
         |it| it.violations,
         1,
