@@ -8,6 +8,8 @@ use quoin_tests::simulation::{Outcome, Plant, Settings, run_apart};
 
 /// A seed in which a member is started on a log with a misdirected write.
 const MISDIRECTED: u64 = 24;
+/// A seed in which the last put waits at a member whose disk hangs.
+const LATE_PUT: u64 = 140_040_528;
 
 fn run(seed: u64, settings: &Settings) -> Outcome {
     run_apart(Path::new(env!("CARGO_BIN_EXE_faults")), seed, settings).unwrap()
@@ -61,6 +63,11 @@ fn a_cluster_goes_on_without_a_member_that_refuses_a_misdirected_write() {
     assert_eq!(outcome.violation, None);
     let count = |kind| outcome.by_kind.get(kind).copied();
     assert_eq!([count("misdirect"), count("lost")], [Some(1); 2]);
+}
+
+#[test]
+fn a_put_that_is_under_way_when_clients_end_is_in_the_history() {
+    assert_eq!(run(LATE_PUT, &Settings::default()).violation, None);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::Plant;
@@ -26,6 +27,8 @@ use crate::checker::operation::{Key, Operation};
 pub(super) struct Clients {
     runtime: Runtime,
     clock: Instant,
+    /// Those who read, write or hold leases. They note an operation when it is over.
+    askers: Vec<JoinHandle<()>>,
     pub(super) shared: Arc<Shared>,
 }
 
@@ -106,13 +109,15 @@ impl Clients {
         });
         let pause_max = random.between(20, 600);
         let weight_max = random.pick(&[1, 200, 3000]).unwrap_or(1);
+        let mut askers = Vec::new();
         for client in 0..random.between(2, 5) {
             let client = u32::try_from(client).unwrap_or(0);
             let shared = Arc::clone(&shared);
-            runtime.spawn(Asker::new(client, shared, random.fork(), pause_max, weight_max).run());
+            let asker = Asker::new(client, shared, random.fork(), pause_max, weight_max);
+            askers.push(runtime.spawn(asker.run()));
         }
         for _ in 0..random.between(1, 3) {
-            runtime.spawn(Holder::new(Arc::clone(&shared), random.fork()).run());
+            askers.push(runtime.spawn(Holder::new(Arc::clone(&shared), random.fork()).run()));
         }
         for _ in 0..random.between(1, 3) {
             shared.watching.fetch_add(1, Ordering::Relaxed);
@@ -121,6 +126,7 @@ impl Clients {
         Ok(Self {
             runtime,
             clock,
+            askers,
             shared,
         })
     }
@@ -145,6 +151,11 @@ impl Clients {
             count(&self.shared.writes_count),
             count(&self.shared.reads_count),
         )
+    }
+
+    /// Whether all but the watchers have ended, so that the history is whole.
+    pub(super) fn have_asked(&self) -> bool {
+        self.askers.iter().all(JoinHandle::is_finished)
     }
 
     /// Whether all watches were told everything up to `revision`.

@@ -74,3 +74,23 @@ fn a_leader_that_finds_its_removal_half_done_makes_no_other_change() {
         pester(&mut world, leader);
     }
 }
+
+/// Seed 140040528: a run was judged while a client still waited for the answer to a put, which
+/// was therefore in the store and not in the history.
+#[test]
+fn a_settled_run_has_all_that_its_clients_will_ever_tell() {
+    let told = |world: &World| {
+        let shared = &world.clients.shared;
+        (shared.history.lock().len(), shared.leases.lock().len())
+    };
+    for mut world in (0..8).map(led) {
+        world.clients.end();
+        // Outside of a process of its own, leases go by the real clock and may outlive the test.
+        let is_over = |world: &World| world.is_settled() || world.clients.have_asked();
+        assert!(world.run_until(DEADLINE, is_over));
+        let when_settled = told(&world);
+        world.run_until(world.record.now() + 4000, |_| false);
+        assert_eq!(world.record.violation(), None);
+        assert_eq!(told(&world), when_settled);
+    }
+}

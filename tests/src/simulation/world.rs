@@ -31,7 +31,7 @@ pub(super) struct World {
     pub(super) network: Network,
     pub(super) around: Surroundings,
     pub(super) members: BTreeMap<u64, SimulatedMember>,
-    clients: Clients,
+    pub(super) clients: Clients,
     pub(super) random: Random,
     pub(super) kinds: Kinds,
     /// Milliseconds of a step.
@@ -318,8 +318,8 @@ impl World {
     }
 
     /// Every member that belongs to the cluster and is not lost is where the newest is, no
-    /// lease lives, and all watches were told.
-    fn is_settled(&self) -> bool {
+    /// lease lives, no client is in the midst of anything, and all watches were told.
+    pub(super) fn is_settled(&self) -> bool {
         let Some(node) = self.leader().and_then(SimulatedMember::node) else {
             return false;
         };
@@ -334,7 +334,7 @@ impl World {
                 .is_some_and(|running| running.position() == newest && running.leases().is_empty())
         });
         let last = self.oracle.changes(Changes::last_revision);
-        are_equal && self.clients.have_watched(last)
+        are_equal && self.clients.have_asked() && self.clients.have_watched(last)
     }
 
     fn unsettled(&self) -> String {
@@ -345,6 +345,8 @@ impl World {
             text.push_str(&format!(" {}: {status:?}, leases {leases:?};", member.id));
         }
         let last = self.oracle.changes(Changes::last_revision);
+        let is_asked = self.clients.have_asked();
+        text.push_str(&format!(" clients are done: {is_asked};"));
         let is_watched = self.clients.have_watched(last);
         text.push_str(&format!(" watches are at the end: {is_watched}"));
         text
@@ -409,7 +411,7 @@ const FORGET_EVERY: u64 = 1000;
 const CALM_MIN: u64 = 3000;
 /// Milliseconds without trouble within which everything must be well again.
 const RECOVERY_MAX: u64 = 60_000;
-/// Milliseconds for what clients still wait for.
+/// Milliseconds that pass at least between the end of the clients and the verdict.
 const LAST_ANSWERS: u64 = 3500;
 /// One seed in so many is judged by search as well, which takes its time.
 const SEARCHED_SEEDS: u64 = 8;
