@@ -29,8 +29,8 @@ del) rest=; for one in $live; do [ "$one" = "$pid" ] || rest="$rest $one"; done;
 esac; done
 [ -z "$live" ] || kill -9 $live 2>/dev/null"#;
 
-/// What marks a panic in a log: Rust's own line, Go's, and the one of Quoin's panic hook.
-pub const PANIC_MARKS: [&str; 3] = ["panicked at", "panic:", r#""level":"panic""#];
+/// What marks a panic in a log: Rust's word for it, Go's, and the level of Quoin's panic hook.
+pub const PANIC_MARKS: [&str; 3] = ["panicked", "panic:", r#""level":"panic""#];
 
 /// A running or ended child.
 #[derive(Debug)]
