@@ -111,13 +111,21 @@ impl Cluster {
     /// The cluster has no such member.
     pub async fn member_id(&self, through: usize, position: usize) -> Result<u64> {
         let url = self.member(position)?.peer_url();
+        let id = self.listed_id(through, position).await?;
+        id.ok_or_else(|| Error::malformed("cluster", format!("no member at {url}")))
+    }
+
+    /// The id of a member, if the one at `through` lists it.
+    ///
+    /// # Errors
+    /// The call fails.
+    pub async fn listed_id(&self, through: usize, position: usize) -> Result<Option<u64>> {
+        let url = self.member(position)?.peer_url();
         let members = self.members(through).await?;
         let found = members
             .iter()
             .find(|member| member.peer_urls.contains(&url));
-        found
-            .map(|member| member.id)
-            .ok_or_else(|| Error::malformed("cluster", format!("no member at {url}")))
+        Ok(found.map(|member| member.id))
     }
 
     fn client(&self, position: usize) -> result::Result<ClusterClient<Channel>, Status> {

@@ -90,21 +90,24 @@ impl Nemesis {
 
     /// The same once all faults are over, by asking the others: a member that is down, or
     /// was cut off, has not heard of its removal.
-    pub(super) async fn settle_leaving(&mut self) -> Result<()> {
+    pub(super) async fn settle_leaving(&mut self) {
         self.see_who_left();
         for member in self.leaving.clone() {
-            let url = self.cluster.member(member)?.peer_url();
-            for through in self.others(member) {
-                if let Ok(Ok(listed)) = timeout(CALL_DEADLINE, self.cluster.members(through)).await
-                {
-                    if !listed.iter().any(|listed| listed.peer_urls.contains(&url)) {
-                        self.note_removal(member);
-                    }
-                    break;
-                }
+            if self.is_unlisted(member).await {
+                self.note_removal(member);
             }
         }
-        Ok(())
+    }
+
+    /// Whether the first of the others that answers does not list a member.
+    async fn is_unlisted(&self, member: usize) -> bool {
+        for through in self.others(member) {
+            let listed = self.cluster.listed_id(through, member);
+            if let Ok(Ok(id)) = timeout(CALL_DEADLINE, listed).await {
+                return id.is_none();
+            }
+        }
+        false
     }
 
     /// Adds a member and starts it.
@@ -135,9 +138,7 @@ impl Nemesis {
                 break;
             };
             let forgotten = async {
-                let url = self.cluster.member(member)?.peer_url();
-                let listed = self.cluster.members(through).await?;
-                if listed.iter().any(|listed| listed.peer_urls.contains(&url)) {
+                if self.cluster.listed_id(through, member).await?.is_some() {
                     self.cluster.remove_member(through, member).await?;
                 }
                 Result::Ok(())

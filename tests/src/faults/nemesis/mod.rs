@@ -325,7 +325,7 @@ impl Nemesis {
 
     /// What others than the faults have to be done before the end.
     async fn settle(&mut self) -> Result<()> {
-        self.settle_leaving().await?;
+        self.settle_leaving().await;
         self.settle_excused().await?;
         if !self.forget_doubtful().await {
             let names = format!("{:?}", self.doubtful);
