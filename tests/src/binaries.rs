@@ -52,10 +52,14 @@ pub fn interpose() -> Result<PathBuf> {
 }
 
 /// Whether a server was built with failpoints: only then their names are in its binary.
+/// A bare name is looked up in `PATH`, as it is when the server is started.
 #[must_use]
 pub fn has_failpoints(server: &Path) -> bool {
     let name = b"apply-before-commit";
-    let binary = fs::read(server).unwrap_or_default();
+    let is_bare = server.parent() == Some(Path::new(""));
+    let folders = env::var_os("PATH").filter(|_| is_bare).unwrap_or_default();
+    let binary = env::split_paths(&folders).find_map(|folder| fs::read(folder.join(server)).ok());
+    let binary = binary.unwrap_or_default();
     binary.windows(name.len()).any(|bytes| bytes == name)
 }
 
