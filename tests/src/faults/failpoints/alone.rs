@@ -1,4 +1,4 @@
-//! Members that are made anew or left alone: a cluster for each case.
+//! Members that are made anew or left alone: a cluster for each case, which is left in `own`.
 
 use std::{
     path::Path,
@@ -28,27 +28,27 @@ fn armed(case: &Case) -> [(&'static str, String); 1] {
 }
 
 /// A member starts for the first time, and is written to.
-pub(super) async fn founding(case: &Case) -> Result<Played> {
+pub(super) async fn founding(own: &mut Option<Cluster>, case: &Case) -> Result<Played> {
     let options = Options::new(1).flags(FLAGS);
     let options = options.flags([format!("--wal-segment-bytes={}", 4 << 20)]);
-    let mut cluster = Cluster::prepare(options)?;
+    let cluster = own.insert(Cluster::prepare(options)?);
     let began = Instant::now();
     cluster.start_member_with(0, &armed(case))?;
     let mut counters = Counters::start(&cluster.urls(), VALUE_BYTES);
-    wait_struck(&mut cluster, 0, case, began).await?;
+    wait_struck(cluster, 0, case, began).await?;
     let struck_after = began.elapsed();
     if case.deed == Deed::Kill {
         cluster.process(0)?.wait_ended(wait::DEADLINE).await?;
     }
     let healed = Instant::now();
-    serve_again(&mut cluster, 0).await?;
+    serve_again(cluster, 0).await?;
     let recovery = healed.elapsed();
     counters.wait_acknowledged(12).await?;
     counters.stop().await;
     // And so it stays.
     cluster.kill(0)?;
-    serve_again(&mut cluster, 0).await?;
-    kept(counters.broken_promises(&cluster, 0).await?)?;
+    serve_again(cluster, 0).await?;
+    kept(counters.broken_promises(cluster, 0).await?)?;
     Ok(Played {
         struck_after,
         recovery,
@@ -56,27 +56,27 @@ pub(super) async fn founding(case: &Case) -> Result<Played> {
 }
 
 /// A member of three that lost the others goes on alone.
-pub(super) async fn force(case: &Case) -> Result<Played> {
-    let mut cluster = Cluster::start(Options::new(3).flags(FLAGS)).await?;
-    put(&cluster, 0, "early").await?;
+pub(super) async fn force(own: &mut Option<Cluster>, case: &Case) -> Result<Played> {
+    let cluster = own.insert(Cluster::start(Options::new(3).flags(FLAGS)).await?);
+    put(cluster, 0, "early").await?;
     cluster.kill_all()?;
     cluster.set_flags(0, &["--force-new-cluster"])?;
     let began = Instant::now();
     cluster.start_member_with(0, &armed(case))?;
-    wait_struck(&mut cluster, 0, case, began).await?;
+    wait_struck(cluster, 0, case, began).await?;
     let struck_after = began.elapsed();
     if case.deed != Deed::Delay {
         cluster.process(0)?.wait_ended(wait::DEADLINE).await?;
     }
     let healed = Instant::now();
-    serve_again(&mut cluster, 0).await?;
+    serve_again(cluster, 0).await?;
     let recovery = healed.elapsed();
     let members = cluster.members(0).await?.len();
-    if members != 1 || !has(&cluster, 0, "early").await? {
+    if members != 1 || !has(cluster, 0, "early").await? {
         let text = format!("{members} members, or what was acknowledged is gone");
         return Err(Error::malformed("--force-new-cluster", text));
     }
-    put(&cluster, 0, "late").await?;
+    put(cluster, 0, "late").await?;
     Ok(Played {
         struck_after,
         recovery,
@@ -84,10 +84,10 @@ pub(super) async fn force(case: &Case) -> Result<Played> {
 }
 
 /// A directory is made from a snapshot file, and a member started on it.
-pub(super) async fn offline(case: &Case) -> Result<Played> {
+pub(super) async fn offline(own: &mut Option<Cluster>, case: &Case) -> Result<Played> {
     let source = Cluster::start(Options::new(1)).await?;
     put(&source, 0, "kept").await?;
-    let mut made = Cluster::prepare(Options::new(1))?;
+    let made = own.insert(Cluster::prepare(Options::new(1))?);
     let file = made.member(0)?.log.with_extension("snapshot");
     let file = file.display().to_string();
     let endpoint = format!("--endpoints={}", source.url(0));
@@ -120,12 +120,12 @@ pub(super) async fn offline(case: &Case) -> Result<Played> {
             return Err(Error::malformed("snapshot restore, once more", text));
         }
     }
-    serve_again(&mut made, 0).await?;
+    serve_again(made, 0).await?;
     let recovery = healed.elapsed();
-    if !has(&made, 0, "kept").await? {
+    if !has(made, 0, "kept").await? {
         return Err(Error::malformed("snapshot restore", "the key is gone"));
     }
-    put(&made, 0, "late").await?;
+    put(made, 0, "late").await?;
     Ok(Played {
         struck_after,
         recovery,

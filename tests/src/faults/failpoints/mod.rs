@@ -64,15 +64,17 @@ pub async fn run(cases: &[Case], engine: &str, mut told: impl FnMut(&Outcome)) -
             Some(lab) => Ok(lab),
             None => Lab::open(3, engine).await,
         };
+        let mut own = None;
         let played = match opened {
-            Ok(mut open) => match scenes::play(&mut open, case).await {
+            Ok(mut open) => match scenes::play(&mut open, &mut own, case).await {
                 Ok(played) => {
                     lab = Some(open);
                     Ok(played)
                 }
                 // What went wrong must not count against the next one.
                 Err(error) => {
-                    let kept = open.cluster.keep().unwrap_or_default();
+                    let cluster = own.as_mut().unwrap_or(&mut open.cluster);
+                    let kept = cluster.keep().unwrap_or_default();
                     Err(format!("{error}; logs and data: {}", kept.display()))
                 }
             },

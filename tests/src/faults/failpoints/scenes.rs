@@ -7,7 +7,7 @@ use super::{
     lab::{Lab, Played, STRIKE_DEADLINE, never},
     stirs,
 };
-use crate::{Result, wait};
+use crate::{Result, cluster::Cluster, wait};
 
 /// A situation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,7 +77,8 @@ const PRELUDES: [(&str, &str); 2] = [
 ];
 
 /// Plays one case; the lab is for the scenes with three members.
-pub(super) async fn play(lab: &mut Lab, case: &Case) -> Result<Played> {
+/// A scene that needs another cluster than that of the lab leaves it in `own`.
+pub(super) async fn play(lab: &mut Lab, own: &mut Option<Cluster>, case: &Case) -> Result<Played> {
     match scene_of(case.point.name) {
         Scene::Steady => steady(lab, case).await,
         Scene::Start => start(lab, case).await,
@@ -86,9 +87,9 @@ pub(super) async fn play(lab: &mut Lab, case: &Case) -> Result<Played> {
         Scene::Receiver => receiver(lab, case).await,
         Scene::Membership => super::churn::membership(lab, case).await,
         Scene::Repair => super::repair::repair(lab, case).await,
-        Scene::Founding => super::alone::founding(case).await,
-        Scene::Force => super::alone::force(case).await,
-        Scene::Offline => super::alone::offline(case).await,
+        Scene::Founding => super::alone::founding(own, case).await,
+        Scene::Force => super::alone::force(own, case).await,
+        Scene::Offline => super::alone::offline(own, case).await,
     }
 }
 
