@@ -21,6 +21,7 @@ mod soak;
 mod system;
 mod target;
 mod totals;
+mod watchdog;
 
 use std::process::ExitCode;
 

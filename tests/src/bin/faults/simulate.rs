@@ -11,7 +11,7 @@ use quoin_tests::record::{RecordTo, Verb};
 use quoin_tests::simulation::{Outcome, Plant, Settings, process, run, run_apart};
 
 use crate::seeds::Many;
-use crate::system;
+use crate::watchdog;
 
 /// Which seeds.
 #[derive(Debug, Args)]
@@ -80,7 +80,7 @@ impl One {
     /// Runs the seed in this process and prints what it was as JSON.
     #[expect(clippy::print_stdout, reason = "its output is what it is for")]
     pub(crate) fn run(self) -> Fallible<ExitCode> {
-        system::watch_over();
+        watchdog::start();
         process::begin(self.seed);
         let outcome = run(self.seed, &self.options.into())?;
         println!("{}", serde_json::to_string(&outcome)?);

@@ -74,16 +74,3 @@ fn parts(time: Duration) -> (i64, i64) {
     let seconds = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
     (seconds, i64::from(time.subsec_nanos()))
 }
-
-/// Ends the process if it does not end by itself.
-pub(crate) fn watch_over() {
-    std::thread::spawn(|| {
-        std::thread::sleep(LIMIT);
-        std::process::exit(HUNG);
-    });
-}
-
-/// Real time for one seed.
-const LIMIT: Duration = Duration::from_secs(600);
-/// Exit status of a process that hung.
-const HUNG: i32 = 86;
