@@ -7,7 +7,9 @@
 //! same flags, with `QUOIN_SERVER`.
 
 use std::{
-    env, fs,
+    env,
+    ffi::OsStr,
+    fs,
     path::{Path, PathBuf},
     process::Command,
     sync::OnceLock,
@@ -56,11 +58,17 @@ pub fn interpose() -> Result<PathBuf> {
 #[must_use]
 pub fn has_failpoints(server: &Path) -> bool {
     let name = b"apply-before-commit";
-    let is_bare = server.parent() == Some(Path::new(""));
-    let folders = env::var_os("PATH").filter(|_| is_bare).unwrap_or_default();
-    let binary = env::split_paths(&folders).find_map(|folder| fs::read(folder.join(server)).ok());
-    let binary = binary.unwrap_or_default();
+    let folders = env::var_os("PATH").unwrap_or_default();
+    let binary = read_program(server, &folders).unwrap_or_default();
     binary.windows(name.len()).any(|bytes| bytes == name)
+}
+
+/// The bytes of a program; `folders` is a list like `PATH`.
+fn read_program(program: &Path, folders: &OsStr) -> Option<Vec<u8>> {
+    if program.parent() != Some(Path::new("")) {
+        return fs::read(program).ok();
+    }
+    env::split_paths(folders).find_map(|folder| fs::read(folder.join(program)).ok())
 }
 
 fn folder() -> Result<PathBuf> {
@@ -82,18 +90,22 @@ fn locate() -> Result<PathBuf> {
     Ok(folder.to_owned())
 }
 
-/// Runs cargo for the profile whose output folder is `folder`.
+/// Builds what is under test, in the profile whose output folder is `folder`.
 fn build(folder: &Path) -> Result<()> {
     let lock = fs::File::create(folder.join(".quoin-tests.lock"));
     let lock = lock.map_err(Error::io("build lock"))?;
     flock(&lock, FlockOperation::LockExclusive)
         .map_err(|error| Error::io("build lock")(error.into()))?;
+    // `--workspace`, so that features unify as in a plain `cargo build` and dependencies
+    // are not built a second time. Not all of its targets: this crate would be.
+    cargo_build(folder, &["--workspace", "--bin=quoin", "--bin=quoinctl"])?;
+    cargo_build(folder, &["--package=quoin-interpose"])
+}
+
+fn cargo_build(folder: &Path, what: &[&str]) -> Result<()> {
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
-    // The whole workspace, so that features unify as in a plain `cargo build`
-    // and dependencies are not built a second time.
-    let what = ["--workspace", "--bins", "--lib"];
     command
         .args(["build", "--quiet"])
         .args(what)
@@ -111,4 +123,21 @@ fn build(folder: &Path) -> Result<()> {
     Err(Error::Build(
         String::from_utf8_lossy(&output.stderr).into_owned(),
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_bare_name_is_looked_up() {
+        let folder = tempfile::tempdir().unwrap();
+        let program = folder.path().join("program");
+        fs::write(&program, "bytes").unwrap();
+        let folders = env::join_paths([&folder.path().join("none"), folder.path()]).unwrap();
+        let read = |program: &Path| read_program(program, &folders);
+        assert_eq!(read(Path::new("program")).unwrap(), b"bytes");
+        assert_eq!(read(&program).unwrap(), b"bytes");
+        assert_eq!(read(Path::new("./program")), None);
+    }
 }
