@@ -24,7 +24,8 @@ async fn members_survive_what_happens_at_failpoints() {
         let (name, deed) = (case.point.name, case.deed);
         assert!(
             played.is_ok(),
-            "{case}: {played:?}; again: faults failpoints --points {name} --deeds {deed}"
+            "{case}: {played:?}; again: \
+             faults failpoints --engine sled --points {name} --deeds {deed}"
         );
     }
 }

@@ -1,6 +1,7 @@
-//! Members that are made anew or left alone: a cluster for each case, which is left in `own`.
+//! Members that are made anew or left alone: a cluster for each case.
 
 use std::{
+    fs,
     path::Path,
     process::Stdio,
     time::{Duration, Instant},
@@ -23,15 +24,43 @@ use crate::{
 /// Values that fill the first segment soon.
 const VALUE_BYTES: usize = 64 << 10;
 
+/// The cluster of one case. It outlives the scene, so that it can be kept if that fails.
+pub(super) struct OwnCluster {
+    engine_flag: String,
+    /// The one that was made last.
+    pub(super) cluster: Option<Cluster>,
+}
+
+impl OwnCluster {
+    pub(super) fn new(engine: &str) -> Self {
+        Self {
+            engine_flag: format!("--backend-engine={engine}"),
+            cluster: None,
+        }
+    }
+
+    fn prepare(&mut self, options: Options) -> Result<&mut Cluster> {
+        let cluster = Cluster::prepare(options.flags([&self.engine_flag]))?;
+        Ok(self.cluster.insert(cluster))
+    }
+
+    async fn start(&mut self, options: Options) -> Result<&mut Cluster> {
+        let cluster = self.prepare(options)?;
+        cluster.start_all()?;
+        cluster.wait_ready().await?;
+        Ok(cluster)
+    }
+}
+
 fn armed(case: &Case) -> [(&'static str, String); 1] {
     [(quoin_failpoint::VARIABLE, case.variable())]
 }
 
 /// A member starts for the first time, and is written to.
-pub(super) async fn founding(own: &mut Option<Cluster>, case: &Case) -> Result<Played> {
+pub(super) async fn founding(own: &mut OwnCluster, case: &Case) -> Result<Played> {
     let options = Options::new(1).flags(FLAGS);
     let options = options.flags([format!("--wal-segment-bytes={}", 4 << 20)]);
-    let cluster = own.insert(Cluster::prepare(options)?);
+    let cluster = own.prepare(options)?;
     let began = Instant::now();
     cluster.start_member_with(0, &armed(case))?;
     let mut counters = Counters::start(&cluster.urls(), VALUE_BYTES);
@@ -56,8 +85,8 @@ pub(super) async fn founding(own: &mut Option<Cluster>, case: &Case) -> Result<P
 }
 
 /// A member of three that lost the others goes on alone.
-pub(super) async fn force(own: &mut Option<Cluster>, case: &Case) -> Result<Played> {
-    let cluster = own.insert(Cluster::start(Options::new(3).flags(FLAGS)).await?);
+pub(super) async fn force(own: &mut OwnCluster, case: &Case) -> Result<Played> {
+    let cluster = own.start(Options::new(3).flags(FLAGS)).await?;
     put(cluster, 0, "early").await?;
     cluster.kill_all()?;
     cluster.set_flags(0, &["--force-new-cluster"])?;
@@ -84,20 +113,14 @@ pub(super) async fn force(own: &mut Option<Cluster>, case: &Case) -> Result<Play
 }
 
 /// A directory is made from a snapshot file, and a member started on it.
-pub(super) async fn offline(own: &mut Option<Cluster>, case: &Case) -> Result<Played> {
-    let source = Cluster::start(Options::new(1)).await?;
-    put(&source, 0, "kept").await?;
-    let made = own.insert(Cluster::prepare(Options::new(1))?);
-    let file = made.member(0)?.log.with_extension("snapshot");
-    let file = file.display().to_string();
-    let endpoint = format!("--endpoints={}", source.url(0));
-    let (saved, text) = quoinctl(&["snapshot", "save", &file, &endpoint], &[]).await?;
-    if !saved {
-        return Err(Error::malformed("snapshot save", text));
-    }
-    drop(source);
+pub(super) async fn offline(own: &mut OwnCluster, case: &Case) -> Result<Played> {
+    let snapshot = saved_snapshot(own).await?;
+    let engine_flag = own.engine_flag.clone();
+    let made = own.prepare(Options::new(1))?;
+    let file = snapshot_path(made)?;
+    fs::write(&file, snapshot).map_err(Error::io("snapshot file"))?;
     let flags = made.founding_flags(0)?;
-    let mut line = vec!["snapshot", "restore", file.as_str()];
+    let mut line = vec!["snapshot", "restore", &file, &engine_flag];
     line.extend(flags.iter().map(String::as_str));
     let began = Instant::now();
     let (is_done, text) = quoinctl(&line, &armed(case)).await?;
@@ -130,6 +153,24 @@ pub(super) async fn offline(own: &mut Option<Cluster>, case: &Case) -> Result<Pl
         struck_after,
         recovery,
     })
+}
+
+/// The snapshot file of a store with the key `kept`.
+async fn saved_snapshot(own: &mut OwnCluster) -> Result<Vec<u8>> {
+    let source = own.start(Options::new(1)).await?;
+    put(source, 0, "kept").await?;
+    let file = snapshot_path(source)?;
+    let endpoint = format!("--endpoints={}", source.url(0));
+    let (saved, text) = quoinctl(&["snapshot", "save", &file, &endpoint], &[]).await?;
+    if !saved {
+        return Err(Error::malformed("snapshot save", text));
+    }
+    fs::read(file).map_err(Error::io("snapshot file"))
+}
+
+fn snapshot_path(cluster: &Cluster) -> Result<String> {
+    let file = cluster.member(0)?.log.with_extension("snapshot");
+    Ok(file.display().to_string())
 }
 
 /// Whether it succeeded, and what it said on stderr.
@@ -204,4 +245,22 @@ fn kept(broken: Vec<String>) -> Result<()> {
         return Ok(());
     }
     Err(Error::malformed("a member of its own", broken.join("\n")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::faults::failpoints::all_cases;
+
+    #[tokio::test]
+    async fn a_cluster_is_given_the_engine_and_is_there_to_be_kept_if_it_does_not_start() {
+        let case = all_cases()[0];
+        let [mut forced, mut restored] = ["unheard-of"; 2].map(OwnCluster::new);
+        force(&mut forced, &case).await.unwrap_err();
+        offline(&mut restored, &case).await.unwrap_err();
+        for own in [forced, restored] {
+            let logs = format!("{:?}", own.cluster.unwrap().logs());
+            assert!(logs.contains("unheard-of"), "{logs}");
+        }
+    }
 }

@@ -22,6 +22,7 @@ pub(super) use deed::{arm, disarm};
 pub use lab::Played;
 pub use scenes::{Scene, scene_of};
 
+use alone::OwnCluster;
 use lab::Lab;
 
 /// What came of a case.
@@ -64,7 +65,7 @@ pub async fn run(cases: &[Case], engine: &str, mut told: impl FnMut(&Outcome)) -
             Some(lab) => Ok(lab),
             None => Lab::open(3, engine).await,
         };
-        let mut own = None;
+        let mut own = OwnCluster::new(engine);
         let played = match opened {
             Ok(mut open) => match scenes::play(&mut open, &mut own, case).await {
                 Ok(played) => {
@@ -73,7 +74,7 @@ pub async fn run(cases: &[Case], engine: &str, mut told: impl FnMut(&Outcome)) -
                 }
                 // What went wrong must not count against the next one.
                 Err(error) => {
-                    let cluster = own.as_mut().unwrap_or(&mut open.cluster);
+                    let cluster = own.cluster.as_mut().unwrap_or(&mut open.cluster);
                     let kept = cluster.keep().unwrap_or_default();
                     Err(format!("{error}; logs and data: {}", kept.display()))
                 }

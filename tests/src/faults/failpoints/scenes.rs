@@ -3,11 +3,12 @@
 use std::time::{Duration, Instant};
 
 use super::{
+    alone::OwnCluster,
     deed::{Case, Deed},
     lab::{Lab, Played, STRIKE_DEADLINE, never},
     stirs,
 };
-use crate::{Result, cluster::Cluster, wait};
+use crate::{Result, wait};
 
 /// A situation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,7 +79,7 @@ const PRELUDES: [(&str, &str); 2] = [
 
 /// Plays one case; the lab is for the scenes with three members.
 /// A scene that needs another cluster than that of the lab leaves it in `own`.
-pub(super) async fn play(lab: &mut Lab, own: &mut Option<Cluster>, case: &Case) -> Result<Played> {
+pub(super) async fn play(lab: &mut Lab, own: &mut OwnCluster, case: &Case) -> Result<Played> {
     match scene_of(case.point.name) {
         Scene::Steady => steady(lab, case).await,
         Scene::Start => start(lab, case).await,
