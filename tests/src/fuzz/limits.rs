@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 
 use mimalloc::MiMalloc;
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
 
 use super::{Target, Verdict};
+use crate::simulation::process::cpu_time;
 
 /// The server's allocator, with a count of what is held.
 #[derive(Debug)]
@@ -184,9 +184,7 @@ pub fn watch_over() {
 
 /// Processor time of this process in milliseconds.
 fn processor_time() -> u64 {
-    let time = clock_gettime(ClockId::ProcessCPUTime);
-    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-    seconds * 1000 + u64::try_from(time.tv_nsec).unwrap_or(0) / 1_000_000
+    cpu_time().as_millis() as u64
 }
 
 /// Exit status of a process in which an input hung.

@@ -75,7 +75,8 @@ pub(super) fn panicked() -> Option<String> {
 }
 
 /// Processor time that this process has used.
-pub(super) fn cpu_time() -> Duration {
+#[must_use]
+pub fn cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))

@@ -4,12 +4,11 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use quoin_tests::simulation::process;
-use rustix::time::{ClockId, clock_gettime};
 
 /// Real seconds for one seed.
 const SECONDS_MAX: u32 = 600;
 /// Seconds of processor time in which the simulated clock must move.
-const STANDSTILL_SECONDS_MAX: i64 = 30;
+const STANDSTILL_SECONDS_MAX: u64 = 30;
 /// Exit status of a process that hung.
 const HUNG: i32 = 86;
 
@@ -17,11 +16,11 @@ const HUNG: i32 = 86;
 #[derive(Default)]
 struct Standstill {
     shown: Option<Duration>,
-    since: i64,
+    since: u64,
 }
 
 impl Standstill {
-    fn is_too_long(&mut self, shown: Option<Duration>, cpu_seconds: i64) -> bool {
+    fn is_too_long(&mut self, shown: Option<Duration>, cpu_seconds: u64) -> bool {
         if shown != self.shown {
             (self.shown, self.since) = (shown, cpu_seconds);
         }
@@ -42,8 +41,7 @@ fn wait_until_hung() -> String {
     let mut standstill = Standstill::default();
     for _ in 0..SECONDS_MAX {
         std::thread::sleep(Duration::from_secs(1));
-        let cpu_seconds = clock_gettime(ClockId::ProcessCPUTime).tv_sec;
-        if standstill.is_too_long(process::time(), cpu_seconds) {
+        if standstill.is_too_long(process::time(), process::cpu_time().as_secs()) {
             return format!("a task spins: no step in {STANDSTILL_SECONDS_MAX} s of CPU");
         }
     }
