@@ -1,8 +1,8 @@
 //! What a comparison found, for readers: a page of tables, and plots.
 //!
-//! [`page`] puts the parts in order: [`facts`], [`verdicts`], [`works`],
-//! [`sweep`], [`growth`], [`starts`]. [`series`] has one work's figures over the rounds,
-//! [`text`] writes figures. [`plot`] and [`sweep_plot`] draw with [`svg`].
+//! [`page`] puts the parts in order: `facts`, `verdicts`, `works`,
+//! `sweep`, `growth`, `starts`. [`series`] has one work's figures over the rounds,
+//! `text` writes figures. `plot` and `sweep_plot` draw with `svg`.
 
 pub mod page;
 pub mod series;

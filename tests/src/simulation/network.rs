@@ -3,7 +3,7 @@
 //! Every chunk that a member writes to a connection takes its own time, in order
 //! within the connection, as over TCP; a lost packet is one that comes late. A link
 //! is one direction between two members: cut, it holds everything back, new
-//! connections too. Nothing moves by itself: [`Network::deliver`] is told the time.
+//! connections too. Nothing moves by itself: `Network::deliver` is told the time.
 //!
 //! Wakers and channels are used only after the lock is released, because what they
 //! set free may come back here.

@@ -2,7 +2,7 @@
 //!
 //! Each group of faults is a file here. A fault leaves remedies behind, which are
 //! carried out when it ends and touch nothing that another fault has done: who is
-//! down or stopped is counted ([`holds`]), trouble on wires and loads are lifted one
+//! down or stopped is counted (`holds`), trouble on wires and loads are lifted one
 //! by one. Every fault shows that it had its effect, see [`Span::proof`].
 
 mod excused;
