@@ -9,13 +9,27 @@ use std::time::SystemTime;
 use quoin_failpoint::{PLANTS, POINTS, is_built_in};
 use quoin_tests::binaries;
 #[cfg(debug_assertions)]
-use quoin_tests::faults::failpoints::{all_cases, run, sample};
+use quoin_tests::faults::failpoints::{Deed, all_cases, run, sample};
+
+/// The cases that have failed in a run of the record (docs/faults.md).
+#[cfg(debug_assertions)]
+const FAILED_ONCE: [(&str, Deed); 6] = [
+    ("wal-prepare-before-rename", Deed::Delay),
+    ("wal-open-before-remove", Deed::Kill),
+    ("backend-open-before-remove", Deed::Error),
+    ("backend-open-before-remove", Deed::Delay),
+    ("raft-snapshot-before-install", Deed::Kill),
+    ("raft-repair-before-fetch", Deed::Kill),
+];
 
 #[cfg(debug_assertions)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_survive_what_happens_at_failpoints() {
     let fresh = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
-    let mut cases = sample(all_cases(), 1, 3);
+    let mut cases = all_cases();
+    cases.retain(|case| FAILED_ONCE.contains(&(case.point.name, case.deed)));
+    assert_eq!(cases.len(), FAILED_ONCE.len());
+    cases.extend(sample(all_cases(), 1, 3));
     cases.extend(sample(all_cases(), fresh, 3));
     let outcomes = run(&cases, "sled", |_| {}).await;
     assert_eq!(outcomes.len(), cases.len());

@@ -13,6 +13,7 @@ use quoin_tests::faults::{
     workloads::Workload,
 };
 
+mod engines;
 mod outside;
 mod tokens;
 
