@@ -45,9 +45,9 @@ pub(super) struct Checkpointer {
     pub(super) recycling: Option<Recycling>,
     /// What somebody ordered, beginning with collection and going on to such a move.
     pub(super) defragmentation: Option<Defragmentation>,
-    /// Size of the files right after the last move, in percent of what they held.
+    /// Size of the files right after the last move, in percent of what it wrote.
     pub(super) recycled_percent: u64,
-    /// Set after a failed attempt.
+    /// No move begins by itself while this is set; the thread wakes then and clears it.
     pub(super) recycle_not_before: Option<Instant>,
     /// Set when there was no room to collect in.
     pub(super) collect_not_before: Option<Instant>,

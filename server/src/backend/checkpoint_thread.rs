@@ -56,6 +56,8 @@ enum Task {
     Install(Box<Staged>, InstallWaiter),
     /// A step of giving space back.
     Recycle,
+    /// The pause before another move is over.
+    EndPause,
     Stop(Stop),
 }
 
@@ -244,6 +246,7 @@ impl Checkpointer {
                         .map_err(explained)?;
                     continue;
                 }
+                Task::EndPause => self.recycle_not_before = None,
                 Task::Stop(Stop::AsIs) => return self.abandon_recycling().map_err(explained),
                 Task::Stop(Stop::AfterCheckpoint) => {
                     // The state first: what else fails, it is safe.
@@ -276,6 +279,10 @@ impl Checkpointer {
             if !orders.defragments.is_empty() && !is_defragmenting {
                 return Task::Defragment(std::mem::take(&mut orders.defragments));
             }
+            let now = Instant::now();
+            if self.recycle_not_before.is_some_and(|at| at <= now) {
+                return Task::EndPause;
+            }
             if owes_step {
                 return Task::Recycle;
             }
@@ -283,7 +290,6 @@ impl Checkpointer {
             if is_asked || shared.is_checkpoint_due() {
                 return Task::Checkpoint(std::mem::take(&mut orders.checkpoints));
             }
-            let now = Instant::now();
             let is_dirty = shared.is_dirty.load(Ordering::SeqCst);
             let due = last + shared.config.checkpoint_interval;
             if is_dirty && due <= now {
@@ -307,7 +313,12 @@ impl Checkpointer {
                 shared.has_garbage.store(has_graves, Ordering::SeqCst);
                 continue;
             }
-            let wakes = [is_dirty.then_some(due), has_garbage.then_some(look), step];
+            let wakes = [
+                is_dirty.then_some(due),
+                has_garbage.then_some(look),
+                step,
+                self.recycle_not_before,
+            ];
             return Task::Wait(wakes.into_iter().flatten().min());
         }
     }

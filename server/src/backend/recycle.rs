@@ -138,12 +138,18 @@ impl Recycling {
         Ok(())
     }
 
-    /// Removes from the target what was copied and has left the directory since.
-    fn remove_stale(&self, directory: &Directory) -> Result<(), Error> {
+    /// What was copied and has left the directory since.
+    fn stale(&self, directory: &Directory) -> impl Iterator<Item = &Grave> {
         let current: BTreeSet<u64> = directory.blocks().map(|entry| entry.id).collect();
+        self.copied
+            .values()
+            .filter(move |grave| !current.contains(&grave.id))
+    }
+
+    /// Removes from the target what is stale.
+    fn remove_stale(&self, directory: &Directory) -> Result<(), Error> {
         let mut changes = Vec::new();
-        let is_stale = |grave: &&Grave| !current.contains(&grave.id);
-        for grave in self.copied.values().filter(is_stale) {
+        for grave in self.stale(directory) {
             let (id, out) = (grave.id, &mut changes);
             delete_blob(EngineTable::Block, id, grave.block_bytes, out);
             delete_blob(EngineTable::KeyRow, id, grave.key_row_bytes, out);
@@ -276,10 +282,8 @@ impl Checkpointer {
     /// Whether to begin by itself, and begins.
     pub(super) fn recycle_if_wasteful(&mut self) -> Result<(), Error> {
         let is_wanted = self.shared.config.space_bytes_per_second > 0;
-        let may = |at: Instant| at <= Instant::now();
         let is_ordered = self.defragmentation.is_some();
-        if is_wanted && !is_ordered && self.recycle_not_before.is_none_or(may) && self.is_wasteful()
-        {
+        if is_wanted && !is_ordered && self.recycle_not_before.is_none() && self.is_wasteful() {
             self.begin_recycling()?;
         }
         Ok(())
@@ -322,8 +326,7 @@ impl Checkpointer {
             old.set_obsolete(true);
         }
         let to_bytes = target.disk_bytes();
-        let needed = self.shared.collector.lock().total_bytes() + self.pages.bytes();
-        self.recycled_percent = (to_bytes * 100 / needed.max(WASTE_BYTES_MIN)).max(100);
+        self.learn_from(&recycling, to_bytes);
         tracing::info!(
             from_bytes = recycling.from_bytes,
             to_bytes,
@@ -331,6 +334,26 @@ impl Checkpointer {
             "gave space back: the state has moved"
         );
         Ok(())
+    }
+
+    /// Notes what the engine adds to what it is given, from the files that a move has left.
+    ///
+    /// Blocks that died after they were copied take room there too, but another move gives
+    /// that back. It is considered after a pause, so that steady writes do not cause one
+    /// move after the other.
+    fn learn_from(&mut self, moved: &Recycling, files_bytes: u64) {
+        let view = self.shared.view.load_full();
+        let stale = moved.stale(&view.directory);
+        let stale_bytes: u64 = stale
+            .map(|grave| u64::from(grave.block_bytes) + u64::from(grave.key_row_bytes))
+            .sum();
+        let held_bytes = self.shared.collector.lock().total_bytes() + self.pages.bytes();
+        let given_bytes = (held_bytes + stale_bytes).max(WASTE_BYTES_MIN);
+        self.recycled_percent = (files_bytes * 100 / given_bytes).max(100);
+        if stale_bytes > 0 {
+            let pause = (moved.began.elapsed() * IDLE_PARTS).min(RETRY_PAUSE);
+            self.recycle_not_before = Some(Instant::now() + pause);
+        }
     }
 
     /// Left alone by a move: what the checkpoints beside it may need.
@@ -409,6 +432,6 @@ const IDLE_PARTS: u32 = 3;
 const USUAL_PERCENT: u64 = 140;
 /// And this much more than right after the last move: an engine whose files are
 /// never small is not moved over and over.
-const SLACK_PERCENT: u64 = 40;
+const SLACK_PERCENT: u64 = 30;
 /// Not worth a move.
 const WASTE_BYTES_MIN: u64 = 4 << 20;

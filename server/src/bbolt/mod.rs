@@ -2,7 +2,7 @@
 //!
 //! Only the format is here, not what etcd keeps in it. A file is an array of
 //! pages; two of them say where a tree of named buckets is, and every bucket is a
-//! tree of its own. [`measure`] and [`write`] make a whole new file in one pass
+//! tree of its own. [`measure`] and [`write()`] make a whole new file in one pass
 //! each and in constant memory; [`Database`] reads one that anybody may have
 //! damaged. Byte tables: docs/formats/etcd_file.md. Source: bbolt 1.5, observed.
 

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::hooked::{Call, hooked};
-use super::space::{check_kept, commit, discard_most, eager};
+use super::hooked::{Call, HookedOpener, hooked};
+use super::space::{RECORDS_PER_ENTRY, check_kept, commit, discard_most, eager};
 use super::{Place, wait};
 use crate::backend::{Backend, EngineKind, Error};
+use crate::base::revision::Revision;
 
 /// Three steps' worth of blocks, all of which live.
 fn filled(place: &Place) -> Backend {
@@ -28,6 +29,17 @@ struct Gate {
 }
 
 impl Gate {
+    /// Stands before each write to the engines that are created from now on.
+    fn hold_writes(self: &Arc<Self>, opener: &HookedOpener) {
+        let gate = Arc::clone(self);
+        opener.set(move |call| {
+            if call == Call::Write {
+                gate.pass();
+            }
+            Ok(())
+        });
+    }
+
     fn pass(&self) {
         let mut counts = self.counts.lock();
         counts.0 += 1;
@@ -89,13 +101,7 @@ fn checkpoints_an_installation_and_a_stop_do_not_wait_for_the_move() {
         }
         drop(snapshot);
         let gate = Arc::new(Gate::default());
-        let held = Arc::clone(&gate);
-        opener.set(move |call| {
-            if call == Call::Write {
-                held.pass();
-            }
-            Ok(())
-        });
+        gate.hold_writes(&opener);
         let _opened = Opened(Arc::clone(&gate));
 
         let defragmented = backend.defragment();
@@ -209,6 +215,35 @@ fn a_move_that_cannot_be_given_up_is_a_failure() {
     drop(backend);
     opener.set(|_| Ok(()));
     check_kept(&place.open(), ENTRIES);
+}
+
+#[test]
+fn what_dies_during_a_move_is_given_back_though_nothing_more_is_written() {
+    for kind in [EngineKind::Redb, EngineKind::Sled] {
+        let (place, opener) = hooked(kind);
+        drop(filled(&place));
+        let backend = place.try_open(eager(&place)).unwrap();
+        let gate = Arc::new(Gate::default());
+        gate.hold_writes(&opener);
+        let opened = Opened(Arc::clone(&gate));
+        let defragmented = backend.defragment();
+        gate.reached();
+        gate.let_one_through();
+        gate.reached();
+        // Two steps have copied these three quarters.
+        let dead = 2..ENTRIES as i64 * RECORDS_PER_ENTRY * 3 / 4;
+        let dead: Vec<_> = dead.map(|main| Revision::new(main, 0)).collect();
+        backend.discard(&dead);
+        let checkpoint = backend.checkpoint();
+        drop(opened);
+        wait(checkpoint).unwrap();
+        wait(defragmented).unwrap();
+        let deadline = Instant::now() + LIMIT;
+        while backend.sizes().allocated_bytes >= 2 * backend.sizes().in_use_bytes {
+            assert!(Instant::now() < deadline, "{kind:?} {:?}", backend.sizes());
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
 }
 
 /// Twenty million bytes.
