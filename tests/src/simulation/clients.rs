@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -20,13 +19,13 @@ use super::leases::{Holder, LeaseRun};
 use super::oracle::Oracle;
 use super::random::Random;
 use super::record::Record;
+use super::stepped::SteppedRuntime;
 use super::watching::{Watched, Watcher};
 use crate::checker::operation::{Key, Operation};
 
 /// All clients, on a runtime of their own.
 pub(super) struct Clients {
-    runtime: Runtime,
-    clock: Instant,
+    runtime: SteppedRuntime,
     /// Those who read, write or hold leases. They note an operation when it is over.
     askers: Vec<JoinHandle<()>>,
     pub(super) shared: Arc<Shared>,
@@ -85,18 +84,15 @@ impl Clients {
         plant: Option<Plant>,
         mut random: Random,
     ) -> std::io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .build()?;
-        let clock = runtime.block_on(async { Instant::now() });
+        let runtime = SteppedRuntime::new()?;
+        let tasks = runtime.handle();
         let shared = Arc::new(Shared {
             record,
             oracle,
             hosts,
             plant,
             keys_count: Key::try_from(random.between(1, 24)).unwrap_or(1),
-            started: clock,
+            started: runtime.clock(),
             is_ended: AtomicBool::new(false),
             next_number: AtomicU64::new(1),
             watch_to: AtomicI64::new(0),
@@ -114,29 +110,25 @@ impl Clients {
             let client = u32::try_from(client).unwrap_or(0);
             let shared = Arc::clone(&shared);
             let asker = Asker::new(client, shared, random.fork(), pause_max, weight_max);
-            askers.push(runtime.spawn(asker.run()));
+            askers.push(tasks.spawn(asker.run()));
         }
         for _ in 0..random.between(1, 3) {
-            askers.push(runtime.spawn(Holder::new(Arc::clone(&shared), random.fork()).run()));
+            askers.push(tasks.spawn(Holder::new(Arc::clone(&shared), random.fork()).run()));
         }
         for _ in 0..random.between(1, 3) {
             shared.watching.fetch_add(1, Ordering::Relaxed);
-            runtime.spawn(Watcher::new(Arc::clone(&shared), random.fork()).run());
+            tasks.spawn(Watcher::new(Arc::clone(&shared), random.fork()).run());
         }
         Ok(Self {
             runtime,
-            clock,
             askers,
             shared,
         })
     }
 
     /// Lets time pass for the clients.
-    pub(super) fn run(&mut self, time: Duration) {
-        self.clock += time;
-        let clock = self.clock;
-        self.runtime
-            .block_on(async { tokio::time::sleep_until(clock).await });
+    pub(super) fn run(&mut self, time: Duration, slack: Duration) {
+        self.runtime.step(time, slack);
     }
 
     /// No new operations from now on.

@@ -27,6 +27,8 @@ struct Numbers {
     latency_max: AtomicU64,
     /// Nothing is answered before this time.
     hangs_until: AtomicU64,
+    /// When all that was begun is done.
+    works_until: AtomicU64,
 }
 
 impl Pace {
@@ -42,7 +44,14 @@ impl Pace {
     pub(super) fn draw(&self, now: u64, random: &mut Random) -> Duration {
         let hangs = self.0.hangs_until.load(Ordering::Relaxed);
         let work = random.between(0, self.0.latency_max.load(Ordering::Relaxed));
-        Duration::from_millis(hangs.saturating_sub(now) + work)
+        let done = hangs.max(now) + work;
+        self.0.works_until.fetch_max(done, Ordering::Relaxed);
+        Duration::from_millis(done - now)
+    }
+
+    /// When the last operation ends, or has ended.
+    pub(super) fn works_until(&self) -> u64 {
+        self.0.works_until.load(Ordering::Relaxed)
     }
 }
 

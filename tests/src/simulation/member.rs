@@ -15,8 +15,6 @@ use quoin_raft::storage::{FaultyStorage, Loss, Storage};
 use quoin_raft::{LogId, LogStore, Member, Node, Pump, StopReason};
 use quoin_server::backend::{self, SimulatedDisk};
 use quoin_server::bootstrap::{Ground, SimulatedMember as Running, StartError};
-use tokio::runtime::Runtime;
-use tokio::time::Instant;
 
 use super::Plant;
 use super::disk::{self, LyingStorage, Pace};
@@ -26,6 +24,7 @@ use super::network::Network;
 use super::oracle::{Eye, content};
 use super::process;
 use super::random::Random;
+use super::stepped::SteppedRuntime;
 use super::surroundings::Surroundings;
 
 /// A member and what is its own.
@@ -61,9 +60,7 @@ struct Process {
     started: Arc<Mutex<Option<Result<Running, StopReason>>>>,
     running: Option<Arc<Running>>,
     log: LogStore,
-    runtime: Runtime,
-    /// Where its clock is.
-    clock: Instant,
+    runtime: SteppedRuntime,
     /// The last entry of its log that was compared.
     compared: Option<LogId>,
     led: u64,
@@ -142,11 +139,8 @@ impl SimulatedMember {
 
     fn open(&mut self) -> Result<Process, String> {
         let (id, around) = (self.id, self.around.clone());
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .build()
-            .map_err(|error| error.to_string())?;
+        let runtime = SteppedRuntime::new().map_err(|error| error.to_string())?;
+        let tasks = runtime.handle();
         let mut storage: Arc<dyn Storage> = Arc::new(self.storage.clone());
         if around.plant == Some(Plant::LyingDisk) {
             storage = Arc::new(LyingStorage {
@@ -162,7 +156,7 @@ impl SimulatedMember {
         let (log, pump) = opened.map_err(|error| error.to_string())?;
         let random = Arc::new(Mutex::new(self.random.fork()));
         let (pace, record) = (self.pace.clone(), around.record.clone());
-        runtime.spawn(disk::work(id, pump.clone(), waiting, pace, random, record));
+        tasks.spawn(disk::work(id, pump.clone(), waiting, pace, random, record));
         let eye = Eye {
             member: id,
             oracle: around.oracle.clone(),
@@ -179,17 +173,15 @@ impl SimulatedMember {
         };
         let started = Arc::new(Mutex::new(None));
         let result = Arc::clone(&started);
-        runtime.spawn(async move {
+        tasks.spawn(async move {
             let running = Running::start(ground).await;
             *result.lock() = Some(running.map_err(|error| why(&error)));
         });
-        let clock = runtime.block_on(async { Instant::now() });
         Ok(Process {
             started,
             running: None,
             log,
             runtime,
-            clock,
             compared: None,
             led: 0,
         })
@@ -244,23 +236,30 @@ impl SimulatedMember {
         (self.storage, self.state) = (left, state);
     }
 
-    /// Runs it for `time` of its own clock; if it was stopped before, its clock jumps
-    /// instead.
-    pub(super) fn run(&mut self, time: Duration, jumps: bool) {
+    /// Runs it for `time` of its own clock; false if it is down, or has slept through that.
+    pub(super) fn run(&mut self, time: Duration, slack: Duration) -> bool {
+        self.pass(time, |runtime| runtime.step(time, slack))
+    }
+
+    /// It goes on after it has stood still for `time`.
+    pub(super) fn resume(&mut self, time: Duration) {
+        self.pass(time, |runtime| {
+            runtime.jump(time);
+            true
+        });
+    }
+
+    /// Has `run` let time pass, while the clocks of the process show that of this member.
+    fn pass(&mut self, time: Duration, run: impl FnOnce(&mut SteppedRuntime) -> bool) -> bool {
         let Some(process) = &mut self.process else {
-            return;
+            return false;
         };
-        process.clock += time;
         self.shows += u64::try_from(time.as_micros()).unwrap_or(0);
         process::set_now(self.shows);
-        let (clock, runtime) = (process.clock, &process.runtime);
-        if jumps {
-            runtime.block_on(async { tokio::time::advance(time).await });
-        } else {
-            runtime.block_on(async { tokio::time::sleep_until(clock).await });
-        }
+        let has_run = run(&mut process.runtime);
         process::set_now(self.around.record.now() * 1000);
         self.take_started();
+        has_run
     }
 
     fn take_started(&mut self) {
@@ -317,7 +316,7 @@ impl SimulatedMember {
     /// Runs something beside it.
     pub(super) fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
         if let Some(process) = &self.process {
-            process.runtime.spawn(future);
+            process.runtime.handle().spawn(future);
         }
     }
 

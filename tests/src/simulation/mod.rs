@@ -4,8 +4,8 @@
 //! store and snapshots, `quoin_wal` with its recovery, and of the server everything
 //! below the sockets: services, proposals, apply, MVCC, backend, watches, leases and
 //! duties. Underneath are a network ([`network`]), disks (`disk`,
-//! `quoin_raft::storage::FaultyStorage`), clocks (one tokio runtime with paused time per
-//! member) and chance ([`process`]) that belong to the seed. Above are clients, and an
+//! `quoin_raft::storage::FaultyStorage`), clocks (`stepped`: a tokio runtime with paused time
+//! per member) and chance ([`process`]) that belong to the seed. Above are clients, and an
 //! oracle that looks at every step. A run that breaks a promise ends there; its seed
 //! repeats it.
 //!
@@ -31,6 +31,7 @@ pub mod random;
 pub mod record;
 #[cfg(test)]
 mod staged;
+mod stepped;
 mod strike;
 mod surroundings;
 mod watching;

@@ -9,7 +9,7 @@
 //! set free may come back here.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -45,6 +45,8 @@ struct Inner {
     record: Record,
     random: Random,
     weather: Weather,
+    /// A vectored write is one chunk; otherwise it takes its first part alone.
+    is_gathering: bool,
     pipes: BTreeMap<u64, Pipe>,
     next_pipe: u64,
     dials: Vec<Dial>,
@@ -120,6 +122,7 @@ impl Network {
             record,
             random,
             weather,
+            is_gathering: false,
             pipes: BTreeMap::new(),
             next_pipe: 0,
             dials: Vec::new(),
@@ -195,6 +198,11 @@ impl Network {
     /// Cuts exactly these directions.
     pub(super) fn set_cut(&self, cut: BTreeSet<(u64, u64)>) {
         self.0.lock().cut = cut;
+    }
+
+    /// Whether what is written together arrives together.
+    pub(super) fn set_gathering(&self, is_gathering: bool) {
+        self.0.lock().is_gathering = is_gathering;
     }
 
     /// Changes the weather.
@@ -404,7 +412,18 @@ impl AsyncWrite for Writer {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         let mut inner = self.network.0.lock();
+        let parts = parts.iter().filter(|part| !part.is_empty());
+        let parts = parts.take(if inner.is_gathering { usize::MAX } else { 1 });
+        let length = parts.clone().map(|part| part.len()).sum();
         let latency = inner.latency();
         let at = inner.record.now() + latency;
         let Some(pipe) = inner.pipes.get_mut(&self.pipe) else {
@@ -413,14 +432,17 @@ impl AsyncWrite for Writer {
         if pipe.is_reset || (pipe.is_read_closed && !pipe.is_frozen) {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        let room = PIPE_BYTES.saturating_sub(pipe.held).min(bytes.len());
-        if room == 0 && !bytes.is_empty() {
+        let room = PIPE_BYTES.saturating_sub(pipe.held).min(length);
+        if room == 0 && length > 0 {
             pipe.writer = Some(context.waker().clone());
             return Poll::Pending;
         }
         let at = at.max(pipe.flight.back().map_or(0, |(last, _)| *last));
-        let chunk = Bytes::copy_from_slice(bytes.get(..room).unwrap_or_default());
-        pipe.flight.push_back((at, chunk));
+        let mut chunk = Vec::with_capacity(room);
+        for part in parts {
+            chunk.extend_from_slice(part.get(..room - chunk.len()).unwrap_or(part));
+        }
+        pipe.flight.push_back((at, chunk.into()));
         pipe.held += room;
         Poll::Ready(Ok(room))
     }

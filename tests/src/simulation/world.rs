@@ -1,7 +1,8 @@
 //! One run: the members, their clients and the faults, step by step.
 //!
 //! A step lets a few milliseconds pass: what is due arrives, every member runs for
-//! that long in an order that is drawn, then the clients do, then the oracle looks.
+//! that long in an order that is drawn, then the clients do, then the oracle looks at
+//! those that have not slept through it (`stepped`).
 //! Nothing passes from one member to another within a step. What faults do to it is in
 //! `strike`.
 
@@ -36,6 +37,8 @@ pub(super) struct World {
     pub(super) kinds: Kinds,
     /// Milliseconds of a step.
     step: u64,
+    /// By how much timers may be late, but for those of disks.
+    slack: Duration,
     pub(super) next_id: u64,
     next_fault: u64,
     /// Longest time between two faults.
@@ -66,6 +69,7 @@ impl World {
             resend_after: 200,
         };
         let network = Network::new(record.clone(), random.fork(), weather);
+        network.set_gathering(!seed.is_multiple_of(SCATTERED_SEEDS));
         let plant = settings.plant;
         let around = Surroundings::draw(
             record.clone(),
@@ -101,6 +105,7 @@ impl World {
             clients,
             kinds: Kinds::draw(&mut random),
             step: random.pick(&[1, 3, 6, 10]).unwrap_or(3),
+            slack: slack(seed),
             next_id: count + 1,
             next_fault: if settings.is_calm { u64::MAX } else { 3000 },
             fault_gap_max: random.between(500, 8000),
@@ -170,40 +175,45 @@ impl World {
         }
         self.network.deliver(now);
         self.come_and_go(now);
-        let mut order: Vec<u64> = self.members.keys().copied().collect();
-        self.random.shuffle(&mut order);
-        for id in order {
-            self.run_member(id, now);
-        }
-        self.clients.run(Duration::from_millis(self.step));
-        for member in self.members.values_mut() {
-            member.look();
+        let mut ran: Vec<u64> = self.members.keys().copied().collect();
+        self.random.shuffle(&mut ran);
+        ran.retain(|id| self.run_member(*id, now));
+        ran.sort_unstable();
+        self.clients
+            .run(Duration::from_millis(self.step), self.slack);
+        for id in &ran {
+            self.members.entry(*id).and_modify(SimulatedMember::look);
         }
         if now.is_multiple_of(FORGET_EVERY) {
             let applied = self.members.values().map(SimulatedMember::applied_index);
             self.oracle.forget_below(applied.min().unwrap_or(0));
         }
-        self.see_who_stopped();
+        self.see_who_stopped(&ran);
         if let Some(panic) = process::panicked() {
             self.record.violated(|| format!("panic: {panic}"));
         }
     }
 
-    fn run_member(&mut self, id: u64, now: u64) {
+    /// Whether it has run.
+    fn run_member(&mut self, id: u64, now: u64) -> bool {
         let Some(member) = self.members.get_mut(&id) else {
-            return;
+            return false;
         };
+        // A timer fires at the end of a step, and its task runs in the next one.
+        let mut is_awake = now < member.pace.works_until() + 2 * self.step;
         if let Some((until, stood)) = self.paused.get_mut(&id) {
             *stood += self.step;
             if now < *until {
-                return;
+                return false;
             }
             let stood = *stood - self.step;
             self.paused.remove(&id);
-            member.run(Duration::from_millis(stood), true);
+            member.resume(Duration::from_millis(stood));
+            is_awake = true;
         }
         let rate = self.clocks.get(&id).copied().unwrap_or(1000);
-        member.run(Duration::from_micros(self.step * rate), false);
+        let slack = if is_awake { Duration::ZERO } else { self.slack };
+        member.run(Duration::from_micros(self.step * rate), slack)
     }
 
     /// Crashes who is to crash, starts who is to come back.
@@ -243,12 +253,9 @@ impl World {
     }
 
     /// A member that stops by itself must have a reason.
-    fn see_who_stopped(&mut self) {
-        let stopped = self
-            .members
-            .iter()
-            .filter(|(id, _)| !self.returns.contains_key(id));
-        let stopped = stopped.filter_map(|(id, member)| Some((*id, member.stopped()?)));
+    fn see_who_stopped(&mut self, ran: &[u64]) {
+        let stopped = ran.iter().filter(|id| !self.returns.contains_key(id));
+        let stopped = stopped.filter_map(|id| Some((*id, self.members.get(id)?.stopped()?)));
         let stopped: Vec<_> = stopped.collect();
         for (id, reason) in stopped {
             match reason {
@@ -405,6 +412,18 @@ impl World {
     }
 }
 
+/// By how much timers may be late in the run of a seed.
+fn slack(seed: u64) -> Duration {
+    Duration::from_millis(match seed % 12 {
+        0 => 0,
+        1..4 => 10,
+        4..8 => 20,
+        _ => 30,
+    })
+}
+
+/// In one seed of so many the parts of a frame travel each by itself.
+const SCATTERED_SEEDS: u64 = 4;
 /// Milliseconds after which the oracle forgets what no member can hold any more.
 const FORGET_EVERY: u64 = 1000;
 /// Milliseconds without trouble in which clients go on.
