@@ -10,6 +10,8 @@ use quoin_tests::simulation::{Outcome, Plant, Settings, run_apart};
 const MISDIRECTED: u64 = 24;
 /// A seed in which the last put waits at a member whose disk hangs.
 const LATE_PUT: u64 = 140_040_528;
+/// A seed that ends with two members, and three that were started and never added.
+const STRANGERS: u64 = 200_017_424;
 
 fn run(seed: u64, settings: &Settings) -> Outcome {
     run_apart(Path::new(env!("CARGO_BIN_EXE_faults")), seed, settings).unwrap()
@@ -68,6 +70,11 @@ fn a_cluster_goes_on_without_a_member_that_refuses_a_misdirected_write() {
 #[test]
 fn a_put_that_is_under_way_when_clients_end_is_in_the_history() {
     assert_eq!(run(LATE_PUT, &Settings::default()).violation, None);
+}
+
+#[test]
+fn watches_come_to_their_end_among_members_that_were_never_added() {
+    assert_eq!(run(STRANGERS, &Settings::default()).violation, None);
 }
 
 #[test]

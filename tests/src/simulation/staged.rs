@@ -1,6 +1,8 @@
 //! What rare seeds once ran into, brought about on purpose: a seed means another run as soon
 //! as the code changes.
 
+use std::collections::BTreeSet;
+
 use quoin_raft::MembershipChange;
 use quoin_raft::storage::Loss;
 
@@ -93,4 +95,23 @@ fn a_settled_run_has_all_that_its_clients_will_ever_tell() {
         assert_eq!(world.record.violation(), None);
         assert_eq!(told(&world), when_settled);
     }
+}
+
+/// Seed 200017424: for a minute a watch came only to members whose addition was lost, and the
+/// run did not settle.
+#[test]
+fn in_the_end_clients_find_members_alone() {
+    let found = |world: &mut World| -> BTreeSet<u64> {
+        let hosts = (0..100).filter_map(|_| world.around.hosts.pick(&mut world.random));
+        hosts.map(|host| host.id).collect()
+    };
+    let mut world = led(0);
+    let random = world.random.fork();
+    let mut stranger = SimulatedMember::new(4, Vec::new(), world.around.clone(), random);
+    stranger.start();
+    world.members.insert(4, stranger);
+    assert!(world.run_until(DEADLINE, |world| world.members[&4].running().is_some()));
+    assert_eq!(found(&mut world), [1, 2, 3, 4].into());
+    world.hide_strangers();
+    assert_eq!(found(&mut world), [1, 2, 3].into());
 }

@@ -140,8 +140,10 @@ impl World {
         self.clients.end();
         let ended = self.record.now() + LAST_ANSWERS;
         self.run_until(ended + RECOVERY_MAX, |world| {
-            world.record.now() > ended && world.is_settled()
+            world.record.now() > ended && world.leader().is_some()
         });
+        self.hide_strangers();
+        self.run_until(ended + RECOVERY_MAX, Self::is_settled);
         if self.record.violation().is_none() {
             if self.is_settled() {
                 self.judge(calm);
@@ -321,6 +323,20 @@ impl World {
         for member in self.members.values_mut() {
             member.pace.set_latency(2);
             member.pace.hang_until(0);
+        }
+    }
+
+    /// Who runs and does not belong to the cluster, as one whose addition was lost, has
+    /// nothing to tell a watch: clients do not find it any more.
+    pub(super) fn hide_strangers(&self) {
+        let Some(node) = self.leader().and_then(SimulatedMember::node) else {
+            return;
+        };
+        let members = node.membership();
+        for id in self.members.keys() {
+            if members.iter().all(|member| member.id != *id) {
+                self.around.hosts.leave(*id);
+            }
         }
     }
 
