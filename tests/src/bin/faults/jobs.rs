@@ -1,4 +1,4 @@
-//! Seeds that are worked on by several threads, and looked at by one.
+//! Seeds, or bugs to look for, that are worked on by several threads, and looked at by one.
 
 use std::num::NonZero;
 use std::ops::ControlFlow;
@@ -19,10 +19,10 @@ pub(crate) fn processors() -> NonZero<usize> {
 ///
 /// # Errors
 /// The first one of `take`.
-pub(crate) fn each<T: Send>(
-    seeds: impl Iterator<Item = u64> + Send,
+pub(crate) fn each<S, T: Send>(
+    seeds: impl Iterator<Item = S> + Send,
     jobs: NonZero<usize>,
-    work: impl Fn(u64) -> T + Sync,
+    work: impl Fn(S) -> T + Sync,
     mut take: impl FnMut(T) -> Fallible<ControlFlow<()>>,
 ) -> Fallible<()> {
     let seeds = Mutex::new(Some(seeds));

@@ -1,6 +1,6 @@
 //! Bugs on purpose: shows that the harnesses see them.
 
-use std::{env::current_exe, process::ExitCode};
+use std::{env::current_exe, num::NonZero, ops::ControlFlow, process::ExitCode};
 
 use clap::Args;
 use quoin_tests::{
@@ -9,7 +9,7 @@ use quoin_tests::{
     record::{Catch, Figures, RecordTo, Verb},
 };
 
-use crate::simulate::Fallible;
+use crate::{jobs, simulate::Fallible};
 
 /// Which bugs, and how often.
 #[derive(Debug, Args)]
@@ -39,18 +39,13 @@ pub(crate) struct Planted {
 
 impl Planted {
     /// Runs them; one that is never seen is an exit status.
+    #[expect(clippy::print_stdout, reason = "a command prints its results")]
     pub(crate) fn run(&self) -> Fallible<ExitCode> {
         if !quoin_failpoint::is_built_in() {
             let text = "this build has no planted bugs: build it without --release, or with \
                         --profile faults";
             return Err(text.into());
         }
-        let runtime = tokio::runtime::Runtime::new()?;
-        Ok(runtime.block_on(self.hunt())?)
-    }
-
-    #[expect(clippy::print_stdout, reason = "a command prints its results")]
-    async fn hunt(&self) -> Result<ExitCode> {
         let entry = self.record.begin(Verb::Planted, "quoin")?;
         let mut hunts = planted::hunts();
         hunts.retain(|hunt| {
@@ -62,12 +57,7 @@ impl Planted {
             println!("no planted bug is called so; see `faults list`");
             return Ok(ExitCode::from(2));
         }
-        println!("{:<32} {:>9} {:>6}  what it sees", "bug", "seen", "first");
-        let mut figures = Figures::default();
-        for hunt in &hunts {
-            let catch = self.tries(hunt, &mut figures).await?;
-            figures.planted.insert(hunt.name.clone(), catch);
-        }
+        let figures = self.hunt(&hunts)?;
         let unseen = figures
             .planted
             .iter()
@@ -85,8 +75,29 @@ impl Planted {
         Ok(ExitCode::from(u8::from(!unseen.is_empty())))
     }
 
+    /// Simulations of several bugs run at once; a round on real processes has the machine
+    /// for itself.
     #[expect(clippy::print_stdout, reason = "a command prints its results")]
-    async fn tries(&self, hunt: &Hunt, figures: &mut Figures) -> Result<Catch> {
+    fn hunt(&self, hunts: &[Hunt]) -> Fallible<Figures> {
+        println!("{:<32} {:>9} {:>6}  what it sees", "bug", "seen", "first");
+        let runtime = tokio::runtime::Runtime::new()?;
+        let mut figures = Figures::default();
+        let (jobs, runs_count) = match self.real {
+            true => (NonZero::<usize>::MIN, &mut figures.rounds),
+            false => (jobs::processors(), &mut figures.seeds),
+        };
+        let work = |hunt| (hunt, runtime.block_on(self.tries(hunt)));
+        jobs::each(hunts.iter(), jobs, work, |(hunt, catch)| {
+            let catch = catch?;
+            *runs_count += catch.tried;
+            figures.planted.insert(hunt.name.clone(), catch);
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(figures)
+    }
+
+    #[expect(clippy::print_stdout, reason = "a command prints its results")]
+    async fn tries(&self, hunt: &Hunt) -> Result<Catch> {
         let binary = current_exe().map_err(Error::io("own executable"))?;
         let (mut catch, mut first) = (Catch::default(), None);
         for seed in self.from..u64::MAX {
@@ -96,10 +107,8 @@ impl Planted {
             }
             catch.tried += 1;
             let seen = if self.real {
-                figures.rounds += 1;
                 hunt.soak(seed).await
             } else {
-                figures.seeds += 1;
                 hunt.simulate(&binary, seed)?
             };
             if let Some(seen) = seen {
