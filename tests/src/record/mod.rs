@@ -10,6 +10,7 @@ mod bugs;
 mod page;
 mod run;
 mod served;
+mod servers;
 #[cfg(test)]
 mod tests;
 mod to;

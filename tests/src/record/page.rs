@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use super::{Bug, Catch, FOLDER, Figures, Record, Run, Verb, served};
+use super::{Bug, Catch, FOLDER, Figures, Record, Run, Verb, served, servers};
 
 /// Makes the page.
 #[must_use]
@@ -22,6 +22,7 @@ pub fn page(record: &Record) -> String {
         .collect();
     totals(&mut page, &ours, &record.bugs);
     simulated(&mut page, &ours);
+    servers::by_server(&mut page, &ours);
     served::serving_again(&mut page, &ours);
     served::beside_etcd(&mut page, &record.runs);
     faults(&mut page, &record.runs);

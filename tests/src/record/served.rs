@@ -27,6 +27,11 @@ fn merged<'a>(runs: &[&'a Run]) -> BTreeMap<&'a str, Served> {
     merged
 }
 
+/// The times of all `runs` together, whatever the fault was.
+pub(super) fn after_any_fault(runs: &[&Run]) -> Served {
+    merged(runs).remove(ANY).unwrap_or_default()
+}
+
 /// Those of `runs` that were of the same server as the last one.
 fn of_newest<'a>(runs: impl Iterator<Item = &'a Run>) -> Vec<&'a Run> {
     let mut runs: Vec<&Run> = runs.collect();

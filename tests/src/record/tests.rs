@@ -60,6 +60,8 @@ fn runs_of_the_newest_server_are_counted_apart() {
     assert!(page.contains("| figure | total | of `new` |"), "{page}");
     assert!(page.contains("| simulated seeds | 12 | 7 | 3 |"), "{page}");
     assert!(page.contains("- `faults simulate` (abcdef0): a | mistake\n"));
+    let servers = "| `new` | abcdef0 | 7 | 0 | 0 | 0 |  |  |\n| `old` | abcdef0 | 5 | 0 | 0 | 0 |";
+    assert!(page.contains(servers), "{page}");
     // Added up before it is rounded.
     assert!(page.contains("| simulated hours | 6 | 3 | 3 |"), "{page}");
 }
@@ -89,6 +91,8 @@ fn times_of_one_server_are_taken_together_and_compared_where_plans_were_the_same
     let page = page(&Record { runs, bugs });
     for row in [
         "| kill | 2 | 20 | 400 | 0 | 2 | 200 | 4 000 | 1 |",
+        "| `new` | abcdef0 | 0 | 0 | 0 | 0 | 0 of 2 | 1 of 2 |",
+        "| `old` | abcdef0 | 0 | 0 | 0 | 0 | 1 of 1 | 1 of 1 |",
         "| rounds | 20 | 30 |",
         "| kill | 20 / 20 (1) | 30 / 30 (1) | 200 / 200 (1) | 300 / 300 (1) |",
     ] {
