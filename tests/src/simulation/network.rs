@@ -115,14 +115,15 @@ impl Later {
 }
 
 impl Network {
-    /// A network without members.
+    /// A network without members. If it `is_gathering`, what is written together arrives
+    /// together.
     #[must_use]
-    pub fn new(record: Record, random: Random, weather: Weather) -> Self {
+    pub fn new(record: Record, random: Random, weather: Weather, is_gathering: bool) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             record,
             random,
             weather,
-            is_gathering: false,
+            is_gathering,
             pipes: BTreeMap::new(),
             next_pipe: 0,
             dials: Vec::new(),
@@ -198,11 +199,6 @@ impl Network {
     /// Cuts exactly these directions.
     pub(super) fn set_cut(&self, cut: BTreeSet<(u64, u64)>) {
         self.0.lock().cut = cut;
-    }
-
-    /// Whether what is written together arrives together.
-    pub(super) fn set_gathering(&self, is_gathering: bool) {
-        self.0.lock().is_gathering = is_gathering;
     }
 
     /// Changes the weather.

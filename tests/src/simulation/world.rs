@@ -68,8 +68,8 @@ impl World {
             lost: 0,
             resend_after: 200,
         };
-        let network = Network::new(record.clone(), random.fork(), weather);
-        network.set_gathering(!seed.is_multiple_of(SCATTERED_SEEDS));
+        let is_gathering = !seed.is_multiple_of(SCATTERED_SEEDS);
+        let network = Network::new(record.clone(), random.fork(), weather, is_gathering);
         let plant = settings.plant;
         let around = Surroundings::draw(
             record.clone(),
