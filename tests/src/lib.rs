@@ -41,3 +41,7 @@ pub mod wires;
 pub mod workload;
 
 pub use error::{Error, Result};
+
+/// Where rounds and images that are worth a look are kept, unless a command is told otherwise.
+/// No profile of cargo may have this name: cleaning its build would take them along.
+pub const KEPT_FOLDER: &str = "target/faults-kept";

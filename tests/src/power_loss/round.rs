@@ -17,7 +17,7 @@ use super::{
     violation::{Kind, Violation, Wrong},
 };
 use crate::{
-    Error, Result,
+    Error, KEPT_FOLDER, Result,
     cluster::{Cluster, refused},
     interpose::trace::{Event, Record},
     simulation::random::Random,
@@ -82,7 +82,7 @@ impl Settings {
             flags: Vec::new(),
             forgotten: String::new(),
             sought: &[],
-            output: PathBuf::from("target/faults"),
+            output: PathBuf::from(KEPT_FOLDER),
         }
     }
 }

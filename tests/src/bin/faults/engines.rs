@@ -4,7 +4,7 @@ use std::{fmt::Write, fs, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::Args;
 use quoin_tests::{
-    Error,
+    Error, KEPT_FOLDER,
     engines::{self, Full, Kills, Soak},
     record::{Figures, RecordTo, Verb},
 };
@@ -36,7 +36,7 @@ pub(crate) struct Engines {
     #[arg(long)]
     page: Option<PathBuf>,
     /// Folder for images with violations.
-    #[arg(long, default_value = "target/faults")]
+    #[arg(long, default_value = KEPT_FOLDER)]
     output: PathBuf,
     #[command(flatten)]
     record: RecordTo,

@@ -9,7 +9,7 @@ use std::{
 
 use clap::Args;
 use quoin_tests::{
-    Error,
+    Error, KEPT_FOLDER,
     faults::{
         client::PAUSE_MAX,
         fault::Fault,
@@ -57,7 +57,7 @@ pub(crate) struct Matrix {
     pause_ms: u64,
     /// Folder for the rounds that are worth keeping: those with violations, or after whose
     /// faults a member was late to serve.
-    #[arg(long, default_value = "target/faults")]
+    #[arg(long, default_value = KEPT_FOLDER)]
     pub(crate) output: PathBuf,
     /// Keeps every round.
     #[arg(long)]

@@ -4,6 +4,7 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{Args, ValueEnum};
 use quoin_tests::{
+    KEPT_FOLDER,
     power_loss::{self, NO_FSYNC, Outcome, Plant, Settings},
     record::{Catch, Figures, RecordTo, Verb},
 };
@@ -38,7 +39,7 @@ pub(crate) struct PowerLoss {
     #[arg(long, conflicts_with_all = ["unsafe_no_fsync", "forget"])]
     planted: bool,
     /// Folder for images with violations.
-    #[arg(long, default_value = "target/faults")]
+    #[arg(long, default_value = KEPT_FOLDER)]
     output: PathBuf,
     #[command(flatten)]
     record: RecordTo,
