@@ -12,12 +12,23 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
-    sync::OnceLock,
+    sync::{
+        OnceLock,
+        mpsc::{self, RecvTimeoutError},
+    },
+    thread,
+    time::Duration,
 };
 
 use rustix::fs::{FlockOperation, flock};
 
 use crate::{Error, Result};
+
+/// How often a build says that it still goes on.
+const PROGRESS_EVERY: Duration = Duration::from_secs(30);
+
+/// After how long it says so first: when nothing is stale, it says nothing.
+const PROGRESS_AFTER: Duration = Duration::from_secs(2);
 
 /// The server binary, built first if necessary.
 ///
@@ -86,8 +97,25 @@ fn locate() -> Result<PathBuf> {
     if folder.ends_with("deps") {
         folder = folder.parent().unwrap_or(folder);
     }
-    build(folder)?;
+    with_progress(|| build(folder))?;
     Ok(folder.to_owned())
+}
+
+/// Does `build` and says on stderr that it goes on: the first one takes minutes.
+#[expect(clippy::print_stderr, reason = "somebody is waiting")]
+fn with_progress(build: impl FnOnce() -> Result<()>) -> Result<()> {
+    let (building, ended) = mpsc::channel::<()>();
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            let (mut waited, mut pause) = (Duration::ZERO, PROGRESS_AFTER);
+            while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+                (waited, pause) = (waited + pause, PROGRESS_EVERY);
+                eprintln!("building quoin and quoinctl, {waited:?} so far");
+            }
+        });
+        let _building = building;
+        build()
+    })
 }
 
 /// Builds what is under test, in the profile whose output folder is `folder`.
