@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use quoin_failpoint::POINTS;
 use tokio::time::timeout;
 
 use super::{Begun, Nemesis, Remedy, excused::Due, interposed::END_DEADLINE};
 use crate::{
     Result,
     faults::{
-        failpoints::{Case, Deed, arm, disarm},
+        failpoints::{Case, Deed, Scene, all_cases, arm, disarm, scene_of},
         plan::Planned,
     },
 };
@@ -17,21 +16,23 @@ use crate::{
 /// How long a member may take to be armed, while other faults go on.
 const ARM_DEADLINE: Duration = Duration::from_secs(1);
 
+/// One of the cases that a member comes to while it serves. The others need a start, a tool or
+/// a snapshot at the right moment, which `faults failpoints` stages.
+fn chosen(choice: usize) -> Option<Case> {
+    let mut cases = all_cases();
+    cases.retain(|case| scene_of(case.point.name) == Scene::Steady);
+    cases.get(choice.checked_rem(cases.len())?).copied()
+}
+
 impl Nemesis {
     pub(super) async fn arm(&mut self, planned: &Planned, target: usize) -> Result<Begun> {
         let mut begun = Begun::default();
-        let Some(point) = POINTS.get(planned.choice % POINTS.len().max(1)) else {
+        let Some(case) = chosen(planned.choice) else {
             return Ok(begun);
         };
-        let deeds = Deed::of(point);
-        let turn = planned.choice / POINTS.len().max(1);
-        let Some(deed) = deeds.get(turn % deeds.len().max(1)).copied() else {
-            return Ok(begun);
-        };
-        let case = Case { point, deed };
         begun.whom = format!("m{target} at {case}");
         let before = self.acted_count(target, &case);
-        let armed = arm(&self.cluster, target, point.name, deed.actions());
+        let armed = arm(&self.cluster, target, case.point.name, case.deed.actions());
         // Whoever is down or stopped is not armed.
         if let Ok(Ok(())) = timeout(ARM_DEADLINE, armed).await {
             begun.remedies.push(Remedy::Disarm(target, case, before));
@@ -75,5 +76,25 @@ impl Nemesis {
         let log = std::fs::read(&member.log).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
         log.matches(&case.proof()).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn plans_arm_what_a_serving_member_comes_to_and_nothing_else() {
+        let armed = (0..all_cases().len()).filter_map(chosen);
+        let armed: BTreeSet<_> = armed.map(|case| case.point.name).collect();
+        for name in ["wal-append-before-sync", "apply-before-commit"] {
+            assert!(armed.contains(name), "{name}");
+        }
+        for name in ["wal-open-before-remove", "raft-repair-before-fetch"] {
+            assert!(quoin_failpoint::find(name).is_some(), "{name}");
+            assert!(!armed.contains(name), "{name}");
+        }
     }
 }
