@@ -1,0 +1,1 @@
+//! Certificate files and their verification, for the server and its clients.
