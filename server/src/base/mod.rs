@@ -2,6 +2,7 @@
 
 pub mod atomic_file;
 pub mod blocking;
+pub mod connection;
 pub mod error_chain;
 pub mod interval_map;
 pub mod key_range;

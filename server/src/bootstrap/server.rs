@@ -273,7 +273,7 @@ impl Server {
         for bound in self.client.drain(..) {
             let url = bound.url.as_str().to_owned();
             let router = self.router.clone();
-            let grpc = move |request| router.clone().answer(request);
+            let grpc = move |request| router.clone().answer(request, Arc::default());
             let served = self
                 .serving
                 .serve(bound, grpc, Arc::clone(&self.client_http));

@@ -26,7 +26,7 @@ use tonic::{Code, Status, Streaming, body::Body, codec::Codec};
 use tonic_prost::ProstCodec;
 use tower_service::Service;
 
-use crate::telemetry::metrics::Metrics;
+use crate::{base::connection::ConnectionInfo, telemetry::metrics::Metrics};
 
 use super::{
     Context, cluster::ClusterService, health::HealthService, kv::KvService, lease::LeaseService,
@@ -128,8 +128,12 @@ impl Router {
         }
     }
 
-    /// Answers one request.
-    pub(crate) async fn answer<B>(self, request: Request<B>) -> Response<ReplyBody>
+    /// Answers one request that arrived on `connection`.
+    pub(crate) async fn answer<B>(
+        self,
+        request: Request<B>,
+        _connection: Arc<ConnectionInfo>,
+    ) -> Response<ReplyBody>
     where
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
