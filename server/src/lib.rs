@@ -24,6 +24,7 @@ mod apply;
 pub mod bootstrap;
 mod cluster;
 mod duties;
+mod gateway;
 mod proposal;
 
 #[doc(hidden)]

@@ -8,6 +8,7 @@
 
 use std::{collections::BTreeMap, fs, io, path::Path};
 
+use prost::Message as _;
 use prost_types::FileDescriptorSet;
 
 /// The definition files, relative to `proto/definitions`.
@@ -54,6 +55,28 @@ pub fn generate(definitions: &Path) -> io::Result<BTreeMap<String, String>> {
     collect(&mut files, "", |out| clients(&descriptors, out))?;
     collect(&mut files, "server/", |out| servers(&descriptors, out))?;
     Ok(files)
+}
+
+/// The descriptors of the client API, encoded, for the JSON gateway.
+///
+/// The gateway prints the field names of etcd's definitions. Ours have `peer_urls` and
+/// `client_urls` for readable Rust names, with etcd's spelling as their JSON names.
+///
+/// # Errors
+/// A definition does not compile.
+pub fn gateway_descriptors(definitions: &Path) -> io::Result<Vec<u8>> {
+    let files = ["rpc.proto", "lock.proto", "election.proto"];
+    let mut descriptors = protox::compile(files, [definitions]).map_err(io::Error::other)?;
+    for file in &mut descriptors.file {
+        file.source_code_info = None;
+        let messages = file.message_type.iter_mut();
+        for field in messages.flat_map(|message| &mut message.field) {
+            if field.json_name().ends_with("URLs") {
+                field.name.clone_from(&field.json_name);
+            }
+        }
+    }
+    Ok(descriptors.encode_to_vec())
 }
 
 fn clients(descriptors: &FileDescriptorSet, out: &Path) -> io::Result<()> {

@@ -22,3 +22,21 @@ fn generated_code_matches_the_definitions() {
         assert_eq!(found, expected, "{name} drifted; rewrite it with UPDATE=1");
     }
 }
+
+#[test]
+fn the_gateways_descriptors_match_the_definitions() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let expected = quoin_tests::codegen::gateway_descriptors(&root.join("proto/definitions"));
+    let (expected, path) = (
+        expected.unwrap(),
+        root.join("server/src/gateway/descriptors.binpb"),
+    );
+    if env::var_os("UPDATE").is_some() {
+        fs::write(&path, &expected).unwrap();
+    }
+    let is_current = fs::read(&path).unwrap() == expected;
+    assert!(
+        is_current,
+        "descriptors.binpb drifted; rewrite it with UPDATE=1"
+    );
+}

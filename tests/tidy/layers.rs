@@ -20,7 +20,7 @@ const MODULES: &[(&str, u8, &[&str])] = &[
     ("duties", 4, &[]),
     ("process", 4, &[]),
     ("listener", 4, &["gateway", "ops", "service"]),
-    ("gateway", 4, &["service"]),
+    ("gateway", 4, &["ops", "service"]),
     ("ops", 4, &[]),
     ("service", 4, &[]),
     ("apply", 3, &["proposal"]),

@@ -28,6 +28,7 @@ use crate::{
     base::{blocking, task_set::TaskSet},
     config::ServerConfig,
     duties::{self, InitialCheck},
+    gateway::Gateway,
     listener::{self, Bound, BoundListeners, Options, Serving},
     ops::{self, Endpoints, HttpHandler},
     service::{Context, LeaderLoss, Router, WatchService},
@@ -181,7 +182,10 @@ fn assemble(
     };
     super::metrics::connect(metrics, &context, &registry, &hub);
     let probe: Arc<dyn ops::Probe> = Arc::new(probe);
-    let client_http = Endpoints::client_port(config, Arc::clone(&probe), Arc::clone(metrics), None);
+    let router = Router::new(context.clone(), watch, Arc::clone(metrics));
+    let gateway = Gateway::if_enabled(config, &router, &context, serving.tasks());
+    let client_http =
+        Endpoints::client_port(config, Arc::clone(&probe), Arc::clone(metrics), gateway);
     let metrics_http = Endpoints::metrics_port(probe, Arc::clone(metrics));
     let attributes = MemberAttributes {
         member_id: identity.member_id,
@@ -194,7 +198,7 @@ fn assemble(
     };
     Server {
         node: context.node.clone(),
-        router: Router::new(context.clone(), watch, Arc::clone(metrics)),
+        router,
         context,
         serving,
         tasks,

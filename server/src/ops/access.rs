@@ -3,14 +3,18 @@
 //! The host check stops web pages that resolve their own name to this server's
 //! address; it is off unless hosts are listed.
 
+use std::sync::Arc;
+
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
-    ORIGIN,
+    ORIGIN, UPGRADE,
 };
+use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, StatusCode};
 
-use super::http::HttpResponse;
+use super::http::{HttpRequest, HttpResponse};
 use super::respond::{set, text_as_is};
+use crate::base::connection::ConnectionInfo;
 use crate::config::{CorsOrigins, ServerConfig};
 
 /// The rules of one client port.
@@ -28,16 +32,14 @@ impl Access {
         }
     }
 
-    /// The refusal for a host that is not listed.
-    pub(super) fn refuse_host(&self, headers: &HeaderMap) -> Option<HttpResponse> {
-        if self.hosts.is_empty() {
+    /// The refusal for a host that is not listed. Over TLS every host is accepted, because the
+    /// client has checked the name against the server's certificate.
+    pub(super) fn refuse_host(&self, request: &HttpRequest) -> Option<HttpResponse> {
+        let connection = request.extensions().get::<Arc<ConnectionInfo>>();
+        if self.hosts.is_empty() || connection.is_some_and(|connection| connection.is_tls) {
             return None;
         }
-        let given = headers
-            .get(HOST)
-            .and_then(|value| value.to_str().ok())
-            .unwrap_or_default();
-        let host = host_name(given);
+        let host = host_name(authority(request));
         if self.hosts.iter().any(|allowed| allowed == host) {
             return None;
         }
@@ -50,6 +52,23 @@ impl Access {
              Add it with --host-whitelist to be answered under this name.\n"
         );
         Some(text_as_is(StatusCode::MISDIRECTED_REQUEST, text))
+    }
+
+    /// The refusal for an upgrade from an origin that is not listed. Browsers do not apply CORS
+    /// to WebSockets, so the server has to. Clients that are not browsers send no origin, or the
+    /// server's own.
+    pub(super) fn refuse_upgrade(&self, request: &HttpRequest) -> Option<HttpResponse> {
+        let CorsOrigins::Listed(list) = &self.origins else {
+            return None;
+        };
+        request.headers().get(UPGRADE)?;
+        let origin = String::from_utf8_lossy(request.headers().get(ORIGIN)?.as_bytes());
+        let is_own = origin.split_once("://").map(|(_, rest)| rest) == Some(authority(request));
+        if is_own || list.iter().any(|listed| *listed == origin) {
+            return None;
+        }
+        let text = format!("The origin {origin:?} may not open a WebSocket. Add it with --cors.\n");
+        Some(text_as_is(StatusCode::FORBIDDEN, text))
     }
 
     /// Adds the headers that let a browser use the answer.
@@ -76,6 +95,13 @@ impl Access {
 /// The origin a request names.
 pub(super) fn origin(headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get(ORIGIN).cloned()
+}
+
+/// The host and port that a request names: HTTP/2's `:authority`, or the Host header.
+fn authority(request: &HttpRequest) -> &str {
+    let in_target = request.uri().authority().map(Authority::as_str);
+    let in_header = || request.headers().get(HOST)?.to_str().ok();
+    in_target.or_else(in_header).unwrap_or_default()
 }
 
 /// A Host header without its port.

@@ -71,7 +71,8 @@ impl Endpoints {
         let Some(port) = &self.client_port else {
             return self.answer_plain(&request.into_parts().0).await;
         };
-        if let Some(refusal) = port.access.refuse_host(request.headers()) {
+        let refusal = port.access.refuse_host(&request);
+        if let Some(refusal) = refusal.or_else(|| port.access.refuse_upgrade(&request)) {
             return refusal;
         }
         #[cfg(debug_assertions)]

@@ -1,0 +1,278 @@
+//! Makes one gRPC call from JSON input and yields its replies as JSON.
+//!
+//! Connections may share their thread with Raft, so large messages are converted on a blocking
+//! thread and the loops here yield to the scheduler.
+
+use std::sync::Arc;
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use futures_util::{
+    FutureExt as _, StreamExt as _, TryStreamExt as _, future,
+    stream::{self, BoxStream, PollNext},
+};
+use http::{HeaderMap, Method, Request};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use prost_reflect::MethodDescriptor;
+use tokio::{
+    sync::{Semaphore, mpsc},
+    task::{coop::consume_budget, yield_now},
+};
+use tonic::{Code, Status, body::Body};
+
+use super::{error, json, metadata, splitter::Splitter};
+use crate::{
+    base::{blocking, connection::ConnectionInfo},
+    service::Router,
+};
+
+/// Compression flag and length in front of a gRPC message.
+const PREFIX_BYTES: usize = 5;
+/// Messages up to this size are converted on the connection's thread.
+const INLINE_BYTES_MAX: usize = 16 * 1024;
+/// Bytes of a reply that are gathered between two yields.
+const GATHER_BYTES: usize = 256 * 1024;
+/// Limits the conversions that run on blocking threads; the others wait.
+static CONVERSIONS: Semaphore = Semaphore::const_new(4);
+
+/// Pieces of bytes, ended by the first error.
+pub(super) type Chunks = BoxStream<'static, Result<Bytes, Status>>;
+
+/// Where the JSON requests of a call come from.
+pub(super) enum Input {
+    /// An HTTP body. It is read to its end, so that the connection can be used again.
+    Body(Chunks),
+    /// The messages of a WebSocket, which stays open during the call.
+    WebSocket(Chunks),
+}
+
+/// Enters the router. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Caller {
+    pub(super) router: Router,
+    /// Longest JSON request.
+    pub(super) json_bytes_max: usize,
+}
+
+impl Caller {
+    /// Calls `method`. Each item of the result is one reply: a JSON object, which for a
+    /// streaming method is wrapped as `{"result":...}` and ends with a newline.
+    ///
+    /// # Errors
+    /// The request is refused before it reaches the router.
+    pub(super) async fn call(
+        &self,
+        method: &'static MethodDescriptor,
+        headers: &HeaderMap,
+        connection: &ConnectionInfo,
+        input: Input,
+    ) -> Result<Chunks, Status> {
+        let metadata = metadata::from_headers(headers)?;
+        let (failure_sender, mut failure) = mpsc::channel(1);
+        let body = if method.is_client_streaming() {
+            self.streamed_body(method, input, failure_sender)
+        } else {
+            let object = self.single_object(input).await?;
+            Body::new(Full::new(framed_request(method, object).await?))
+        };
+        let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
+        let mut request = Request::new(body);
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = path.parse().map_err(|cause| error::internal(&cause))?;
+        *request.headers_mut() = metadata;
+        let connection = Arc::new(ConnectionInfo {
+            common_name: None,
+            ..connection.clone()
+        });
+        let response = self.router.clone().answer(request, connection);
+        let replies = response.map(|response| {
+            let status = check_status(response.headers());
+            match status {
+                Ok(()) => messages(Body::new(response.into_body())),
+                Err(status) => stream::iter([Err(status)]).boxed(),
+            }
+        });
+        let replies = replies
+            .flatten_stream()
+            .and_then(move |message| json_reply(method, message));
+        // A malformed request ends the stream, after the replies that are ready.
+        let failure = stream::poll_fn(move |context| failure.poll_recv(context));
+        let merged = stream::select_with_strategy(
+            replies.map(Some).chain(stream::iter([None])),
+            failure.map(|status| Some(Err(status))),
+            |(): &mut ()| PollNext::Left,
+        );
+        let until_end = stream::try_unfold(merged.boxed(), |mut merged| async move {
+            let reply = merged.next().await.flatten().transpose()?;
+            Ok(reply.map(|reply| (reply, merged)))
+        });
+        Ok(until_end.boxed())
+    }
+
+    /// The first object of the input; an empty input is an empty message.
+    async fn single_object(&self, input: Input) -> Result<Bytes, Status> {
+        let bytes_max = self.json_bytes_max;
+        let (chunks, must_drain) = match input {
+            Input::Body(chunks) => (chunks, true),
+            Input::WebSocket(chunks) => (chunks, false),
+        };
+        let mut bytes = 0;
+        let limited = chunks.and_then(move |chunk| {
+            bytes += chunk.len();
+            let checked = (bytes <= bytes_max).then_some(chunk);
+            future::ready(checked.ok_or_else(|| error::too_large(bytes_max)))
+        });
+        let mut objects = Objects::new(limited.fuse().boxed(), bytes_max);
+        let first = objects.next().await?;
+        while must_drain && objects.chunks.try_next().await?.is_some() {}
+        Ok(first.unwrap_or(Bytes::from_static(b"{}")))
+    }
+
+    /// A gRPC body with one message per object of the input. An error goes to `failure` and
+    /// leaves the body open, so that the service does not take it for a regular end.
+    fn streamed_body(
+        &self,
+        method: &'static MethodDescriptor,
+        input: Input,
+        failure: mpsc::Sender<Status>,
+    ) -> Body {
+        let (Input::Body(chunks) | Input::WebSocket(chunks)) = input;
+        let state = (Objects::new(chunks, self.json_bytes_max), failure);
+        let frames = stream::unfold(state, move |(mut objects, failure)| async move {
+            let framed = match objects.next().await.transpose()? {
+                Ok(object) => framed_request(method, object).await,
+                Err(status) => Err(status),
+            };
+            match framed {
+                Ok(framed) => Some((Ok::<_, Status>(Frame::data(framed)), (objects, failure))),
+                Err(status) => {
+                    // The receiver is gone only if the client is.
+                    let _sent = failure.try_send(status);
+                    future::pending().await
+                }
+            }
+        });
+        Body::new(StreamBody::new(frames.fuse()))
+    }
+}
+
+/// The JSON objects of an input.
+struct Objects {
+    chunks: Chunks,
+    /// The unread part of the last chunk.
+    unread: Bytes,
+    splitter: Splitter,
+}
+
+impl Objects {
+    fn new(chunks: Chunks, bytes_max: usize) -> Self {
+        Self {
+            chunks,
+            unread: Bytes::new(),
+            splitter: Splitter::new(bytes_max),
+        }
+    }
+
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        loop {
+            consume_budget().await;
+            if let Some(object) = self.splitter.next(&mut self.unread)? {
+                return Ok(Some(object));
+            }
+            match self.chunks.try_next().await? {
+                Some(chunk) => self.unread = chunk,
+                None => return self.splitter.finish().map(|()| None),
+            }
+        }
+    }
+}
+
+/// The messages of a gRPC response body, and its status if that is an error.
+fn messages(body: Body) -> Chunks {
+    let messages = stream::try_unfold((body, Bytes::new()), |(mut body, mut unread)| async move {
+        let Some(mut prefix) = read(&mut body, &mut unread, PREFIX_BYTES).await? else {
+            return Ok(None);
+        };
+        prefix.advance(1);
+        let message = read(&mut body, &mut unread, prefix.get_u32() as usize).await?;
+        let message = message.ok_or_else(|| error::internal(&"it is cut off"))?;
+        Ok(Some((message, (body, unread))))
+    });
+    messages.boxed()
+}
+
+/// The next `length` bytes of `body`; `None` if it ends before.
+async fn read(body: &mut Body, unread: &mut Bytes, length: usize) -> Result<Option<Bytes>, Status> {
+    let mut gathered = BytesMut::new();
+    while gathered.len() < length {
+        if gathered.is_empty() && unread.len() >= length {
+            return Ok(Some(unread.split_to(length)));
+        }
+        if unread.is_empty() {
+            match body.frame().await.transpose()?.map(Frame::into_data) {
+                Some(Ok(data)) => *unread = data,
+                Some(Err(frame)) => frame.trailers_ref().map_or(Ok(()), check_status)?,
+                None => return Ok(None),
+            }
+            continue;
+        }
+        let (before, missing) = (gathered.len(), length - gathered.len());
+        gathered.reserve(missing);
+        gathered.put(unread.split_to(missing.min(unread.len()).min(GATHER_BYTES)));
+        if before / GATHER_BYTES < gathered.len() / GATHER_BYTES {
+            yield_now().await;
+        }
+    }
+    Ok(Some(gathered.freeze()))
+}
+
+/// The error in the headers or trailers of a gRPC response.
+fn check_status(headers: &HeaderMap) -> Result<(), Status> {
+    let status = Status::from_header_map(headers);
+    status
+        .filter(|status| status.code() != Code::Ok)
+        .map_or(Ok(()), Err)
+}
+
+async fn framed_request(method: &'static MethodDescriptor, object: Bytes) -> Result<Bytes, Status> {
+    convert(object, |object| {
+        let message = json::to_protobuf(method.input(), &object)?;
+        let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
+        Ok([&[0], &length.to_be_bytes()[..], &message].concat())
+    })
+    .await
+}
+
+async fn json_reply(method: &'static MethodDescriptor, message: Bytes) -> Result<Bytes, Status> {
+    convert(message, |message| {
+        let (open, close) = if method.is_server_streaming() {
+            ("{\"result\":", "}\n")
+        } else {
+            ("", "")
+        };
+        let mut out = Vec::with_capacity(message.len() / 2 * 3 + 256);
+        out.extend_from_slice(open.as_bytes());
+        json::write(&method.output(), message, &mut out)
+            .map_err(|cause| error::internal(&cause))?;
+        out.extend_from_slice(close.as_bytes());
+        Ok(out)
+    })
+    .await
+}
+
+/// Runs `conversion` here if `input` is small, otherwise on a blocking thread.
+async fn convert(
+    input: Bytes,
+    conversion: impl FnOnce(Bytes) -> Result<Vec<u8>, Status> + Send + 'static,
+) -> Result<Bytes, Status> {
+    if input.len() <= INLINE_BYTES_MAX {
+        consume_budget().await;
+        return conversion(input).map(Bytes::from);
+    }
+    let permit = CONVERSIONS.acquire().await;
+    let converted = blocking::spawn(move || {
+        let _permit = permit;
+        conversion(input).map(Bytes::from)
+    });
+    converted.await.map_err(|cause| error::internal(&cause))?
+}

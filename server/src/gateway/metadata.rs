@@ -1,0 +1,69 @@
+//! Turns the headers of an HTTP request into the metadata of a gRPC call.
+
+use std::time::Duration;
+
+use http::{
+    HeaderMap, HeaderName, HeaderValue,
+    header::{AUTHORIZATION, CONTENT_TYPE},
+};
+use tonic::Status;
+
+use super::error;
+
+/// Marks a call as the gateway's: a client certificate does not identify its user.
+const GATEWAY_MARK: HeaderName = HeaderName::from_static("grpcgateway-accept");
+/// The longest timeout that gRPC's eight digits can express in seconds: three years.
+const TIMEOUT_MAX: Duration = Duration::from_secs(99_999_999);
+
+/// The metadata for a request with these `headers`.
+///
+/// # Errors
+/// `Grpc-Timeout` is malformed.
+pub(super) fn from_headers(headers: &HeaderMap) -> Result<HeaderMap, Status> {
+    let mut request = tonic::Request::new(());
+    if let Some(value) = headers
+        .get("grpc-timeout")
+        .filter(|value| !value.is_empty())
+    {
+        let timeout = value.to_str().ok().and_then(parse_timeout);
+        let timeout = timeout.ok_or_else(|| error::invalid_timeout(value.as_bytes()))?;
+        if !timeout.is_zero() {
+            request.set_timeout(timeout.min(TIMEOUT_MAX));
+        }
+    }
+    let mut metadata = request.into_parts().0.into_headers();
+    for (name, value) in headers {
+        if let Some(key) = forwarded_as(name)
+            && value.to_str().is_ok()
+        {
+            metadata.append(key, value.clone());
+        }
+    }
+    metadata.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    metadata.insert(GATEWAY_MARK, HeaderValue::from_static("application/json"));
+    Ok(metadata)
+}
+
+/// The metadata key of a header. Keys that start with `grpc-` belong to the transport.
+fn forwarded_as(name: &HeaderName) -> Option<HeaderName> {
+    if name == AUTHORIZATION {
+        return Some(AUTHORIZATION);
+    }
+    let key = name.as_str().strip_prefix("grpc-metadata-")?;
+    key.parse().ok().filter(|_| !key.starts_with("grpc-"))
+}
+
+/// gRPC's timeout syntax, with any number of digits.
+fn parse_timeout(text: &str) -> Option<Duration> {
+    let (count, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let count: u64 = count.parse().ok()?;
+    Some(match unit {
+        "H" => Duration::from_secs(count.saturating_mul(3600)),
+        "M" => Duration::from_secs(count.saturating_mul(60)),
+        "S" => Duration::from_secs(count),
+        "m" => Duration::from_millis(count),
+        "u" => Duration::from_micros(count),
+        "n" => Duration::from_nanos(count),
+        _ => return None,
+    })
+}

@@ -1,0 +1,95 @@
+//! The JSON gateway: the gRPC API as HTTP POST requests below `/v3/`.
+//!
+//! The gateway only transcodes. Every request becomes a gRPC call that enters through
+//! `Router::answer`, so identity, permissions, deadlines and metrics are those of gRPC.
+//! Source: etcd 3.7, which uses grpc-gateway v2.
+
+mod call;
+mod error;
+pub(crate) mod json;
+mod metadata;
+mod response;
+pub(crate) mod routes;
+pub(crate) mod splitter;
+mod websocket;
+
+use std::{future::Future, pin::Pin, sync::Arc};
+
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use http::Method;
+use http_body_util::BodyExt as _;
+
+use self::call::{Caller, Input};
+use crate::{
+    base::{connection::ConnectionInfo, task_set::TaskSet},
+    config::ServerConfig,
+    ops::{HttpHandler, HttpRequest, HttpResponse},
+    service::{Context, Router},
+};
+
+/// Room for JSON on top of `--max-request-bytes`, as gRPC has for protobuf.
+const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
+/// How much longer a message may be as JSON: base64 adds a third, field names the rest.
+const JSON_EXPANSION: usize = 2;
+
+/// Answers the requests below `/v3/` and `/v3beta/`.
+pub(crate) struct Gateway {
+    caller: Caller,
+    /// Owns the WebSocket connections.
+    tasks: TaskSet,
+}
+
+impl Gateway {
+    /// The gateway in front of `router`, unless `--enable-grpc-gateway=false`.
+    pub(crate) fn if_enabled(
+        config: &ServerConfig,
+        router: &Router,
+        context: &Context,
+        tasks: &TaskSet,
+    ) -> Option<Arc<dyn HttpHandler>> {
+        let message_bytes_max = context.limits.request_bytes_max + MESSAGE_OVERHEAD_BYTES;
+        let gateway = Self {
+            caller: Caller {
+                router: router.clone(),
+                json_bytes_max: message_bytes_max.saturating_mul(JSON_EXPANSION),
+            },
+            tasks: tasks.clone(),
+        };
+        config.enable_grpc_gateway.then(|| Arc::new(gateway) as _)
+    }
+
+    async fn answer(&self, request: HttpRequest) -> HttpResponse {
+        let connection = request.extensions().get::<Arc<ConnectionInfo>>();
+        let connection = connection.cloned().unwrap_or_default();
+        let Some(method) = routes::find(request.uri().path()) else {
+            return response::failure(&error::not_found());
+        };
+        if websocket::is_requested(request.headers()) {
+            return websocket::accept(request, method, connection, &self.caller, &self.tasks);
+        }
+        if request.method() != Method::POST {
+            return response::failure(&error::method_not_allowed());
+        }
+        let (head, body) = request.into_parts();
+        let chunks = body.into_data_stream().map_err(|_| error::body_cut_off());
+        let input = Input::Body(chunks.boxed());
+        match self
+            .caller
+            .call(method, &head.headers, &connection, input)
+            .await
+        {
+            Ok(lines) if method.is_server_streaming() => response::streamed(lines).await,
+            Ok(lines) => response::single(lines).await,
+            Err(status) => response::failure(&status),
+        }
+    }
+}
+
+impl HttpHandler for Gateway {
+    fn handle(
+        &self,
+        request: HttpRequest,
+    ) -> Pin<Box<dyn Future<Output = HttpResponse> + Send + '_>> {
+        Box::pin(self.answer(request))
+    }
+}

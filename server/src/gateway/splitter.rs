@@ -1,0 +1,108 @@
+//! Cuts a request body into its JSON objects as the bytes arrive.
+//!
+//! The splitter only tracks strings and brackets, so it reads each byte once however the body
+//! is chunked. It enforces the limits on size and nesting before a parser sees the object.
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use tonic::Status;
+
+use super::error;
+
+/// Deepest nesting of objects and arrays: about 40 nested transactions. It is below the
+/// recursion limits of the JSON parser and of the protobuf decoder.
+pub(crate) const DEPTH_MAX: usize = 124;
+
+/// The state between two chunks of a body.
+#[derive(Debug)]
+pub(crate) struct Splitter {
+    /// The part of the current object that earlier chunks held.
+    object: BytesMut,
+    /// Open objects and arrays; zero between two objects.
+    depth: usize,
+    place: Place,
+    bytes_max: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Place {
+    Structure,
+    String,
+    /// After a backslash in a string.
+    Escape,
+}
+
+impl Splitter {
+    /// A splitter for objects of at most `bytes_max` bytes each.
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self {
+            object: BytesMut::new(),
+            depth: 0,
+            place: Place::Structure,
+            bytes_max,
+        }
+    }
+
+    /// Consumes `chunk` up to the end of the next object and returns that object. Returns
+    /// `None` when `chunk` is used up.
+    ///
+    /// # Errors
+    /// The value is not an object, is too long or is nested too deeply.
+    pub(crate) fn next(&mut self, chunk: &mut Bytes) -> Result<Option<Bytes>, Status> {
+        if self.depth == 0 {
+            let is_space = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
+            chunk.advance(chunk.iter().take_while(is_space).count());
+            if chunk.first().is_some_and(|first| *first != b'{') {
+                return Err(error::malformed(&"a request must be a JSON object"));
+            }
+        }
+        let Some(length) = self.scan(chunk)? else {
+            self.object.extend_from_slice(&std::mem::take(chunk));
+            return Ok(None);
+        };
+        let tail = chunk.split_to(length);
+        if self.object.is_empty() {
+            return Ok(Some(tail));
+        }
+        self.object.extend_from_slice(&tail);
+        Ok(Some(std::mem::take(&mut self.object).freeze()))
+    }
+
+    /// Checks that the body did not end inside an object.
+    ///
+    /// # Errors
+    /// It did.
+    pub(crate) fn finish(&self) -> Result<(), Status> {
+        match self.depth {
+            0 => Ok(()),
+            _ => Err(error::malformed(&"the body ends inside an object")),
+        }
+    }
+
+    /// The length of the prefix of `chunk` that completes the current object.
+    fn scan(&mut self, chunk: &[u8]) -> Result<Option<usize>, Status> {
+        let room = self.bytes_max.saturating_sub(self.object.len());
+        for (position, byte) in chunk.iter().enumerate() {
+            if position == room {
+                return Err(error::too_large(self.bytes_max));
+            }
+            match (self.place, byte) {
+                (Place::Escape, _) | (Place::Structure, b'"') => self.place = Place::String,
+                (Place::String, b'\\') => self.place = Place::Escape,
+                (Place::String, b'"') => self.place = Place::Structure,
+                (Place::Structure, b'{' | b'[') if self.depth == DEPTH_MAX => {
+                    let detail = format_args!("nested deeper than {DEPTH_MAX} levels");
+                    return Err(error::malformed(&detail));
+                }
+                (Place::Structure, b'{' | b'[') => self.depth += 1,
+                (Place::Structure, b'}' | b']') => {
+                    self.depth -= 1;
+                    if self.depth == 0 {
+                        return Ok(Some(position + 1));
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+}
