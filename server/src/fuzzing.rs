@@ -10,22 +10,21 @@ use quoin_raft::{Committed, EntryPool, LogId, Payload, Stages, StateMachine as _
 use tempfile::TempDir;
 
 use crate::{
-    agreement::{Agreement, Quarantine, Ring},
-    alarm::Alarms,
-    apply::{self, Applier, CompactionWatch, Parts},
+    agreement::{Quarantine, Ring},
+    apply::{self, Applier, Parts},
+    auth::AuthStore,
     backend::{Backend, Config, EngineKind, Identity, Table, Unlogged},
     base::error_chain::error_chain,
     bootstrap::Ids,
     cluster::Cluster,
-    lease::{self, Lessor},
+    lease,
     mvcc::Store,
     proposal::{
-        Applied, Registry,
+        Registry,
         frame::{BatchId, FrameBuilder},
     },
     service::LeaderCall,
     telemetry::metrics::Metrics,
-    watch::{self, Hub},
 };
 
 /// A state in memory and what applies to it.
@@ -76,30 +75,15 @@ impl State {
         let backend = backend.map_err(|error| error.to_string())?;
         fill(&backend)?;
         let store = Store::open(backend.clone()).map_err(|error| error_chain(&error))?;
-        let lessor = Lessor::new(lease::Config::new(Duration::from_secs(1)));
-        let (alarms, cluster) = (Alarms::default(), Cluster::default());
-        apply::reload_small_state(&backend, &store, &lessor, &cluster, &alarms)
-            .map_err(|error| error_chain(&error))?;
-        let registry = Registry::new(OWN, 1, Duration::MAX);
+        let leases = lease::Config::new(Duration::from_secs(1));
+        let state =
+            apply::State::open(backend.clone(), store.clone(), leases, AuthStore::default());
+        let state = state.map_err(|error| error_chain(&error))?;
         let metrics = Metrics::new(false).map_err(|error| error.to_string())?;
-        let index = backend.read().applied().map_or(0, |at| at.index);
-        let applier = Applier::new(Parts {
-            warn_apply_above: Duration::MAX,
-            cluster_id: 1,
-            member_id: OWN,
-            hub: Hub::new(Arc::new(store.clone()), watch::Config::new(1 << 20)),
-            agreement: Agreement::new(0, backend.read().digest()),
-            backend: backend.clone(),
-            store: store.clone(),
-            lessor,
-            cluster: cluster.clone(),
-            alarms,
-            registry: registry.clone(),
-            applied: Applied::new(0, 0),
-            compaction: CompactionWatch::new(store.compact_revision()),
-            quota_bytes: None,
-            metrics: Arc::new(metrics),
-        });
+        let parts = Parts::new(&state, identity, Arc::new(metrics));
+        let (registry, cluster) = (parts.registry.clone(), state.cluster.clone());
+        let index = parts.applied.index();
+        let applier = Applier::new(state, parts);
         Ok(Self {
             backend,
             store,

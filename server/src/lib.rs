@@ -21,6 +21,12 @@ pub mod watch;
 mod agreement;
 mod alarm;
 mod apply;
+#[allow(
+    dead_code,
+    unused_imports,
+    reason = "the services do not call all of it yet"
+)]
+mod auth;
 pub mod bootstrap;
 mod cluster;
 mod duties;

@@ -10,43 +10,37 @@ use quoin_proto::{
         alarm_request::AlarmAction, request_op,
     },
     quoinpb::{
-        ClusterVersion, Command, LeaseCheckpoints, LeaseExpiry, MemberAttributes, Quarantine,
-        StateDigest, command::Request,
+        ClusterVersion, LeaseCheckpoints, LeaseExpiry, MemberAttributes, Quarantine, StateDigest,
+        command::Request,
     },
 };
 use quoin_raft::{Committed, LogId, Payload, StateMachineError};
 
 use super::{
-    CompactionWatch, kv, long, snapshot,
+    CompactionWatch, State, authorize, kv, long, snapshot,
     tally::{SlowApplies, Stopwatch, Tally},
     txn,
 };
 use crate::{
-    agreement::{Agreement, Vote},
-    alarm::{self, Alarms},
-    backend::{Backend, Table},
-    cluster::{self, Cluster},
+    agreement::Vote,
+    alarm,
+    backend::{self, Table},
+    cluster,
     lease::{GrantError, LeaseRow, Lessor},
-    mvcc::{Event, Previous, Store, WriteTransaction},
+    mvcc::{Event, Previous, WriteTransaction},
     proposal::{
-        Applied, ApplyError, Outcome, Passage, Registry, Reply,
+        Applied, ApplyError, Envelope, Outcome, Passage, Registry, Reply,
         frame::{FrameError, FrameReader},
     },
     telemetry::metrics::Metrics,
-    watch::Hub,
+    watch::{self, Hub},
 };
 
-/// What the applier works on; all of it shared with the services.
-#[derive(Debug)]
+/// The applier's outputs and local settings; the services share them.
+#[derive(Debug, Clone)]
 pub(crate) struct Parts {
     pub(crate) cluster_id: u64,
     pub(crate) member_id: u64,
-    pub(crate) backend: Backend,
-    pub(crate) store: Store,
-    pub(crate) lessor: Lessor,
-    pub(crate) cluster: Cluster,
-    pub(crate) alarms: Alarms,
-    pub(crate) agreement: Agreement,
     pub(crate) hub: Hub,
     pub(crate) registry: Registry,
     pub(crate) applied: Applied,
@@ -58,9 +52,29 @@ pub(crate) struct Parts {
     pub(crate) warn_apply_above: Duration,
 }
 
+impl Parts {
+    /// Parts at the position of `state`, with default limits, no quota and no warnings.
+    pub(crate) fn new(state: &State, owner: backend::Identity, metrics: Arc<Metrics>) -> Self {
+        let applied = state.backend.read().applied();
+        let (index, term) = applied.map_or((0, 0), |at| (at.index, at.term));
+        Self {
+            cluster_id: owner.cluster_id,
+            member_id: owner.member_id,
+            hub: Hub::new(Arc::new(state.store.clone()), watch::Config::new(1 << 20)),
+            registry: Registry::new(owner.member_id, 1, Duration::MAX),
+            applied: Applied::new(index, term),
+            compaction: CompactionWatch::new(state.store.compact_revision()),
+            quota_bytes: None,
+            metrics,
+            warn_apply_above: Duration::MAX,
+        }
+    }
+}
+
 /// Implements the state machine of this member.
 #[derive(Debug)]
 pub(crate) struct Applier {
+    pub(super) state: State,
     pub(super) parts: Parts,
     slow: SlowApplies,
 }
@@ -70,7 +84,7 @@ pub(super) struct EntryContext<'a> {
     /// The entry's transaction.
     pub(super) tx: &'a mut WriteTransaction,
     /// The entry's index.
-    index: u64,
+    pub(super) index: u64,
     /// The entry's term.
     term: u64,
     /// There are watchers, who are shown the changes.
@@ -112,16 +126,16 @@ impl EntryContext<'_> {
 }
 
 impl Applier {
-    /// An applier over `parts`.
-    pub(crate) fn new(parts: Parts) -> Self {
+    /// An applier that changes `state`.
+    pub(crate) fn new(state: State, parts: Parts) -> Self {
         let slow = SlowApplies::new(parts.warn_apply_above);
-        Self { parts, slow }
+        Self { state, parts, slow }
     }
 
     fn apply_entry(&mut self, entry: Committed) -> Result<(), StateMachineError> {
         let LogId { index, term } = entry.log_id;
         let passage = Passage::begin(entry.stages);
-        let mut tx = self.parts.store.write();
+        let mut tx = self.state.store.write();
         let is_watched = self.parts.hub.is_watched();
         let mut batch = None;
         let mut commits = Vec::new();
@@ -149,14 +163,20 @@ impl Applier {
                 let mut stopwatch = Stopwatch::start(&self.slow, passage);
                 let mut replies = Vec::new();
                 for command in reader {
-                    let Command { request } = command.map_err(at(index))?;
-                    let outcome = match &request {
-                        Some(request) => {
-                            let outcome = self.apply_command(&mut context, request);
+                    let command = command.map_err(at(index))?;
+                    let outcome = match (&command.request, &command.auth) {
+                        (Some(request), _) => {
+                            let outcome = self.apply_command(&mut context, &command, request);
                             stopwatch.lap(&self.parts.metrics, request, &outcome);
                             outcome
                         }
-                        None => Err(ApplyError::Unknown),
+                        (None, Some(auth)) => {
+                            let caller = command.caller();
+                            let outcome = authorize::apply(&self.state, &mut context, caller, auth);
+                            stopwatch.restart();
+                            outcome
+                        }
+                        (None, None) => Err(ApplyError::Unknown),
                     };
                     if let Err(ApplyError::Store { reason }) = &outcome {
                         return Err(StateMachineError::new(format!(
@@ -178,10 +198,10 @@ impl Applier {
         failpoint!("apply-before-commit");
         let digest = tx.commit((index, term));
         failpoint!("apply-after-commit");
-        self.parts.agreement.note(index, digest);
+        self.state.agreement.note(index, digest);
         if begins_hash {
-            let view = self.parts.store.read();
-            self.parts.agreement.pin(index, view);
+            let view = self.state.store.read();
+            self.state.agreement.pin(index, view);
         }
         self.parts.applied.publish(index, term);
         // After the commit: who carries it out looks at what is visible.
@@ -216,19 +236,25 @@ impl Applier {
         }
     }
 
-    fn apply_command(&self, context: &mut EntryContext<'_>, request: &Request) -> Reply {
+    fn apply_command(
+        &self,
+        context: &mut EntryContext<'_>,
+        envelope: &Envelope,
+        request: &Request,
+    ) -> Reply {
         self.refuse_under_alarm(request)?;
-        let parts = &self.parts;
+        let state = &self.state;
+        authorize::check(state, envelope, request)?;
         match request {
             Request::Put(put) => {
-                let outcome = kv::put(context, &parts.lessor, put).map(Outcome::Put);
+                let outcome = kv::put(context, &state.lessor, put).map(Outcome::Put);
                 over_quota(context, outcome)
             }
             Request::DeleteRange(delete) => {
-                kv::delete_range(context, &parts.lessor, delete).map(Outcome::DeleteRange)
+                kv::delete_range(context, &state.lessor, delete).map(Outcome::DeleteRange)
             }
             Request::Txn(request) => {
-                let outcome = txn::apply(context, &parts.lessor, request).map(Outcome::Txn);
+                let outcome = txn::apply(context, &state.lessor, request).map(Outcome::Txn);
                 if puts_something(request) {
                     over_quota(context, outcome)
                 } else {
@@ -258,7 +284,7 @@ impl Applier {
             }
             Request::StateHash(hash) => {
                 let vote = Vote::from_hash(hash).ok_or(ApplyError::Unknown)?;
-                self.parts.agreement.hear_hash(vote);
+                self.state.agreement.hear_hash(vote);
                 Ok(Outcome::Done)
             }
         }
@@ -281,10 +307,10 @@ impl Applier {
                     | Request::LeaseRevoke(_)
                     | Request::LeaseExpiry(_)
             );
-        if changes && self.parts.alarms.corrupt() {
+        if changes && self.state.alarms.corrupt() {
             return Err(ApplyError::Corrupt);
         }
-        if adds && self.parts.alarms.no_space() {
+        if adds && self.state.alarms.no_space() {
             return Err(ApplyError::NoSpace);
         }
         Ok(())
@@ -294,7 +320,7 @@ impl Applier {
     /// is answered, not what is done, and so may differ between members.
     fn is_full(&self) -> bool {
         let quota = self.parts.quota_bytes;
-        quota.is_some_and(|quota| self.parts.backend.sizes().allocated_bytes >= quota)
+        quota.is_some_and(|quota| self.state.backend.sizes().allocated_bytes >= quota)
     }
 
     fn compact(context: &mut EntryContext<'_>, request: &CompactionRequest) -> Reply {
@@ -309,7 +335,7 @@ impl Applier {
 
     fn grant(&self, context: &mut EntryContext<'_>, request: &LeaseGrantRequest) -> Reply {
         failpoint!("apply-lease-before-grant");
-        let granted = self.parts.lessor.grant(request.id, request.ttl);
+        let granted = self.state.lessor.grant(request.id, request.ttl);
         let granted = granted.map_err(|error| match error {
             GrantError::Exists => ApplyError::LeaseExists,
             GrantError::TtlTooLarge => ApplyError::LeaseTtlTooLarge,
@@ -339,7 +365,7 @@ impl Applier {
     }
 
     fn revoke(&self, context: &mut EntryContext<'_>, id: i64) -> Reply {
-        let lessor = &self.parts.lessor;
+        let lessor = &self.state.lessor;
         failpoint!("apply-lease-before-revoke");
         let revoked = lessor.revoke(id).map_err(|_| ApplyError::LeaseNotFound)?;
         for key in revoked.keys {
@@ -363,7 +389,7 @@ impl Applier {
         for checkpoint in &request.checkpoints {
             // A lease revoked meanwhile needs no checkpoint.
             let row = self
-                .parts
+                .state
                 .lessor
                 .checkpoint(checkpoint.id, checkpoint.remaining_ttl);
             if let Ok(row) = row {
@@ -374,7 +400,7 @@ impl Applier {
     }
 
     fn alarm(&self, context: &mut EntryContext<'_>, request: &AlarmRequest) -> Reply {
-        let (alarms, revision) = (&self.parts.alarms, context.tx.current());
+        let (alarms, revision) = (&self.state.alarms, context.tx.current());
         let subject = AlarmMember {
             member_id: request.member_id,
             alarm: request.alarm,
@@ -407,7 +433,7 @@ impl Applier {
     /// What a member has at some index: compared, and without effect on the state.
     fn hear(&self, context: &EntryContext<'_>, digest: &StateDigest) -> Reply {
         let vote = Vote::from_command(digest).ok_or(ApplyError::Unknown)?;
-        let (own_id, agreement) = (self.parts.member_id, &self.parts.agreement);
+        let (own_id, agreement) = (self.parts.member_id, &self.state.agreement);
         agreement.hear(own_id, context.index, vote);
         Ok(Outcome::Done)
     }
@@ -417,7 +443,7 @@ impl Applier {
             member_id: request.member_id,
             alarm: AlarmType::Corrupt as i32,
         };
-        let alarms = &self.parts.alarms;
+        let alarms = &self.state.alarms;
         if let Some(value) = alarms.quarantine(request.member_id, request.index) {
             let key = alarm::row_key(&subject);
             context.tx.put_row(Table::Alarm, &key, &value);
@@ -439,26 +465,26 @@ impl Applier {
         tx.delete_row(Table::Members, &key);
         failpoint!("apply-removal-before-row");
         tx.put_row(Table::MembersRemoved, &key, &[]);
-        if self.parts.alarms.quarantined_since(id).is_some() {
+        if self.state.alarms.quarantined_since(id).is_some() {
             // It concerned that member alone.
             let alarm = AlarmMember {
                 member_id: id,
                 alarm: AlarmType::Corrupt as i32,
             };
-            self.parts.alarms.deactivate(&alarm);
+            self.state.alarms.deactivate(&alarm);
             tx.delete_row(Table::Alarm, &alarm::row_key(&alarm));
         }
-        self.parts.cluster.remove(id);
+        self.state.cluster.remove(id);
     }
 
     fn publish(&self, context: &mut EntryContext<'_>, attributes: MemberAttributes) -> Reply {
-        if self.parts.cluster.is_removed(attributes.member_id) {
+        if self.state.cluster.is_removed(attributes.member_id) {
             // Proposed before the removal, applied behind it.
             return Ok(Outcome::Done);
         }
         let (key, value) = cluster::member_row(&attributes);
         context.tx.put_row(Table::Members, &key, &value);
-        self.parts.cluster.publish(attributes);
+        self.state.cluster.publish(attributes);
         Ok(Outcome::Done)
     }
 
@@ -468,7 +494,7 @@ impl Applier {
             cluster::VERSION_ROW,
             decided.version.as_bytes(),
         );
-        self.parts.cluster.decide_version(decided.version);
+        self.state.cluster.decide_version(decided.version);
         Ok(Outcome::Done)
     }
 }
@@ -507,7 +533,7 @@ fn at(index: u64) -> impl Fn(FrameError) -> StateMachineError {
 
 impl quoin_raft::StateMachine for Applier {
     fn applied(&self) -> quoin_raft::Applied {
-        snapshot::applied(&self.parts.backend)
+        snapshot::applied(&self.state.backend)
     }
 
     fn apply(
@@ -524,28 +550,28 @@ impl quoin_raft::StateMachine for Applier {
     }
 
     fn removed_members(&self) -> Vec<u64> {
-        self.parts.cluster.removed()
+        self.state.cluster.removed()
     }
 
     fn is_long(&self, entry: &Committed) -> bool {
-        let parts = &self.parts;
+        let state = &self.state;
         matches!(&entry.payload, Payload::Normal(frame)
-            if long::is_long(frame, &parts.store, &parts.lessor))
+            if long::is_long(frame, &state.store, &state.lessor))
     }
 
     fn checkpoint(
         &mut self,
     ) -> futures_util::future::BoxFuture<'static, Result<quoin_raft::Applied, StateMachineError>>
     {
-        snapshot::checkpoint(&self.parts.backend)
+        snapshot::checkpoint(&self.state.backend)
     }
 
     fn snapshot(&mut self) -> Result<Box<dyn quoin_raft::SnapshotSource>, StateMachineError> {
-        snapshot::source(&self.parts.backend)
+        snapshot::source(&self.state.backend)
     }
 
     fn receive(&mut self) -> Result<Box<dyn quoin_raft::SnapshotSink>, StateMachineError> {
-        snapshot::sink(&self.parts.backend)
+        snapshot::sink(&self.state.backend)
     }
 
     fn install(

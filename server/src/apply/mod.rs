@@ -7,12 +7,14 @@
 //! its log id become visible, and later durable, in one step.
 
 mod applier;
+mod authorize;
 mod brief;
 mod compaction;
 mod kv;
 mod long;
 mod query;
 mod snapshot;
+mod state;
 mod tally;
 mod txn;
 
@@ -26,7 +28,8 @@ pub(crate) use query::range_query;
     reason = "a source of the public `bootstrap::StartError`"
 )]
 pub use snapshot::SmallStateError;
-pub(crate) use snapshot::{applied, reload_small_state};
+pub(crate) use snapshot::applied;
+pub(crate) use state::State;
 pub(crate) use tally::Tally;
 pub(crate) use txn::read_only_txn;
 

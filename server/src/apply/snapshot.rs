@@ -5,13 +5,10 @@ use futures_util::future::BoxFuture;
 use quoin_failpoint::failpoint;
 use quoin_raft::{LogId, SnapshotSink, SnapshotSource, StateMachineError};
 
-use super::{Parts, applier::Applier};
+use super::{State, applier::Applier};
 use crate::{
-    alarm::Alarms,
     backend::{self, Backend, Recovered, Table},
-    cluster::{self, Cluster},
-    lease::Lessor,
-    mvcc::{self, Store},
+    cluster, mvcc,
 };
 
 fn failed(error: impl std::fmt::Display) -> StateMachineError {
@@ -123,13 +120,15 @@ pub enum SmallStateError {
 
 /// Fills leases, alarms and cluster attributes from their tables; the keys
 /// of leases follow from the live pairs.
-pub(crate) fn reload_small_state(
-    backend: &Backend,
-    store: &Store,
-    lessor: &Lessor,
-    cluster: &Cluster,
-    alarms: &Alarms,
-) -> Result<(), SmallStateError> {
+pub(super) fn reload_small_state(state: &State) -> Result<(), SmallStateError> {
+    let State {
+        backend,
+        store,
+        lessor,
+        cluster,
+        alarms,
+        ..
+    } = state;
     let read = backend.read();
     let row = |table| move |source| SmallStateError::Row { table, source };
     lessor
@@ -168,33 +167,27 @@ impl Applier {
             .into_any()
             .downcast::<Incoming>()
             .map_err(|_other| StateMachineError::new("snapshot was received elsewhere"))?;
-        self.parts.store.hold_readers();
+        self.state.store.hold_readers();
         failpoint!("apply-install-before-backend", |text| Err(
             StateMachineError::new(text)
         ));
-        self.parts.backend.install(incoming.stage).map_err(failed)?;
+        self.state.backend.install(incoming.stage).map_err(failed)?;
         failpoint!("apply-install-before-store", |text| Err(
             StateMachineError::new(text)
         ));
-        self.parts.store.reload().map_err(failed)?;
-        let Parts {
-            backend,
-            store,
-            lessor,
-            cluster,
-            alarms,
-            ..
-        } = &self.parts;
-        reload_small_state(backend, store, lessor, cluster, alarms).map_err(failed)?;
+        // Before readers see the new keys, so that they are checked against the new roles.
+        self.state.reload_auth().map_err(failed)?;
+        self.state.store.reload().map_err(failed)?;
+        reload_small_state(&self.state).map_err(failed)?;
         failpoint!("apply-install-before-watch");
         self.parts.hub.restored();
         // The sender may not have carried out its last one.
         self.parts
             .compaction
-            .schedule_again(store.compact_revision());
+            .schedule_again(self.state.store.compact_revision());
         let log_id = applied.log_id.unwrap_or_default();
-        let digest = self.parts.backend.read().digest();
-        self.parts.agreement.restart(log_id.index, digest);
+        let digest = self.state.backend.read().digest();
+        self.state.agreement.restart(log_id.index, digest);
         self.parts.applied.publish(log_id.index, log_id.term);
         tracing::info!(snapshot_index = log_id.index, "applied snapshot");
         Ok(())

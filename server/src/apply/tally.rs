@@ -119,6 +119,11 @@ impl<'a> Stopwatch<'a> {
         }
     }
 
+    /// Leaves the command that just ended out of the next lap.
+    pub(super) fn restart(&mut self) {
+        self.last = Instant::now();
+    }
+
     /// Notes how long the command that just ended took.
     pub(super) fn lap(&mut self, metrics: &Metrics, request: &Request, reply: &Reply) {
         let now = Instant::now();

@@ -14,8 +14,7 @@ use quoin_proto::{
         alarm_request::AlarmAction, request_op,
     },
     quoinpb::{
-        Command, DigestBegin, LeaseCheckpoints, LeaseExpiry, Quarantine, StateHashBegin,
-        command::Request,
+        DigestBegin, LeaseCheckpoints, LeaseExpiry, Quarantine, StateHashBegin, command::Request,
     },
 };
 use quoin_raft::{Committed, EntryPool, LogId, Payload, StateMachine};
@@ -24,18 +23,16 @@ use tempfile::TempDir;
 use super::*;
 use crate::{
     agreement::{self, Agreement, Finding, Subject, Vote},
-    alarm::Alarms,
-    backend::{Backend, Config, Digest, EngineKind, Identity, Unlogged},
+    auth::AuthStore,
+    backend::{Backend, Config, EngineKind, Identity, Unlogged},
     base::key_range::KeyRange,
-    cluster::Cluster,
     lease::{self, Lessor},
     mvcc::{ChangesQuery, Store},
     proposal::{
-        Applied, Registry,
+        Envelope,
         frame::{BatchId, FrameBuilder},
     },
     telemetry::metrics::Metrics,
-    watch::{self, Hub},
 };
 
 /// A member that applies what the test says.
@@ -59,32 +56,15 @@ impl Bed {
         let config = Config::new(directory.path(), EngineKind::Memory, identity);
         let backend = Backend::open(config, Arc::new(Unlogged)).unwrap();
         let store = Store::open(backend.clone()).unwrap();
-        let lessor = Lessor::new(lease::Config::new(Duration::from_secs(1)));
-        let compaction = CompactionWatch::new(store.compact_revision());
-        let agreement = Agreement::new(0, Digest::default());
-        let applier = Applier::new(Parts {
-            warn_apply_above: Duration::from_secs(1),
-            cluster_id: 1,
-            member_id: 2,
-            hub: Hub::new(Arc::new(store.clone()), watch::Config::new(1 << 20)),
-            backend,
-            store: store.clone(),
-            lessor: lessor.clone(),
-            cluster: Cluster::default(),
-            alarms: Alarms::default(),
-            agreement: agreement.clone(),
-            registry: Registry::new(2, 100, Duration::MAX),
-            applied: Applied::new(0, 0),
-            compaction: compaction.clone(),
-            quota_bytes: None,
-            metrics: Arc::new(Metrics::new(false).unwrap()),
-        });
+        let leases = lease::Config::new(Duration::from_secs(1));
+        let state = State::open(backend, store, leases, AuthStore::default()).unwrap();
+        let parts = Parts::new(&state, identity, Arc::new(Metrics::new(false).unwrap()));
         Self {
-            applier,
-            store,
-            agreement,
-            lessor,
-            compaction,
+            store: state.store.clone(),
+            agreement: state.agreement.clone(),
+            lessor: state.lessor.clone(),
+            compaction: parts.compaction.clone(),
+            applier: Applier::new(state, parts),
             index: 0,
             _directory: directory,
         }
@@ -125,9 +105,7 @@ fn frame(requests: Vec<Request>) -> Bytes {
     };
     let mut frame = FrameBuilder::new(&pool, id, 64);
     for request in requests {
-        let command = Command {
-            request: Some(request),
-        };
+        let command = Envelope::internal(request);
         frame.push(&command, command.encoded_len());
     }
     frame.finish()

@@ -3,6 +3,10 @@
 //! All rows of them are in memory and every view has its own immutable version.
 //! The number of a table is on disk and never reused.
 
+/// Row of [`Table::Auth`] that says whether authentication is enforced: one byte, 0 or 1. Releases
+/// without authentication must not open a state that has it.
+pub(crate) const AUTH_ENFORCED_ROW: &[u8] = b"quoinEnforced";
+
 /// One small table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]

@@ -215,6 +215,11 @@ impl KeyRangeUnion {
         })
     }
 
+    /// Start and end of the longest run of keys in the union that contains `key`.
+    pub fn span_of(&self, key: &[u8]) -> Option<(&Bytes, &RangeEnd)> {
+        self.last_from(key).filter(|(_, end)| end.is_after(key))
+    }
+
     /// Whether `key` is inside one of the ranges.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.last_from(key)

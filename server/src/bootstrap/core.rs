@@ -14,12 +14,12 @@ use tokio::sync::watch;
 
 use super::{agreement, identity::Identity, leadership, stores::Stores};
 use crate::{
-    apply::{Applier, CompactionWatch, Pace, Parts, run_compactions},
+    apply::{Applier, Pace, Parts, run_compactions},
     base::{error_chain::error_chain, task_set::TaskSet},
     cluster::Rules,
     config::{Quota, ServerConfig},
     duties::{self, InitialCheck},
-    proposal::{Applied, LeaderView, Limits, Proposer, ReadError, ReadGate, Refusal, Registry},
+    proposal::{LeaderView, Limits, Proposer, ReadError, ReadGate, Refusal, Registry},
     service::{Context, HeaderSource, LeaderCalls, LeaseIds, Reconfigurer, RequestLimits, SlowLog},
     telemetry::metrics::Metrics,
     watch::Hub,
@@ -39,16 +39,10 @@ pub(super) struct Core {
 
 /// What the parts of a member share before Raft runs.
 pub(super) struct Plan {
-    identity: Identity,
-    applied: Applied,
-    registry: Registry,
-    hub: Hub,
-    compaction: CompactionWatch,
+    parts: Parts,
     pub(super) leader_calls: LeaderCalls,
-    quota_bytes: Option<u64>,
     /// There was a state when this member started.
     has_run: bool,
-    metrics: Arc<Metrics>,
 }
 
 impl Plan {
@@ -59,26 +53,26 @@ impl Plan {
         stores: &Stores,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let (index, term) = stores
-            .backend
-            .recovered()
-            .applied
-            .map_or((0, 0), |at| (at.index, at.term));
-        let hub = Hub::new(
-            Arc::new(stores.store.clone()),
-            crate::watch::Config::new(config.max_request_bytes),
-        );
-        Self {
-            identity: identity.clone(),
-            applied: Applied::new(index, term),
+        let owner = crate::backend::Identity {
+            cluster_id: identity.cluster_id,
+            member_id: identity.member_id,
+        };
+        let parts = Parts {
+            hub: Hub::new(
+                Arc::new(stores.store.clone()),
+                crate::watch::Config::new(config.max_request_bytes),
+            ),
             registry: Registry::new(
                 identity.member_id,
                 rand::random(),
                 // Half of it may pass before the request is awake again.
                 config.warning_unary_request_duration / 2,
             ),
-            hub,
-            compaction: CompactionWatch::new(stores.store.compact_revision()),
+            quota_bytes: (config.quota != Quota::Disabled).then(|| config.quota.bytes_max()),
+            warn_apply_above: config.warning_apply_duration,
+            ..Parts::new(stores, owner, Arc::clone(&metrics))
+        };
+        Self {
             leader_calls: LeaderCalls::new(
                 stores.lessor.clone(),
                 stores.cluster.clone(),
@@ -88,31 +82,14 @@ impl Plan {
                 stores.quarantine.clone(),
                 Arc::clone(&metrics),
             ),
-            has_run: index > 0,
-            quota_bytes: (config.quota != Quota::Disabled).then(|| config.quota.bytes_max()),
-            metrics,
+            has_run: parts.applied.index() > 0,
+            parts,
         }
     }
 
     /// The state machine.
-    pub(super) fn applier(&self, config: &ServerConfig, stores: &Stores) -> Applier {
-        Applier::new(Parts {
-            cluster_id: self.identity.cluster_id,
-            member_id: self.identity.member_id,
-            backend: stores.backend.clone(),
-            store: stores.store.clone(),
-            lessor: stores.lessor.clone(),
-            cluster: stores.cluster.clone(),
-            alarms: stores.alarms.clone(),
-            agreement: stores.agreement.clone(),
-            hub: self.hub.clone(),
-            registry: self.registry.clone(),
-            applied: self.applied.clone(),
-            compaction: self.compaction.clone(),
-            quota_bytes: self.quota_bytes,
-            metrics: Arc::clone(&self.metrics),
-            warn_apply_above: config.warning_apply_duration,
-        })
+    pub(super) fn applier(&self, stores: &Stores) -> Applier {
+        Applier::new(stores.state.clone(), self.parts.clone())
     }
 
     /// Starts what stands on the node.
@@ -139,14 +116,14 @@ impl Plan {
             config.election_timeout,
         ));
         let failure = spawn_duties(config, &context, &tasks);
-        let hub = self.hub.clone();
+        let hub = self.parts.hub.clone();
         tasks.spawn_until_stopped("watch hub", async move { hub.run().await });
         Core {
             initial_check: agreement::initial_check(config, &context, self.has_run),
             context,
             tasks,
-            hub: self.hub,
-            registry: self.registry,
+            hub: self.parts.hub,
+            registry: self.parts.registry,
             failure,
         }
     }
@@ -165,24 +142,24 @@ impl Plan {
             election_timeout: config.election_timeout,
         };
         let (proposer, coalescer) = Proposer::new(
-            self.registry.clone(),
+            self.parts.registry.clone(),
             node.entry_pool().clone(),
             propose_fn(node.clone(), stores.backend.clone()),
             leader.clone(),
             limits,
         );
         tasks.spawn_until_stopped("coalescer", coalescer);
-        tasks.spawn_until_stopped("reply fan-out", self.registry.clone().fan_out());
+        tasks.spawn_until_stopped("reply fan-out", self.parts.registry.clone().fan_out());
         Context {
             header: HeaderSource {
-                cluster_id: self.identity.cluster_id,
-                member_id: self.identity.member_id,
-                applied: self.applied.clone(),
+                cluster_id: self.parts.cluster_id,
+                member_id: self.parts.member_id,
+                applied: self.parts.applied.clone(),
             },
             limits: RequestLimits {
                 request_bytes_max: config.max_request_bytes,
                 txn_operations_max: config.max_txn_ops,
-                quota_bytes: self.quota_bytes,
+                quota_bytes: self.parts.quota_bytes,
                 timeout: config.request_timeout(),
             },
             store: stores.store.clone(),
@@ -190,19 +167,20 @@ impl Plan {
             lessor: stores.lessor.clone(),
             cluster: stores.cluster.clone(),
             alarms: stores.alarms.clone(),
+            auth: stores.auth.clone(),
             agreement: stores.agreement.clone(),
             quarantine: stores.quarantine.clone(),
             proposer,
             gate: ReadGate::new(
-                read_index_fn(node.clone(), Arc::clone(&self.metrics)),
-                self.applied.clone(),
+                read_index_fn(node.clone(), Arc::clone(&self.parts.metrics)),
+                self.parts.applied.clone(),
             ),
             node: node.clone(),
             leader,
-            compaction: self.compaction.clone(),
-            closing: self.hub.closed(),
-            lease_ids: Arc::new(LeaseIds::new(self.identity.member_id, SystemTime::now())),
-            metrics: Arc::clone(&self.metrics),
+            compaction: self.parts.compaction.clone(),
+            closing: self.parts.hub.closed(),
+            lease_ids: Arc::new(LeaseIds::new(self.parts.member_id, SystemTime::now())),
+            metrics: Arc::clone(&self.parts.metrics),
             slow: Arc::new(SlowLog::new(config)),
         }
     }

@@ -107,7 +107,7 @@ pub async fn start(config: Arc<ServerConfig>, metrics: Arc<Metrics>) -> Result<S
         metrics: metrics_listeners,
     } = listeners;
     let handler = Arc::new(plan.leader_calls.clone());
-    let applier = plan.applier(&config, &stores);
+    let applier = plan.applier(&stores);
     let node = Node::start(raft_config, log_store, applier, peer, handler).await?;
     let core = plan.assemble(&config, &stores, &node);
     let server = assemble(&config, &identity, core, &metrics, client);

@@ -131,7 +131,7 @@ impl SimulatedMember {
         let plan = Plan::new(&config, &identity, &stores, metrics);
         let handler = Arc::new(plan.leader_calls.clone());
         let machine = Observed {
-            applier: plan.applier(&config, &stores),
+            applier: plan.applier(&stores),
             stores: stores.clone(),
             observer,
         };

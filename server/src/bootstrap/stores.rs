@@ -1,14 +1,14 @@
 //! Opens what is on disk and rebuilds what stands on it in memory.
 
-use std::sync::Arc;
+use std::{ops::Deref, sync::Arc};
 
 use crate::{
-    agreement::{Agreement, Quarantine},
-    alarm::Alarms,
+    agreement::Quarantine,
+    apply::State,
+    auth::AuthStore,
     backend::{self, Backend, Durability, EngineKind},
-    cluster::Cluster,
     config::{Engine, FeatureGate, ServerConfig},
-    lease::{self, Lessor},
+    lease,
     mvcc::Store,
 };
 
@@ -17,13 +17,16 @@ use super::{identity::Identity, start_error::StartError};
 /// Everything that is rebuilt from the backend.
 #[derive(Debug, Clone)]
 pub(super) struct Stores {
-    pub(super) backend: Backend,
-    pub(super) store: Store,
-    pub(super) lessor: Lessor,
-    pub(super) cluster: Cluster,
-    pub(super) alarms: Alarms,
-    pub(super) agreement: Agreement,
+    pub(super) state: State,
     pub(super) quarantine: Quarantine,
+}
+
+impl Deref for Stores {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        &self.state
+    }
 }
 
 /// A checkpoint may cover only entries that the local log holds durably.
@@ -71,27 +74,18 @@ pub(super) fn backend_config(
 /// Rebuilds what stands on an open backend.
 pub(super) fn stand_on(config: &ServerConfig, backend: Backend) -> Result<Stores, StartError> {
     let store = Store::open(backend.clone())?;
-    let lessor = Lessor::new(lease::Config {
+    let leases = lease::Config {
         ttl_seconds_min: lease_ttl_min(config),
         has_checkpoints: config
             .feature_gates
             .is_enabled(FeatureGate::LeaseCheckpoint),
         ..lease::Config::new(config.election_timeout)
-    });
-    let backend::Recovered {
-        applied, digest, ..
-    } = backend.recovered();
-    let stores = Stores {
-        backend,
-        store,
-        lessor,
-        cluster: Cluster::default(),
-        alarms: Alarms::default(),
-        agreement: Agreement::new(applied.map_or(0, |at| at.index), digest),
-        quarantine: Quarantine::open(&config.member_directory())?,
     };
-    reload(&stores)?;
-    Ok(stores)
+    let auth = AuthStore::new(config.auth_token_ttl);
+    Ok(Stores {
+        state: State::open(backend, store, leases, auth).map_err(StartError::SmallState)?,
+        quarantine: Quarantine::open(&config.member_directory())?,
+    })
 }
 
 /// `--backend-engine` as the backend takes it.
@@ -113,16 +107,4 @@ fn lease_ttl_min(config: &ServerConfig) -> i64 {
     let heartbeat = config.heartbeat_interval.as_millis().max(1);
     let ticks = 3 * (config.election_timeout.as_millis() / heartbeat) / 2;
     i64::try_from((ticks * heartbeat).div_ceil(1000)).unwrap_or(i64::MAX)
-}
-
-/// Fills leases, alarms and cluster attributes from their tables.
-pub(super) fn reload(stores: &Stores) -> Result<(), StartError> {
-    crate::apply::reload_small_state(
-        &stores.backend,
-        &stores.store,
-        &stores.lessor,
-        &stores.cluster,
-        &stores.alarms,
-    )
-    .map_err(StartError::SmallState)
 }

@@ -12,6 +12,7 @@
 //! look returns, by its argument.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -208,6 +209,14 @@ impl Lessor {
             .get(&id)
             .map(Lease::shared_keys)
             .unwrap_or_default()
+    }
+
+    /// The first key at or after `from` that is attached to a lease.
+    pub fn first_key_from(&self, id: i64, from: &[u8]) -> Option<Bytes> {
+        let inner = self.inner.lock();
+        let bounds = (Bound::Included(from), Bound::Unbounded);
+        let key = inner.leases.get(&id)?.keys.range::<[u8], _>(bounds).next();
+        key.map(|key| Bytes::copy_from_slice(key))
     }
 
     /// How many keys are attached to a lease; none if it does not exist.

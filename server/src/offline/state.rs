@@ -22,17 +22,14 @@ use super::{
     survivor::Position,
 };
 use crate::{
-    agreement::Agreement,
-    alarm::Alarms,
-    apply::{self, Applier, CompactionWatch, Parts},
+    apply::{self, Applier, Parts},
+    auth::AuthStore,
     backend::{self, Backend, EngineKind},
     base::error_chain::error_chain,
     cluster::Cluster,
-    lease::{self, Lessor},
+    lease,
     mvcc::Store,
-    proposal::{Applied, Registry},
     telemetry::metrics::Metrics,
-    watch::{self, Hub},
 };
 
 /// A state in a directory of its own, which goes with it.
@@ -122,8 +119,8 @@ impl State {
         let backend = Backend::open(config, Arc::new(backend::Unlogged))?;
         verify(&backend, from, told)?;
         let store = Store::open(backend.clone()).map_err(OfflineError::state(from))?;
-        let cluster = Cluster::default();
-        let mut applier = applier(&backend, &store, &cluster).map_err(OfflineError::state(from))?;
+        let (mut applier, cluster) =
+            applier(&backend, &store, owner).map_err(OfflineError::state(from))?;
         let recovered = applier.applied();
         let checkpoint = recovered.log_id.map_or(Position::default(), Into::into);
         let mut state = Self {
@@ -217,34 +214,17 @@ fn verify(backend: &Backend, from: &Path, told: Told<'_>) -> Result<(), OfflineE
     Ok(())
 }
 
-/// What members apply with, where nobody waits and nobody watches.
+/// The applier of members, without clients or watchers, and the cluster state that it changes.
 fn applier(
     backend: &Backend,
     store: &Store,
-    cluster: &Cluster,
-) -> Result<Applier, Box<dyn std::error::Error + Send + Sync>> {
-    let metrics = Arc::new(Metrics::new(false)?);
-    let lessor = Lessor::new(lease::Config::new(ELECTION_TIMEOUT));
-    let alarms = Alarms::default();
-    apply::reload_small_state(backend, store, &lessor, cluster, &alarms)?;
-    let hub = Hub::new(Arc::new(store.clone()), watch::Config::new(0));
-    Ok(Applier::new(Parts {
-        cluster_id: 0,
-        member_id: 0,
-        backend: backend.clone(),
-        store: store.clone(),
-        lessor,
-        cluster: cluster.clone(),
-        alarms,
-        hub,
-        registry: Registry::new(0, 0, Duration::MAX),
-        applied: Applied::new(0, 0),
-        compaction: CompactionWatch::new(store.compact_revision()),
-        agreement: Agreement::new(0, backend.recovered().digest),
-        quota_bytes: None,
-        metrics,
-        warn_apply_above: Duration::MAX,
-    }))
+    owner: backend::Identity,
+) -> Result<(Applier, Cluster), Box<dyn std::error::Error + Send + Sync>> {
+    let leases = lease::Config::new(ELECTION_TIMEOUT);
+    let state = apply::State::open(backend.clone(), store.clone(), leases, AuthStore::default())?;
+    let parts = Parts::new(&state, owner, Arc::new(Metrics::new(false)?));
+    let cluster = state.cluster.clone();
+    Ok((Applier::new(state, parts), cluster))
 }
 
 /// Copies files and directories; a backend that is not there is an empty one.

@@ -8,11 +8,15 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
-use quoin_proto::quoinpb::Command;
 use quoin_raft::{EntryBuffer, EntryPool};
 
-/// The version this build writes, and the only one it reads.
+use super::Envelope;
+
+/// The version of a frame without auth commands.
 const VERSION: u8 = 1;
+/// The version of a frame with an auth command. The layout is the same; the number stops a
+/// release without authentication, which would otherwise skip the command and serve on.
+const VERSION_AUTH: u8 = 2;
 /// Version, origin, batch, count.
 const HEADER_BYTES: usize = 1 + 8 + 8 + 4;
 /// Length prefix of a command.
@@ -32,7 +36,7 @@ pub(crate) struct BatchId {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
     /// Written by a newer build, or damaged.
-    #[error("batch frame has version {found}, this build reads version {VERSION}")]
+    #[error("batch frame has version {found}, this build reads versions up to {VERSION_AUTH}")]
     Version {
         /// The version found.
         found: u8,
@@ -71,8 +75,11 @@ impl FrameBuilder {
     }
 
     /// Appends one command.
-    pub(crate) fn push(&mut self, command: &Command, encoded_bytes: usize) {
+    pub(crate) fn push(&mut self, command: &Envelope, encoded_bytes: usize) {
         let frame = self.buffer.bytes_mut();
+        if let (Some(_), Some(version)) = (&command.auth, frame.first_mut()) {
+            *version = VERSION_AUTH;
+        }
         frame.put_u32_le(u32::try_from(encoded_bytes).unwrap_or(u32::MAX));
         let before = frame.len();
         command.encode_raw(frame);
@@ -111,7 +118,7 @@ impl FrameReader {
     pub(crate) fn open(mut frame: Bytes) -> Result<Self, FrameError> {
         need(&frame, HEADER_BYTES)?;
         let version = frame.get_u8();
-        if version != VERSION {
+        if version != VERSION && version != VERSION_AUTH {
             return Err(FrameError::Version { found: version });
         }
         let id = BatchId {
@@ -141,7 +148,7 @@ impl FrameReader {
 }
 
 impl Iterator for FrameReader {
-    type Item = Result<Command, FrameError>;
+    type Item = Result<Envelope, FrameError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.left == 0 {
@@ -156,8 +163,8 @@ impl Iterator for FrameReader {
     }
 }
 
-fn next_command(rest: &mut Bytes) -> Result<Command, FrameError> {
-    Ok(Command::decode(next_encoded(rest)?)?)
+fn next_command(rest: &mut Bytes) -> Result<Envelope, FrameError> {
+    Ok(Envelope::decode(next_encoded(rest)?)?)
 }
 
 fn next_encoded(rest: &mut Bytes) -> Result<Bytes, FrameError> {
@@ -188,15 +195,13 @@ mod tests {
         EntryPool::new(quoin_raft::Metrics::shared())
     }
 
-    fn put(key: Vec<u8>, value: Vec<u8>) -> Command {
+    fn put(key: Vec<u8>, value: Vec<u8>) -> Envelope {
         let put = PutRequest {
             key: key.into(),
             value: value.into(),
             ..Default::default()
         };
-        Command {
-            request: Some(Request::Put(put)),
-        }
+        Envelope::client(None, Request::Put(put))
     }
 
     proptest! {

@@ -11,6 +11,7 @@
 
 pub(crate) mod applied;
 mod coalescing;
+mod envelope;
 pub(crate) mod frame;
 pub(crate) mod outcome;
 pub(crate) mod proposer;
@@ -20,6 +21,7 @@ pub(crate) mod stages;
 
 pub(crate) use applied::Applied;
 pub use coalescing::Coalescing;
+pub(crate) use envelope::Envelope;
 pub(crate) use outcome::{ApplyError, Outcome, Reply};
 pub(crate) use proposer::{LeaderView, Limits, ProposalError, ProposeFn, Proposer, Refusal};
 pub(crate) use read_gate::{ReadError, ReadGate, ReadIndexFn};

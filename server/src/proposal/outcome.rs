@@ -38,6 +38,13 @@ pub(crate) enum Outcome {
         /// Current revision of the store.
         revision: i64,
     },
+    /// An auth command was applied.
+    Auth {
+        /// Log index of its entry.
+        index: u64,
+        /// Current revision of the store.
+        revision: i64,
+    },
     /// A command without a reply of its own.
     Done,
 }
@@ -81,6 +88,9 @@ pub(crate) enum ApplyError {
     /// The CORRUPT alarm is active.
     #[error("corrupt cluster")]
     Corrupt,
+    /// The caller lacks a permission, or an auth command breaks a rule.
+    #[error(transparent)]
+    Auth(#[from] crate::auth::Error),
     /// The store failed; the member stops.
     #[error("store: {reason}")]
     Store {

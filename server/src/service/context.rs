@@ -17,6 +17,7 @@ use crate::{
     agreement::{Agreement, Quarantine, Ring},
     alarm::Alarms,
     apply::{Brief, CompactionWatch},
+    auth::AuthStore,
     backend::Backend,
     cluster::Cluster,
     lease::Lessor,
@@ -51,6 +52,7 @@ pub(crate) struct Context {
     pub(crate) lessor: Lessor,
     pub(crate) cluster: Cluster,
     pub(crate) alarms: Alarms,
+    pub(crate) auth: AuthStore,
     pub(crate) agreement: Agreement,
     pub(crate) quarantine: Quarantine,
     pub(crate) proposer: Proposer,
@@ -122,7 +124,7 @@ impl Context {
         durations: &OutcomeDurations,
     ) -> Result<Outcome, Status> {
         let (started, brief) = (std::time::Instant::now(), Brief::of(&request));
-        let answer = self.proposer.propose_timed(request).await;
+        let answer = self.proposer.propose_as(None, request).await;
         let (result, times) = match answer {
             Ok((reply, times)) => (reply.map_err(ProposalError::Apply), times),
             Err(error) => (Err(error), None),

@@ -392,7 +392,6 @@ impl quoin_raft::LeaderHandler for LeaderCalls {
 
 #[cfg(test)]
 mod tests {
-    use quoin_proto::quoinpb::Command;
     use quoin_raft::EntryPool;
 
     use super::*;
@@ -400,7 +399,7 @@ mod tests {
         backend::Digest,
         lease::Config,
         proposal::{
-            Applied, LeaderView, Limits, Outcome, Passage, Registry,
+            Applied, Envelope, LeaderView, Limits, Outcome, Passage, Registry,
             frame::{FrameError, FrameReader},
         },
     };
@@ -411,7 +410,7 @@ mod tests {
         is_leader: true,
     };
 
-    type Proposed = Arc<parking_lot::Mutex<Vec<Command>>>;
+    type Proposed = Arc<parking_lot::Mutex<Vec<Envelope>>>;
 
     /// A leader with a lease of 100 s, which has applied entry 1 of `committed`.
     /// Leadership is `after` once the quorum has answered. Gives what is proposed.

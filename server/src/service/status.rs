@@ -11,6 +11,7 @@ use tonic::{Code, Status};
 
 use crate::{
     agreement::Divergence,
+    auth,
     cluster::ReconfigurationError,
     mvcc,
     proposal::{ApplyError, Outcome, ProposalError, ReadError},
@@ -246,8 +247,39 @@ pub(crate) fn apply(error: &ApplyError) -> Status {
         ApplyError::KeyNotFound => key_not_found(),
         ApplyError::NoSpace => no_space(),
         ApplyError::Corrupt => corrupt(),
+        ApplyError::Auth(error) => auth(error),
         ApplyError::Unknown | ApplyError::NotInMemory | ApplyError::Store { .. } => internal(error),
     }
+}
+
+/// Authentication or authorization refused a call.
+pub(crate) fn auth(error: &auth::Error) -> Status {
+    use auth::Error;
+    let (code, source) = match error {
+        Error::NotEnabled => return authentication_not_enabled(),
+        Error::Busy => return too_many_requests(),
+        Error::RootUserMissing
+        | Error::RootRoleMissing
+        | Error::UserExists
+        | Error::UserNotFound
+        | Error::RoleExists
+        | Error::RoleNotFound
+        | Error::RoleNotGranted
+        | Error::PermissionNotGranted => (Code::FailedPrecondition, "etcdserver"),
+        Error::UserEmpty
+        | Error::RoleEmpty
+        | Error::LoginFailed
+        | Error::PermissionNotGiven
+        | Error::InvalidManagement
+        | Error::OldRevision => (Code::InvalidArgument, "etcdserver"),
+        Error::PermissionDenied => (Code::PermissionDenied, "etcdserver"),
+        Error::InvalidToken => (Code::Unauthenticated, "etcdserver"),
+        Error::NoPasswordUser | Error::VerifyOnly => (Code::Unknown, "auth"),
+        Error::PasswordTooLong => (Code::Unknown, "bcrypt"),
+        Error::Limit { .. } => (Code::InvalidArgument, "quoin"),
+        Error::Internal(_) => (Code::Internal, "quoin"),
+    };
+    Status::new(code, format!("{source}: {error}"))
 }
 
 /// A proposal has no outcome, or a bad one.

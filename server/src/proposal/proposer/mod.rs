@@ -13,7 +13,7 @@ use std::{future::Future, iter::Peekable, pin::Pin, sync::Arc, time::Duration, v
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use prost::Message;
-use quoin_proto::quoinpb::{Command, command::Request};
+use quoin_proto::quoinpb::command::Request;
 use quoin_raft::EntryPool;
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -21,11 +21,13 @@ use tokio::{
 };
 
 use super::{
+    Envelope,
     frame::{BatchId, FrameBuilder, LENGTH_BYTES},
     outcome::{ApplyError, Outcome, Reply},
     registry::{Registry, Waiter},
     stages::Times,
 };
+use crate::auth::Identity;
 
 /// Requests that may wait for a place in an entry.
 const QUEUE_COUNT_MAX: usize = 16 * 1024;
@@ -126,7 +128,7 @@ pub(crate) struct Proposer {
 /// A command on its way into an entry.
 #[derive(Debug)]
 struct Pending {
-    command: Command,
+    command: Envelope,
     encoded_bytes: usize,
     waiter: Waiter,
     /// When the request was made.
@@ -174,7 +176,8 @@ impl Proposer {
         self.limits.timeout
     }
 
-    /// Proposes `request` and waits until this member has applied it.
+    /// Proposes a command of this member's own, such as a lease expiry, and waits until this
+    /// member has applied it. A client's command goes through [`Self::propose_as`].
     ///
     /// # Errors
     /// See [`ProposalError`]; only `TooLarge`, `TooMany` and `NoLeader` mean that
@@ -183,24 +186,28 @@ impl Proposer {
     /// # Cancel safety
     /// A dropped call may still take effect.
     pub(crate) async fn propose(&self, request: Request) -> Result<Outcome, ProposalError> {
-        let (reply, _times) = self.propose_timed(request).await?;
+        let (reply, _times) = self.submit(Envelope::internal(request)).await?;
         Ok(reply?)
     }
 
-    /// The same, and where the time went, if its entry was slow.
+    /// Proposes a client's command, whose permissions apply checks, and also returns where the
+    /// time went if its entry was slow. `None` is the anonymous client.
     ///
     /// # Errors
     /// As [`Self::propose`], less what apply said.
     ///
     /// # Cancel safety
     /// As [`Self::propose`].
-    pub(crate) async fn propose_timed(
+    pub(crate) fn propose_as(
         &self,
+        identity: Option<&Identity>,
         request: Request,
-    ) -> Result<(Reply, Times), ProposalError> {
-        let command = Command {
-            request: Some(request),
-        };
+    ) -> impl Future<Output = Result<(Reply, Times), ProposalError>> + Send + use<'_> {
+        self.submit(Envelope::client(identity, request))
+    }
+
+    /// Proposes any command. Results, errors and cancel safety are those of [`Self::propose_as`].
+    pub(crate) async fn submit(&self, command: Envelope) -> Result<(Reply, Times), ProposalError> {
         let encoded_bytes = command.encoded_len();
         let bytes_max = self.limits.request_bytes_max;
         if encoded_bytes + REQUEST_HEADER_BYTES > bytes_max {

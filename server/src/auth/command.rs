@@ -1,0 +1,96 @@
+//! The replicated commands of the Auth service. docs/formats/entry.md has the field numbers.
+//!
+//! They carry password hashes and token digests, never a password or a token.
+
+use std::fmt;
+
+use bytes::Bytes;
+use quoin_proto::{
+    authpb::User,
+    etcdserverpb::{
+        AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthRoleDeleteRequest,
+        AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserDeleteRequest,
+        AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest,
+    },
+};
+
+/// A change of users and roles, or a login.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct AuthCommand {
+    /// `None` if a later release wrote the command.
+    #[prost(oneof = "Action", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    pub(crate) action: Option<Action>,
+}
+
+/// The kinds of [`AuthCommand`].
+#[derive(Clone, PartialEq, prost::Oneof)]
+#[prost(skip_debug)]
+pub(crate) enum Action {
+    #[prost(message, tag = "1")]
+    Enable(AuthEnableRequest),
+    #[prost(message, tag = "2")]
+    Disable(AuthDisableRequest),
+    /// Name, password hash and options of the new user.
+    #[prost(message, tag = "3")]
+    UserAdd(User),
+    #[prost(message, tag = "4")]
+    UserDelete(AuthUserDeleteRequest),
+    /// Name and new password hash.
+    #[prost(message, tag = "5")]
+    UserChangePassword(User),
+    #[prost(message, tag = "6")]
+    UserGrantRole(AuthUserGrantRoleRequest),
+    #[prost(message, tag = "7")]
+    UserRevokeRole(AuthUserRevokeRoleRequest),
+    #[prost(message, tag = "8")]
+    RoleAdd(AuthRoleAddRequest),
+    #[prost(message, tag = "9")]
+    RoleDelete(AuthRoleDeleteRequest),
+    #[prost(message, tag = "10")]
+    RoleGrantPermission(AuthRoleGrantPermissionRequest),
+    #[prost(message, tag = "11")]
+    RoleRevokePermission(AuthRoleRevokePermissionRequest),
+    #[prost(message, tag = "12")]
+    Login(Login),
+}
+
+/// Assigns a simple token on every member, after one member has checked the password.
+#[derive(Clone, PartialEq, prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct Login {
+    #[prost(string, tag = "1")]
+    pub(crate) user: String,
+    /// The auth revision at which the password was correct. The login fails at any other.
+    #[prost(uint64, tag = "2")]
+    pub(crate) revision: u64,
+    /// SHA-256 of the token's random part.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(crate) token_digest: Bytes,
+}
+
+impl Action {
+    /// The name of the gRPC method.
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::Enable(_) => "AuthEnable",
+            Self::Disable(_) => "AuthDisable",
+            Self::UserAdd(_) => "UserAdd",
+            Self::UserDelete(_) => "UserDelete",
+            Self::UserChangePassword(_) => "UserChangePassword",
+            Self::UserGrantRole(_) => "UserGrantRole",
+            Self::UserRevokeRole(_) => "UserRevokeRole",
+            Self::RoleAdd(_) => "RoleAdd",
+            Self::RoleDelete(_) => "RoleDelete",
+            Self::RoleGrantPermission(_) => "RoleGrantPermission",
+            Self::RoleRevokePermission(_) => "RoleRevokePermission",
+            Self::Login(_) => "Authenticate",
+        }
+    }
+}
+
+/// Prints the name only, so that no hash reaches a log.
+impl fmt::Debug for Action {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.name())
+    }
+}

@@ -1,0 +1,76 @@
+//! A replicated command together with its caller.
+//!
+//! On the wire this is a `quoinpb.Command` with more fields (docs/formats/entry.md). Releases
+//! without authentication skip the caller, which is harmless while nothing is enforced.
+
+use bytes::Bytes;
+use quoin_proto::quoinpb::command::Request;
+
+use crate::auth::{Action, AuthCommand, Caller, Identity};
+
+/// One command of a batch frame. It holds either `request` or `auth`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Envelope {
+    #[prost(
+        oneof = "Request",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
+    )]
+    pub(crate) request: Option<Request>,
+    /// The client's user name; empty for an anonymous client.
+    #[prost(bytes = "bytes", tag = "100")]
+    user: Bytes,
+    /// The auth revision at which the client was identified.
+    #[prost(uint64, tag = "101")]
+    auth_revision: u64,
+    /// A member proposed this compaction or alarm for itself. No client input sets this.
+    #[prost(bool, tag = "102")]
+    pub(crate) is_internal: bool,
+    #[prost(message, optional, boxed, tag = "103")]
+    pub(crate) auth: Option<Box<AuthCommand>>,
+}
+
+impl Envelope {
+    /// A command that a member proposes for itself.
+    pub(crate) fn internal(request: Request) -> Self {
+        Self {
+            // Members have no other command in common with clients.
+            is_internal: matches!(request, Request::Compaction(_) | Request::Alarm(_)),
+            request: Some(request),
+            ..Self::default()
+        }
+    }
+
+    /// A client's command.
+    pub(crate) fn client(identity: Option<&Identity>, request: Request) -> Self {
+        Self {
+            request: Some(request),
+            ..Self::of(identity)
+        }
+    }
+
+    /// A client's command to the Auth service.
+    pub(crate) fn auth(identity: Option<&Identity>, action: Action) -> Self {
+        let action = Some(action);
+        Self {
+            auth: Some(Box::new(AuthCommand { action })),
+            ..Self::of(identity)
+        }
+    }
+
+    fn of(identity: Option<&Identity>) -> Self {
+        let caller = Caller::from(identity);
+        Self {
+            user: Bytes::copy_from_slice(caller.user),
+            auth_revision: caller.revision,
+            ..Self::default()
+        }
+    }
+
+    /// The client that sent the command.
+    pub(crate) fn caller(&self) -> Caller<'_> {
+        Caller {
+            user: &self.user,
+            revision: self.auth_revision,
+        }
+    }
+}
