@@ -11,6 +11,7 @@
 //! never panics; the suites do that.
 
 pub mod binaries;
+pub mod certificates;
 pub mod checker;
 pub mod cluster;
 pub mod codegen;

@@ -22,6 +22,7 @@ mod server;
 mod simulated;
 mod start_error;
 pub(crate) mod stores;
+mod tls;
 
 pub use identity::IdentityError;
 pub(crate) use identity::{FORMAT as IDENTITY_FORMAT, Ids};

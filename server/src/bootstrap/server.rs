@@ -74,6 +74,7 @@ pub enum MemberEnd {
 pub async fn start(config: Arc<ServerConfig>, metrics: Arc<Metrics>) -> Result<Server, StartError> {
     let listeners = listener::bind_all(&config)?;
     check_finished(&config)?;
+    let _tls = super::tls::Tls::load(&config)?;
     create_directories(&config)?;
     let mut identity = Identity::open(&config, &listeners.peer).await?;
     let log_store = LogStore::open(&raft_config(&config, &identity))?;

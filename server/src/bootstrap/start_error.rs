@@ -15,6 +15,9 @@ pub enum StartError {
     /// A listen address is taken or not ours.
     #[error(transparent)]
     Bind(#[from] listener::BindError),
+    /// A certificate, key, CA bundle or revocation list cannot be used.
+    #[error(transparent)]
+    Tls(#[from] quoin_tls::LoadError),
     /// A directory cannot be created.
     #[error("cannot create {path}")]
     Directory {

@@ -1,8 +1,8 @@
 //! The YAML configuration file, as the same texts the flags have.
 //!
 //! Keys are flag names; durations are integers of nanoseconds; lists may be
-//! YAML lists; the two TLS sections map onto their flags (and are then refused
-//! like those). Unknown keys and nulls are ignored, as etcd ignores them.
+//! YAML lists; the two TLS sections map onto their flags.
+//! Unknown keys and nulls are ignored, as etcd ignores them.
 
 use serde_json::{Map, Value};
 
@@ -55,10 +55,10 @@ fn parse(text: &str) -> Result<Values, String> {
 
 fn apply(map: &Map<String, Value>, prefix: &str, values: &mut Values) -> Result<(), String> {
     for (key, value) in map {
-        let name = if prefix.is_empty() {
-            key.clone()
-        } else {
-            format!("{prefix}{key}")
+        let name = match (prefix, key.as_str()) {
+            ("", "allowed-cn" | "allowed-hostname") => format!("client-cert-{key}"),
+            (_, "allowed-cn" | "allowed-hostname") => format!("{prefix}cert-{key}"),
+            _ => format!("{prefix}{key}"),
         };
         let Some(flag) = table::find(&name) else {
             continue;

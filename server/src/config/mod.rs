@@ -20,6 +20,7 @@ mod load;
 mod resolve;
 mod resolved;
 mod table;
+mod tls;
 mod url;
 mod verify;
 
@@ -34,6 +35,7 @@ pub use resolved::{
     AutoCompaction, BackendConfig, ClusterState, CorsOrigins, Engine, InitialMember, Keepalive,
     LogFormat, LogLevel, LogOutput, LogsConfig, Quota, ServerConfig,
 };
+pub use tls::{TlsConfig, TlsEndpoint};
 pub use url::{Scheme, Url, UrlError};
 pub use verify::ADVERTISE_CLIENT_URLS_UNSET;
 

@@ -68,6 +68,7 @@ pub(super) fn resolve(
         listen_client_urls,
         listen_client_http_urls,
         listen_metrics_urls: values.urls("listen-metrics-urls"),
+        tls: super::tls::resolve(values, notices)?,
         advertise_peer_urls: values.urls("initial-advertise-peer-urls"),
         advertise_client_urls: values.urls("advertise-client-urls"),
         initial_cluster,
@@ -486,7 +487,7 @@ fn rpc_threads_on(processors: usize) -> usize {
     }
 }
 
-fn split_words(text: &str) -> Vec<String> {
+pub(super) fn split_words(text: &str) -> Vec<String> {
     text.split(',')
         .map(str::trim)
         .filter(|word| !word.is_empty())

@@ -126,17 +126,14 @@ fn refusals_have_etcds_texts() {
 #[test]
 fn an_absent_feature_is_refused_by_name_but_its_default_is_not() {
     for arguments in [
-        "--cert-file=a.pem",
-        "--auto-tls",
         "--discovery-token=x",
         "--auth-token=jwt,pub-key=a",
         "--feature-gates=SetMemberLocalAddr=true",
-        "--listen-peer-urls=https://127.0.0.1:1",
     ] {
         let text = refusal(&[arguments]);
         assert!(text.ends_with("is not supported by quoin yet"), "{text}");
     }
-    assert!(loaded(&["--auto-tls=false", "--cert-file="]).is_ok());
+    assert!(loaded(&["--discovery-token="]).is_ok());
 }
 
 #[test]

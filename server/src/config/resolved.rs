@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::feature_gates::FeatureGates;
+use super::tls::TlsConfig;
 use super::url::Url;
 
 /// All settings of one member.
@@ -29,6 +30,8 @@ pub struct ServerConfig {
     pub listen_client_http_urls: Vec<Url>,
     /// Extra listeners for metrics and health.
     pub listen_metrics_urls: Vec<Url>,
+    /// Certificates and TLS rules of the listeners, and for dialing peers.
+    pub tls: TlsConfig,
     /// Peer URLs told to the other members, sorted.
     pub advertise_peer_urls: Vec<Url>,
     /// Client URLs published through the log, sorted.

@@ -9,7 +9,6 @@ use super::go_values::parse_duration;
 use super::load::Notice;
 use super::resolve::Refusal;
 use super::table::{self, Support};
-use super::url::Url;
 
 /// Refuses what is absent, says what has no effect.
 pub(super) fn check_support(
@@ -103,17 +102,13 @@ pub(super) fn check_urls(values: &Values, from_file: bool) -> Result<(), Refusal
             .into());
         }
     }
-    for name in listen {
-        if let Some(url) = values.urls(name).into_iter().find(Url::is_tls) {
-            return Err(format!("--{name}: TLS ({url}) is not supported by quoin yet").into());
-        }
-    }
     let http_urls = values.urls("listen-client-http-urls");
-    if let Some(url) = values
-        .urls("listen-client-urls")
-        .iter()
-        .find(|url| http_urls.contains(url))
-    {
+    if let Some(url) = values.urls("listen-client-urls").iter().find(|url| {
+        http_urls.iter().any(|http| {
+            http.address() == url.address()
+                && (url.port() != 0 || http == *url || url.socket_path().is_some())
+        })
+    }) {
         return Err(Refusal::Fatal(format!(
             "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url \
              {url}"

@@ -1,1 +1,44 @@
-//! Certificate files and their verification, for the server and its clients.
+//! TLS with etcd's rules, for the server and its clients.
+//!
+//! [`Settings`] name the certificates and rules of one endpoint. [`Credentials::load`] reads and
+//! checks them, and gives an [`Acceptor`] and a [`Connector`] that work over any tokio stream:
+//!
+//! ```ignore
+//! let credentials = Credentials::load(Settings { trusted_ca: Some(path.into()), ..default })?;
+//! let stream = credentials.connector(&["h2"]).connect("db1.example", tcp).await?;
+//! let stream = credentials.acceptor(&["h2"])?.accept(tcp, Some(remote.ip())).await?;
+//! ```
+//!
+//! Each handshake uses the files as they are at that moment; a file that has become unusable
+//! leaves its last good content in force. Sessions are never resumed, so every connection is
+//! checked against the current CAs and revocation list. A [`TlsStream`] buffers: flush it.
+
+mod acceptor;
+mod address;
+mod auto;
+mod certificate;
+mod connector;
+mod credentials;
+mod error;
+mod material;
+mod pending;
+mod refusal_log;
+mod reload;
+mod settings;
+mod stand_in;
+mod stream;
+mod suites;
+mod trust;
+mod verifier;
+
+pub use acceptor::{Acceptor, HANDSHAKE_TIMEOUT, is_handshake_start};
+pub use auto::self_signed;
+pub use certificate::PeerCertificate;
+pub use connector::Connector;
+pub use credentials::{Credentials, Expiry};
+pub use error::{Cause, HandshakeError, LoadError};
+pub use pending::{PendingHandshakes, Slot};
+pub use refusal_log::RefusalLog;
+pub use settings::{Identity, Settings, Source, Version};
+pub use stream::TlsStream;
+pub use suites::{SuiteSupport, cipher_suite_support};

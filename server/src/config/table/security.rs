@@ -1,108 +1,154 @@
 //! Flags of TLS, HTTP origins and authentication.
 
 use super::Kind::{Bool, Origins, Text, Unsigned};
-use super::{Flag, absent, honoured, ineffective};
+use super::{Flag, honoured, ineffective};
 
 pub(super) const SECURITY: &[Flag] = &[
-    absent(
+    honoured(
         "cert-file",
         Text,
         "",
-        "Certificate of the client listeners.",
+        "Certificate of the client and metrics listeners, in PEM form.",
     ),
-    absent("key-file", Text, "", "Its key."),
-    absent(
+    honoured("key-file", Text, "", "Private key of --cert-file."),
+    ineffective(
         "client-cert-file",
         Text,
         "",
-        "Certificate toward other servers' client side.",
+        "etcd's gateway dials its own server with it; ours needs no connection.",
     ),
-    absent("client-key-file", Text, "", "Its key."),
-    absent(
+    ineffective(
+        "client-key-file",
+        Text,
+        "",
+        "Private key of --client-cert-file.",
+    ),
+    honoured(
         "client-cert-auth",
         Bool,
         "false",
-        "Demand certificates from clients.",
+        "Require client certificates, and take their common names as user names.",
     ),
-    absent("client-crl-file", Text, "", "Revoked client certificates."),
-    absent(
+    honoured(
+        "client-crl-file",
+        Text,
+        "",
+        "Revocation list for client certificates, in DER or PEM form.",
+    ),
+    honoured(
+        "client-cert-allowed-cn",
+        Text,
+        "",
+        "Common names accepted in client certificates.",
+    ),
+    honoured(
         "client-cert-allowed-hostname",
         Text,
         "",
-        "Names accepted in client certificates.",
+        "Host names accepted in client certificates.",
     ),
-    absent(
+    honoured(
         "trusted-ca-file",
         Text,
         "",
-        "Authority of client certificates.",
+        "CAs of client certificates; clients must then present one.",
     ),
-    absent(
+    honoured(
         "auto-tls",
         Bool,
         "false",
-        "Make client certificates at start.",
+        "Generate a self-signed certificate for the client listeners.",
     ),
-    absent(
+    honoured(
         "peer-cert-file",
         Text,
         "",
-        "Certificate of the peer listeners.",
+        "Certificate of the peer listeners, in PEM form.",
     ),
-    absent("peer-key-file", Text, "", "Its key."),
-    absent(
+    honoured(
+        "peer-key-file",
+        Text,
+        "",
+        "Private key of --peer-cert-file.",
+    ),
+    honoured(
         "peer-client-cert-file",
         Text,
         "",
-        "Certificate toward peers.",
+        "Certificate for dialing peers; --peer-cert-file without it.",
     ),
-    absent("peer-client-key-file", Text, "", "Its key."),
-    absent(
+    honoured(
+        "peer-client-key-file",
+        Text,
+        "",
+        "Private key of --peer-client-cert-file.",
+    ),
+    honoured(
         "peer-client-cert-auth",
         Bool,
         "false",
-        "Demand certificates from peers.",
+        "Require certificates from peers.",
     ),
-    absent(
+    honoured(
         "peer-trusted-ca-file",
         Text,
         "",
-        "Authority of peer certificates.",
+        "CAs of peer certificates; peers must then present one.",
     ),
-    absent(
+    honoured(
         "peer-cert-allowed-cn",
         Text,
         "",
-        "Common names accepted from peers.",
+        "Common names accepted in peer certificates.",
     ),
-    absent(
+    honoured(
         "peer-cert-allowed-hostname",
         Text,
         "",
-        "Names accepted in peer certificates.",
+        "Host names accepted in peer certificates.",
     ),
-    absent(
+    honoured(
         "peer-auto-tls",
         Bool,
         "false",
-        "Make peer certificates at start.",
+        "Generate a self-signed peer certificate; peers are not verified.",
     ),
-    absent("peer-crl-file", Text, "", "Revoked peer certificates."),
-    ineffective(
+    honoured(
+        "peer-crl-file",
+        Text,
+        "",
+        "Revocation list for peer certificates, in DER or PEM form.",
+    ),
+    honoured(
         "peer-skip-client-san-verification",
         Bool,
         "false",
-        "Only with peer TLS.",
+        "Do not check a peer's address against its certificate.",
     ),
-    ineffective(
+    honoured(
         "self-signed-cert-validity",
         Unsigned,
         "1",
-        "Only with auto-tls.",
+        "Years for which a generated certificate is valid.",
     ),
-    ineffective("cipher-suites", Text, "", "Only with TLS."),
-    ineffective("tls-min-version", Text, "TLS1.2", "Only with TLS."),
-    ineffective("tls-max-version", Text, "", "Only with TLS."),
+    honoured(
+        "cipher-suites",
+        Text,
+        "",
+        "Permitted TLS 1.2 cipher suites, by Go's names.",
+    ),
+    honoured(
+        "tls-min-version",
+        Text,
+        "TLS1.2",
+        "Oldest TLS version: TLS1.2 or TLS1.3.",
+    ),
+    honoured(
+        "tls-max-version",
+        Text,
+        "",
+        "Newest TLS version: TLS1.2 or TLS1.3.",
+    ),
     honoured(
         "cors",
         Origins,

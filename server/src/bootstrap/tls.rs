@@ -1,0 +1,83 @@
+//! Loads a member's certificates, generating them for auto TLS.
+
+use quoin_raft::storage::create_directory;
+use quoin_tls::{Acceptor, Connector, Credentials};
+
+use super::start_error::StartError;
+use crate::config::{ServerConfig, TlsEndpoint, Url};
+
+/// The loaded TLS settings of a member.
+#[derive(Clone, Debug)]
+pub(super) struct Tls {
+    /// `None` if no client or metrics listener uses TLS.
+    client: Option<Credentials>,
+    /// Present even without a certificate: a plain-text member may dial `https` peers.
+    peer: Credentials,
+}
+
+impl Tls {
+    /// Reads every file that the listeners and the peer transport need.
+    pub(super) fn load(config: &ServerConfig) -> Result<Self, StartError> {
+        let peer = credentials(config, "peer", &config.tls.peer, &config.listen_peer_urls)?;
+        let client_urls = [
+            config.listen_client_urls.as_slice(),
+            &config.listen_client_http_urls,
+            &config.listen_metrics_urls,
+        ]
+        .concat();
+        let load_client = || credentials(config, "client", &config.tls.client, &client_urls);
+        let client = client_urls.iter().any(Url::is_tls).then(load_client);
+        Ok(Self {
+            client: client.transpose()?,
+            peer,
+        })
+    }
+
+    /// The peer acceptor and connector. The acceptor is `None` without a peer certificate, and the
+    /// configuration then has no TLS peer listener.
+    pub(super) fn peer(&self, alpn: &[&str]) -> (Option<Acceptor>, Connector) {
+        (self.peer.acceptor(alpn).ok(), self.peer.connector(alpn))
+    }
+}
+
+fn credentials(
+    config: &ServerConfig,
+    side: &str,
+    endpoint: &TlsEndpoint,
+    listen_urls: &[Url],
+) -> Result<Credentials, StartError> {
+    let mut settings = endpoint.settings.clone();
+    if endpoint.auto {
+        let data = &config.data_directory;
+        create_directory(data, 0o700).map_err(|source| StartError::Directory {
+            path: data.display().to_string(),
+            source,
+        })?;
+        let directory = data.join("fixtures").join(side);
+        let advertised = match side {
+            "peer" => &config.advertise_peer_urls,
+            _ => &config.advertise_client_urls,
+        };
+        let hosts = listen_urls
+            .iter()
+            .chain(advertised)
+            .map(|url| url.host().to_owned());
+        let mut hosts: Vec<_> = hosts.filter(|host| !host.is_empty()).collect();
+        hosts.sort_unstable();
+        hosts.dedup();
+        let years = config.tls.self_signed_years;
+        settings.identity = Some(quoin_tls::self_signed(&directory, &hosts, years)?);
+    }
+    if let Some(identity) = &settings.identity {
+        let shown = |source: Option<&quoin_tls::Source>| source.map(ToString::to_string);
+        tracing::info!(
+            "cert-file" = %identity.certificate,
+            "trusted-ca-file" = shown(settings.trusted_ca.as_ref()),
+            "crl-file" = shown(settings.crl.as_ref()),
+            "client-cert-required" = settings.verifies_clients(),
+            "cipher-suites" = settings.cipher_suites.join(","),
+            "starting with {side} TLS"
+        );
+    }
+    Ok(Credentials::load(settings)?)
+}

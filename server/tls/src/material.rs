@@ -1,0 +1,181 @@
+//! Parses certificates with their key, CA bundles and revocation lists.
+
+use std::{collections::HashSet, sync::Arc};
+
+use rustls::{
+    DistinguishedName,
+    crypto::aws_lc_rs::sign::any_supported_type,
+    pki_types::{
+        CertificateDer, CertificateRevocationListDer, PrivateKeyDer, TrustAnchor,
+        pem::{self, PemObject},
+    },
+    sign::CertifiedKey,
+};
+use x509_parser::{
+    certificate::X509Certificate, num_bigint::BigUint, prelude::FromDer,
+    revocation_list::CertificateRevocationList,
+};
+
+use crate::{LoadError, Source, certificate::parse, reload::Material};
+
+/// A certificate chain and the key that belongs to it.
+#[derive(Debug)]
+pub(crate) struct Chain {
+    pub(crate) key: Arc<CertifiedKey>,
+    /// The earliest end of validity in the chain, in seconds since 1970.
+    pub(crate) not_after: i64,
+}
+
+impl Material<2> for Chain {
+    const NAME: &str = "certificate";
+    const BYTES_MAX: u64 = 1 << 20;
+
+    fn parse(sources: &[Source; 2], [chain, key]: &[Vec<u8>; 2]) -> Result<Self, LoadError> {
+        let [chain_source, key_source] = sources;
+        let in_chain = |fault| LoadError(format!("{chain_source}: {fault}"));
+        let in_key = |fault| LoadError(format!("{key_source}: {fault}"));
+        let chain = blocks::<CertificateDer<'_>>(chain, "certificate").map_err(in_chain)?;
+        let parsed: Result<Vec<_>, _> = chain.iter().map(|der| parse(der)).collect();
+        let parsed = parsed.map_err(in_chain)?;
+        if key.windows(9).any(|word| word == b"ENCRYPTED") {
+            let fault = "the private key is encrypted; decrypt it, for example with `openssl pkey`";
+            return Err(in_key(fault.to_owned()));
+        }
+        let keys = blocks::<PrivateKeyDer<'_>>(key, "private key").map_err(in_key)?;
+        let key = keys.first().and_then(|key| any_supported_type(key).ok());
+        let key = key.ok_or_else(|| {
+            let fault = "unsupported private key; use RSA with 2048 to 8192 bits, ECDSA with \
+                         P-256, P-384 or P-521, or Ed25519";
+            in_key(fault.to_owned())
+        })?;
+        // Not `CertifiedKey::keys_match`: it cannot parse a version 1 certificate.
+        let certified = parsed.first().map(|leaf| leaf.public_key().raw);
+        if key.public_key().as_deref() != certified {
+            return Err(LoadError(format!(
+                "tls: private key does not match public key: {key_source} is not the key of the \
+                 first certificate in {chain_source}"
+            )));
+        }
+        let ends = parsed
+            .iter()
+            .map(|one| one.validity().not_after.timestamp());
+        Ok(Self {
+            not_after: ends.min().unwrap_or(0),
+            key: Arc::new(CertifiedKey::new(chain, key)),
+        })
+    }
+}
+
+/// Trusted CAs.
+#[derive(Debug, Default)]
+pub(crate) struct Authorities {
+    pub(crate) certificates: Vec<CertificateDer<'static>>,
+    /// One for each of `certificates`.
+    pub(crate) anchors: Vec<TrustAnchor<'static>>,
+    /// Sent to clients, which may choose their certificate by them.
+    pub(crate) subjects: Vec<DistinguishedName>,
+}
+
+impl Authorities {
+    /// The system's CAs, without those that cannot be parsed.
+    pub(crate) fn of_system() -> Self {
+        let mut authorities = Self::default();
+        for der in rustls_native_certs::load_native_certs().certs {
+            let _ = authorities.add(der);
+        }
+        authorities
+    }
+
+    fn add(&mut self, der: CertificateDer<'static>) -> Result<(), String> {
+        parse(&der)?;
+        let anchor = webpki::anchor_from_trusted_cert(&der);
+        let anchor = anchor.map_err(|error| format!("x509: malformed certificate: {error}"))?;
+        self.anchors.push(anchor.to_owned());
+        self.certificates.push(der);
+        Ok(())
+    }
+
+    /// The next end of validity after `now`; the last one if all CAs have expired.
+    pub(crate) fn next_expiry(&self, now: i64) -> Option<i64> {
+        let parsed = self.certificates.iter().filter_map(|der| parse(der).ok());
+        let ends = parsed.map(|one| one.validity().not_after.timestamp());
+        let (future, past): (Vec<_>, Vec<_>) = ends.partition(|end| *end >= now);
+        future.into_iter().min().or(past.into_iter().max())
+    }
+}
+
+impl Material<1> for Authorities {
+    const NAME: &str = "CA bundle";
+    const BYTES_MAX: u64 = 4 << 20;
+
+    fn parse([source]: &[Source; 1], [bytes]: &[Vec<u8>; 1]) -> Result<Self, LoadError> {
+        let located = |fault| LoadError(format!("{source}: {fault}"));
+        let mut authorities = Self::default();
+        for der in blocks(bytes, "certificate").map_err(located)? {
+            authorities.add(der).map_err(located)?;
+        }
+        let subjects = authorities.anchors.iter().map(|anchor| &anchor.subject);
+        if subjects.clone().map(|subject| subject.len()).sum::<usize>() <= SUBJECTS_BYTES_MAX {
+            let names = subjects.map(|subject| DistinguishedName::in_sequence(subject));
+            authorities.subjects = names.collect();
+        }
+        Ok(authorities)
+    }
+}
+
+/// Above this, clients are told no CA names: the list must fit in a handshake message.
+const SUBJECTS_BYTES_MAX: usize = 16 << 10;
+
+/// Revoked serial numbers.
+///
+/// As in etcd, the file is trusted like the CA file: a listed serial number is refused whatever
+/// the list's issuer, signature and dates.
+#[derive(Debug)]
+pub(crate) struct Revocations(HashSet<BigUint>);
+
+impl Revocations {
+    pub(crate) fn contains(&self, certificate: &X509Certificate<'_>) -> bool {
+        self.0.contains(&certificate.serial)
+    }
+}
+
+impl Material<1> for Revocations {
+    const NAME: &str = "revocation list";
+    const BYTES_MAX: u64 = 16 << 20;
+
+    fn parse([source]: &[Source; 1], [bytes]: &[Vec<u8>; 1]) -> Result<Self, LoadError> {
+        let located = |fault| LoadError(format!("{source}: {fault}"));
+        let lists = match bytes.as_slice() {
+            // A DER sequence; no text starts with these bytes.
+            [0x30, 0x81..=0x84, ..] => vec![CertificateRevocationListDer::from(bytes.as_slice())],
+            _ => blocks(bytes, "revocation list").map_err(located)?,
+        };
+        let mut serials = HashSet::new();
+        for list in &lists {
+            let mut rest = list.as_ref();
+            while !rest.is_empty() {
+                let (after, list) = CertificateRevocationList::from_der(rest)
+                    .map_err(|error| located(format!("x509: malformed crl: {error}")))?;
+                serials.extend(
+                    list.iter_revoked_certificates()
+                        .map(|one| one.serial().clone()),
+                );
+                rest = after;
+            }
+        }
+        Ok(Self(serials))
+    }
+}
+
+/// The PEM blocks of one kind; at least one. Errors quote nothing, because the text may be a key.
+fn blocks<T: PemObject>(text: &[u8], kind: &str) -> Result<Vec<T>, String> {
+    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
+    match T::pem_slice_iter(text).collect::<Result<Vec<_>, _>>() {
+        Ok(blocks) if blocks.is_empty() => Err(format!("no {kind} in PEM form was found")),
+        Ok(blocks) => Ok(blocks),
+        Err(pem::Error::MissingSectionEnd { .. }) => {
+            Err("a PEM block has no END line; the file is incomplete".to_owned())
+        }
+        Err(_) => Err("a PEM block is damaged or incomplete".to_owned()),
+    }
+}

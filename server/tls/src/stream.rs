@@ -1,0 +1,95 @@
+//! An established TLS connection.
+
+use std::{
+    io::{self, IoSlice},
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::{
+    HandshakeError, PeerCertificate,
+    error::{Side, tls_error},
+};
+
+/// A TLS connection over `S`. Written bytes may stay buffered until it is flushed.
+///
+/// A received alert is a read error that holds a [`HandshakeError`]. A connection that closes
+/// without `close_notify` reads as a normal end: HTTP and the peer protocol frame their messages.
+#[derive(Debug)]
+pub struct TlsStream<S> {
+    inner: Box<tokio_rustls::TlsStream<S>>,
+    peer: Option<PeerCertificate>,
+}
+
+impl<S> TlsStream<S> {
+    pub(crate) fn new(inner: tokio_rustls::TlsStream<S>, peer: Option<PeerCertificate>) -> Self {
+        let inner = Box::new(inner);
+        Self { inner, peer }
+    }
+
+    /// The other side's certificate, if it was verified.
+    pub fn peer(&self) -> Option<&PeerCertificate> {
+        self.peer.as_ref()
+    }
+
+    /// The protocol agreed by ALPN.
+    pub fn alpn(&self) -> Option<&[u8]> {
+        self.inner.get_ref().1.alpn_protocol()
+    }
+
+    /// The underlying stream.
+    pub fn get_ref(&self) -> &S {
+        self.inner.get_ref().0
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for TlsStream<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Err(error) = ready!(Pin::new(&mut *self.inner).poll_read(context, buffer)) else {
+            return Poll::Ready(Ok(()));
+        };
+        Poll::Ready(match tls_error(&error) {
+            Some(alert @ rustls::Error::AlertReceived(_)) => {
+                Err(HandshakeError::from_tls(alert, Side::Server).into())
+            }
+            None if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
+            _ => Err(error),
+        })
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut *self.inner).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut *self.inner).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.inner).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.inner).poll_shutdown(context)
+    }
+}
