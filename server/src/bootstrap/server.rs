@@ -31,7 +31,7 @@ use crate::{
     gateway::Gateway,
     listener::{self, Bound, BoundListeners, Options, Serving},
     ops::{self, Endpoints, HttpHandler},
-    service::{Context, LeaderLoss, Router, WatchService},
+    service::{Context, Router},
     telemetry::metrics::Metrics,
     watch::Hub,
 };
@@ -171,7 +171,6 @@ fn assemble(
         initial_check,
         failure,
     } = core;
-    let watch = watch_service(config, &context, &hub, &tasks);
     let serving = Serving::new(Options::from_config(config));
     let serves_clients = Arc::new(AtomicBool::new(false));
     let probe = ServerProbe {
@@ -183,7 +182,7 @@ fn assemble(
     };
     super::metrics::connect(metrics, &context, &registry, &hub);
     let probe: Arc<dyn ops::Probe> = Arc::new(probe);
-    let router = Router::new(context.clone(), watch, Arc::clone(metrics));
+    let router = Router::new(config, context.clone(), &hub, &tasks);
     let gateway = Gateway::if_enabled(config, &router, &context, serving.tasks());
     let client_http =
         Endpoints::client_port(config, Arc::clone(&probe), Arc::clone(metrics), gateway);
@@ -211,31 +210,6 @@ fn assemble(
         hub,
         initial_check,
         failure,
-    }
-}
-
-fn watch_service(
-    config: &ServerConfig,
-    context: &Context,
-    hub: &Hub,
-    tasks: &TaskSet,
-) -> WatchService {
-    let leader_loss = LeaderLoss::new();
-    let leader = context.leader.clone();
-    let has_leader = move || leader.borrow().leader.is_some();
-    tasks.spawn_until_stopped(
-        "leader loss",
-        leader_loss.clone().run(config.election_timeout, has_leader),
-    );
-    let header = context.header.clone();
-    WatchService {
-        hub: hub.clone(),
-        header: Arc::new(move |revision| header.with_revision(revision)),
-        // There is no authentication yet, so everybody may watch.
-        authorize: Arc::new(|_headers, _extensions, _key, _range_end| Ok(())),
-        leader_loss,
-        quarantine: context.quarantine.clone(),
-        progress_interval: config.watch_progress_notify_interval,
     }
 }
 

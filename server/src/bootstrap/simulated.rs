@@ -1,28 +1,18 @@
 //! A member of a simulation: all there is below the sockets, on simulated ground.
 //!
 //! Put together by the same code as a member that faces the world (`core`); its calls
-//! are the services themselves, without gRPC around them. Dropped with its runtime,
+//! enter through the router, without a connection around them. Dropped with its runtime,
 //! it ends where it stands, as by a crash.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, future::BoxFuture, stream};
-use quoin_proto::{
-    etcdserverpb::{
-        CompactionRequest, CompactionResponse, DeleteRangeRequest, LeaseGrantRequest,
-        LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
-        LeaseRevokeResponse, PutRequest, RangeRequest, TxnRequest,
-    },
-    quoinpb::MemberAttributes,
-    raw,
-    server::etcdserverpb::{kv_server::Kv, lease_server::Lease},
-};
+use futures_util::future::BoxFuture;
+use quoin_proto::quoinpb::MemberAttributes;
 use quoin_raft::{
     Committed, LogId, LogStore, Node, Payload, SnapshotSink, SnapshotSource, StateMachine,
     StateMachineError, transport::Transport,
 };
-use tonic::{Request, Response, Status};
 
 use super::{
     core::{Core, Plan},
@@ -36,9 +26,8 @@ use crate::{
     config::ServerConfig,
     duties,
     mvcc::Store,
-    service::{KvService, LeaseService},
+    service::{Call, Loopback, Router},
     telemetry::metrics::Metrics,
-    watch::WatchStream,
 };
 
 /// What a simulation gives a member to stand on.
@@ -91,8 +80,7 @@ pub struct SimulatedMember {
     node: Node,
     core: Core,
     stores: Stores,
-    kv: KvService,
-    lease: LeaseService,
+    router: Router,
 }
 
 impl SimulatedMember {
@@ -149,8 +137,7 @@ impl SimulatedMember {
         });
         Ok(Self {
             node,
-            kv: KvService::new(core.context.clone()),
-            lease: LeaseService::new(core.context.clone()),
+            router: Router::new(&config, core.context.clone(), &core.hub, &core.tasks),
             core,
             stores,
         })
@@ -203,83 +190,14 @@ impl SimulatedMember {
         self.core.failure.borrow().clone()
     }
 
-    /// `KV.Range`.
-    ///
-    /// # Errors
-    /// What a client is told.
-    pub async fn range(&self, request: RangeRequest) -> Result<raw::RangeResponse, Status> {
-        inner(Kv::range(&self.kv, Request::new(request)).await)
-    }
-
-    /// `KV.Put`.
-    ///
-    /// # Errors
-    /// What a client is told.
-    pub async fn put(&self, request: PutRequest) -> Result<raw::PutResponse, Status> {
-        inner(Kv::put(&self.kv, Request::new(request)).await)
-    }
-
-    /// `KV.DeleteRange`.
-    ///
-    /// # Errors
-    /// What a client is told.
-    pub async fn delete_range(
-        &self,
-        request: DeleteRangeRequest,
-    ) -> Result<raw::DeleteRangeResponse, Status> {
-        inner(Kv::delete_range(&self.kv, Request::new(request)).await)
-    }
-
-    /// `KV.Txn`.
-    ///
-    /// # Errors
-    /// What a client is told.
-    pub async fn txn(&self, request: TxnRequest) -> Result<raw::TxnResponse, Status> {
-        inner(Kv::txn(&self.kv, Request::new(request)).await)
-    }
-
-    /// `KV.Compact`.
-    ///
-    /// # Errors
-    /// What a client is told.
-    pub async fn compact(&self, request: CompactionRequest) -> Result<CompactionResponse, Status> {
-        inner(Kv::compact(&self.kv, Request::new(request)).await)
-    }
-
-    /// `Lease.LeaseGrant`.
-    ///
-    /// # Errors
-    /// What a client is told.
-    pub async fn grant(&self, request: LeaseGrantRequest) -> Result<LeaseGrantResponse, Status> {
-        inner(Lease::lease_grant(&self.lease, Request::new(request)).await)
-    }
-
-    /// `Lease.LeaseRevoke`.
-    ///
-    /// # Errors
-    /// What a client is told.
-    pub async fn revoke(&self, request: LeaseRevokeRequest) -> Result<LeaseRevokeResponse, Status> {
-        inner(Lease::lease_revoke(&self.lease, Request::new(request)).await)
-    }
-
-    /// `Lease.LeaseKeepAlive`, once.
-    ///
-    /// # Errors
-    /// What a client is told.
-    pub async fn keep_alive(
-        &self,
-        request: LeaseKeepAliveRequest,
-    ) -> Result<LeaseKeepAliveResponse, Status> {
-        let requests = stream::iter([Ok(request)]);
-        let mut replies = Box::pin(self.lease.keep_alive(requests));
-        let reply = replies.next().await;
-        reply.unwrap_or_else(|| Err(Status::unavailable("the stream has ended")))
-    }
-
-    /// Opens a watch stream.
+    /// A client whose calls enter through the method table: anonymous, or as the holder of a
+    /// certificate for `user`.
     #[must_use]
-    pub fn watch(&self) -> WatchStream {
-        self.core.hub.stream()
+    pub fn client(&self, user: Option<&str>) -> Loopback {
+        Loopback::new(
+            self.router.clone(),
+            user.map(Call::as_user).unwrap_or_default(),
+        )
     }
 
     /// Asks for a defragmentation, for nobody.
@@ -307,10 +225,6 @@ fn open(
     let mut settings = stores::backend_config(config, identity)?;
     limits(&mut settings);
     Ok(Backend::open_pumped(settings, ground)?)
-}
-
-fn inner<T>(result: Result<Response<T>, Status>) -> Result<T, Status> {
-    result.map(Response::into_inner)
 }
 
 impl std::fmt::Debug for SimulatedMember {

@@ -17,7 +17,7 @@ use crate::{
     agreement::{Agreement, Quarantine, Ring},
     alarm::Alarms,
     apply::{Brief, CompactionWatch},
-    auth::AuthStore,
+    auth::{AuthStore, Identity},
     backend::Backend,
     cluster::Cluster,
     lease::Lessor,
@@ -93,12 +93,26 @@ impl Context {
         Ok(())
     }
 
-    /// Sends a command through the log and waits for its outcome here.
+    /// Sends a command of this member's own through the log and waits for its outcome here.
     ///
     /// # Errors
     /// See [`crate::proposal::ProposalError`].
     pub(crate) async fn propose(&self, request: CommandRequest) -> Result<Outcome, Status> {
         let result = self.proposer.propose(request).await;
+        result.map_err(|error| self.not_proposed(&error))
+    }
+
+    /// Like [`Self::propose`], for a client's command, whose permissions apply checks.
+    ///
+    /// # Errors
+    /// As [`Self::propose`].
+    pub(crate) async fn propose_as(
+        &self,
+        identity: Option<&Identity>,
+        request: CommandRequest,
+    ) -> Result<Outcome, Status> {
+        let answer = self.proposer.propose_as(identity, request).await;
+        let result = answer.and_then(|(reply, _times)| Ok(reply?));
         result.map_err(|error| self.not_proposed(&error))
     }
 
@@ -112,7 +126,7 @@ impl Context {
         status::proposal(error)
     }
 
-    /// Sends a command through the log and notes how long its client waited,
+    /// Sends a client's command through the log and notes how long its client waited,
     /// and at what if that was long. A refusal at apply counts as success.
     /// Source: etcd 3.7.
     ///
@@ -120,11 +134,12 @@ impl Context {
     /// As [`Self::propose`].
     pub(crate) async fn propose_timed(
         &self,
+        identity: Option<&Identity>,
         request: CommandRequest,
         durations: &OutcomeDurations,
     ) -> Result<Outcome, Status> {
         let (started, brief) = (std::time::Instant::now(), Brief::of(&request));
-        let answer = self.proposer.propose_as(None, request).await;
+        let answer = self.proposer.propose_as(identity, request).await;
         let (result, times) = match answer {
             Ok((reply, times)) => (reply.map_err(ProposalError::Apply), times),
             Err(error) => (Err(error), None),

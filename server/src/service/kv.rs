@@ -14,7 +14,7 @@ use quoin_proto::{
 use tonic::{Request, Response, Status};
 
 use super::{
-    Context, beside, quota,
+    Call, Context, beside, quota,
     range_stream::{self, RangeStream},
     slow::ReadTimes,
     status, validate,
@@ -41,12 +41,13 @@ impl KvService {
     /// Reads a validated range, and warns if that was slow.
     async fn read_range(
         &self,
+        call: &Call,
         request: &RangeRequest,
         started: Instant,
     ) -> Result<RangeResult, Status> {
-        if !request.serializable {
-            self.context.linearize().await?;
-        }
+        self.context
+            .begin_read(call, request, request.serializable)
+            .await?;
         let reading = Instant::now();
         let store = &self.context.store;
         let is_long = apply::is_long_range(request, store);
@@ -54,6 +55,7 @@ impl KvService {
         let needs_disk = mvcc::Error::is_not_in_memory;
         let result =
             beside::read(store, is_long, needs_disk, move |view| view.range(&query)).await?;
+        self.context.authorize_read(call, request)?;
         let metrics = &self.context.metrics;
         metrics.mvcc.range_total.inc();
         metrics
@@ -72,11 +74,16 @@ impl KvService {
     }
 
     /// A transaction that only reads is not replicated.
-    async fn read_only_txn(&self, request: TxnRequest) -> Result<raw::TxnResponse, Status> {
+    async fn read_only_txn(
+        &self,
+        call: &Call,
+        request: TxnRequest,
+    ) -> Result<raw::TxnResponse, Status> {
         let started = Instant::now();
-        if !validate::is_serializable(&request) {
-            self.context.linearize().await?;
-        }
+        let is_serializable = validate::is_serializable(&request);
+        self.context
+            .begin_read(call, &request, is_serializable)
+            .await?;
         let reading = Instant::now();
         let context = &self.context;
         let is_long = apply::is_long_txn(&request, &context.store, &context.lessor);
@@ -91,6 +98,7 @@ impl KvService {
         };
         let needs_disk = |(error, _tally): &(ApplyError, Tally)| *error == ApplyError::NotInMemory;
         let result = beside::read(&context.store, is_long, needs_disk, work).await?;
+        context.authorize_read(call, &*request)?;
         let (result, tally) = match result {
             Ok((response, tally)) => (Ok(response), tally),
             Err((error, tally)) => (Err(error), tally),
@@ -114,10 +122,14 @@ impl KvService {
     ///
     /// # Errors
     /// The request is malformed, its revision is not there, or no quorum is.
-    pub(super) async fn range(&self, request: RangeRequest) -> Result<raw::RangeResponse, Status> {
+    pub(super) async fn range(
+        &self,
+        call: &Call,
+        request: RangeRequest,
+    ) -> Result<raw::RangeResponse, Status> {
         validate::range(&request)?;
         let started = Instant::now();
-        let result = self.read_range(&request, started).await;
+        let result = self.read_range(call, &request, started).await;
         let durations = &self.durations().range;
         durations.observe(result.is_ok(), started.elapsed());
         let result = result?;
@@ -133,13 +145,18 @@ impl KvService {
     ///
     /// # Errors
     /// The request is malformed or refused, or no quorum took it in time.
-    pub(super) async fn put(&self, request: PutRequest) -> Result<raw::PutResponse, Status> {
+    pub(super) async fn put(
+        &self,
+        call: &Call,
+        request: PutRequest,
+    ) -> Result<raw::PutResponse, Status> {
         validate::put(&request)?;
+        let user = self.context.require_user(call).await?;
         self.context.check_quota(quota::put_cost(&request)).await?;
         let request = CommandRequest::Put(request);
         match self
             .context
-            .propose_timed(request, &self.durations().put)
+            .propose_timed(user.as_ref(), request, &self.durations().put)
             .await?
         {
             Outcome::Put(response) => Ok(response),
@@ -153,12 +170,18 @@ impl KvService {
     /// As [`Self::put`].
     pub(super) async fn delete_range(
         &self,
+        call: &Call,
         request: DeleteRangeRequest,
     ) -> Result<raw::DeleteRangeResponse, Status> {
         validate::delete_range(&request)?;
+        let user = self.context.require_user(call).await?;
         let request = CommandRequest::DeleteRange(request);
         let durations = &self.durations().delete_range;
-        match self.context.propose_timed(request, durations).await? {
+        match self
+            .context
+            .propose_timed(user.as_ref(), request, durations)
+            .await?
+        {
             Outcome::DeleteRange(response) => Ok(response),
             other => Err(status::unexpected_outcome(&other)),
         }
@@ -168,20 +191,25 @@ impl KvService {
     ///
     /// # Errors
     /// As [`Self::put`]; one that only reads, as [`Self::range`].
-    pub(super) async fn txn(&self, request: TxnRequest) -> Result<raw::TxnResponse, Status> {
+    pub(super) async fn txn(
+        &self,
+        call: &Call,
+        request: TxnRequest,
+    ) -> Result<raw::TxnResponse, Status> {
         validate::txn(&request, self.context.limits.txn_operations_max)?;
         if validate::is_read_only(&request) {
             let started = Instant::now();
-            let result = self.read_only_txn(request).await;
+            let result = self.read_only_txn(call, request).await;
             let durations = &self.durations().read_only_txn;
             durations.observe(result.is_ok(), started.elapsed());
             return result;
         }
+        let user = self.context.require_user(call).await?;
         self.context.check_quota(quota::txn_cost(&request)).await?;
         let request = CommandRequest::Txn(request);
         match self
             .context
-            .propose_timed(request, &self.durations().txn)
+            .propose_timed(user.as_ref(), request, &self.durations().txn)
             .await?
         {
             Outcome::Txn(response) => Ok(response),
@@ -196,7 +224,10 @@ impl Kv for KvService {
         &self,
         request: Request<RangeRequest>,
     ) -> Result<Response<raw::RangeResponse>, Status> {
-        self.range(request.into_inner()).await.map(Response::new)
+        let call = Call::of(&request);
+        self.range(&call, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     type RangeStreamStream = RangeStream;
@@ -205,13 +236,14 @@ impl Kv for KvService {
         &self,
         request: Request<RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        let request = request.into_inner();
+        let (call, request) = (Call::of(&request), request.into_inner());
         validate::range_stream(&request)?;
-        if !request.serializable {
-            self.context.linearize().await?;
-        }
+        self.context
+            .begin_read(&call, &request, request.serializable)
+            .await?;
         Ok(Response::new(range_stream::open(
             self.context.clone(),
+            call,
             request,
         )))
     }
@@ -220,33 +252,42 @@ impl Kv for KvService {
         &self,
         request: Request<PutRequest>,
     ) -> Result<Response<raw::PutResponse>, Status> {
-        self.put(request.into_inner()).await.map(Response::new)
+        let call = Call::of(&request);
+        self.put(&call, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn delete_range(
         &self,
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<raw::DeleteRangeResponse>, Status> {
-        let request = request.into_inner();
-        self.delete_range(request).await.map(Response::new)
+        let call = Call::of(&request);
+        self.delete_range(&call, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn txn(
         &self,
         request: Request<TxnRequest>,
     ) -> Result<Response<raw::TxnResponse>, Status> {
-        self.txn(request.into_inner()).await.map(Response::new)
+        let call = Call::of(&request);
+        self.txn(&call, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn compact(
         &self,
         request: Request<CompactionRequest>,
     ) -> Result<Response<CompactionResponse>, Status> {
-        let request = request.into_inner();
+        let (call, request) = (Call::of(&request), request.into_inner());
         let (physical, until) = (request.physical, request.revision);
         match self
             .context
             .propose_timed(
+                call.identity(),
                 CommandRequest::Compaction(request),
                 &self.durations().compaction,
             )

@@ -16,8 +16,12 @@ use quoin_proto::{
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Context, leader_calls::LeaderCall, quota, status};
-use crate::{lease, proposal::Outcome};
+use super::{Call, Context, leader_calls::LeaderCall, quota, status};
+use crate::{
+    auth::{Access, Identity, Mode},
+    lease,
+    proposal::Outcome,
+};
 
 /// Renewals of one stream that are under way at once: hundreds per second, even if each takes
 /// a tenth of one.
@@ -39,16 +43,17 @@ impl LeaseService {
     /// the stream.
     pub(crate) fn keep_alive<R>(
         &self,
+        call: Call,
         requests: R,
     ) -> impl Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send + use<R>
     where
         R: Stream<Item = Result<LeaseKeepAliveRequest, Status>> + Send + Unpin,
     {
         let closing = self.context.closing.clone();
-        let context = Arc::new(self.context.clone());
+        let shared = Arc::new((self.context.clone(), call));
         let renewals = requests.map(move |request| {
-            let context = Arc::clone(&context);
-            async move { renew(&context, request?).await }
+            let shared = Arc::clone(&shared);
+            async move { renew(&shared.0, &shared.1, request?).await }
         });
         in_order(renewals, closing)
     }
@@ -60,7 +65,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<LeaseGrantRequest>,
     ) -> Result<Response<LeaseGrantResponse>, Status> {
-        let mut request = request.into_inner();
+        let (call, mut request) = (Call::of(&request), request.into_inner());
         if request.ttl > lease::TTL_SECONDS_MAX {
             return Err(status::lease_ttl_too_large());
         }
@@ -72,7 +77,11 @@ impl Lease for LeaseService {
         let durations = &self.context.metrics.server.request_durations.lease_grant;
         match self
             .context
-            .propose_timed(CommandRequest::LeaseGrant(request), durations)
+            .propose_timed(
+                call.identity(),
+                CommandRequest::LeaseGrant(request),
+                durations,
+            )
             .await?
         {
             Outcome::LeaseGrant { id, ttl, revision } => {
@@ -92,11 +101,15 @@ impl Lease for LeaseService {
         &self,
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
-        let request = request.into_inner();
+        let (call, request) = (Call::of(&request), request.into_inner());
         let durations = &self.context.metrics.server.request_durations.lease_revoke;
         match self
             .context
-            .propose_timed(CommandRequest::LeaseRevoke(request), durations)
+            .propose_timed(
+                call.identity(),
+                CommandRequest::LeaseRevoke(request),
+                durations,
+            )
             .await?
         {
             Outcome::LeaseRevoke { revision } => {
@@ -114,7 +127,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let replies = self.keep_alive(request.into_inner());
+        let replies = self.keep_alive(Call::of(&request), request.into_inner());
         Ok(Response::new(Box::pin(replies)))
     }
 
@@ -122,6 +135,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<LeaseTimeToLiveRequest>,
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
+        let caller = Call::of(&request);
         let LeaseTimeToLiveRequest { id, keys } = request.into_inner();
         let call = LeaderCall::TimeToLive(LeaseTimeToLiveRequest { id, keys: false });
         let reply = self.context.ask_leader(&call).await?;
@@ -131,6 +145,10 @@ impl Lease for LeaseService {
             // Known here too, and perhaps more than members take from each other at once.
             self.context.linearize().await?;
             response.keys = self.context.lessor.keys(id);
+            // Checks the very keys that are returned, not those that the lease has by now.
+            let reads = || response.keys.iter().map(|key| Access::read(key, &[]));
+            let check = |user: Option<&Identity>| self.context.auth.check(user, reads());
+            self.context.authorize(&caller, check)?;
         }
         response.header = Some(self.context.current_header());
         Ok(Response::new(response))
@@ -138,15 +156,13 @@ impl Lease for LeaseService {
 
     async fn lease_leases(
         &self,
-        _request: Request<LeaseLeasesRequest>,
+        request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
-        let leases = self
-            .context
-            .lessor
-            .ids()
-            .into_iter()
-            .map(|id| LeaseStatus { id })
-            .collect();
+        let (call, ids) = (Call::of(&request), self.context.lessor.ids());
+        self.context
+            .authorize_leases(&call, &ids, Mode::Read)
+            .await?;
+        let leases = ids.into_iter().map(|id| LeaseStatus { id }).collect();
         Ok(Response::new(LeaseLeasesResponse {
             header: Some(self.context.current_header()),
             leases,
@@ -179,9 +195,13 @@ where
 /// never be newer. Source: etcd 3.7.
 async fn renew(
     context: &Context,
+    call: &Call,
     request: LeaseKeepAliveRequest,
 ) -> Result<LeaseKeepAliveResponse, Status> {
     context.check_sound()?;
+    context
+        .authorize_leases(call, &[request.id], Mode::Write)
+        .await?;
     let header = Some(context.current_header());
     let reply = context.ask_leader(&LeaderCall::KeepAlive(request)).await?;
     let mut response =

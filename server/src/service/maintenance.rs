@@ -14,7 +14,7 @@ use quoin_proto::{
 use tonic::{Request, Response, Status};
 
 use super::{
-    Context,
+    Call, Context,
     beside::{self, Lane},
     downgrade,
     snapshot::{self, SnapshotStream},
@@ -81,7 +81,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<AlarmRequest>,
     ) -> Result<Response<AlarmResponse>, Status> {
-        let request = request.into_inner();
+        let (call, request) = (Call::of(&request), request.into_inner());
         if AlarmAction::try_from(request.action).is_err() {
             // etcd crashes on this one.
             return Err(Status::invalid_argument(format!(
@@ -89,7 +89,11 @@ impl Maintenance for MaintenanceService {
                 request.action
             )));
         }
-        match self.context.propose(CommandRequest::Alarm(request)).await? {
+        // Apply requires the root role for every action but listing.
+        let proposed = self
+            .context
+            .propose_as(call.identity(), CommandRequest::Alarm(request));
+        match proposed.await? {
             Outcome::Alarm { alarms, revision } => {
                 let header = Some(self.context.header.with_revision(revision));
                 Ok(Response::new(AlarmResponse { header, alarms }))

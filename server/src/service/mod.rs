@@ -1,13 +1,18 @@
 //! The gRPC services: decode, check, hand down, shape the reply.
 //!
-//! One file per service of the API. `Router` finds the service of a
-//! request; `status` has every error a client can see, `validate` what is
+//! One file per service of the API. `Router` admits a call by its row in
+//! `methods` and hands the handler a `Call`; `status` has every error a client can see, `validate` what is
 //! wrong with a request before anything is done, `Context` what services
 //! stand on.
 
+mod accounting;
+mod authorization;
 mod beside;
+mod call;
 mod cluster;
+mod concurrency;
 mod context;
+mod deadline;
 mod downgrade;
 mod header;
 mod health;
@@ -16,7 +21,9 @@ mod kv;
 mod leader_calls;
 mod lease;
 mod lease_id;
+mod loopback;
 mod maintenance;
+mod methods;
 mod quota;
 mod range_stream;
 mod reconfigure_call;
@@ -32,13 +39,12 @@ mod unary;
 mod validate;
 mod watch;
 
+pub(crate) use call::Call;
 pub(crate) use context::{Context, RequestLimits};
 pub(crate) use header::HeaderSource;
-pub(crate) use kv::KvService;
 pub(crate) use leader_calls::{LeaderCall, LeaderCalls};
-pub(crate) use lease::LeaseService;
 pub(crate) use lease_id::LeaseIds;
+pub use loopback::Loopback;
 pub(crate) use reconfigurer::Reconfigurer;
 pub(crate) use router::Router;
 pub(crate) use slow::SlowLog;
-pub(crate) use watch::{LeaderLoss, WatchService};

@@ -12,7 +12,7 @@ use prost::Message;
 use quoin_proto::{etcdserverpb::RangeRequest, raw};
 use tonic::Status;
 
-use super::{Context, beside::read, status};
+use super::{Call, Context, beside::read, status};
 use crate::{
     apply::{is_long_range, range_query},
     mvcc::{self, record},
@@ -31,6 +31,7 @@ const LONG_CHUNK_KEYS: i64 = 4096;
 /// What remains to be sent.
 struct Cursor {
     context: Context,
+    call: Call,
     /// The request with key and revision moved to where the next chunk starts.
     request: RangeRequest,
     /// Keys asked for in the next chunk.
@@ -43,10 +44,11 @@ struct Cursor {
 }
 
 /// Streams the answer to a validated request.
-pub(crate) fn open(context: Context, request: RangeRequest) -> RangeStream {
+pub(crate) fn open(context: Context, call: Call, request: RangeRequest) -> RangeStream {
     let wanted = (request.limit > 0).then_some(request.limit);
     let cursor = Cursor {
         context,
+        call,
         request,
         chunk_keys: FIRST_CHUNK_KEYS,
         wanted,
@@ -85,6 +87,10 @@ impl Cursor {
         let is_long = is_long || keys >= LONG_CHUNK_KEYS;
         let needs_disk = mvcc::Error::is_not_in_memory;
         let result = read(store, is_long, needs_disk, move |view| view.range(&query)).await?;
+        if self.first.is_none() {
+            // The first chunk pins the revision that all chunks are read at.
+            self.context.authorize_read(&self.call, &self.request)?;
+        }
         let result = result.map_err(|error| status::mvcc(&error))?;
         if self.request.revision <= 0 {
             self.request.revision = result.revision;

@@ -13,7 +13,7 @@ use prost::Message;
 use quoin_proto::raw::RangeResponse;
 use tonic::Status;
 
-use super::streaming::Messages;
+use super::{accounting::GuardedStream, streaming::Messages};
 
 /// Bytes of pairs encoded at once: several frames, and small beside what a
 /// member holds anyway.
@@ -35,6 +35,8 @@ pub(crate) enum ReplyBody {
     Messages(Messages),
     /// Whatever a generated service answers.
     Streamed(tonic::body::Body),
+    /// One of the two above, for a method whose call lasts as long as its reply.
+    Guarded(Box<GuardedStream>),
 }
 
 impl ReplyBody {
@@ -131,6 +133,7 @@ impl Body for ReplyBody {
             Self::Pairs(pairs) => Poll::Ready(pairs.next_frame().map(Ok)),
             Self::Messages(messages) => messages.poll_frame(context).map(|frame| frame.map(Ok)),
             Self::Streamed(body) => Pin::new(body).poll_frame(context),
+            Self::Guarded(stream) => stream.poll_frame(context),
         }
     }
 
@@ -140,13 +143,16 @@ impl Body for ReplyBody {
             Self::Pairs(pairs) => pairs.trailers.is_none(),
             Self::Messages(messages) => messages.is_sent(),
             Self::Streamed(body) => body.is_end_stream(),
+            Self::Guarded(stream) => stream.is_finished(),
         }
     }
 
     /// Inexact for a whole reply on purpose: gRPC sends no content-length.
     fn size_hint(&self) -> SizeHint {
         match self {
-            Self::Whole { .. } | Self::Pairs(_) | Self::Messages(_) => SizeHint::default(),
+            Self::Whole { .. } | Self::Pairs(_) | Self::Messages(_) | Self::Guarded(_) => {
+                SizeHint::default()
+            }
             Self::Streamed(body) => body.size_hint(),
         }
     }

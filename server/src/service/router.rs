@@ -1,16 +1,14 @@
-//! Finds the service of a gRPC request and checks what holds for every call.
+//! The one way in: admits a call by its row in the method table, then runs its handler.
 //!
-//! Paths are matched by hand: there are ten services, and a request must not
-//! pay for a general router. The frequent unary calls go straight to their
-//! method, the others through the generated services. The checks run in etcd's
-//! order: whether a learner serves the call, client API version, then whether a
-//! leader is known where the client insists on one.
+//! Admission follows etcd's order: whether a learner serves the method, whether a leader is known
+//! where the client insists on one, then the caller's identity and permission. The frequent calls
+//! go straight to their handler, the others through tonic's generated services.
 
-use std::{convert::Infallible, future::Future, pin::Pin, sync::Arc};
+use std::{collections::HashMap, convert::Infallible, future::Future, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header, request::Parts};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body::Body as HttpBody;
 use prost::Message;
 use quoin_proto::etcdserverpb::RangeRequest;
@@ -21,52 +19,40 @@ use quoin_proto::server::{
     },
     health::health_server::HealthServer,
     quoinrepairpb::repair_server::RepairServer,
+    v3electionpb::election_server::ElectionServer,
+    v3lockpb::lock_server::LockServer,
 };
 use tonic::{Code, Status, Streaming, body::Body, codec::Codec};
 use tonic_prost::ProstCodec;
 use tower_service::Service;
 
-use crate::{base::connection::ConnectionInfo, telemetry::metrics::Metrics};
+use crate::{
+    auth::Identity,
+    base::{connection::ConnectionInfo, task_set::TaskSet},
+    config::ServerConfig,
+    telemetry::metrics::MethodMetrics,
+    watch::Hub,
+};
 
 use super::{
-    Context, cluster::ClusterService, health::HealthService, kv::KvService, lease::LeaseService,
-    maintenance::MaintenanceService, repair::RepairService, reply::ReplyBody, status, streaming,
-    unary, watch::WatchService,
+    Call, Context,
+    accounting::{CallGuard, GuardedStream, code_in},
+    cluster::ClusterService,
+    concurrency::ConcurrencyService,
+    health::HealthService,
+    kv::KvService,
+    lease::LeaseService,
+    maintenance::MaintenanceService,
+    methods::{Handler, METHODS, Method, Permission, ServiceName},
+    repair::RepairService,
+    reply::ReplyBody,
+    status, streaming, unary,
+    watch::WatchService,
 };
 
 /// Room on top of `--max-request-bytes` that a message may take on the wire.
 /// Source: etcd 3.7.
 const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
-/// Services of the API that this version does not offer.
-const NOT_OFFERED: [&str; 3] = [
-    "etcdserverpb.Auth",
-    "v3lockpb.Lock",
-    "v3electionpb.Election",
-];
-
-/// How clients that have a user and a password begin.
-const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
-
-/// Calls that a learner serves, of Range only serializable ones. Source: etcd 3.7.
-const LEARNER_SERVES: [&str; 5] = [
-    "/etcdserverpb.KV/Range",
-    "/etcdserverpb.Maintenance/Snapshot",
-    "/etcdserverpb.Maintenance/Status",
-    "/grpc.health.v1.Health/Check",
-    "/grpc.health.v1.Health/Watch",
-];
-
-/// Calls that a member in quarantine serves: they tell of it, or end it. Of
-/// MemberList only what is not linearizable.
-const QUARANTINE_SERVES: [&str; 7] = [
-    "/etcdserverpb.Cluster/MemberList",
-    "/etcdserverpb.Maintenance/HashKV",
-    "/etcdserverpb.Maintenance/Status",
-    "/grpc.health.v1.Health/Check",
-    "/grpc.health.v1.Health/List",
-    "/grpc.health.v1.Health/Watch",
-    "/quoinrepairpb.Repair/Repair",
-];
 
 /// The reply of a generated service.
 type Generated = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
@@ -79,49 +65,46 @@ pub(crate) struct Router {
 
 #[derive(Debug)]
 struct Services {
-    /// The same service as `kv`, for calls past the generated one.
-    kv_calls: Arc<KvService>,
-    kv: KvServer<KvService>,
+    /// The method table by path, each row with its counters.
+    routes: HashMap<&'static str, (&'static Method, Option<Arc<MethodMetrics>>)>,
+    kv: Arc<KvService>,
     watch: WatchService,
-    /// The same service as `lease`.
-    lease_calls: Arc<LeaseService>,
-    lease: LeaseServer<LeaseService>,
-    cluster: ClusterServer<ClusterService>,
-    maintenance: MaintenanceServer<MaintenanceService>,
-    health: HealthServer<HealthService>,
-    repair: RepairServer<RepairService>,
+    lease: Arc<LeaseService>,
+    cluster: Arc<ClusterService>,
+    maintenance: Arc<MaintenanceService>,
+    health: Arc<HealthService>,
+    repair: Arc<RepairService>,
     context: Context,
+    tasks: TaskSet,
     /// Largest message taken from a client, bytes.
     message_bytes_max: usize,
-    metrics: Arc<Metrics>,
+    /// `--client-cert-auth`: a certificate's common name is a user name.
+    trusts_certificates: bool,
 }
 
 impl Router {
-    /// Services over `context`.
-    pub(crate) fn new(context: Context, watch: WatchService, metrics: Arc<Metrics>) -> Self {
-        let limit = context.limits.request_bytes_max + MESSAGE_OVERHEAD_BYTES;
-        let kv_calls = Arc::new(KvService::new(context.clone()));
-        let lease_calls = Arc::new(LeaseService::new(context.clone()));
+    /// Services over `context`; their background work runs in `tasks`.
+    pub(crate) fn new(config: &ServerConfig, context: Context, hub: &Hub, tasks: &TaskSet) -> Self {
+        let route = |method: &'static Method| {
+            let counters = context.metrics.grpc.method(method.path).cloned();
+            (method.path, (method, counters))
+        };
         let services = Services {
-            kv: KvServer::from_arc(Arc::clone(&kv_calls))
-                .max_decoding_message_size(limit)
-                .max_encoding_message_size(usize::MAX),
-            watch,
-            lease: LeaseServer::from_arc(Arc::clone(&lease_calls))
-                .max_decoding_message_size(limit)
-                .max_encoding_message_size(usize::MAX),
-            cluster: ClusterServer::new(ClusterService::new(context.clone())),
-            maintenance: MaintenanceServer::new(MaintenanceService::new(context.clone())),
-            health: HealthServer::new(HealthService::new(
+            routes: METHODS.iter().map(route).collect(),
+            kv: Arc::new(KvService::new(context.clone())),
+            watch: WatchService::spawn(config, context.clone(), hub.clone(), tasks),
+            lease: Arc::new(LeaseService::new(context.clone())),
+            cluster: Arc::new(ClusterService::new(context.clone())),
+            maintenance: Arc::new(MaintenanceService::new(context.clone())),
+            health: Arc::new(HealthService::new(
                 context.closing.clone(),
                 context.quarantine.clone(),
             )),
-            repair: RepairServer::new(RepairService::new(context.clone())),
-            kv_calls,
-            lease_calls,
+            repair: Arc::new(RepairService::new(context.clone())),
+            tasks: tasks.clone(),
+            message_bytes_max: context.limits.request_bytes_max + MESSAGE_OVERHEAD_BYTES,
+            trusts_certificates: config.tls.client.settings.client_cert_auth,
             context,
-            message_bytes_max: limit,
-            metrics,
         };
         Self {
             services: Arc::new(services),
@@ -132,60 +115,116 @@ impl Router {
     pub(crate) async fn answer<B>(
         self,
         request: Request<B>,
-        _connection: Arc<ConnectionInfo>,
+        connection: Arc<ConnectionInfo>,
     ) -> Response<ReplyBody>
     where
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
     {
-        let services = &*self.services;
         if let Err(status) = check_content_type(request.headers()) {
             let mut response = unary::refusal(status);
             *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return response;
         }
-        let counters = services.metrics.grpc.method(request.uri().path());
-        if let Some(counters) = counters {
-            counters.started();
-        }
-        let response = match services.dispatch(request).await {
-            Ok(response) => response,
-            Err(status) => unary::refusal(status),
+        let path = request.uri().path();
+        let Some((method, counters)) = self.services.routes.get(path) else {
+            return unary::refusal(unknown_method(path));
         };
-        if let Some(counters) = counters {
-            counters.handled(refusal_code(&response));
+        let trusts_certificates = self.services.trusts_certificates;
+        let call = Call::new(request.headers(), connection, trusts_certificates);
+        let deadline = call.as_ref().ok().and_then(|call| call.deadline);
+        let mut guard = CallGuard::new(counters.clone(), deadline);
+        let result = match call {
+            Ok(call) => {
+                let served = std::pin::pin!(self.serve(method, call, request));
+                super::deadline::enforce(deadline, served).await
+            }
+            Err(status) => Err(status),
+        };
+        let response = result.unwrap_or_else(unary::refusal);
+        // Only a refusal has its status in the headers.
+        match code_in(response.headers()) {
+            None if method.is_streaming => {
+                response.map(|body| ReplyBody::Guarded(Box::new(GuardedStream::new(body, guard))))
+            }
+            code => {
+                guard.finish(code.unwrap_or(Code::Ok));
+                response
+            }
         }
-        response
     }
-}
 
-impl Services {
-    async fn dispatch<B>(&self, request: Request<B>) -> Result<Response<ReplyBody>, Status>
+    /// Answers a call made inside the process. It is admitted like any other, and not counted.
+    pub(super) async fn answer_internal(
+        &self,
+        request: Request<Body>,
+        call: Call,
+    ) -> Result<Response<ReplyBody>, Status> {
+        let path = request.uri().path();
+        let route = self.services.routes.get(path);
+        let (method, _) = route.ok_or_else(|| unknown_method(path))?;
+        self.serve(method, call, request).await
+    }
+
+    pub(super) fn context(&self) -> &Context {
+        &self.services.context
+    }
+
+    pub(super) fn tasks(&self) -> &TaskSet {
+        &self.services.tasks
+    }
+
+    async fn serve<B>(
+        &self,
+        method: &Method,
+        mut call: Call,
+        request: Request<B>,
+    ) -> Result<Response<ReplyBody>, Status>
     where
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
     {
-        self.check(request.uri().path(), request.headers())?;
-        let kv = &self.kv_calls;
-        match request.uri().path() {
-            "/etcdserverpb.KV/Range" => {
-                let message: RangeRequest = self.receive(request).await?;
-                if !message.serializable && self.context.node.is_learner() {
+        let services = &*self.services;
+        call.identity = services.admit(method, &call).await?;
+        let kv = &services.kv;
+        match method.handler {
+            Handler::Range => {
+                let message: RangeRequest = services.receive(request).await?;
+                if !message.serializable && services.context.node.is_learner() {
                     return Err(status::not_supported_for_learner());
                 }
-                Ok(unary::range_reply(kv.range(message).await?))
+                Ok(unary::range_reply(kv.range(&call, message).await?))
             }
-            "/etcdserverpb.KV/Put" => self.unary(request, |message| kv.put(message)).await,
-            "/etcdserverpb.KV/DeleteRange" => {
-                self.unary(request, |message| kv.delete_range(message))
-                    .await
+            Handler::Put => {
+                let message = services.receive(request).await?;
+                Ok(unary::reply(&kv.put(&call, message).await?))
             }
-            "/etcdserverpb.KV/Txn" => self.unary(request, |message| kv.txn(message)).await,
-            "/etcdserverpb.Watch/Watch" => Ok(self.watch(request)),
-            "/etcdserverpb.Lease/LeaseKeepAlive" => Ok(self.keep_alive(request)),
-            _ => {
-                let Ok(response) = self.route(request)?.await;
-                match translate_transport_error(&response, self.message_bytes_max) {
+            Handler::DeleteRange => {
+                let message = services.receive(request).await?;
+                Ok(unary::reply(&kv.delete_range(&call, message).await?))
+            }
+            Handler::Txn => {
+                let message = services.receive(request).await?;
+                Ok(unary::reply(&kv.txn(&call, message).await?))
+            }
+            Handler::Watch => {
+                let requests = services.receive_stream(request);
+                Ok(streaming::reply(services.watch.open(call, requests)))
+            }
+            Handler::KeepAlive => {
+                let requires_leader = call.requires_leader;
+                let requests = services.receive_stream(request);
+                let replies = services.lease.keep_alive(call, requests);
+                Ok(match requires_leader {
+                    true => streaming::reply(services.watch.leader_loss.ending(replies)),
+                    false => streaming::reply(replies),
+                })
+            }
+            Handler::Generated(service) => {
+                let mut request = request.map(Body::new);
+                request.extensions_mut().insert(call);
+                let Ok(response) = self.call_generated(service, request).await;
+                match translate_transport_error(&response, services.message_bytes_max) {
                     Some(status) => Err(status),
                     None => Ok(response.map(ReplyBody::Streamed)),
                 }
@@ -193,19 +232,64 @@ impl Services {
         }
     }
 
-    async fn unary<B, M, R, F>(
-        &self,
-        request: Request<B>,
-        call: impl FnOnce(M) -> F,
-    ) -> Result<Response<ReplyBody>, Status>
-    where
-        B: HttpBody<Data = Bytes>,
-        M: Message + Default,
-        R: Message,
-        F: Future<Output = Result<R, Status>>,
-    {
-        let message = self.receive(request).await?;
-        Ok(unary::reply(&call(message).await?))
+    fn call_generated(&self, service: ServiceName, request: Request<Body>) -> Generated {
+        let services = &*self.services;
+        macro_rules! call {
+            ($server:expr) => {
+                $server
+                    .max_decoding_message_size(services.message_bytes_max)
+                    .max_encoding_message_size(usize::MAX)
+                    .call(request)
+            };
+        }
+        let concurrency = || ConcurrencyService {
+            router: self.clone(),
+        };
+        match service {
+            ServiceName::Kv => call!(KvServer::from_arc(services.kv.clone())),
+            ServiceName::Lease => call!(LeaseServer::from_arc(services.lease.clone())),
+            ServiceName::Cluster => call!(ClusterServer::from_arc(services.cluster.clone())),
+            ServiceName::Maintenance => {
+                call!(MaintenanceServer::from_arc(services.maintenance.clone()))
+            }
+            ServiceName::Auth => {
+                Box::pin(async { Ok(status::authentication_not_enabled().into_http()) })
+            }
+            ServiceName::Lock => call!(LockServer::new(concurrency())),
+            ServiceName::Election => call!(ElectionServer::new(concurrency())),
+            ServiceName::Health => call!(HealthServer::from_arc(services.health.clone())),
+            ServiceName::Repair => call!(RepairServer::from_arc(services.repair.clone())),
+        }
+    }
+}
+
+impl Services {
+    /// Applies the method's row to a call; returns the caller's identity.
+    async fn admit(&self, method: &Method, call: &Call) -> Result<Option<Identity>, Status> {
+        let context = &self.context;
+        if !method.on_learner && context.node.is_learner() {
+            return Err(status::not_supported_for_learner());
+        }
+        if !method.in_quarantine {
+            context.check_sound()?;
+        }
+        if call.requires_leader && !context.has_leader() {
+            return Err(status::no_leader());
+        }
+        if method.permission == Permission::Public || !context.auth.is_enforced() {
+            return Ok(None);
+        }
+        let check = |identity: Option<&Identity>| match method.permission {
+            Permission::User => context.auth.check_authenticated(identity),
+            Permission::Root => context.auth.check_root(identity),
+            Permission::Public | Permission::PerRequest | Permission::PerMessage => Ok(()),
+        };
+        let decided = context.authorize_settled(call, check).await;
+        match method.permission {
+            // This member has caught up with the token's entry; the rest is up to the handler.
+            Permission::PerMessage => Ok(None),
+            _ => decided,
+        }
     }
 
     async fn receive<B, M>(&self, request: Request<B>) -> Result<M, Status>
@@ -217,37 +301,11 @@ impl Services {
         unary::receive(&head.headers, body, self.message_bytes_max).await
     }
 
-    fn watch<B>(&self, request: Request<B>) -> Response<ReplyBody>
-    where
-        B: HttpBody + Send + 'static,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
-    {
-        let (head, requests) = self.receive_stream(request);
-        streaming::reply(self.watch.open(head.headers, head.extensions, requests))
-    }
-
-    fn keep_alive<B>(&self, request: Request<B>) -> Response<ReplyBody>
-    where
-        B: HttpBody + Send + 'static,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
-    {
-        let (head, requests) = self.receive_stream(request);
-        let replies = self.lease_calls.keep_alive(requests);
-        if requires_leader(&head.headers) {
-            streaming::reply(self.watch.leader_loss.ending(replies))
-        } else {
-            streaming::reply(replies)
-        }
-    }
-
-    /// The head of a call, and its messages as they come.
+    /// The messages of a call as they come.
     fn receive_stream<B, M>(
         &self,
         request: Request<B>,
-    ) -> (
-        Parts,
-        impl Stream<Item = Result<M, Status>> + Send + Unpin + use<B, M>,
-    )
+    ) -> impl Stream<Item = Result<M, Status>> + Send + Unpin + use<B, M>
     where
         B: HttpBody + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
@@ -259,57 +317,20 @@ impl Services {
         let requests = Streaming::new_request(decoder, body, None, Some(limit));
         let encoding = head.headers.get("grpc-encoding").cloned();
         let translate = move |error| encoding_error(error, encoding.as_ref());
-        (head, requests.map_err(translate))
+        requests.map_err(translate)
     }
+}
 
-    fn route<B>(&self, request: Request<B>) -> Result<Generated, Status>
-    where
-        B: HttpBody + Send + 'static,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
-    {
-        let path = request.uri().path();
-        let service = path.strip_prefix('/').and_then(|path| path.split_once('/'));
-        Ok(match service.map(|(service, _method)| service) {
-            Some("etcdserverpb.KV") => self.kv.clone().call(request),
-            Some("etcdserverpb.Lease") => self.lease.clone().call(request),
-            Some("etcdserverpb.Cluster") => self.cluster.clone().call(request),
-            Some("etcdserverpb.Maintenance") => self.maintenance.clone().call(request),
-            Some("grpc.health.v1.Health") => self.health.clone().call(request),
-            Some("quoinrepairpb.Repair") => self.repair.clone().call(request),
-            Some(watch @ "etcdserverpb.Watch") => {
-                let method = service.map_or("", |(_service, method)| method);
-                return Err(Status::unimplemented(format!(
-                    "unknown method {method} for service {watch}"
-                )));
-            }
-            Some(_) if path == AUTHENTICATE => return Err(status::authentication_not_enabled()),
-            Some(known) if NOT_OFFERED.contains(&known) => return Err(status::not_offered(path)),
-            Some(unknown) => {
-                return Err(Status::unimplemented(format!("unknown service {unknown}")));
-            }
-            None => {
-                return Err(Status::unimplemented(format!(
-                    "malformed method name: {path:?}"
-                )));
-            }
-        })
-    }
-
-    fn check(&self, path: &str, headers: &HeaderMap) -> Result<(), Status> {
-        if self.context.node.is_learner() && !LEARNER_SERVES.contains(&path) {
-            return Err(status::not_supported_for_learner());
-        }
-        if !QUARANTINE_SERVES.contains(&path) {
-            self.context.check_sound()?;
-        }
-        let version = headers.get("client-api-version");
-        if version.is_some_and(|text| std::str::from_utf8(text.as_bytes()).is_err()) {
-            return Err(status::invalid_client_api_version());
-        }
-        if requires_leader(headers) && !self.context.has_leader() {
-            return Err(status::no_leader());
-        }
-        Ok(())
+/// The refusal of a path that has no row, in grpc-go's words.
+fn unknown_method(path: &str) -> Status {
+    let Some((service, name)) = path.strip_prefix('/').and_then(|path| path.split_once('/')) else {
+        return Status::unimplemented(format!("malformed method name: {path:?}"));
+    };
+    let prefix = format!("/{service}/");
+    if METHODS.iter().any(|known| known.path.starts_with(&prefix)) {
+        Status::unimplemented(format!("unknown method {name} for service {service}"))
+    } else {
+        Status::unimplemented(format!("unknown service {service}"))
     }
 }
 
@@ -321,21 +342,6 @@ fn check_content_type(headers: &HeaderMap) -> Result<(), Status> {
         Some([] | [b'+' | b';', ..]) => Ok(()),
         _ => Err(status::content_type(found)),
     }
-}
-
-/// The client wants to be refused where no leader is known.
-pub(crate) fn requires_leader(headers: &HeaderMap) -> bool {
-    headers
-        .get("hasleader")
-        .is_some_and(|value| value.as_bytes() == b"true")
-}
-
-/// The status code of a reply that is refused at once; what is not has its
-/// status in trailers, and counts as answered.
-fn refusal_code(response: &Response<ReplyBody>) -> usize {
-    let code = response.headers().get(Status::GRPC_STATUS);
-    code.and_then(|code| code.to_str().ok()?.parse().ok())
-        .unwrap_or(Code::Ok as usize)
 }
 
 /// tonic reports a compressed message in words of its own.

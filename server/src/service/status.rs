@@ -135,6 +135,14 @@ statuses! {
     /// A snapshot that the client did not take, or that was broken off.
     snapshot_stalled = Aborted "quoin: the snapshot is not complete: \
         nothing of it was taken for too long";
+    /// A lock waiter's key is gone, usually with its lease.
+    session_expired = Unknown "mutex: session is expired";
+    /// The candidate's key is gone.
+    election_not_leader = Unknown "election: not leader";
+    /// An election has no candidate.
+    election_no_leader = Unknown "election: no leader";
+    /// Proclaim or Resign without the key that Campaign returned.
+    leader_key_missing = Unknown "\"leader\" field must be provided";
     /// The health service knows the server as a whole only.
     unknown_service = NotFound "unknown service";
 }
@@ -211,9 +219,15 @@ pub(crate) fn repaired_state_not_compared(index: u64) -> Status {
     ))
 }
 
-/// A method of the API that this server does not offer yet.
-pub(crate) fn not_offered(method: &str) -> Status {
-    Status::unimplemented(format!("quoin: {method} is not offered by this version"))
+/// A `grpc-timeout` header that is no duration, in grpc-go's words.
+pub(crate) fn malformed_timeout(found: &[u8]) -> Status {
+    let found = found[..found.len().min(32)].escape_ascii();
+    Status::internal(format!("malformed grpc-timeout: \"{found}\""))
+}
+
+/// An error of the Lock and Election services, which all have one code. Source: etcd 3.7.
+pub(crate) fn unknown(error: &Status) -> Status {
+    Status::unknown(error.message())
 }
 
 /// There is no older release that reads what this one keeps.

@@ -64,7 +64,7 @@ impl Messages {
     }
 }
 
-fn trailers_of(status: &Status) -> HeaderMap {
+pub(super) fn trailers_of(status: &Status) -> HeaderMap {
     let mut trailers = HeaderMap::new();
     if let Err(unfit) = status.add_header(&mut trailers) {
         tracing::error!(%status, %unfit, "a status cannot be sent");

@@ -22,6 +22,8 @@ pub enum Body {
     Refused(Refusal),
     /// The client's cancellation took effect.
     Canceled,
+    /// The client may no longer read the watcher's range; the text names the reason.
+    Revoked(String),
     /// Compaction overtook the watcher; it gets nothing more.
     Compacted {
         /// The compact revision then.

@@ -14,6 +14,8 @@ use std::task::{Poll, Waker};
 
 use quoin_failpoint::planted;
 
+use crate::base::key_range::KeyRange;
+
 use super::fragment;
 use super::hub::Shared;
 use super::progress;
@@ -104,17 +106,54 @@ impl WatchStream {
 
     /// Cancels a watcher; an unknown id is ignored.
     pub fn cancel(&mut self, watch_id: i64) {
-        let Some(watcher) = self.watchers.remove(&watch_id) else {
+        if !self.remove(watch_id) {
             return;
-        };
-        self.notified_count -= usize::from(watcher.wish.progress_notify);
-        self.close_watcher(&watcher);
+        }
         let revision = self.shared.history.revision();
         self.queue.reply(Response {
             watch_id,
             revision,
             body: Body::Canceled,
         });
+    }
+
+    /// Cancels every watcher whose range `permit` refuses. Call it when the queue is empty: a
+    /// queued progress mark would otherwise cover events that the watcher never gets.
+    pub fn revoke_unless(&mut self, permit: &mut dyn FnMut(&KeyRange) -> Result<(), String>) {
+        let refusal = |watcher: &Arc<Watcher>| {
+            let reason = permit(&watcher.wish.range).err()?;
+            Some((Arc::clone(watcher), reason))
+        };
+        let mut refused: Vec<_> = self.watchers.values().filter_map(refusal).collect();
+        refused.sort_unstable_by_key(|(watcher, _)| watcher.id);
+        for (watcher, reason) in refused {
+            let response = self.revoke(&watcher, reason);
+            self.queue.reply(response);
+        }
+    }
+
+    /// Ends a watcher, unless its client has cancelled it already; returns the notice.
+    fn revoke(&mut self, watcher: &Arc<Watcher>, reason: String) -> Response {
+        watcher.is_revoked.store(true, Ordering::Relaxed);
+        let open = self.watchers.get(&watcher.id);
+        if open.is_some_and(|open| Arc::ptr_eq(open, watcher)) {
+            self.remove(watcher.id);
+        }
+        Response {
+            watch_id: watcher.id,
+            revision: self.shared.history.revision(),
+            body: Body::Revoked(reason),
+        }
+    }
+
+    /// Closes a watcher and frees its id; returns whether there was one.
+    fn remove(&mut self, watch_id: i64) -> bool {
+        let Some(watcher) = self.watchers.remove(&watch_id) else {
+            return false;
+        };
+        self.notified_count -= usize::from(watcher.wish.progress_notify);
+        self.close_watcher(&watcher);
+        true
     }
 
     /// Answers with a progress mark of the whole stream, if it is caught up.
@@ -133,6 +172,17 @@ impl WatchStream {
 
     /// The next response; `waker` is woken when there is one after `Pending`.
     pub fn poll_next(&mut self, waker: &Waker) -> Poll<Result<Response, HistoryUnreadable>> {
+        self.poll_permitted(waker, &mut |_range| Ok(()))
+    }
+
+    /// Like [`WatchStream::poll_next`], but asks `permit` about a watcher's range after taking
+    /// its events from the queue. If `permit` refuses, the watcher's cancellation takes the place
+    /// of these events, so no event that was committed after a revocation is delivered.
+    pub fn poll_permitted(
+        &mut self,
+        waker: &Waker,
+        permit: &mut dyn FnMut(&KeyRange) -> Result<(), String>,
+    ) -> Poll<Result<Response, HistoryUnreadable>> {
         loop {
             if let Some(response) = self.fragments.pop_front() {
                 return Poll::Ready(Ok(response));
@@ -140,6 +190,14 @@ impl WatchStream {
             match std::task::ready!(self.queue.poll_next(waker)) {
                 Next::Response(queued, unparked) => {
                     self.shared.make_ready(unparked);
+                    if let Some(watcher) = &queued.watcher {
+                        if watcher.is_revoked.load(Ordering::Relaxed) {
+                            continue;
+                        }
+                        if let Err(reason) = permit(&watcher.wish.range) {
+                            return Poll::Ready(Ok(self.revoke(watcher, reason)));
+                        }
+                    }
                     return Poll::Ready(Ok(self.unpack(queued)));
                 }
                 Next::ProgressDue => {

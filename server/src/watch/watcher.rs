@@ -46,6 +46,8 @@ pub(super) struct Watcher {
     pub(super) stream: Arc<StreamQueue>,
     /// An event response was sent since the last tick of the progress timer.
     pub(super) was_busy: AtomicBool,
+    /// Its client lost the permission to read its range; queued events are discarded.
+    pub(super) is_revoked: AtomicBool,
     mode: AtomicU8,
     next: AtomicI64,
     /// Its place in its [`super::group::WatcherSet`], guarded by that set.
@@ -76,6 +78,7 @@ impl Watcher {
             wish,
             stream,
             was_busy: AtomicBool::new(false),
+            is_revoked: AtomicBool::new(false),
             mode: AtomicU8::new(Mode::Lagging as u8),
             next: AtomicI64::new(next),
             position: AtomicUsize::new(0),

@@ -5,6 +5,7 @@
 //! `leader_loss` tells streams that insist on a leader when there is none.
 
 mod leader_loss;
+mod permit;
 mod request;
 mod response;
 mod service;
@@ -13,5 +14,4 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use leader_loss::LeaderLoss;
 pub(crate) use service::WatchService;

@@ -22,6 +22,10 @@ pub(super) fn message(response: Response, header: &MakeHeader) -> WatchResponse 
             message.cancel_reason = reason(refusal);
         }
         Body::Canceled => message.canceled = true,
+        Body::Revoked(reason) => {
+            message.canceled = true;
+            message.cancel_reason = reason;
+        }
         Body::Compacted { compact_revision } => {
             message.canceled = true;
             message.compact_revision = compact_revision;
@@ -35,18 +39,15 @@ pub(super) fn message(response: Response, header: &MakeHeader) -> WatchResponse 
     message
 }
 
-/// The reason of a creation that was not permitted: a status in the form in
+/// The cancel reason of a watcher that is not permitted: a status in the form in
 /// which Go prints one.
-pub(super) fn denial(status: &Status) -> Refusal {
+pub(super) fn denial(status: &Status) -> String {
     let code = match status.code() {
         Code::Ok => "OK".to_owned(),
         Code::Cancelled => "Canceled".to_owned(),
         other => format!("{other:?}"),
     };
-    Refusal::Denied(format!(
-        "rpc error: code = {code} desc = {}",
-        status.message()
-    ))
+    format!("rpc error: code = {code} desc = {}", status.message())
 }
 
 fn reason(refusal: Refusal) -> String {

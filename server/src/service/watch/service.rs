@@ -5,36 +5,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::Stream;
-use http::{Extensions, HeaderMap};
 use quoin_proto::etcdserverpb::{ResponseHeader, WatchRequest};
 use tonic::Status;
 
-use crate::agreement::Quarantine;
-use crate::service::router::requires_leader;
+use crate::base::task_set::TaskSet;
+use crate::config::ServerConfig;
+use crate::service::{Call, Context};
 use crate::watch::Hub;
 
 use super::leader_loss::LeaderLoss;
+use super::permit::CallerPermit;
 use super::stream::{Ends, ResponseStream};
 
 /// Makes the header of a response with this revision.
 pub(crate) type MakeHeader = Arc<dyn Fn(i64) -> ResponseHeader + Send + Sync>;
 
-/// Whether the caller, known by its headers and connection, may watch the
-/// range that starts with the first key and ends with the second argument of
-/// bytes, as in the request but with an empty key replaced.
-pub(crate) type Authorize =
-    Arc<dyn Fn(&HeaderMap, &Extensions, &[u8], &[u8]) -> Result<(), Status> + Send + Sync>;
-
-/// The Watch service. Cheap to clone.
-#[derive(Clone)]
+/// The Watch service.
 pub(crate) struct WatchService {
-    pub(crate) hub: Hub,
-    pub(crate) header: MakeHeader,
-    pub(crate) authorize: Authorize,
+    context: Arc<Context>,
+    hub: Hub,
+    header: MakeHeader,
     pub(crate) leader_loss: LeaderLoss,
-    pub(crate) quarantine: Quarantine,
     /// `--watch-progress-notify-interval`.
-    pub(crate) progress_interval: Duration,
+    progress_interval: Duration,
 }
 
 /// Part of the progress interval up to which a stream's own interval is longer,
@@ -42,29 +35,43 @@ pub(crate) struct WatchService {
 const JITTER_MAX: f64 = 0.1;
 
 impl WatchService {
-    /// Watch.Watch: the responses to `requests`, which came with these headers
-    /// over a connection with these extensions.
-    pub(crate) fn open<R>(
-        &self,
-        headers: HeaderMap,
-        extensions: Extensions,
-        requests: R,
-    ) -> ResponseStream<R>
+    /// The service over `hub`; the task that samples leadership runs in `tasks`.
+    pub(crate) fn spawn(
+        config: &ServerConfig,
+        context: Context,
+        hub: Hub,
+        tasks: &TaskSet,
+    ) -> Self {
+        let leader_loss = LeaderLoss::new();
+        let leader = context.leader.clone();
+        let has_leader = move || leader.borrow().leader.is_some();
+        tasks.spawn_until_stopped(
+            "leader loss",
+            leader_loss.clone().run(config.election_timeout, has_leader),
+        );
+        let header = context.header.clone();
+        Self {
+            context: Arc::new(context),
+            hub,
+            header: Arc::new(move |revision| header.with_revision(revision)),
+            leader_loss,
+            progress_interval: config.watch_progress_notify_interval,
+        }
+    }
+
+    /// Watch.Watch: the responses to the `requests` of `call`.
+    pub(crate) fn open<R>(&self, call: Call, requests: R) -> ResponseStream<R>
     where
         R: Stream<Item = Result<WatchRequest, Status>> + Unpin,
     {
-        let insists = requires_leader(&headers);
         let ends = Ends {
             closed: self.hub.closed(),
-            leader_lost: insists.then(|| self.leader_loss.next_loss()),
-            quarantine: self.quarantine.clone(),
+            leader_lost: call.requires_leader.then(|| self.leader_loss.next_loss()),
+            quarantine: self.context.quarantine.clone(),
         };
         let jitter = rand::random_range(0.0..JITTER_MAX);
         let interval = self.progress_interval.mul_f64(1.0 + jitter);
-        let authorize = Arc::clone(&self.authorize);
-        let permit = Box::new(move |key: &[u8], range_end: &[u8]| {
-            authorize(&headers, &extensions, key, range_end)
-        });
+        let permit = Box::new(CallerPermit::new(Arc::clone(&self.context), call));
         let watch = self.hub.stream();
         let header = Arc::clone(&self.header);
         ResponseStream::new(requests, watch, header, permit, ends, interval)

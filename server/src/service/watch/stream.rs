@@ -26,14 +26,24 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::{Code, Status};
 
 use crate::agreement::Quarantine;
+use crate::base::key_range::KeyRange;
 use crate::service::status;
-use crate::watch::WatchStream;
+use crate::watch::{Refusal, WatchStream};
 
 use super::service::MakeHeader;
 use super::{request, response};
 
-/// Whether the caller may watch from a key to a range end.
-pub(super) type Permit = Box<dyn Fn(&[u8], &[u8]) -> Result<(), Status> + Send>;
+/// The permissions of a stream's caller.
+pub(super) trait Permit: Send {
+    /// Checks the caller's credential and permission for a new watcher.
+    fn create(&mut self, range: &KeyRange) -> Result<(), Status>;
+
+    /// Checks that the caller may still read the range of a running watcher.
+    fn deliver(&mut self, range: &KeyRange) -> Result<(), Status>;
+
+    /// Ready once for each change of the auth state.
+    fn poll_changed(&mut self, context: &mut Context<'_>) -> Poll<()>;
+}
 
 /// What ends a stream from the server's side.
 #[derive(Debug)]
@@ -50,7 +60,7 @@ pub(super) struct Ends {
 pub(crate) struct ResponseStream<R> {
     watch: WatchStream,
     header: MakeHeader,
-    permit: Permit,
+    permit: Box<dyn Permit>,
     /// None after the client has closed its side.
     requests: Option<R>,
     closed: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -62,6 +72,8 @@ pub(crate) struct ResponseStream<R> {
     signal: Arc<InputSignal>,
     /// Requests were left unread because the queue was full.
     is_input_held_back: bool,
+    /// The auth state changed, and idle watchers were not checked since.
+    is_recheck_due: bool,
     has_ended: bool,
 }
 
@@ -88,7 +100,7 @@ where
         requests: R,
         watch: WatchStream,
         header: MakeHeader,
-        permit: Permit,
+        permit: Box<dyn Permit>,
         ends: Ends,
         tick_interval: Duration,
     ) -> Self {
@@ -110,6 +122,7 @@ where
             tick_interval,
             signal: Arc::new(signal),
             is_input_held_back: false,
+            is_recheck_due: false,
             has_ended: false,
         }
     }
@@ -133,6 +146,9 @@ where
             return Poll::Ready(status);
         }
         self.poll_ticks(&mut context);
+        while self.permit.poll_changed(&mut context).is_ready() {
+            self.is_recheck_due = true;
+        }
         Poll::Pending
     }
 
@@ -184,9 +200,11 @@ where
 
     fn create(&mut self, request: &WatchCreateRequest) {
         let wish = request::create(request);
-        match (self.permit)(wish.range.start(), &request.range_end) {
+        match self.permit.create(&wish.range) {
             Ok(()) => self.watch.create(wish),
-            Err(denied) => self.watch.refuse(response::denial(&denied)),
+            Err(denied) => self
+                .watch
+                .refuse(Refusal::Denied(response::denial(&denied))),
         }
     }
 }
@@ -210,7 +228,16 @@ where
             this.has_ended = true;
             return Poll::Ready(Some(Err(status)));
         }
-        match ready!(this.watch.poll_next(context.waker())) {
+        let mut permit = |range: &KeyRange| {
+            let permitted = this.permit.deliver(range);
+            permitted.map_err(|denied| response::denial(&denied))
+        };
+        let next = this.watch.poll_permitted(context.waker(), &mut permit);
+        if next.is_pending() && std::mem::take(&mut this.is_recheck_due) {
+            // A cancellation that this queues wakes the task.
+            this.watch.revoke_unless(&mut permit);
+        }
+        match ready!(next) {
             Ok(response) => Poll::Ready(Some(Ok(response::message(response, &this.header)))),
             Err(unreadable) => {
                 this.has_ended = true;

@@ -15,12 +15,13 @@ use quoin_proto::raw::WatchResponse;
 use tonic::{Code, Status};
 
 use crate::agreement::Quarantine;
+use crate::base::key_range::KeyRange;
 use crate::service::status;
 use crate::watch::testing::MemoryHistory;
 use crate::watch::{Config, Hub};
 
-use super::LeaderLoss;
-use super::stream::{Ends, ResponseStream};
+use super::leader_loss::LeaderLoss;
+use super::stream::{Ends, Permit, ResponseStream};
 
 /// A call whose client is the test.
 struct Call {
@@ -86,6 +87,29 @@ impl Stream for Client {
     }
 }
 
+/// Refuses two ranges, each for another reason.
+struct FixedRules;
+
+impl Permit for FixedRules {
+    fn create(&mut self, range: &KeyRange) -> Result<(), Status> {
+        if *range == KeyRange::new("secret".into(), Bytes::new()) {
+            return Err(Status::permission_denied("etcdserver: permission denied"));
+        }
+        if *range == KeyRange::new("token".into(), "z".into()) {
+            return Err(Status::unauthenticated("etcdserver: invalid auth token"));
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self, _range: &KeyRange) -> Result<(), Status> {
+        Ok(())
+    }
+
+    fn poll_changed(&mut self, _context: &mut Context<'_>) -> Poll<()> {
+        Poll::Pending
+    }
+}
+
 impl Call {
     /// A call by a client that insists on a leader if `loss` is given.
     fn start(loss: Option<&LeaderLoss>, tick_interval: Duration) -> Self {
@@ -100,11 +124,7 @@ impl Call {
             revision,
             raft_term: 30,
         });
-        let permit = Box::new(|key: &[u8], range_end: &[u8]| match (key, range_end) {
-            (b"secret", b"") => Err(Status::permission_denied("etcdserver: permission denied")),
-            (b"token", b"z") => Err(Status::unauthenticated("etcdserver: invalid auth token")),
-            _ => Ok(()),
-        });
+        let permit = Box::new(FixedRules);
         let leader_lost = loss.map(LeaderLoss::next_loss);
         let ends = Ends {
             closed: hub.closed(),

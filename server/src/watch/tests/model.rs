@@ -288,6 +288,7 @@ impl Client {
                 assert!(self.watchers.insert(id, known).is_none());
             }
             Body::Refused(_) => assert!(self.asked.pop_front().unwrap().range.is_empty()),
+            Body::Revoked(reason) => panic!("revoked without a permission check: {reason}"),
             Body::Canceled => assert!(self.watchers.remove(&id).is_some()),
             Body::Compacted { compact_revision } => {
                 let known = self.watchers.get_mut(&id).unwrap();

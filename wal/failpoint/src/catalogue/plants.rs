@@ -80,4 +80,12 @@ pub const PLANTS: &[Listed] = &[
         "watch-progress-ahead",
         "progress is told before the events that it speaks of",
     ),
+    plant(
+        "auth-watch-checked-once",
+        "a watcher keeps getting events after its permission was revoked",
+    ),
+    plant(
+        "auth-read-unchecked",
+        "a read needs a user, but no permission",
+    ),
 ];

@@ -1,0 +1,148 @@
+//! Permission checks that a member makes against its own applied auth state.
+//!
+//! Apply checks replicated commands again, at their place in the log; for everything else these
+//! checks decide. A linearizable read checks after its read barrier and once more after reading,
+//! so it never returns data that was written after its permission was revoked.
+
+use std::time::Duration;
+
+use tonic::Status;
+
+use super::{Call, Context, call::Credential, status};
+use crate::auth::{self, Accesses, Identity, Mode};
+
+/// Longest wait for the read barrier before a refusal stands.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Context {
+    /// The user that the call's credential names now; `None` for an anonymous caller, and while
+    /// authentication is not enforced.
+    ///
+    /// # Errors
+    /// The token is unknown, expired or malformed.
+    fn identify(&self, call: &Call) -> Result<Option<Identity>, auth::Error> {
+        if !self.auth.is_enforced() {
+            return Ok(None);
+        }
+        let revision = self.auth.revision();
+        if let Some(known) = call.identity().filter(|known| known.revision == revision) {
+            return Ok(Some(known.clone()));
+        }
+        match &call.credential {
+            Credential::Anonymous => Ok(None),
+            Credential::User(user) => Ok(Some(self.auth.identity_of(user.clone()))),
+            Credential::Token(header) => {
+                let token = header.to_str().map_err(|_| auth::Error::InvalidToken)?;
+                let token = token.strip_prefix("Bearer ").unwrap_or(token);
+                self.auth.resolve(token).map(Some)
+            }
+        }
+    }
+
+    /// Runs `check` on the caller's current identity, and returns that identity.
+    ///
+    /// # Errors
+    /// The credential is invalid, or `check` refuses.
+    pub(super) fn authorize(
+        &self,
+        call: &Call,
+        check: impl Fn(Option<&Identity>) -> Result<(), auth::Error>,
+    ) -> Result<Option<Identity>, Status> {
+        let mut identity = self.identify(call).map_err(|error| status::auth(&error))?;
+        while let Err(refusal) = check(identity.as_ref()) {
+            // Apply may have changed the auth state between the two steps.
+            let current = self.identify(call).map_err(|error| status::auth(&error))?;
+            if current == identity {
+                return Err(status::auth(&refusal));
+            }
+            identity = current;
+        }
+        Ok(identity)
+    }
+
+    /// Like [`Self::authorize`], but a refusal stands only after this member has caught up: the
+    /// token or the permission may come from an entry that another member applied first.
+    ///
+    /// # Errors
+    /// As [`Self::authorize`].
+    pub(super) async fn authorize_settled(
+        &self,
+        call: &Call,
+        check: impl Fn(Option<&Identity>) -> Result<(), auth::Error>,
+    ) -> Result<Option<Identity>, Status> {
+        match self.authorize(call, &check) {
+            Err(_) if self.has_leader() => {
+                // Boxed, to keep the future of every permitted call small.
+                let barrier = tokio::time::timeout(CATCH_UP_TIMEOUT, self.gate.pass());
+                // Without a quorum the local state decides.
+                let _ = Box::pin(barrier).await;
+                self.authorize(call, &check)
+            }
+            decided => decided,
+        }
+    }
+
+    /// The caller, who must be a user. Writes ask this before they propose, so that a caller
+    /// without credentials cannot fill the log with commands for apply to refuse.
+    ///
+    /// # Errors
+    /// Authentication is enforced and the caller is anonymous.
+    pub(super) async fn require_user(&self, call: &Call) -> Result<Option<Identity>, Status> {
+        let is_user = |identity: Option<&Identity>| self.auth.check_authenticated(identity);
+        self.authorize_settled(call, is_user).await
+    }
+
+    /// Passes the read barrier, unless the read is serializable, and checks the permissions.
+    /// The caller repeats the check with [`Self::authorize_read`] once it has read.
+    ///
+    /// # Errors
+    /// As [`Self::linearize`] and [`Self::authorize`].
+    pub(super) async fn begin_read(
+        &self,
+        call: &Call,
+        request: &impl Accesses,
+        is_serializable: bool,
+    ) -> Result<(), Status> {
+        if !is_serializable {
+            self.linearize().await?;
+        }
+        self.authorize_read(call, request)
+    }
+
+    /// Requires every permission that a read-only `request` needs.
+    ///
+    /// # Errors
+    /// As [`Self::authorize`].
+    pub(super) fn authorize_read(
+        &self,
+        call: &Call,
+        request: &impl Accesses,
+    ) -> Result<(), Status> {
+        if quoin_failpoint::planted!("auth-read-unchecked") {
+            return self
+                .authorize(call, |user| self.auth.check_authenticated(user))
+                .map(drop);
+        }
+        let next_key = |lease, from: &[u8]| self.lessor.first_key_from(lease, from);
+        let check = |user: Option<&Identity>| self.auth.check_request(user, request, next_key);
+        self.authorize(call, check).map(drop)
+    }
+
+    /// Requires access in `mode` to every key that is attached to one of `leases`.
+    ///
+    /// # Errors
+    /// As [`Self::authorize`].
+    pub(super) async fn authorize_leases(
+        &self,
+        call: &Call,
+        leases: &[i64],
+        mode: Mode,
+    ) -> Result<(), Status> {
+        let next_key = |lease, from: &[u8]| self.lessor.first_key_from(lease, from);
+        let check = |user: Option<&Identity>| {
+            let check_one = |lease: &i64| self.auth.check_lease(user, *lease, mode, next_key);
+            leases.iter().try_for_each(check_one)
+        };
+        self.authorize_settled(call, check).await.map(drop)
+    }
+}

@@ -1,0 +1,89 @@
+//! A client inside the process: its calls enter through the router like any other.
+//!
+//! The Lock and Election services make their KV, Lease and Watch calls through it, with their
+//! caller's credential, and so do the simulator's clients. Neither can bypass the method table.
+
+use std::pin::Pin;
+
+use futures_util::{Stream, StreamExt, stream};
+use http::{HeaderValue, Request};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use prost::Message;
+use tonic::{Status, Streaming, body::Body, codec::Codec};
+use tonic_prost::ProstCodec;
+
+use super::{Call, Router, call::Credential, status, unary};
+
+/// Makes calls on behalf of one caller. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Loopback {
+    router: Router,
+    call: Call,
+}
+
+impl Loopback {
+    /// A client that acts as the caller of `call`. Its calls have no deadline of their own.
+    pub(crate) fn new(router: Router, mut call: Call) -> Self {
+        call.deadline = None;
+        Self { router, call }
+    }
+
+    /// The same client with a token in place of its credential.
+    #[must_use]
+    pub fn with_token(mut self, token: HeaderValue) -> Self {
+        self.call.credential = Credential::Token(token);
+        self
+    }
+
+    /// Sends one request to the method at `path` and returns its first reply.
+    ///
+    /// # Errors
+    /// The status that a remote client would receive.
+    pub async fn unary<Q, R>(&self, path: &'static str, request: Q) -> Result<R, Status>
+    where
+        Q: Message + 'static,
+        R: Message + Default + 'static,
+    {
+        let mut replies = self.stream(path, stream::iter([request])).await?;
+        replies.message().await?.ok_or_else(status::message_missing)
+    }
+
+    /// Opens a stream to the method at `path`. Dropping the replies cancels the call.
+    ///
+    /// # Errors
+    /// The router or the handler rejected the call before its first reply.
+    pub async fn stream<Q, R>(
+        &self,
+        path: &'static str,
+        requests: impl Stream<Item = Q> + Send + 'static,
+    ) -> Result<Streaming<R>, Status>
+    where
+        Q: Message,
+        R: Message + Default + 'static,
+    {
+        let frames = requests.map(|request| Ok::<_, Status>(Frame::data(unary::framed(&request))));
+        let mut request = Request::new(Body::new(StreamBody::new(frames)));
+        *request.uri_mut() = http::Uri::from_static(path);
+        let (head, body) = self.send(request).await?.into_parts();
+        if let Some(refusal) = Status::from_header_map(&head.headers) {
+            return Err(refusal);
+        }
+        let decoder = ProstCodec::<R, R>::default().decoder();
+        let limit = Some(usize::MAX);
+        Ok(Streaming::new_response(
+            decoder,
+            body,
+            head.status,
+            None,
+            limit,
+        ))
+    }
+
+    /// Boxed, so that the router's future is compiled once and not for each message type.
+    fn send(&self, request: Request<Body>) -> Pin<Box<dyn Future<Output = Reply> + Send + '_>> {
+        Box::pin(self.router.answer_internal(request, self.call.clone()))
+    }
+}
+
+type Reply = Result<http::Response<super::reply::ReplyBody>, Status>;
