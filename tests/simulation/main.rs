@@ -12,6 +12,8 @@ const MISDIRECTED: u64 = 24;
 const LATE_PUT: u64 = 140_040_528;
 /// A seed that ends with two members, and three that were started and never added.
 const STRANGERS: u64 = 200_017_424;
+/// A seed in which authentication is enabled.
+const WITH_USERS: u64 = 1;
 
 fn run(seed: u64, settings: &Settings) -> Outcome {
     run_apart(Path::new(env!("CARGO_BIN_EXE_faults")), seed, settings).unwrap()
@@ -93,5 +95,32 @@ fn every_planted_fault_is_seen() {
         };
         let is_seen = |seed: &u64| run(*seed, &settings).violation.is_some();
         assert!((1..30).any(|seed| is_seen(&seed)), "{plant:?} is not seen");
+    }
+}
+
+#[test]
+fn tenants_come_and_go_and_a_missing_permission_check_is_seen() {
+    let calm = Settings {
+        is_calm: true,
+        trouble_seconds: 6,
+        ..Settings::default()
+    };
+    let outcome = run(WITH_USERS, &calm);
+    assert_eq!(outcome.violation, None);
+    assert!(outcome.by_kind["tenant"] >= 3, "{outcome:?}");
+    for bug in ["auth-watch-checked-once", "auth-read-unchecked"] {
+        let armed = format!("{bug}=on");
+        let outcome = run(
+            WITH_USERS,
+            &Settings {
+                armed,
+                ..calm.clone()
+            },
+        );
+        let violation = outcome.violation.unwrap_or_default();
+        assert!(
+            violation.contains("against the permissions"),
+            "{bug}: {violation}"
+        );
     }
 }

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use bytes::Bytes;
 use prost::Message;
 use quoin_proto::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, TxnResponse,
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest,
+    TxnResponse,
 };
 use quoin_proto::mvccpb::KeyValue;
 use quoin_proto::raw;
@@ -122,9 +123,7 @@ impl Asker {
         let mut asked = Asked::default();
         asked.changes.push((key, Some(value)));
         let (id, begun) = (host.id, self.begin(&host));
-        let ended = host
-            .call(|member| async move { member.put(request).await })
-            .await;
+        let ended = host.call("/etcdserverpb.KV/Put", request).await;
         let answered = |reply: raw::PutResponse| {
             let read = match with_previous {
                 true => BTreeMap::from([(key, reply.prev_kv.map(pair))]),
@@ -146,9 +145,7 @@ impl Asker {
         let mut asked = Asked::default();
         asked.changes.extend(keys.clone().map(|key| (key, None)));
         let (id, begun) = (host.id, self.begin(&host));
-        let ended = host
-            .call(|member| async move { member.delete_range(request).await })
-            .await;
+        let ended = host.call("/etcdserverpb.KV/DeleteRange", request).await;
         let record = self.shared.record.clone();
         let answered = |reply: raw::DeleteRangeResponse| {
             if reply.deleted != i64::try_from(reply.prev_kvs.len()).unwrap_or(-1) {
@@ -183,9 +180,7 @@ impl Asker {
         }
         let request = wire::transaction(&asked);
         let (id, begun) = (host.id, self.begin(&host));
-        let ended = host
-            .call(|member| async move { member.txn(request).await })
-            .await;
+        let ended = host.call("/etcdserverpb.KV/Txn", request).await;
         let reads = asked.clone();
         let answered = |reply: raw::TxnResponse| {
             let reply = TxnResponse::decode(reply.encode_to_vec().as_slice()).ok()?;
@@ -203,9 +198,7 @@ impl Asker {
             ..RangeRequest::default()
         };
         let (id, begun) = (host.id, self.begin(&host));
-        let ended = host
-            .call(|member| async move { member.range(request).await })
-            .await;
+        let ended = host.call("/etcdserverpb.KV/Range", request).await;
         let answered = |reply: raw::RangeResponse| {
             let read = found(keys, reply.kvs);
             let answer = answer(reply.header?.revision, read)?;
@@ -234,9 +227,7 @@ impl Asker {
             ..RangeRequest::default()
         };
         let id = host.id;
-        let ended = host
-            .call(|member| async move { member.range(request).await })
-            .await;
+        let ended = host.call("/etcdserverpb.KV/Range", request).await;
         let (_, asked) = self.shared.oracle.compaction();
         let record = &self.shared.record;
         match &ended {
@@ -272,7 +263,7 @@ impl Asker {
         };
         let id = host.id;
         let ended = host
-            .call(|member| async move { member.compact(request).await })
+            .call::<_, CompactionResponse>("/etcdserverpb.KV/Compact", request)
             .await;
         let is_done = matches!(ended, Ended::Answered(_));
         if is_done {

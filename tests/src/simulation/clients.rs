@@ -1,7 +1,7 @@
 //! Clients of a simulated cluster: what they share, and their clock.
 //!
-//! They ask for the same calls that the gRPC services answer, of any member. What
-//! they ask is in `asking` (keys), `leases` and `watching`; what they were told
+//! Their calls enter any member through its method table. What they
+//! ask is in `asking` (keys), `leases`, `watching` and `tenants`; what they were told
 //! is judged at the end of the run (`judge`), and some of it at once (`oracle`).
 
 use std::sync::Arc;
@@ -20,6 +20,7 @@ use super::oracle::Oracle;
 use super::random::Random;
 use super::record::Record;
 use super::stepped::SteppedRuntime;
+use super::tenants::Tenants;
 use super::watching::{Watched, Watcher};
 use crate::checker::operation::{Key, Operation};
 
@@ -47,6 +48,8 @@ pub(super) struct Shared {
     pub(super) history: Mutex<Vec<Operation>>,
     pub(super) leases: Mutex<Vec<LeaseRun>>,
     pub(super) watched: Mutex<Vec<Watched>>,
+    /// Keys that only callers without permission have tried to write.
+    pub(super) forbidden_keys: Mutex<Vec<bytes::Bytes>>,
     /// Watches that are not over.
     pub(super) watching: AtomicU64,
     pub(super) writes_count: AtomicU64,
@@ -82,6 +85,7 @@ impl Clients {
         oracle: Oracle,
         hosts: Hosts,
         plant: Option<Plant>,
+        has_users: bool,
         mut random: Random,
     ) -> std::io::Result<Self> {
         let runtime = SteppedRuntime::new()?;
@@ -99,6 +103,7 @@ impl Clients {
             history: Mutex::default(),
             leases: Mutex::default(),
             watched: Mutex::default(),
+            forbidden_keys: Mutex::default(),
             watching: AtomicU64::new(0),
             writes_count: AtomicU64::new(0),
             reads_count: AtomicU64::new(0),
@@ -118,6 +123,9 @@ impl Clients {
         for _ in 0..random.between(1, 3) {
             shared.watching.fetch_add(1, Ordering::Relaxed);
             tasks.spawn(Watcher::new(Arc::clone(&shared), random.fork()).run());
+        }
+        if has_users {
+            askers.push(tasks.spawn(Tenants::new(Arc::clone(&shared), random.fork()).run()));
         }
         Ok(Self {
             runtime,

@@ -9,7 +9,9 @@ use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use prost::Message;
 use quoin_server::bootstrap::SimulatedMember as Running;
+use quoin_server::service::Loopback;
 use tokio::runtime::Handle;
 use tonic::{Code, Status};
 
@@ -43,10 +45,14 @@ impl<T> Ended<T> {
     fn of(result: Result<T, Status>) -> Self {
         match result {
             Ok(answer) => Self::Answered(answer),
+            // These say nothing about the request: a client asks again, or asks another member.
+            Err(status) if RETRYABLE.contains(&status.message()) => Self::Open,
             Err(status) => match status.code() {
                 Code::FailedPrecondition
                 | Code::InvalidArgument
                 | Code::OutOfRange
+                | Code::PermissionDenied
+                | Code::Unauthenticated
                 | Code::NotFound => Self::Refused(status),
                 _ => Self::Open,
             },
@@ -74,13 +80,35 @@ impl Hosts {
 }
 
 impl Host {
-    /// Asks the member, and waits for its answer as long as a client would.
-    pub(super) async fn call<T, F>(self, ask: impl FnOnce(Arc<Running>) -> F) -> Ended<T>
+    /// A client with a certificate of the user `root`.
+    pub(super) fn root(&self) -> Loopback {
+        self.member.client(Some("root"))
+    }
+
+    /// Calls the method at `path` as `root`.
+    pub(super) async fn call<Q, R>(self, path: &'static str, request: Q) -> Ended<R>
     where
-        T: Send + 'static,
-        F: Future<Output = Result<T, Status>> + Send + 'static,
+        Q: Message + 'static,
+        R: Message + Default + 'static,
     {
-        let answer = self.runtime.spawn(ask(self.member));
+        let client = self.root();
+        self.call_as(client, path, request).await
+    }
+
+    /// Calls through `client`, and waits for the answer as long as a real client would.
+    pub(super) async fn call_as<Q, R>(
+        self,
+        client: Loopback,
+        path: &'static str,
+        request: Q,
+    ) -> Ended<R>
+    where
+        Q: Message + 'static,
+        R: Message + Default + 'static,
+    {
+        let answer = async move { client.unary(path, request).await };
+        let answer = self.runtime.spawn(answer);
+        drop(self);
         match tokio::time::timeout(LIMIT, answer).await {
             Ok(Ok(result)) => Ended::of(result),
             // Out of time, or the member is gone.
@@ -88,6 +116,14 @@ impl Host {
         }
     }
 }
+
+/// Refusals that depend on the member and the moment. The last two come from a member that
+/// identified the caller before it had applied a change of the auth state.
+const RETRYABLE: [&str; 3] = [
+    "etcdserver: rpc not supported for learner",
+    "etcdserver: revision of auth store is old",
+    "etcdserver: user name is empty",
+];
 
 /// How long a client waits for an answer: longer than an election.
 const LIMIT: Duration = Duration::from_secs(3);

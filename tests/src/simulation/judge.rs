@@ -33,6 +33,11 @@ pub(super) fn judge(shared: &Shared, times: Times, is_searched: bool) -> Result<
         searched.map_err(|broken| format!("linearizability: {broken}"))?;
     }
     watches(shared, &log)?;
+    for key in shared.forbidden_keys.lock().iter() {
+        if shared.oracle.changes(|changes| changes.is_there(key)) {
+            return Err(format!("{key:?} was written against the permissions"));
+        }
+    }
     for run in shared.leases.lock().iter() {
         leases(shared, run, times)?;
     }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quoin_proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, PutRequest,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+    LeaseRevokeRequest, LeaseRevokeResponse, PutRequest, PutResponse,
 };
 
 use super::clients::Shared;
@@ -57,7 +58,7 @@ impl Holder {
         let host = self.shared.hosts.pick(&mut self.random)?;
         let member = host.id;
         let ended = host
-            .call(|member| async move { member.grant(request).await })
+            .call::<_, LeaseGrantResponse>("/etcdserverpb.Lease/LeaseGrant", request)
             .await;
         let Ended::Answered(granted) = ended else {
             self.shared.record.note("grant", &[member, 0]);
@@ -95,7 +96,7 @@ impl Holder {
             return;
         };
         let ended = host
-            .call(|member| async move { member.put(request).await })
+            .call::<_, PutResponse>("/etcdserverpb.KV/Put", request)
             .await;
         let answer = match ended {
             Ended::Answered(put) => Some(Answer {
@@ -149,7 +150,8 @@ impl Holder {
                 id: lease.history.id,
             };
             let (member, called) = (host.id, self.shared.now());
-            let asked = host.call(|member| async move { member.keep_alive(request).await });
+            let asked = host
+                .call::<_, LeaseKeepAliveResponse>("/etcdserverpb.Lease/LeaseKeepAlive", request);
             // One that is paused is not waited for longer than the lease lives.
             let ended = tokio::time::timeout(third, asked).await;
             let ttl = match ended.unwrap_or(Ended::Open) {
@@ -183,7 +185,7 @@ impl Holder {
         };
         let member = host.id;
         let ended = host
-            .call(|member| async move { member.revoke(request).await })
+            .call::<_, LeaseRevokeResponse>("/etcdserverpb.Lease/LeaseRevoke", request)
             .await;
         let is_done = matches!(ended, Ended::Answered(_));
         lease.history.revocation_confirmed = is_done.then(|| self.shared.now() + STEPS_MAX);

@@ -34,6 +34,7 @@ mod staged;
 mod stepped;
 mod strike;
 mod surroundings;
+mod tenants;
 mod watching;
 mod wire;
 mod world;

@@ -108,6 +108,7 @@ impl Surroundings {
             format!("--data-dir={DATA_DIRECTORY}/m{id}"),
             format!("--state-digest-interval={}ms", self.sizes.digest_interval),
             "--compaction-batch-limit=5".to_owned(),
+            "--bcrypt-cost=4".to_owned(),
         ];
         if self.sizes.hash_interval > 0 {
             flags.push(format!(

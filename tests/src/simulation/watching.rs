@@ -5,10 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use prost::Message;
+use quoin_proto::etcdserverpb::watch_create_request::FilterType;
+use quoin_proto::etcdserverpb::watch_request::RequestUnion;
+use quoin_proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest};
 use quoin_proto::mvccpb;
-use quoin_server::base::key_range::KeyRange;
-use quoin_server::watch::{Body, Create, Response as Told, WatchStream};
+use quoin_proto::raw::WatchResponse as Told;
+use quoin_server::service::Loopback;
 use tokio::sync::mpsc;
 
 use super::clients::Shared;
@@ -120,28 +124,25 @@ impl Watcher {
     }
 
     async fn follow(&mut self, host: Host) -> Break {
-        let wish = Create {
-            range: KeyRange::new(
-                wire::name(self.keys.start).into(),
-                wire::name(self.keys.end).into(),
-            ),
+        let filters = [
+            (self.delivered.no_put, FilterType::Noput),
+            (self.delivered.no_delete, FilterType::Nodelete),
+        ];
+        let filters = filters.into_iter().filter(|(is_set, _)| *is_set);
+        let wish = WatchCreateRequest {
+            key: wire::name(self.keys.start).into(),
+            range_end: wire::name(self.keys.end).into(),
             start_revision: if self.begins_now { 0 } else { self.told + 1 },
-            progress_notify: false,
-            no_put: self.delivered.no_put,
-            no_delete: self.delivered.no_delete,
-            previous: self.previous,
-            watch_id: 0,
-            fragment: false,
+            filters: filters.map(|(_, filter)| filter.into()).collect(),
+            prev_kv: self.previous,
+            ..WatchCreateRequest::default()
         };
         self.shared
             .record
             .note("watch", &[host.id, wish.start_revision.unsigned_abs()]);
         let (sender, mut told) = mpsc::unbounded_channel();
-        let serving = host.runtime.spawn(async move {
-            let mut stream = host.member.watch();
-            stream.create(wish);
-            serve(stream, sender).await;
-        });
+        let serving = host.runtime.spawn(serve(host.root(), wish, sender));
+        drop(host);
         let why = self.listen(&mut told).await;
         serving.abort();
         why
@@ -168,39 +169,39 @@ impl Watcher {
     }
 
     fn take(&mut self, response: Told) -> Option<Break> {
-        let (events, is_fragment) = match response.body {
-            Body::Compacted { compact_revision } => {
-                let (_, asked) = self.shared.oracle.compaction();
-                if compact_revision > asked || compact_revision <= self.told + 1 {
-                    let told = self.told;
-                    self.shared.record.violated(|| {
-                        format!(
-                            "a watch that was told up to {told} was ended by a compaction at \
-                             {compact_revision}; asked for was {asked} at most"
-                        )
-                    });
-                }
-                return Some(Break::Compacted(compact_revision));
+        let revision = response.header.map_or(0, |header| header.revision);
+        let (compact_revision, is_fragment) = (response.compact_revision, response.fragment);
+        if compact_revision != 0 {
+            let (_, asked) = self.shared.oracle.compaction();
+            if compact_revision > asked || compact_revision <= self.told + 1 {
+                let told = self.told;
+                self.shared.record.violated(|| {
+                    format!(
+                        "a watch that was told up to {told} was ended by a compaction at \
+                         {compact_revision}; asked for was {asked} at most"
+                    )
+                });
             }
-            Body::Events { events, fragment } => (events, fragment),
-            Body::Progress => (Vec::new(), false),
-            Body::Created if self.begins_now => {
+            return Some(Break::Compacted(compact_revision));
+        }
+        if response.canceled {
+            let reason = response.cancel_reason;
+            self.shared
+                .record
+                .violated(|| format!("a watch was refused: {reason}"));
+            return Some(Break::Lost);
+        }
+        if response.created {
+            if self.begins_now {
                 // From the revision that the store had when it was asked.
-                (self.begins_now, self.told) = (false, response.revision);
-                self.delivered.from = response.revision + 1;
-                return None;
+                (self.begins_now, self.told) = (false, revision);
+                self.delivered.from = revision + 1;
             }
-            Body::Created | Body::Canceled => return None,
-            Body::Refused(refusal) => {
-                self.shared
-                    .record
-                    .violated(|| format!("a watch was refused: {refusal:?}"));
-                return Some(Break::Lost);
-            }
-        };
+            return None;
+        }
         let (_, asked) = self.shared.oracle.compaction();
         let mut taken = Vec::new();
-        for event in events {
+        for event in response.events {
             let event = mvccpb::Event::decode(event).ok();
             let Some(mut event) = event.as_ref().and_then(wire::event) else {
                 self.shared
@@ -215,14 +216,13 @@ impl Watcher {
             }
             taken.push(event);
         }
-        self.shared.record.note(
-            "told",
-            &[taken.len() as u64, response.revision.unsigned_abs()],
-        );
-        let last = taken.last().map_or(response.revision, |last| last.revision);
+        self.shared
+            .record
+            .note("told", &[taken.len() as u64, revision.unsigned_abs()]);
+        let last = taken.last().map_or(revision, |last| last.revision);
         self.told = self.told.max(last - i64::from(is_fragment));
         self.delivered.responses.push(Response {
-            revision: response.revision,
+            revision,
             events: taken,
             is_fragment,
         });
@@ -231,21 +231,30 @@ impl Watcher {
 }
 
 /// Serves a stream on its member, and asks now and then how far it is.
-async fn serve(mut stream: WatchStream, told: mpsc::UnboundedSender<Told>) {
-    let mut ticks = tokio::time::interval(PROGRESS_EVERY);
-    loop {
-        tokio::select! {
-            biased;
-            response = stream.next() => match response {
-                // A client that went away does not want to know.
-                Ok(response) => if told.send(response).is_err() {
-                    return;
-                },
-                Err(_) => return,
-            },
-            _ = ticks.tick() => stream.request_progress(),
-        }
-    }
+pub(super) async fn serve(
+    client: Loopback,
+    create: WatchCreateRequest,
+    told: mpsc::UnboundedSender<Told>,
+) {
+    let ticks = tokio::time::interval(PROGRESS_EVERY);
+    let progress = stream::unfold(ticks, |mut ticks| async move {
+        ticks.tick().await;
+        Some((
+            RequestUnion::ProgressRequest(WatchProgressRequest {}),
+            ticks,
+        ))
+    });
+    let requests = stream::iter([RequestUnion::CreateRequest(create)]).chain(progress);
+    let requests = requests.map(|request| WatchRequest {
+        request_union: Some(request),
+    });
+    let Ok(mut responses) = client.stream("/etcdserverpb.Watch/Watch", requests).await else {
+        return;
+    };
+    // A client that went away does not want to know.
+    while let Ok(Some(response)) = responses.message().await
+        && told.send(response).is_ok()
+    {}
 }
 
 /// Behind the last name of a key.

@@ -93,6 +93,7 @@ impl World {
             oracle.clone(),
             around.hosts.clone(),
             plant,
+            seed % AUTHENTICATED_SEEDS == 1,
             random.fork(),
         )?;
         Ok(Self {
@@ -440,6 +441,8 @@ fn slack(seed: u64) -> Duration {
 
 /// In one seed of so many the parts of a frame travel each by itself.
 const SCATTERED_SEEDS: u64 = 4;
+/// One seed in so many enables authentication and changes permissions (`tenants`).
+const AUTHENTICATED_SEEDS: u64 = 3;
 /// Milliseconds after which the oracle forgets what no member can hold any more.
 const FORGET_EVERY: u64 = 1000;
 /// Milliseconds without trouble in which clients go on.
