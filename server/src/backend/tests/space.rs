@@ -1,5 +1,6 @@
 //! Files shrink by themselves, online, and nothing is lost on the way.
 
+use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -29,8 +30,7 @@ pub(super) fn value(main: i64) -> Vec<u8> {
 /// Commits entry `index`, with a row that tells it.
 pub(super) fn commit(backend: &Backend, index: u64) {
     let mut batch = backend.batch();
-    let first = (index as i64 - 1) * RECORDS_PER_ENTRY + 2;
-    for main in first..first + RECORDS_PER_ENTRY {
+    for main in revisions_of(index) {
         let info = RecordInfo {
             revision: Revision::new(main, 0),
             key: Bytes::from(format!("key-{}", main % 977)),
@@ -42,7 +42,7 @@ pub(super) fn commit(backend: &Backend, index: u64) {
         batch.append(&info, &value(main));
     }
     batch.put_row(Table::Lease, b"entry", index.to_string().as_bytes());
-    batch.commit((index, 1), first + RECORDS_PER_ENTRY - 1);
+    batch.commit((index, 1), revisions_of(index).end - 1);
 }
 
 /// Collects and moves at full speed, as soon as there is reason to.
@@ -63,14 +63,26 @@ pub(super) fn discard_most(backend: &Backend, end: i64) {
 }
 
 pub(super) fn check_kept(backend: &Backend, entries: u64) {
+    check_entries(backend, &Vec::from_iter(1..=entries));
+}
+
+/// Checks every fourth record of `entries`, and that the last of them is the latest entry.
+fn check_entries(backend: &Backend, entries: &[u64]) {
     let read = backend.read();
-    let last = entries as i64 * RECORDS_PER_ENTRY + 1;
-    for main in (4..=last).step_by(4) {
+    let mains = entries.iter().flat_map(|index| revisions_of(*index));
+    for main in mains.filter(|main| main % 4 == 0) {
         let found = read.record(Revision::new(main, 0)).unwrap();
         assert_eq!(found.as_deref(), Some(&value(main)[..]), "{main}");
     }
     let row = read.row(Table::Lease, b"entry");
-    assert_eq!(row.as_deref(), Some(entries.to_string().as_bytes()));
+    let latest = entries.last().unwrap().to_string();
+    assert_eq!(row.as_deref(), Some(latest.as_bytes()));
+}
+
+/// The main revisions of the records of entry `index`.
+fn revisions_of(index: u64) -> Range<i64> {
+    let first = (index as i64 - 1) * RECORDS_PER_ENTRY + 2;
+    first..first + RECORDS_PER_ENTRY
 }
 
 /// The number of the current state directory.
@@ -126,43 +138,74 @@ fn the_files_shrink_by_themselves_while_writes_go_on() {
     }
 }
 
+/// Opens the backend with this rate for collecting and moving; 0 turns moves off.
+fn open_at_rate(place: &Place, bytes_per_second: u64) -> Backend {
+    let mut config = eager(place);
+    config.space_bytes_per_second = bytes_per_second;
+    place.try_open(config).unwrap()
+}
+
+/// Reopens the backend, makes 12 MB of waste and appends one entry to `kept`.
+///
+/// The waste of an earlier call cannot be relied on: sled shrinks its files by itself.
+fn reopen_with_waste(place: &Place, backend: Backend, kept: &mut Vec<u64>) -> Backend {
+    drop(backend);
+    // Moves are off during the writes, because writes speed a move up.
+    let backend = open_at_rate(place, 0);
+    check_entries(&backend, kept);
+    let first = kept.last().unwrap() + 1;
+    let wasted = first..first + 24;
+    (first..=wasted.end).for_each(|index| commit(&backend, index));
+    kept.push(wasted.end);
+    wait(backend.checkpoint()).unwrap();
+    drop(backend);
+    // One step in a fraction of a second: a move is under way, never done.
+    let backend = open_at_rate(place, 2 << 20);
+    let dead = wasted.flat_map(revisions_of);
+    backend.discard(&Vec::from_iter(dead.map(|main| Revision::new(main, 0))));
+    backend
+}
+
+/// Whether a move begins once the collector has removed the discarded records.
+fn begins_to_move(place: &Place, backend: &Backend, deadline: Instant) -> bool {
+    let is_moving = || {
+        let entries = std::fs::read_dir(place.directory.path()).unwrap();
+        let names = entries.map(|entry| entry.unwrap().file_name());
+        let states = names.filter(|name| name.to_string_lossy().starts_with("state-"));
+        states.count() >= 2
+    };
+    // The checkpoint thread decides about a move after each checkpoint.
+    let mut settled_checkpoints = 0;
+    while settled_checkpoints < 3 {
+        assert!(Instant::now() < deadline, "no move begins");
+        wait(backend.checkpoint()).unwrap();
+        if is_moving() {
+            return true;
+        }
+        settled_checkpoints += u32::from(!backend.shared().collector.lock().is_littered());
+    }
+    false
+}
+
 #[test]
 fn a_move_cut_off_at_any_step_leaves_the_old_state() {
     for kind in [EngineKind::Redb, EngineKind::Sled] {
         let place = Place::new(kind);
-        let mut config = eager(&place);
-        config.space_bytes_per_second = 0;
-        let mut backend = place.try_open(config).unwrap();
-        for index in 1..=60 {
-            commit(&backend, index);
-        }
-        wait(backend.checkpoint()).unwrap();
-        discard_most(&backend, 60 * RECORDS_PER_ENTRY + 2);
-        // What is discarded is known to the next start once it is stored.
+        let mut backend = open_at_rate(&place, 0);
+        let mut kept = Vec::from_iter(1..=8);
+        kept.iter().for_each(|index| commit(&backend, *index));
         wait(backend.checkpoint()).unwrap();
         for round in 0..6 {
-            // One step in a fraction of a second: it is under way, never done.
-            let mut config = eager(&place);
-            config.space_bytes_per_second = 2 << 20;
-            drop(backend);
-            backend = place.try_open(config).unwrap();
-            commit(&backend, 61 + round);
-            wait(backend.checkpoint()).unwrap();
             let deadline = Instant::now() + LIMIT;
-            let states = || {
-                let entries = std::fs::read_dir(place.directory.path()).unwrap();
-                let names = entries.map(|entry| entry.unwrap().file_name());
-                names
-                    .filter(|name| name.to_string_lossy().starts_with("state-"))
-                    .count()
-            };
-            while states() < 2 {
-                assert!(Instant::now() < deadline, "{kind:?}: no move in {round}");
-                std::thread::sleep(Duration::from_millis(1));
+            loop {
+                backend = reopen_with_waste(&place, backend, &mut kept);
+                if begins_to_move(&place, &backend, deadline) {
+                    break;
+                }
             }
             // Each round ends at another step.
             std::thread::sleep(Duration::from_millis(40 * round));
-            check_kept(&backend, 61 + round);
+            check_entries(&backend, &kept);
         }
         // An installation and an order to defragment end what is under way.
         let stream: Vec<_> = {
@@ -174,11 +217,11 @@ fn a_move_cut_off_at_any_step_leaves_the_old_state() {
             .iter()
             .for_each(|chunk| staging.write(chunk).unwrap());
         backend.install(staging).unwrap();
-        check_kept(&backend, 66);
+        check_entries(&backend, &kept);
         wait(backend.defragment()).unwrap();
-        check_kept(&backend, 66);
+        check_entries(&backend, &kept);
         drop(backend);
-        check_kept(&place.open(), 66);
+        check_entries(&place.open(), &kept);
     }
 }
 
