@@ -26,7 +26,7 @@ pub use crate::options::Options;
 use crate::{
     Error, Result, binaries,
     interpose::{self, Control, Recorder},
-    ports,
+    ports::Reservation,
     process::Process,
     wait,
     wires::Wires,
@@ -106,6 +106,7 @@ pub struct Cluster {
     interposed: bool,
     recorder: Option<Recorder>,
     folder: Option<TempDir>,
+    ports: Vec<Reservation>,
 }
 
 impl Cluster {
@@ -145,6 +146,7 @@ impl Cluster {
             interposed: options.interposed,
             recorder: recorder.transpose()?,
             folder: Some(folder),
+            ports: Vec::new(),
         };
         for _ in 0..options.members_count {
             cluster.prepare_member()?;
@@ -160,7 +162,9 @@ impl Cluster {
         let position = self.members.len();
         let name = format!("m{position}");
         let folder = self.folder.as_ref().map_or(Path::new(""), TempDir::path);
-        let (client_port, peer_port) = (ports::free()?, ports::free()?);
+        let reserved = [Reservation::new()?, Reservation::new()?];
+        let [client_port, peer_port] = reserved.each_ref().map(Reservation::port);
+        self.ports.extend(reserved);
         let lay = |port, for_peers| {
             let wires = self.wires.as_ref();
             let port = wires.map(|wires| wires.lay(position, port, for_peers));
