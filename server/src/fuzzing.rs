@@ -3,7 +3,11 @@
 //! A state that committed frames are applied to, and the small files of a member. Not
 //! for any other use.
 
-use std::{path::Path, sync::Arc, time::Duration, time::Instant};
+use std::{
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant, UNIX_EPOCH},
+};
 
 use bytes::Bytes;
 use quoin_raft::{Committed, EntryPool, LogId, Payload, Stages, StateMachine as _};
@@ -12,7 +16,7 @@ use tempfile::TempDir;
 use crate::{
     agreement::{Quarantine, Ring},
     apply::{self, Applier, Parts},
-    auth::AuthStore,
+    auth::{AuthStore, Jwt},
     backend::{Backend, Config, EngineKind, Identity, Table, Unlogged},
     base::error_chain::error_chain,
     bootstrap::Ids,
@@ -216,6 +220,26 @@ pub fn reads_digests(bytes: Bytes) -> bool {
 /// A call to the leader, decoded and encoded again; `None` if it is refused.
 pub fn leader_call_again(payload: Bytes) -> Option<Bytes> {
     LeaderCall::decode(payload).ok().map(|call| call.encode())
+}
+
+/// Reads `token` as a simple token and as a JWT. Returns the user if it is accepted, which takes
+/// a token of [`signed_token`].
+pub fn token_user(token: &str) -> Option<String> {
+    let simple = AuthStore::default();
+    let _ = simple.token_index(token);
+    let now = UNIX_EPOCH + Duration::from_secs(1_000_000_000);
+    let identity = simple.resolve(token).ok();
+    let identity = identity.or_else(|| jwt().identify(token, now))?;
+    Some(identity.user.to_string())
+}
+
+/// A JWT of any header and claims with a good `HS256` signature, to reach the JSON readers.
+pub fn signed_token(header: &[u8], claims: &[u8]) -> String {
+    jwt().sign_parts(header, claims).unwrap_or_default()
+}
+
+fn jwt() -> Jwt {
+    Jwt::of_secret(b"fuzzing", Duration::ZERO)
 }
 
 const OWN: u64 = 2;

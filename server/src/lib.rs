@@ -21,11 +21,6 @@ pub mod watch;
 mod agreement;
 mod alarm;
 mod apply;
-#[allow(
-    dead_code,
-    unused_imports,
-    reason = "the services do not call all of it yet"
-)]
 mod auth;
 pub mod bootstrap;
 mod cluster;

@@ -182,12 +182,6 @@ async fn files_that_are_not_whole_and_places_that_are_taken_are_refused() {
     let write = |bytes: &[u8]| std::fs::write(&path, bytes).unwrap();
 
     write(&good);
-    let (complaint, status) = fail(&line(&["snapshot", "restore", &text]));
-    assert!(
-        complaint.contains("authentication is switched on"),
-        "{complaint}"
-    );
-    assert_eq!(status, 1);
     let (complaint, status) = fail(&line(&["import", &from, "--bump-revision=7"]));
     assert!(
         complaint.contains("--mark-compacted required"),

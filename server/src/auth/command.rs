@@ -70,7 +70,7 @@ pub(crate) struct Login {
 
 impl Action {
     /// The name of the gRPC method.
-    pub(crate) fn name(&self) -> &'static str {
+    fn name(&self) -> &'static str {
         match self {
             Self::Enable(_) => "AuthEnable",
             Self::Disable(_) => "AuthDisable",
@@ -85,6 +85,31 @@ impl Action {
             Self::RoleRevokePermission(_) => "RoleRevokePermission",
             Self::Login(_) => "Authenticate",
         }
+    }
+}
+
+/// Describes the command for the log: the method, and the user and role that it concerns.
+impl fmt::Display for Action {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (user, role): (&[u8], &str) = match self {
+            Self::Enable(_) | Self::Disable(_) => (b"", ""),
+            Self::UserAdd(user) | Self::UserChangePassword(user) => (&user.name, ""),
+            Self::UserDelete(request) => (request.name.as_bytes(), ""),
+            Self::UserGrantRole(request) => (request.user.as_bytes(), &request.role),
+            Self::UserRevokeRole(request) => (request.name.as_bytes(), &request.role),
+            Self::RoleAdd(request) => (b"", &request.name),
+            Self::RoleDelete(request) => (b"", &request.role),
+            Self::RoleGrantPermission(request) => (b"", &request.name),
+            Self::RoleRevokePermission(request) => (b"", &request.role),
+            Self::Login(login) => (login.user.as_bytes(), ""),
+        };
+        formatter.write_str(self.name())?;
+        for (kind, name) in [("user", user), ("role", role.as_bytes())] {
+            if !name.is_empty() {
+                write!(formatter, " {kind}:{:?}", String::from_utf8_lossy(name))?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -9,6 +9,9 @@ mod access;
 mod change;
 mod command;
 mod error;
+mod jwt;
+mod jwt_key;
+mod password;
 mod simple_token;
 mod state;
 mod store;
@@ -16,6 +19,13 @@ mod store;
 pub(crate) use access::{Access, Accesses, Mode};
 pub(crate) use command::{Action, AuthCommand, Login};
 pub(crate) use error::Error;
+pub(crate) use jwt::Jwt;
+#[expect(
+    unreachable_pub,
+    reason = "a source of the public `bootstrap::StartError`"
+)]
+pub use jwt_key::KeyError;
+pub(crate) use password::Password;
 pub(crate) use simple_token::TokenSecret;
 pub(crate) use state::{Caller, Identity, State};
-pub(crate) use store::AuthStore;
+pub(crate) use store::{AuthStore, TokenKind};

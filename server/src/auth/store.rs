@@ -5,7 +5,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use arc_swap::{ArcSwap, Guard};
@@ -13,11 +13,15 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::{
-    Access, Accesses, Action, Caller, Error, Identity, Login, Mode, State,
+    Access, Accesses, Action, Caller, Error, Identity, Jwt, KeyError, Login, Mode, State,
     change::{Change, Row},
+    password::Passwords,
     simple_token::{self, SimpleTokens},
 };
-use crate::backend::{ReadTransaction, Table};
+use crate::{
+    backend::{ReadTransaction, Table},
+    config::{AuthToken, ServerConfig},
+};
 
 /// Time to live of a simple token unless a flag sets another. Source: etcd 3.7.
 const TOKEN_TTL: Duration = Duration::from_secs(300);
@@ -36,28 +40,68 @@ struct Shared {
     /// Copy of the state's flag, for the fast path.
     is_enforced: AtomicBool,
     changed: watch::Sender<()>,
+    token_kind: TokenKind,
     tokens: SimpleTokens,
+    passwords: Passwords,
 }
 
+/// The kind of token that this member issues and accepts.
+#[derive(Debug)]
+pub(crate) enum TokenKind {
+    Simple,
+    Jwt(Arc<Jwt>),
+    Disabled,
+}
+
+/// A store without users, with simple tokens.
 impl Default for AuthStore {
     fn default() -> Self {
-        Self::new(TOKEN_TTL)
+        Self::new(TokenKind::Simple, TOKEN_TTL, bcrypt::DEFAULT_COST)
     }
 }
 
 impl AuthStore {
-    /// A store without users. A `token_ttl` of zero selects the default, as in etcd.
-    pub(crate) fn new(token_ttl: Duration) -> Self {
-        let is_default = token_ttl.is_zero();
+    /// A store without users, with the member's settings.
+    ///
+    /// # Errors
+    /// A JWT key cannot be read or does not fit its method.
+    pub(crate) fn configured(config: &ServerConfig) -> Result<Self, KeyError> {
+        let kind = match &config.auth_token {
+            AuthToken::Simple => TokenKind::Simple,
+            AuthToken::Jwt(options) => TokenKind::Jwt(Arc::new(Jwt::load(options)?)),
+            AuthToken::Disabled => TokenKind::Disabled,
+        };
+        // Zero selects the default, as in etcd.
+        let ttl = Some(config.auth_token_ttl).filter(|ttl| !ttl.is_zero());
+        Ok(Self::new(
+            kind,
+            ttl.unwrap_or(TOKEN_TTL),
+            config.bcrypt_cost,
+        ))
+    }
+
+    fn new(token_kind: TokenKind, token_ttl: Duration, bcrypt_cost: u32) -> Self {
         let shared = Shared {
             state: ArcSwap::default(),
             is_enforced: AtomicBool::new(false),
             changed: watch::Sender::new(()),
-            tokens: SimpleTokens::new(if is_default { TOKEN_TTL } else { token_ttl }),
+            token_kind,
+            tokens: SimpleTokens::new(token_ttl),
+            passwords: Passwords::new(bcrypt_cost),
         };
         Self {
             shared: Arc::new(shared),
         }
+    }
+
+    /// The kind of token that this member issues.
+    pub(crate) fn token_kind(&self) -> &TokenKind {
+        &self.shared.token_kind
+    }
+
+    /// Hashes and verifies passwords.
+    pub(crate) fn passwords(&self) -> &Passwords {
+        &self.shared.passwords
     }
 
     /// The newest state. Do not hold it across an `await`.
@@ -92,16 +136,23 @@ impl AuthStore {
     /// [`Error::InvalidToken`]. If [`Self::token_index`] is not applied yet, the caller should
     /// wait for it and try again.
     pub(crate) fn resolve(&self, token: &str) -> Result<Identity, Error> {
-        // Read first: a change drops tokens before it publishes its revision.
-        let revision = self.revision();
-        let user = self.shared.tokens.user_of(token);
-        let user = user.ok_or(Error::InvalidToken)?;
-        Ok(Identity { user, revision })
+        let identity = match self.token_kind() {
+            TokenKind::Simple => {
+                // Read first: a change drops tokens before it publishes its revision.
+                let revision = self.revision();
+                let user = self.shared.tokens.user_of(token);
+                user.map(|user| Identity { user, revision })
+            }
+            TokenKind::Jwt(jwt) => jwt.identify(token, SystemTime::now()),
+            TokenKind::Disabled => None,
+        };
+        identity.ok_or(Error::InvalidToken)
     }
 
     /// The log index that a simple token claims to be assigned at. It is unverified input.
     pub(crate) fn token_index(&self, token: &str) -> Option<u64> {
-        simple_token::parse(token).map(|(_, index)| index)
+        let (_secret, index) = simple_token::parse(token)?;
+        matches!(self.token_kind(), TokenKind::Simple).then_some(index)
     }
 
     /// See [`State::check_authenticated`].

@@ -199,6 +199,7 @@ impl Checkpointer {
             next_id: self.next_id,
             graves: self.shared.collector.lock().graves_after(&job.plan),
             is_partial: false,
+            has_auth: job.view.tables.has_auth(),
         };
         if let Some(applied) = job.view.applied {
             self.shared.wait_durable(applied.index).await?;

@@ -26,6 +26,8 @@ pub(super) struct Meta {
     pub(super) graves: Vec<Grave>,
     /// Set while a snapshot is received: the state is not usable yet.
     pub(super) is_partial: bool,
+    /// The state uses authentication, which older releases would not enforce.
+    pub(super) has_auth: bool,
 }
 
 /// A block whose rows are to be removed.
@@ -41,7 +43,7 @@ impl Meta {
     pub(super) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u32_le(0);
-        out.put_u32_le(VERSION);
+        out.put_u32_le(if self.has_auth { VERSION_AUTH } else { VERSION });
         out.put_u64_le(self.identity.cluster_id);
         out.put_u64_le(self.identity.member_id);
         let applied = self.position.applied;
@@ -78,7 +80,7 @@ impl Meta {
         let (version, mut rest) = verify(bytes, HEADER_BYTES)?;
         let digest_bytes = match version {
             VERSION_UNDIGESTED => 0,
-            VERSION => DIGEST_BYTES,
+            VERSION | VERSION_AUTH => DIGEST_BYTES,
             newer => return Err(MetaError::Version(newer)),
         };
         let identity = Identity {
@@ -99,7 +101,7 @@ impl Meta {
             return Err("wrong length".into());
         }
         let digest = match version {
-            VERSION => Digest::take(flags & FLAG_DIGEST != 0, &mut rest),
+            VERSION | VERSION_AUTH => Digest::take(flags & FLAG_DIGEST != 0, &mut rest),
             _ => Digest::UNKNOWN,
         };
         let membership = Bytes::copy_from_slice(&rest[..membership_len]);
@@ -129,6 +131,7 @@ impl Meta {
             next_id,
             graves,
             is_partial,
+            has_auth: version == VERSION_AUTH,
         })
     }
 }
@@ -148,8 +151,10 @@ impl From<&'static str> for MetaError {
     }
 }
 
-/// Version of the meta row; later ones are refused.
-pub(super) const VERSION: u32 = 2;
+/// Version of a state that uses authentication, with the same layout; later ones are refused.
+pub(super) const VERSION_AUTH: u32 = 3;
+/// Version of every other state, which older releases can open.
+const VERSION: u32 = 2;
 /// The version before, without a digest.
 const VERSION_UNDIGESTED: u32 = 1;
 const FLAG_APPLIED: u8 = 1;
@@ -188,6 +193,7 @@ mod tests {
                 key_row_bytes: 9,
             }],
             is_partial: true,
+            has_auth: true,
         };
         let bytes = meta.encode();
         assert_eq!(bytes.len(), HEADER_BYTES + DIGEST_BYTES + 7 + GRAVE_BYTES);
@@ -243,7 +249,7 @@ mod tests {
         meta.position.digest = Digest::UNKNOWN;
         assert_eq!(found, meta);
         assert_eq!(Meta::decode(&meta.encode()), Ok(meta.clone()));
-        let newer = Meta::decode(&rewritten(&meta, 3, 0..0));
-        assert_eq!(newer, Err(MetaError::Version(3)));
+        let newer = Meta::decode(&rewritten(&meta, 4, 0..0));
+        assert_eq!(newer, Err(MetaError::Version(4)));
     }
 }

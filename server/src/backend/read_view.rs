@@ -18,7 +18,7 @@ use super::handle::{Applied, Recovered};
 use super::record::RecordInfo;
 use super::row_table::RowTable;
 use super::segment_list::SegmentList;
-use super::table::Table;
+use super::table::{AUTH_ENFORCED_ROW, Table};
 use crate::base::revision::Revision;
 
 /// The rows of all small tables.
@@ -28,6 +28,11 @@ pub(super) struct Tables {
 }
 
 impl Tables {
+    /// Whether the state uses authentication, and so needs the newer format versions.
+    pub(super) fn has_auth(&self) -> bool {
+        self.table(Table::Auth).row(AUTH_ENFORCED_ROW).is_some()
+    }
+
     /// The rows of one table.
     pub(super) fn table(&self, table: Table) -> &RowTable {
         &self.tables[table.slot()]

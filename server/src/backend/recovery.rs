@@ -52,7 +52,7 @@ pub(super) fn load(cold: &Arc<ColdStore>) -> Result<Loaded, Error> {
         MetaError::Version(found) => Error::UnsupportedFormat {
             path: cold.path().clone(),
             found,
-            supported: meta::VERSION,
+            supported: meta::VERSION_AUTH,
         },
     })?;
     if meta.is_partial {

@@ -21,8 +21,8 @@ use super::digest::{DIGEST_BYTES, Digest};
 use super::directory::Directory;
 use super::error::Error;
 use super::export::{
-    FRAME_HEADER_BYTES, FrameKind, STREAM_VERSION, STREAM_VERSION_UNDIGESTED, Totals,
-    frame_checksum,
+    FRAME_HEADER_BYTES, FrameKind, STREAM_VERSION, STREAM_VERSION_AUTH, STREAM_VERSION_UNDIGESTED,
+    Totals, frame_checksum,
 };
 use super::handle::{Applied, Recovered, Shared};
 use super::meta::Meta;
@@ -166,6 +166,7 @@ impl Staging {
             next_id: self.next_id,
             graves: Vec::new(),
             is_partial,
+            has_auth: self.tables.has_auth(),
         };
         failpoint!("backend-stage-before-commit", |text| Err(Error::failpoint(
             text
@@ -230,14 +231,18 @@ impl Staging {
         let version = payload.get_u32_le();
         self.position.digest = match version {
             STREAM_VERSION_UNDIGESTED => Digest::UNKNOWN,
-            STREAM_VERSION if payload.len() < MANIFEST_REST_BYTES + 1 + DIGEST_BYTES => {
+            STREAM_VERSION | STREAM_VERSION_AUTH
+                if payload.len() < MANIFEST_REST_BYTES + 1 + DIGEST_BYTES =>
+            {
                 return Err(self.refused("truncated manifest"));
             }
-            STREAM_VERSION => Digest::take(payload.get_u8() != 0, &mut payload),
+            STREAM_VERSION | STREAM_VERSION_AUTH => {
+                Digest::take(payload.get_u8() != 0, &mut payload)
+            }
             newer => {
                 return Err(self.refused(&format!(
                     "stream version {newer}; this member reads {STREAM_VERSION_UNDIGESTED} to \
-                     {STREAM_VERSION}: run the version of the sender here too"
+                     {STREAM_VERSION_AUTH}: run the version of the sender here too"
                 )));
             }
         };

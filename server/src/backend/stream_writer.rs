@@ -29,7 +29,11 @@ impl StreamWriter {
     #[must_use]
     pub fn new(position: &Recovered) -> Self {
         let mut out = BytesMut::new();
-        put_frame(&mut out, FrameKind::Manifest, &[&encode_manifest(position)]);
+        put_frame(
+            &mut out,
+            FrameKind::Manifest,
+            &[&encode_manifest(position, false)],
+        );
         Self {
             out,
             records: BytesMut::new(),

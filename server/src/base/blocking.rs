@@ -29,5 +29,27 @@ pub fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Jo
     })
 }
 
+/// Runs CPU-heavy work on a new thread that gets about a tenth of a contended processor.
+/// Returns `None` if the thread cannot be started.
+pub async fn run_at_low_priority<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    if IS_SIMULATED.load(Ordering::Relaxed) {
+        return spawn(work).await.ok();
+    }
+    let (sender, result) = tokio::sync::oneshot::channel();
+    // Not a pooled thread: an unprivileged thread cannot regain its priority.
+    let thread = std::thread::Builder::new().name(name.to_owned());
+    let started = thread.spawn(move || {
+        // Only Linux keeps a nice value per thread.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::process::nice(10);
+        let _ = sender.send(work());
+    });
+    started.ok()?;
+    result.await.ok()
+}
+
 /// Time enough for others to get between.
 const MOMENT: Duration = Duration::from_millis(1);

@@ -272,6 +272,10 @@ fn spawn_duties(
             Arc::clone(&context.metrics),
         ),
     );
+    tasks.spawn_until_stopped(
+        "auth warning",
+        duties::warn_of_suspended_auth(context.auth.clone()),
+    );
     tasks.spawn_until_stopped("agreement", agreement::duty(config, context).run());
     tasks.spawn_until_stopped(
         "auto compaction",

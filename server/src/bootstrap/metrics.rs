@@ -72,6 +72,7 @@ fn raft_gauges(metrics: &Metrics, context: &Context, registry: &Registry) {
         server
             .heartbeat_send_failures_total
             .inc_by(failures.saturating_sub(counted));
+        server.auth_revision.set(signed(context.auth.revision()));
         known_peers(metrics, &context);
         if let Some(version) = context.cluster.version() {
             server.set_cluster_version(version.rsplit_once('.').map_or(&*version, |v| v.0));

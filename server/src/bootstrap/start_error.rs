@@ -82,6 +82,9 @@ pub enum StartError {
         /// Why.
         reason: String,
     },
+    /// The keys of `--auth-token=jwt` cannot be used.
+    #[error(transparent)]
+    AuthToken(#[from] crate::auth::KeyError),
     /// The cluster has removed this member, as its own data says.
     #[error("the member has been permanently removed from the cluster")]
     Removed,

@@ -81,7 +81,7 @@ pub(super) fn stand_on(config: &ServerConfig, backend: Backend) -> Result<Stores
             .is_enabled(FeatureGate::LeaseCheckpoint),
         ..lease::Config::new(config.election_timeout)
     };
-    let auth = AuthStore::new(config.auth_token_ttl);
+    let auth = AuthStore::configured(config)?;
     Ok(Stores {
         state: State::open(backend, store, leases, auth).map_err(StartError::SmallState)?,
         quarantine: Quarantine::open(&config.member_directory())?,

@@ -5,6 +5,7 @@
 //! themselves, and the feature level of the cluster. Both change through
 //! apply only.
 
+mod features;
 mod reconfiguration;
 
 use std::{
@@ -20,6 +21,7 @@ use quoin_proto::{
     quoinpb::{MemberAttributes, MemberRecord},
 };
 
+pub(crate) use features::announcement;
 pub(crate) use reconfiguration::{Candidate, Reconfiguration, ReconfigurationError, Rules, View};
 
 /// Row of [`crate::backend::Table::Cluster`] that holds the feature level.

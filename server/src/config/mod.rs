@@ -6,6 +6,7 @@
 //! A flag whose feature Quoin does not have is known by name and refused when
 //! it asks for anything, never silently ignored.
 
+mod auth_token;
 mod default_host;
 mod describe;
 mod environment;
@@ -24,6 +25,7 @@ mod tls;
 mod url;
 mod verify;
 
+pub use auth_token::{AuthToken, JwtOptions};
 pub use describe::start_line;
 pub use feature_gates::{FeatureGate, FeatureGates, Stage};
 pub use first_boot::BootstrapMember;

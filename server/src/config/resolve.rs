@@ -121,6 +121,7 @@ pub(super) fn resolve(
         strict_reconfig_check: values.bool("strict-reconfig-check"),
         pre_vote: values.bool("pre-vote"),
         max_learners_count: usize::try_from(values.signed("max-learners")).unwrap_or(0),
+        auth_token: super::auth_token::parse(values.text("auth-token"), notices)?,
         auth_token_ttl: Duration::from_secs(values.unsigned("auth-token-ttl")),
         bcrypt_cost: bcrypt_cost(values.unsigned("bcrypt-cost"), notices),
         cors: cors(values.text("cors")),
@@ -250,14 +251,7 @@ fn gates(values: &Values) -> Result<FeatureGates, Refusal> {
         let (name, on) = (gate.name(), gates.is_enabled(gate));
         return Err(format!("--feature-gates={name}={on} is not supported by quoin yet").into());
     }
-    match values.text("auth-token").split(',').next() {
-        Some("simple") => Ok(gates),
-        _ => Err(format!(
-            "--auth-token={} is not supported by quoin yet",
-            values.text("auth-token")
-        )
-        .into()),
-    }
+    Ok(gates)
 }
 
 fn auto_compaction(values: &Values) -> Result<AutoCompaction, Refusal> {

@@ -127,7 +127,6 @@ fn refusals_have_etcds_texts() {
 fn an_absent_feature_is_refused_by_name_but_its_default_is_not() {
     for arguments in [
         "--discovery-token=x",
-        "--auth-token=jwt,pub-key=a",
         "--feature-gates=SetMemberLocalAddr=true",
     ] {
         let text = refusal(&[arguments]);

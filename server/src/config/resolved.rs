@@ -92,6 +92,8 @@ pub struct ServerConfig {
     pub pre_vote: bool,
     /// Learners allowed in the membership.
     pub max_learners_count: usize,
+    /// The kind of auth token.
+    pub auth_token: super::AuthToken,
     /// Lifetime of a simple auth token that is not used.
     pub auth_token_ttl: Duration,
     /// Cost of the password hash, 4..=31.

@@ -7,6 +7,7 @@
 //! just deposed, does no harm.
 
 mod agreement;
+mod auth_warning;
 mod auto_compaction;
 mod hashing;
 mod initial_check;
@@ -14,6 +15,7 @@ mod lease_expiry;
 mod publish;
 
 pub(crate) use agreement::AgreementDuty;
+pub(crate) use auth_warning::run as warn_of_suspended_auth;
 pub(crate) use auto_compaction::run as run_auto_compaction;
 pub(crate) use hashing::HashChecks;
 pub(crate) use initial_check::InitialCheck;

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use crate::{
     base::version,
-    cluster::Cluster,
+    cluster::{Cluster, announcement},
     proposal::{LeaderView, Proposer},
 };
 
@@ -22,11 +22,14 @@ pub(crate) async fn publish_attributes(
     cluster: &Cluster,
     attributes: MemberAttributes,
 ) {
-    while !cluster.has(&attributes) {
-        let request = Request::MemberAttributes(attributes.clone());
-        if let Err(error) = proposer.propose(request).await {
-            tracing::warn!(%error, "failed to publish local member to cluster through raft");
-            tokio::time::sleep(RETRY_PAUSE).await;
+    // First, so that a new member is never taken for one of an older release.
+    for attributes in [&announcement(attributes.member_id), &attributes] {
+        while !cluster.has(attributes) {
+            let request = Request::MemberAttributes(attributes.clone());
+            if let Err(error) = proposer.propose(request).await {
+                tracing::warn!(%error, "failed to publish local member to cluster through raft");
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
         }
     }
     tracing::info!(

@@ -17,7 +17,7 @@ use super::layout::{
     FINISHED_COMPACT_REVISION, KEY, LEASE, MEMBERS, MEMBERS_REMOVED, META, REMOVED,
     SCHEDULED_COMPACT_REVISION, STORAGE_VERSION, TERM, TOMBSTONE_MARK,
 };
-use crate::backend::Table;
+use crate::backend::{AUTH_ENFORCED_ROW, Table};
 use crate::base::revision::Revision;
 use crate::base::version;
 use crate::bbolt::{self, Builder, Layout, WriteError};
@@ -116,7 +116,12 @@ impl Export {
                 out.row(&key, &value)?;
             }
         }
-        self.copy(AUTH, Table::Auth, out)?;
+        out.bucket(AUTH)?;
+        for (key, value) in self.view.backend().rows(Table::Auth) {
+            if key != AUTH_ENFORCED_ROW {
+                out.row(&key, &value)?;
+            }
+        }
         self.copy(AUTH_ROLES, Table::AuthRoles, out)?;
         self.copy(AUTH_USERS, Table::AuthUsers, out)?;
         out.bucket(CLUSTER)?;

@@ -20,7 +20,7 @@ use super::layout::{
 };
 use super::record::{self, Change, MAIN_MAX};
 use super::{EtcdFile, ImportError};
-use crate::backend::{Digest, RecordInfo, Recovered, StreamWriter, Table};
+use crate::backend::{AUTH_ENFORCED_ROW, Digest, RecordInfo, Recovered, StreamWriter, Table};
 use crate::base::revision::Revision;
 use crate::mvcc::compacted_row;
 
@@ -88,10 +88,22 @@ impl Import {
             import.read_table(file, name, table)?;
         }
         check_left_behind(file)?;
+        // Only the switch decides, not a row of this name in the file.
+        import.waive_auth();
+        if import.has_auth {
+            let (key, on) = (AUTH_ENFORCED_ROW, &[1][..]);
+            import.rows.push((Table::Auth, key.into(), on.into()));
+        }
         import
             .rows
             .sort_by(|one, other| (one.0, &one.1).cmp(&(other.0, &other.1)));
         Ok(import)
+    }
+
+    /// Leaves authentication unenforced. The file's switch, users and roles stay stored.
+    pub fn waive_auth(&mut self) {
+        self.rows
+            .retain(|(table, key, _)| *table != Table::Auth || key != AUTH_ENFORCED_ROW);
     }
 
     fn read_table(

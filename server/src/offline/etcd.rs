@@ -34,17 +34,6 @@ pub enum EtcdError {
     /// The directory cannot be made.
     #[error(transparent)]
     Directory(#[from] OfflineError),
-    /// The file has authentication switched on.
-    #[error(
-        "authentication is switched on in this file ({users_count} users), and this version of \
-         quoin does not enforce it: every client that reaches the member could read and write \
-         all keys. Keep others away from its client port and say --accept-no-auth, or switch \
-         authentication off in etcd and take a new snapshot"
-    )]
-    AuthNotEnforced {
-        /// Users in the file.
-        users_count: usize,
-    },
 }
 
 /// A file to make members from.
@@ -76,16 +65,9 @@ impl EtcdSource {
         &self.import
     }
 
-    /// Refuses to serve openly what etcd protects.
-    ///
-    /// # Errors
-    /// [`EtcdError::AuthNotEnforced`].
-    pub fn check_auth(&self) -> Result<(), EtcdError> {
-        let users_count = self.import.users_count;
-        match self.import.has_auth {
-            true => Err(EtcdError::AuthNotEnforced { users_count }),
-            false => Ok(()),
-        }
+    /// Makes members serve every client, even if authentication is on in the file.
+    pub fn waive_auth(&mut self) {
+        self.import.waive_auth();
     }
 
     /// Makes the data directory of `founder`; durable when it returns. Blocks.

@@ -116,7 +116,8 @@ impl Context {
         result.map_err(|error| self.not_proposed(&error))
     }
 
-    fn not_proposed(&self, error: &ProposalError) -> Status {
+    /// Counts a proposal that failed, and makes its status.
+    pub(super) fn not_proposed(&self, error: &ProposalError) -> Status {
         if matches!(
             error,
             ProposalError::NoLeader | ProposalError::TimedOut { .. }

@@ -6,6 +6,7 @@
 //! stand on.
 
 mod accounting;
+mod auth;
 mod authorization;
 mod beside;
 mod call;

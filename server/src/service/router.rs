@@ -14,8 +14,8 @@ use prost::Message;
 use quoin_proto::etcdserverpb::RangeRequest;
 use quoin_proto::server::{
     etcdserverpb::{
-        cluster_server::ClusterServer, kv_server::KvServer, lease_server::LeaseServer,
-        maintenance_server::MaintenanceServer,
+        auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
+        lease_server::LeaseServer, maintenance_server::MaintenanceServer,
     },
     health::health_server::HealthServer,
     quoinrepairpb::repair_server::RepairServer,
@@ -37,6 +37,7 @@ use crate::{
 use super::{
     Call, Context,
     accounting::{CallGuard, GuardedStream, code_in},
+    auth::AuthService,
     cluster::ClusterService,
     concurrency::ConcurrencyService,
     health::HealthService,
@@ -72,6 +73,7 @@ struct Services {
     lease: Arc<LeaseService>,
     cluster: Arc<ClusterService>,
     maintenance: Arc<MaintenanceService>,
+    auth: Arc<AuthService>,
     health: Arc<HealthService>,
     repair: Arc<RepairService>,
     context: Context,
@@ -96,6 +98,7 @@ impl Router {
             lease: Arc::new(LeaseService::new(context.clone())),
             cluster: Arc::new(ClusterService::new(context.clone())),
             maintenance: Arc::new(MaintenanceService::new(context.clone())),
+            auth: Arc::new(AuthService::new(context.clone())),
             health: Arc::new(HealthService::new(
                 context.closing.clone(),
                 context.quarantine.clone(),
@@ -252,9 +255,7 @@ impl Router {
             ServiceName::Maintenance => {
                 call!(MaintenanceServer::from_arc(services.maintenance.clone()))
             }
-            ServiceName::Auth => {
-                Box::pin(async { Ok(status::authentication_not_enabled().into_http()) })
-            }
+            ServiceName::Auth => call!(AuthServer::from_arc(services.auth.clone())),
             ServiceName::Lock => call!(LockServer::new(concurrency())),
             ServiceName::Election => call!(ElectionServer::new(concurrency())),
             ServiceName::Health => call!(HealthServer::from_arc(services.health.clone())),

@@ -296,6 +296,18 @@ pub(crate) fn auth(error: &auth::Error) -> Status {
     Status::new(code, format!("{source}: {error}"))
 }
 
+/// An auth change would stop these members, which run a release without authentication.
+pub(crate) fn members_outdated(members: &[quoin_proto::etcdserverpb::Member]) -> Status {
+    let names = members
+        .iter()
+        .map(|it| format!("{} ({:x})", it.name, it.id));
+    Status::failed_precondition(format!(
+        "quoin: users, roles and authentication need this release on every member; upgrade or \
+         remove first: {}",
+        names.collect::<Vec<_>>().join(", ")
+    ))
+}
+
 /// A proposal has no outcome, or a bad one.
 pub(crate) fn proposal(error: &ProposalError) -> Status {
     match error {

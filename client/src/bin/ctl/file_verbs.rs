@@ -112,7 +112,7 @@ fn new_member() -> [Arg; 10] {
         value("backend-engine", "redb", "redb or sled"),
         switch(
             "accept-no-auth",
-            "take a file with authentication switched on, which is not enforced",
+            "serve every client although authentication is on in the file",
         ),
     ]
 }

@@ -168,7 +168,7 @@ pub(super) const AUTH: &[Flag] = &[
         "auth-token",
         Text,
         "simple",
-        "Kind of auth token; only 'simple' exists here.",
+        "simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE][,ttl=5m].",
     ),
     honoured(
         "bcrypt-cost",
@@ -180,6 +180,6 @@ pub(super) const AUTH: &[Flag] = &[
         "auth-token-ttl",
         Unsigned,
         "300",
-        "Seconds a token lives without use.",
+        "Seconds a simple token lives without use.",
     ),
 ];

@@ -141,7 +141,7 @@ fn etcd_file(input: &[u8]) -> Verdict {
         is_compacted: true,
     };
     let import = source.import();
-    let _ = (source.check_auth(), import.revision_after(changes));
+    let _ = import.revision_after(changes);
     if import.revision_after(changes) < import.revision {
         return Err("revisions go back".into());
     }

@@ -195,9 +195,9 @@ impl Target {
     /// Makes the directory; returns what the file holds, and the newest revision.
     fn make(&self, path: &Path, check: HashCheck) -> Result<(Import, i64), Failure> {
         let founder = Founder::from_flags(&self.flags).map_err(|error| failure(&error))?;
-        let source = EtcdSource::open(path, check).map_err(|error| failure(&error))?;
-        if !self.accepts_no_auth {
-            source.check_auth().map_err(|error| failure(&error))?;
+        let mut source = EtcdSource::open(path, check).map_err(|error| failure(&error))?;
+        if self.accepts_no_auth {
+            source.waive_auth();
         }
         let made = source
             .make(founder.clone(), self.changes)
@@ -248,10 +248,11 @@ impl Target {
             );
         }
         if import.has_auth {
-            log::console(
-                "authentication is kept switched on but is NOT enforced",
-                &[],
-            );
+            let text = match self.accepts_no_auth {
+                true => "authentication is kept switched on but is NOT enforced",
+                false => "authentication stays on, with the users and roles of the file",
+            };
+            log::console(text, &[]);
         }
     }
 

@@ -1,0 +1,162 @@
+//! JSON web tokens with etcd's claims: `username`, `revision` and `exp`.
+//!
+//! The signature is verified with the configured method before any JSON is parsed; the header
+//! never selects an algorithm or a key. Verified tokens are cached by their SHA-256, so that a
+//! call does not pay for a public-key operation.
+
+use std::{
+    collections::HashMap,
+    fmt,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use parking_lot::RwLock;
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::json;
+
+use super::{
+    Error, Identity,
+    jwt_key::{Key, KeyError},
+    simple_token::{Digest, digest},
+};
+use crate::config::JwtOptions;
+
+/// Bytes of a token.
+const TOKEN_BYTES_MAX: usize = 16 * 1024;
+/// Tokens in the cache. A full cache is emptied.
+const CACHED_COUNT_MAX: usize = 32 * 1024;
+
+/// Signs and verifies tokens.
+pub(crate) struct Jwt {
+    method: String,
+    key: Key,
+    ttl: Duration,
+    verified: RwLock<HashMap<Digest, Verified>>,
+}
+
+/// The content of a token with a good signature. Times are seconds since 1970.
+struct Verified {
+    identity: Identity,
+    not_before: f64,
+    expires: f64,
+}
+
+#[derive(Deserialize)]
+struct Header {
+    alg: String,
+}
+
+#[derive(Deserialize)]
+struct Claims {
+    username: String,
+    revision: f64,
+    exp: Option<f64>,
+    nbf: Option<f64>,
+}
+
+impl fmt::Debug for Jwt {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Jwt({})", self.method)
+    }
+}
+
+impl Jwt {
+    /// Reads the keys that `options` name.
+    pub(super) fn load(options: &JwtOptions) -> Result<Self, KeyError> {
+        Ok(Self {
+            method: options.sign_method.clone(),
+            key: Key::load(options)?,
+            ttl: options.ttl,
+            verified: RwLock::default(),
+        })
+    }
+
+    /// `HS256` with a secret from memory.
+    pub(crate) fn of_secret(secret: &[u8], ttl: Duration) -> Self {
+        Self {
+            method: "HS256".to_owned(),
+            key: Key::of_secret(secret),
+            ttl,
+            verified: RwLock::default(),
+        }
+    }
+
+    /// Makes a token. An RSA signature takes milliseconds.
+    pub(crate) fn sign(&self, identity: &Identity, now: SystemTime) -> Result<String, Error> {
+        let header = json!({ "alg": self.method, "typ": "JWT" });
+        let claims = json!({
+            "exp": since_1970(now).saturating_add(self.ttl).as_secs(),
+            "revision": identity.revision,
+            "username": *identity.user,
+        });
+        self.sign_parts(header.to_string().as_bytes(), claims.to_string().as_bytes())
+    }
+
+    /// Makes a token of any header and claims.
+    pub(crate) fn sign_parts(&self, header: &[u8], claims: &[u8]) -> Result<String, Error> {
+        if !self.key.can_sign() {
+            return Err(Error::VerifyOnly);
+        }
+        let mut token = [header, claims]
+            .map(|it| URL_SAFE_NO_PAD.encode(it))
+            .join(".");
+        let signature = self.key.sign(token.as_bytes());
+        let signature = signature.map_err(|_| Error::Internal("sign a token"))?;
+        token.push('.');
+        URL_SAFE_NO_PAD.encode_string(signature, &mut token);
+        Ok(token)
+    }
+
+    /// The identity in a token that is authentic, and valid at `now`.
+    pub(crate) fn identify(&self, token: &str, now: SystemTime) -> Option<Identity> {
+        if token.len() > TOKEN_BYTES_MAX {
+            return None;
+        }
+        let digest = digest(token);
+        if let Some(verified) = self.verified.read().get(&digest) {
+            return verified.identity_at(now);
+        }
+        let verified = self.verify(token)?;
+        let identity = verified.identity_at(now);
+        let mut cache = self.verified.write();
+        if cache.len() >= CACHED_COUNT_MAX {
+            cache.clear();
+        }
+        cache.insert(digest, verified);
+        identity
+    }
+
+    fn verify(&self, token: &str) -> Option<Verified> {
+        let (signed, signature) = token.rsplit_once('.')?;
+        let (header, claims) = signed.split_once('.')?;
+        let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
+        if !self.key.verify(signed.as_bytes(), &signature) {
+            return None;
+        }
+        let (header, claims): (Header, Claims) = (decode(header)?, decode(claims)?);
+        (header.alg == self.method).then(|| Verified {
+            identity: Identity {
+                user: claims.username.into(),
+                revision: claims.revision as u64,
+            },
+            not_before: claims.nbf.unwrap_or(f64::MIN),
+            expires: claims.exp.unwrap_or(f64::MAX),
+        })
+    }
+}
+
+impl Verified {
+    fn identity_at(&self, now: SystemTime) -> Option<Identity> {
+        let now = since_1970(now).as_secs_f64();
+        (self.not_before <= now && now < self.expires).then(|| self.identity.clone())
+    }
+}
+
+fn decode<T: DeserializeOwned>(part: &str) -> Option<T> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
+}
+
+fn since_1970(time: SystemTime) -> Duration {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default()
+}
