@@ -4,42 +4,63 @@
 //! redialled by the transport after a failure. A dial that fails is reported to
 //! the call that needed it, as [`crate::Error::Unreachable`].
 
-use tonic::transport::{Channel, Endpoint as Target};
+use tonic::transport::{Channel, Endpoint as Transport};
 
+use crate::builder::Options;
 use crate::config::Config;
-use crate::dial::Dialer;
+use crate::dial::{Dialer, Target};
 use crate::endpoint::{self, Endpoint};
 use crate::error::EndpointError;
+use crate::tls::{Loaded, Tls};
 
 /// A lazy connection to each endpoint of the configuration.
 ///
 /// # Errors
 /// No endpoint, or one that cannot be used.
-pub(crate) fn connect(config: &Config) -> Result<Vec<Endpoint>, EndpointError> {
+pub(crate) fn connect(config: &Config, options: &Options) -> Result<Vec<Endpoint>, EndpointError> {
     if config.endpoints.is_empty() {
         return Err(EndpointError::None);
     }
-    config
-        .endpoints
-        .iter()
-        .map(|name| connect_one(config, name))
-        .collect()
+    // For `https` and `unixs` endpoints of a client without TLS options.
+    let mut tls = options.tls.clone();
+    let mut endpoints = Vec::new();
+    for name in &config.endpoints {
+        let name = name.trim().to_owned();
+        let address = endpoint::parse(&name, options.tls.is_some())?;
+        if address.is_secure && tls.is_none() {
+            tls = Some(Tls::new().load().map_err(|reason| EndpointError::Tls {
+                endpoint: name.clone(),
+                reason,
+            })?);
+        }
+        let target = Target {
+            tls: tls
+                .as_ref()
+                .filter(|_| address.is_secure)
+                .map(Loaded::connector),
+            name,
+            address,
+            limit: config.dial_timeout,
+            listener: options.listener.clone(),
+        };
+        endpoints.push(connect_one(config, target));
+    }
+    Ok(endpoints)
 }
 
-fn connect_one(config: &Config, name: &str) -> Result<Endpoint, EndpointError> {
-    let uri = endpoint::parse(name)?;
-    let channel: Channel = Target::from(uri)
+fn connect_one(config: &Config, target: Target) -> Endpoint {
+    let (name, address) = (target.name.clone(), &target.address);
+    // TLS is the dialer's job. Given an https URI, tonic would attempt its own.
+    let channel: Channel = Transport::from(address.uri("http"))
+        .origin(address.uri(if address.is_secure { "https" } else { "http" }))
         .http2_keep_alive_interval(config.keepalive_interval)
         .keep_alive_timeout(config.keepalive_timeout)
         // Servers punish pings on idle connections.
         .keep_alive_while_idle(false)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .connect_with_connector_lazy(Dialer::new(config.dial_timeout));
-    Ok(Endpoint {
-        name: name.trim().to_owned(),
-        channel,
-    })
+        .connect_with_connector_lazy(Dialer::new(target));
+    Endpoint { name, channel }
 }
 
 /// Bytes in flight on one stream: one large reply at 1 ms round trip fills

@@ -1,18 +1,21 @@
 //! What a [`crate::Client`] is built from.
 //!
-//! Plain data, resolved once by the caller: the library reads no environment
-//! and no file. Every bound that the client keeps is a field here, with its
-//! default and the reason for it.
+//! Plain data, resolved once by the caller. Every bound that the client keeps is a
+//! field here, with its default and the reason for it.
+//!
+//! Programs write `Config` as a struct literal, so a new field would break them:
+//! new options go into [`crate::ClientBuilder`].
 
 use std::time::Duration;
 
 /// How to reach a cluster and how long to wait for it.
 ///
 /// Start from [`Config::new`] and change the fields that matter.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Config {
-    /// Members to ask, as `host:port` or `http://host:port`. The client moves
-    /// on to another one when the one in use fails. At least one.
+    /// Members to ask, as `host:port`, `http://host:port`, `https://host:port`,
+    /// `unix://path` or `unixs://path`. The client moves on to another one when
+    /// the one in use fails. At least one.
     pub endpoints: Vec<String>,
     /// Limit of one attempt to open a connection. Default 3 s.
     pub dial_timeout: Duration,
@@ -35,7 +38,7 @@ pub struct Config {
     /// an error when the leader is lost. Default off.
     pub require_leader: bool,
     /// A token to sign in with, made elsewhere. Takes the place of
-    /// `credentials`.
+    /// `credentials`, and is not renewed.
     pub token: Option<String>,
     /// Name and password, where the cluster asks for them.
     pub credentials: Option<Credentials>,
@@ -69,6 +72,23 @@ impl Config {
             token: None,
             credentials: None,
         }
+    }
+}
+
+impl std::fmt::Debug for Config {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Config")
+            .field("endpoints", &self.endpoints)
+            .field("dial_timeout", &self.dial_timeout)
+            .field("request_timeout", &self.request_timeout)
+            .field("keepalive_interval", &self.keepalive_interval)
+            .field("keepalive_timeout", &self.keepalive_timeout)
+            .field("receive_bytes_max", &self.receive_bytes_max)
+            .field("send_bytes_max", &self.send_bytes_max)
+            .field("require_leader", &self.require_leader)
+            .field("token", &self.token.as_ref().map(|_| "hidden"))
+            .field("credentials", &self.credentials)
+            .finish()
     }
 }
 

@@ -15,6 +15,8 @@ use quoin_proto::etcdserverpb::ResponseHeader;
 use thiserror::Error;
 use tonic::{Code, Status};
 
+use crate::dial::DialError;
+
 /// Why a call failed.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
@@ -30,6 +32,18 @@ pub enum Error {
         /// What the connection attempt said.
         source: Status,
     },
+    /// A connection was opened, but the TLS or HTTP/2 handshake failed: nothing was sent.
+    #[error("handshake with {endpoint} failed: {reason}")]
+    #[non_exhaustive]
+    Handshake {
+        /// The endpoint that was tried last.
+        endpoint: String,
+        /// The cause, for example that a certificate has expired.
+        reason: String,
+        /// One side rejected the other's certificate or protocol, so the next attempt
+        /// would fail too. A call ends as soon as that is so for every endpoint.
+        is_rejected: bool,
+    },
     /// The connection failed during the call: it may have been executed.
     #[error("connection to {endpoint} failed during the call")]
     Connection {
@@ -39,8 +53,8 @@ pub enum Error {
         source: Status,
     },
     /// The time for the call ran out. If `source` is
-    /// [`Error::Unreachable`] nothing was sent; otherwise the call may have
-    /// been executed.
+    /// [`Error::Unreachable`] or [`Error::Handshake`] nothing was sent; otherwise
+    /// the call may have been executed.
     #[error("no answer within {limit:?}")]
     Timeout {
         /// The limit of the call.
@@ -73,6 +87,9 @@ pub enum Error {
         /// The lease.
         id: i64,
     },
+    /// The caller does not lead the election any more.
+    #[error("election: not leader")]
+    NotElected,
     /// The reply does not follow the API.
     #[error("malformed reply: {what}")]
     Malformed {
@@ -100,12 +117,35 @@ pub enum EndpointError {
         reason: String,
     },
     /// The scheme is one that this client does not speak.
-    #[error("endpoint {endpoint:?} has scheme {scheme:?}: plain http only, there is no TLS yet")]
+    #[error("endpoint {endpoint:?} has scheme {scheme:?}: use http, https, unix or unixs")]
     SchemeUnsupported {
         /// As given.
         endpoint: String,
         /// Its scheme.
         scheme: String,
+    },
+    /// The endpoint needs TLS, which cannot be set up for it.
+    #[error("cannot use TLS for endpoint {endpoint:?}: {reason}")]
+    Tls {
+        /// As given.
+        endpoint: String,
+        /// What is wrong.
+        reason: String,
+    },
+}
+
+/// Why [`crate::ClientBuilder::build`] failed.
+#[derive(Clone, Debug, Error)]
+#[non_exhaustive]
+pub enum BuildError {
+    /// An endpoint in the configuration cannot be used.
+    #[error(transparent)]
+    Endpoint(#[from] EndpointError),
+    /// A certificate or key cannot be read or used.
+    #[error("{reason}")]
+    Tls {
+        /// Which one, and what is wrong with it.
+        reason: String,
     },
 }
 
@@ -130,6 +170,12 @@ impl Error {
                 source: Some(source),
                 ..
             } => source.server_kind(),
+            // Refusals of watchers come as text, which may have the code before it.
+            Self::WatchCanceled { reason, .. } => {
+                let text = reason.split_once(" desc = ").map(|(_, text)| text);
+                let kind = ServerError::new(Code::Unknown, text.unwrap_or(reason)).kind;
+                (kind != ServerErrorKind::Other).then_some(kind)
+            }
             _ => None,
         }
     }
@@ -138,22 +184,25 @@ impl Error {
     /// sending it again cannot execute it twice.
     pub fn certainly_not_executed(&self) -> bool {
         match self {
-            Self::Endpoint(_) | Self::Unreachable { .. } => true,
+            Self::Endpoint(_) | Self::Unreachable { .. } | Self::Handshake { .. } => true,
             Self::Server(error) => error.kind.certainly_not_executed(),
             Self::Timeout {
                 source: Some(source),
                 ..
-            } => {
-                matches!(**source, Self::Unreachable { .. })
-            }
+            } => source.is_of_dial(),
             _ => false,
         }
+    }
+
+    /// Whether no connection came about.
+    pub(crate) fn is_of_dial(&self) -> bool {
+        matches!(self, Self::Unreachable { .. } | Self::Handshake { .. })
     }
 
     /// Whether another member, or the same one later, may answer better.
     pub(crate) fn is_transient(&self) -> bool {
         match self {
-            Self::Unreachable { .. } | Self::Connection { .. } => true,
+            Self::Unreachable { .. } | Self::Handshake { .. } | Self::Connection { .. } => true,
             Self::Server(error) => error.code == Code::Unavailable,
             _ => false,
         }
@@ -172,17 +221,10 @@ impl Error {
     }
 
     /// Whether the caller was not recognised, which a new token may mend. Nothing
-    /// was executed. Watchers are told in text, which has the code before it.
+    /// was executed.
     pub(crate) fn is_of_token(&self) -> bool {
-        let kind = match self {
-            Self::WatchCanceled { reason, .. } => {
-                let text = reason.split_once(" desc = ").map_or("", |(_, text)| text);
-                Some(ServerError::new(Code::Unknown, text).kind)
-            }
-            _ => self.server_kind(),
-        };
         matches!(
-            kind,
+            self.server_kind(),
             Some(
                 ServerErrorKind::AuthRevisionOld
                     | ServerErrorKind::InvalidAuthToken
@@ -199,7 +241,10 @@ impl Error {
             return Self::Server(ServerError::new(status.code(), status.message()));
         }
         while let Some(error) = source {
-            if error.is::<tonic::ConnectError>() {
+            if let Some(failed) = error.downcast_ref::<tonic::ConnectError>() {
+                if let Some(DialError::Handshake(error)) = failed.0.downcast_ref() {
+                    return (**error).clone();
+                }
                 return Self::Unreachable {
                     endpoint: endpoint.to_owned(),
                     source: status,
@@ -295,12 +340,17 @@ pub enum ServerErrorKind {
 }
 
 impl ServerErrorKind {
-    /// Refusals given before the request is handed to anybody: another member
-    /// may be asked even for a write.
+    /// Refusals given before the request is executed: even a write may be sent again.
     fn certainly_not_executed(self) -> bool {
         matches!(
             self,
-            Self::NoLeader | Self::NotSupportedForLearner | Self::InvalidAuthToken
+            Self::NoLeader
+                | Self::NotSupportedForLearner
+                | Self::InvalidAuthToken
+                | Self::AuthFailed
+                | Self::AuthRevisionOld
+                | Self::PermissionDenied
+                | Self::UserEmpty
         )
     }
 }

@@ -51,20 +51,54 @@
 //!
 //! **Leases** are kept alive in the background by a [`LeaseKeeper`], which also
 //! tells when the lease is lost. Act on it: the keys are gone.
-//! [`recipe::Mutex`] is a lock made of the two.
+//! [`recipe::Mutex`] is a lock made of the two, and [`recipe::Election`] elects a
+//! leader; both work together with etcd's clients and tools.
+//!
+//! **TLS** and all further options are set through [`Client::builder`]:
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! use quoin_client::{Client, Config, Tls};
+//!
+//! let tls = Tls::new()
+//!     .ca_file("ca.crt")
+//!     .identity_files("client.crt", "client.key");
+//! let client = Client::builder(Config::new(["https://10.0.0.1:2379"]))
+//!     .tls(tls)
+//!     .user("app", "secret")
+//!     .build()?;
+//! client.login().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! `https://` and `unixs://` endpoints always use TLS, without options against the
+//! system's trust store; `http://` ones never do; `host:port` and `unix://` ones do
+//! if [`Tls`] options are given. A rejected certificate, the server's or the
+//! client's, fails a call at once with [`Error::Handshake`], which names the cause.
+//!
+//! **Authentication** needs a user and password, or a client certificate whose common
+//! name is a user. The client logs in with its first call, and again when the token
+//! has expired or is stale, or when authentication is enabled later. Calls, watchers
+//! and lease keepers carry on with the new token, and concurrent calls share one
+//! login. A watcher whose permission is revoked ends with an error of the kind
+//! [`ServerErrorKind::PermissionDenied`] (Quoin; etcd checks only when a watch is
+//! created). `Debug` output holds no password, token or private key.
 //!
 //! **Runtime**: any tokio runtime with time and net enabled. Watchers and
 //! keepers own one task each, which ends when they are dropped.
 //!
-//! Turn the default feature `cli` off when embedding. TLS is not there yet: an
-//! `https` endpoint is refused with [`EndpointError::SchemeUnsupported`].
+//! Turn the default feature `cli` off when embedding.
 
+mod builder;
 mod channel;
 mod config;
 mod dial;
 mod endpoint;
 mod error;
+mod preface;
 mod retry;
+mod tls;
 mod token;
 
 pub mod api;
@@ -75,16 +109,21 @@ mod tests;
 
 use std::sync::Arc;
 
+use crate::builder::Options;
 use crate::retry::Core;
+use crate::token::TokenSource;
 
+pub use crate::api::auth::Permission;
 pub use crate::api::kv::{Delete, Get, Put, RangeStream};
 pub use crate::api::lease::LeaseKeeper;
 pub use crate::api::maintenance::Snapshot;
 pub use crate::api::prefix_end;
 pub use crate::api::txn::{Compare, Operation, Txn};
 pub use crate::api::watch::{Watch, Watcher};
+pub use crate::builder::ClientBuilder;
 pub use crate::config::{Config, Credentials};
-pub use crate::error::{EndpointError, Error, ServerError, ServerErrorKind};
+pub use crate::error::{BuildError, EndpointError, Error, ServerError, ServerErrorKind};
+pub use crate::tls::Tls;
 /// The API's own messages.
 pub use quoin_proto as proto;
 
@@ -102,12 +141,17 @@ impl Client {
     /// No endpoint, or one that cannot be used.
     pub fn new(config: Config) -> Result<Self, EndpointError> {
         Ok(Self {
-            core: Core::new(config)?,
+            core: Core::new(config, Options::default(), TokenSource::default())?,
         })
     }
 
-    /// A client with the same configuration for other endpoints, for example
-    /// to ask one member about itself.
+    /// Starts building a client with options beyond `config`, such as TLS.
+    pub fn builder(config: Config) -> ClientBuilder {
+        ClientBuilder::new(config)
+    }
+
+    /// A client with the same configuration, options and token for other
+    /// endpoints, for example to ask one member about itself.
     ///
     /// # Errors
     /// As for [`Client::new`].
@@ -117,10 +161,12 @@ impl Client {
         I::Item: Into<String>,
     {
         let endpoints = endpoints.into_iter().map(Into::into).collect();
-        Self::new(Config {
+        let config = Config {
             endpoints,
             ..self.core.config.clone()
-        })
+        };
+        let core = Core::new(config, self.core.options.clone(), self.core.token.fork())?;
+        Ok(Self { core })
     }
 
     /// The configuration in use.

@@ -9,6 +9,9 @@
 //! Who does not answer in time, or answers that it cannot serve, is left for
 //! another member, by the next call if not by this one.
 //!
+//! A call ends early once every endpoint has rejected the handshake: waiting does not
+//! fix a wrong certificate.
+//!
 //! Bounds: [`ATTEMPTS_MAX`] attempts, the request timeout of the configuration
 //! and the pauses of [`crate::endpoint`].
 
@@ -20,18 +23,20 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use crate::builder::Options;
 use crate::channel;
 use crate::config::Config;
 use crate::endpoint::Balancer;
 use crate::error::{EndpointError, Error, ServerErrorKind};
-use crate::token::TokenSource;
+use crate::token::{Generation, TokenSource};
 
 /// What every handle of one client shares.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) config: Config,
+    pub(crate) options: Options,
     pub(crate) balancer: Balancer,
-    token: TokenSource,
+    pub(crate) token: TokenSource,
 }
 
 /// Whether a call may be sent again after a failure that may have followed its
@@ -45,13 +50,17 @@ pub(crate) enum Repeat {
 }
 
 impl Core {
-    pub(crate) fn new(config: Config) -> Result<Arc<Self>, EndpointError> {
-        let endpoints = channel::connect(&config)?;
+    pub(crate) fn new(
+        config: Config,
+        options: Options,
+        token: TokenSource,
+    ) -> Result<Arc<Self>, EndpointError> {
+        let endpoints = channel::connect(&config, &options)?;
         let first = rand::random_range(0..endpoints.len());
-        let token = TokenSource::new(config.credentials.clone());
         Ok(Arc::new(Self {
             balancer: Balancer::new(endpoints, first),
             config,
+            options,
             token,
         }))
     }
@@ -127,6 +136,7 @@ impl Core {
         F: Future<Output = Result<Response<R>, Status>>,
         S: Fn(Channel, Request<M>) -> F,
     {
+        let endpoints_count = self.balancer.endpoints().len();
         for attempt in 1..=ATTEMPTS_MAX {
             let (index, endpoint, wait) = self.balancer.pick(Instant::now());
             tries.asked = None;
@@ -134,11 +144,12 @@ impl Core {
                 tokio::time::sleep_until((until + jitter()).into()).await;
             }
             tries.asked = Some(index);
-            let request = match self.token.request(self, endpoint, message.clone()).await {
+            let request = self.token.request(self, endpoint, message.clone());
+            let (request, generation) = match request.await {
                 Ok(request) => request,
-                Err(error) if error.is_transient() || self.others_may_serve(&error) => {
+                Err(error) if self.login_may_succeed_elsewhere(&error) => {
                     self.balancer.failed(index, Instant::now());
-                    tries.last = Some(error);
+                    tries.note(index, error, endpoints_count)?;
                     continue;
                 }
                 Err(error) => return Err(error),
@@ -152,29 +163,47 @@ impl Core {
                         reply: response.into_inner(),
                         index,
                         endpoint,
+                        generation,
                     });
                 }
                 Err(status) => Error::from_status(&endpoint.name, status),
             };
             tries.sent = sent_before || !error.certainly_not_executed();
             let again = match error.is_of_token() {
-                true => self.renew_token(&mut tries.token_renewed).await,
+                true => {
+                    self.renew_token(generation, &mut tries.renewals_count)
+                        .await
+                }
                 false => self.handle_failure(index, &error, repeat, attempt),
             };
             if !again {
                 return Err(error);
             }
             tracing::debug!(endpoint = endpoint.name, %error, "call failed, asking again");
-            tries.last = Some(error);
+            tries.note(index, error, endpoints_count)?;
         }
         Err(tries.last.take().unwrap_or(Error::Closed))
     }
 
-    /// Forgets a token that was refused. Returns whether to try another one, which
-    /// is worth it once: `renewed` remembers.
-    pub(crate) async fn renew_token(&self, renewed: &mut bool) -> bool {
-        self.token.forget().await;
-        !std::mem::replace(renewed, true) && self.token.can_renew()
+    /// Discards a rejected token. Returns whether to try again with a new one;
+    /// `renewals_count` counts the rejections of one call.
+    pub(crate) async fn renew_token(
+        &self,
+        rejected: Generation,
+        renewals_count: &mut usize,
+    ) -> bool {
+        self.token.forget(rejected).await;
+        *renewals_count += 1;
+        let can_log_in = self.config.credentials.is_some() && self.config.token.is_none();
+        can_log_in && *renewals_count <= RENEWALS_MAX
+    }
+
+    /// Whether a login failed because of the member, and not because of the credentials.
+    pub(crate) fn login_may_succeed_elsewhere(&self, error: &Error) -> bool {
+        match error.server_kind() {
+            Some(ServerErrorKind::NotSupportedForLearner) => self.balancer.endpoints().len() > 1,
+            _ => error.is_transient() || self.others_may_serve(error),
+        }
     }
 
     /// Leaves the member at `index` if `error` is its fault. Returns whether the
@@ -230,17 +259,41 @@ struct Tries {
     asked: Option<usize>,
     /// Some member may have executed the request.
     sent: bool,
-    /// The one new token that a call may ask for was asked for.
-    token_renewed: bool,
+    /// Tokens of this call that were rejected.
+    renewals_count: usize,
+    /// Indexes of the endpoints whose last attempt ended in a rejected handshake.
+    rejecting: Vec<usize>,
 }
 
 impl Tries {
+    /// Records the failure of an attempt at the endpoint `index`.
+    ///
+    /// # Errors
+    /// `error`, if every endpoint has now rejected the handshake.
+    fn note(&mut self, index: usize, error: Error, endpoints_count: usize) -> Result<(), Error> {
+        self.rejecting.retain(|rejecting| *rejecting != index);
+        if let Error::Handshake {
+            is_rejected: true, ..
+        } = error
+        {
+            self.rejecting.push(index);
+        }
+        if self.rejecting.len() == endpoints_count {
+            return Err(error);
+        }
+        // A failed handshake explains more than another member that is down.
+        match (&self.last, &error) {
+            (Some(Error::Handshake { .. }), Error::Unreachable { .. }) => {}
+            _ => self.last = Some(error),
+        }
+        Ok(())
+    }
+
     /// The last failure, unless it says that nothing was sent although something
     /// was.
     fn cause(self) -> Option<Error> {
         let sent = self.sent;
-        self.last
-            .filter(|error| !(sent && matches!(error, Error::Unreachable { .. })))
+        self.last.filter(|error| !(sent && error.is_of_dial()))
     }
 }
 
@@ -252,6 +305,8 @@ pub(crate) struct Answer<R> {
     pub(crate) index: usize,
     /// Its name.
     pub(crate) endpoint: String,
+    /// The token that the request carried.
+    pub(crate) generation: Generation,
 }
 
 /// Takes an answer that is late for a failure of the member, so that another one
@@ -276,6 +331,10 @@ pub(crate) fn jitter() -> Duration {
 /// Attempts of one call where no timeout ends it earlier: with the longest
 /// pause of 5 s these are several minutes.
 const ATTEMPTS_MAX: usize = 100;
+
+/// Logins for one call. One is not enough: every change to users or roles makes JSON web
+/// tokens stale, also one that was issued a moment ago.
+const RENEWALS_MAX: usize = 5;
 
 /// The release of the API that this client was written for.
 const API_VERSION: &str = "3.7";

@@ -1,8 +1,13 @@
-//! Signing in.
+//! Logging in.
 //!
-//! A token is asked for before the first call where credentials are configured,
-//! kept for all calls, and asked for again when a member refuses it. A cluster
-//! that does not ask for credentials is used without a token until it does.
+//! With credentials, the first call fetches a token, all calls send it, and a call whose
+//! token is rejected fetches a new one. A cluster without authentication is used without
+//! a token until it rejects a call for that.
+//!
+//! Concurrent calls cause one login: they wait for the login in progress and share its
+//! result, and a rejection discards a token only if it is still the current one.
+
+use std::time::Instant;
 
 use tokio::sync::Mutex;
 use tonic::Request;
@@ -14,74 +19,109 @@ use quoin_proto::etcdserverpb::auth_client::AuthClient;
 use crate::config::Credentials;
 use crate::endpoint::Endpoint;
 use crate::error::{Error, ServerErrorKind};
-use crate::retry::Core;
+use crate::retry::{Core, within};
 
-/// Where tokens come from.
-#[derive(Debug)]
+/// The current token of one client.
+#[derive(Debug, Default)]
 pub(crate) struct TokenSource {
-    credentials: Option<Credentials>,
-    /// Held while signing in, so that concurrent calls sign in once.
-    token: Mutex<Option<Token>>,
+    /// Held during a login.
+    state: Mutex<State>,
+}
+
+/// Identifies the login whose token a request carried.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Generation(u64);
+
+#[derive(Debug, Default)]
+struct State {
+    /// `None` before the first login and after a rejection.
+    token: Option<Token>,
+    generation: Generation,
+    /// When a member last refused a login, and its answer.
+    refusal: Option<(Instant, Error)>,
 }
 
 #[derive(Clone, Debug)]
 enum Token {
-    /// The cluster does not ask for one.
+    /// Authentication is disabled.
     NotNeeded,
+    /// Marked as sensitive, which keeps it out of `Debug` output.
     Value(MetadataValue<Ascii>),
 }
 
 impl TokenSource {
-    pub(crate) fn new(credentials: Option<Credentials>) -> Self {
+    /// A source that starts with this one's token and renews it independently.
+    pub(crate) fn fork(&self) -> Self {
+        let state = self.state.try_lock().ok();
+        let state = State {
+            token: state.and_then(|state| state.token.clone()),
+            ..State::default()
+        };
         Self {
-            credentials,
-            token: Mutex::new(None),
+            state: Mutex::new(state),
         }
     }
 
-    /// Whether forgetting the token can help.
-    pub(crate) fn can_renew(&self) -> bool {
-        self.credentials.is_some()
+    /// Discards the token of `rejected`, unless a newer one has replaced it.
+    pub(crate) async fn forget(&self, rejected: Generation) {
+        let mut state = self.state.lock().await;
+        if state.generation == rejected {
+            state.token = None;
+        }
     }
 
-    /// The token was refused.
-    pub(crate) async fn forget(&self) {
-        *self.token.lock().await = None;
-    }
-
-    /// `message` as a request to `endpoint`, signed if credentials are known.
+    /// `message` as a request with the current token. Logs in at `endpoint` if necessary.
     pub(crate) async fn request<M>(
         &self,
         core: &Core,
         endpoint: &Endpoint,
         message: M,
-    ) -> Result<Request<M>, Error> {
+    ) -> Result<(Request<M>, Generation), Error> {
+        let (token, generation) = match (&core.config.token, &core.config.credentials) {
+            (Some(token), _) => (parse(token)?, Generation::default()),
+            (None, Some(credentials)) => self.current(core, endpoint, credentials).await?,
+            (None, None) => (Token::NotNeeded, Generation::default()),
+        };
         let mut request = core.request(message);
-        if let Some(token) = &core.config.token {
-            let value = token
-                .parse()
-                .map_err(|_| Error::Malformed { what: NOT_ASCII })?;
-            request.metadata_mut().insert("token", value);
-            return Ok(request);
-        }
-        let Some(credentials) = &self.credentials else {
-            return Ok(request);
-        };
-        let mut token = self.token.lock().await;
-        let current = match &*token {
-            Some(current) => current.clone(),
-            None => token
-                .insert(sign_in(core, endpoint, credentials).await?)
-                .clone(),
-        };
-        if let Token::Value(value) = current {
+        if let Token::Value(value) = token {
             request.metadata_mut().insert("token", value);
         }
-        Ok(request)
+        Ok((request, generation))
+    }
+
+    async fn current(
+        &self,
+        core: &Core,
+        endpoint: &Endpoint,
+        credentials: &Credentials,
+    ) -> Result<(Token, Generation), Error> {
+        let waiting_since = Instant::now();
+        let mut state = self.state.lock().await;
+        if let Some(token) = &state.token {
+            return Ok((token.clone(), state.generation));
+        }
+        if let Some((refused_at, error)) = &state.refusal
+            && *refused_at > waiting_since
+        {
+            return Err(error.clone());
+        }
+        match log_in(core, endpoint, credentials).await {
+            Ok(token) => {
+                state.generation.0 += 1;
+                state.token = Some(token.clone());
+                Ok((token, state.generation))
+            }
+            Err(error) => {
+                if !core.login_may_succeed_elsewhere(&error) {
+                    state.refusal = Some((Instant::now(), error.clone()));
+                }
+                Err(error)
+            }
+        }
     }
 }
 
-async fn sign_in(
+async fn log_in(
     core: &Core,
     endpoint: &Endpoint,
     credentials: &Credentials,
@@ -90,14 +130,13 @@ async fn sign_in(
         name: credentials.name.clone(),
         password: credentials.password.clone(),
     };
+    // Every call waits for this one: keep half of their time for another member.
+    let has_others = core.balancer.endpoints().len() > 1;
+    let limit = core.config.request_timeout.filter(|_| has_others);
     let mut client = AuthClient::new(endpoint.channel.clone());
-    match client.authenticate(core.request(message)).await {
-        Ok(response) => {
-            let value = response.into_inner().token.parse();
-            value.map(Token::Value).map_err(|_| Error::Malformed {
-                what: "token is not ASCII",
-            })
-        }
+    let answer = client.authenticate(core.request(message));
+    match within(limit.map(|limit| limit / 2), answer).await {
+        Ok(response) => parse(&response.into_inner().token),
         Err(status) => {
             let error = Error::from_status(&endpoint.name, status);
             match error.server_kind() {
@@ -108,4 +147,10 @@ async fn sign_in(
     }
 }
 
-const NOT_ASCII: &str = "token is not ASCII";
+fn parse(token: &str) -> Result<Token, Error> {
+    let mut value: MetadataValue<Ascii> = token.parse().map_err(|_| Error::Malformed {
+        what: "token is not ASCII",
+    })?;
+    value.set_sensitive(true);
+    Ok(Token::Value(value))
+}

@@ -1,9 +1,117 @@
 //! Users, roles and permissions.
+//!
+//! Every call of the Auth service takes the API's own message. The calls that set up a
+//! user also have a short form.
 
+use tonic::Response;
+
+use quoin_proto::authpb::permission::Type;
+use quoin_proto::authpb::{Permission as PermissionMessage, UserAddOptions};
 use quoin_proto::etcdserverpb as pb;
 use quoin_proto::etcdserverpb::auth_client::AuthClient;
 
 use super::call::{calls, send};
+use super::range::range_constructors;
+use crate::retry::Repeat;
+use crate::{Client, Error};
+
+/// Access to one key or a range of keys: for reading, unless changed.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Permission(PermissionMessage);
+
+range_constructors!(Permission, PermissionMessage);
+
+impl Permission {
+    /// For writing, and not for reading.
+    #[must_use]
+    pub fn write_only(mut self) -> Self {
+        self.0.set_perm_type(Type::Write);
+        self
+    }
+
+    /// For reading and writing.
+    #[must_use]
+    pub fn read_write(mut self) -> Self {
+        self.0.set_perm_type(Type::Readwrite);
+        self
+    }
+}
+
+impl Client {
+    /// Logs in with the configured credentials, unless the client has a token. The first
+    /// call does that by itself; this one finds a wrong password at start-up. Without
+    /// credentials it does nothing.
+    ///
+    /// # Errors
+    /// [`crate::ServerErrorKind::AuthFailed`], or that no member could be asked.
+    pub async fn login(&self) -> Result<(), Error> {
+        let nothing = |_, _| std::future::ready(Ok(Response::new(())));
+        self.core.unary(Repeat::Always, (), nothing).await
+    }
+
+    /// Adds a user. One without a password is identified by the common name of a client
+    /// certificate only.
+    ///
+    /// # Errors
+    /// As for [`Client::put`].
+    pub async fn add_user(&self, name: &str, password: Option<&str>) -> Result<(), Error> {
+        let request = pb::AuthUserAddRequest {
+            name: name.to_owned(),
+            password: password.unwrap_or_default().to_owned(),
+            options: Some(UserAddOptions {
+                no_password: password.is_none(),
+            }),
+            hashed_password: String::new(),
+        };
+        self.user_add(request).await.map(drop)
+    }
+
+    /// Adds a role without permissions.
+    ///
+    /// # Errors
+    /// As for [`Client::put`].
+    pub async fn add_role(&self, name: &str) -> Result<(), Error> {
+        let name = name.to_owned();
+        self.role_add(pb::AuthRoleAddRequest { name })
+            .await
+            .map(drop)
+    }
+
+    /// Gives a role to a user.
+    ///
+    /// # Errors
+    /// As for [`Client::put`].
+    pub async fn grant_role(&self, user: &str, role: &str) -> Result<(), Error> {
+        let (user, role) = (user.to_owned(), role.to_owned());
+        let request = pb::AuthUserGrantRoleRequest { user, role };
+        self.user_grant_role(request).await.map(drop)
+    }
+
+    /// Gives a permission to a role, in place of one for the same keys.
+    ///
+    /// # Errors
+    /// As for [`Client::put`].
+    pub async fn grant_permission(&self, role: &str, permission: Permission) -> Result<(), Error> {
+        let request = pb::AuthRoleGrantPermissionRequest {
+            name: role.to_owned(),
+            perm: Some(permission.0),
+        };
+        self.role_grant_permission(request).await.map(drop)
+    }
+
+    /// Takes from a role its permission for exactly these keys, whatever access it gave.
+    ///
+    /// # Errors
+    /// As for [`Client::put`].
+    pub async fn revoke_permission(&self, role: &str, permission: Permission) -> Result<(), Error> {
+        let request = pb::AuthRoleRevokePermissionRequest {
+            role: role.to_owned(),
+            key: permission.0.key,
+            range_end: permission.0.range_end,
+        };
+        self.role_revoke_permission(request).await.map(drop)
+    }
+}
 
 calls! { AuthClient:
     /// Starts asking callers who they are.

@@ -3,6 +3,8 @@
 //! Generated clients differ only in type and method name, so one macro writes
 //! the calls that need no more than a message and a decision about repeating.
 
+use tonic::{Response, Status, Streaming};
+
 /// Sends `$message` through `$client::$method` with the limits and the retries
 /// of the configuration. A member may take up to `$limit` to answer, if that is given.
 macro_rules! send {
@@ -54,3 +56,30 @@ macro_rules! calls {
 }
 
 pub(crate) use {calls, send};
+
+/// A stream of replies whose first one has been received.
+///
+/// A server may send a stream's headers before it refuses the call. Reading one reply
+/// while opening makes that refusal a failure of the opening, which is retried, with a
+/// new token if necessary.
+#[derive(Debug)]
+pub(crate) struct Replies<T> {
+    first: Option<T>,
+    rest: Streaming<T>,
+}
+
+impl<T> Replies<T> {
+    pub(crate) async fn begin(opened: Response<Streaming<T>>) -> Result<Response<Self>, Status> {
+        let mut rest = opened.into_inner();
+        let first = rest.message().await?;
+        Ok(Response::new(Self { first, rest }))
+    }
+
+    /// The next reply; `None` after the last one. Cancel safe.
+    pub(crate) async fn message(&mut self) -> Result<Option<T>, Status> {
+        match self.first.take() {
+            Some(first) => Ok(Some(first)),
+            None => self.rest.message().await,
+        }
+    }
+}

@@ -5,7 +5,6 @@
 //! ([`crate::api::txn::Txn`]).
 
 use bytes::Bytes;
-use tonic::Streaming;
 
 use quoin_proto::etcdserverpb::kv_client::KvClient;
 use quoin_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -14,7 +13,7 @@ use quoin_proto::etcdserverpb::{
     PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, TxnResponse,
 };
 
-use super::call::send;
+use super::call::{Replies, send};
 use super::range::range_constructors;
 use super::txn::Txn;
 use crate::retry::Repeat;
@@ -42,7 +41,7 @@ impl Client {
     }
 
     /// Reads a large range in pieces, all of one revision. The request timeout
-    /// covers the opening of the stream; the pieces may take longer.
+    /// covers the first piece; the others may take longer.
     ///
     /// # Errors
     /// The member's refusal (servers before 3.7 do not know the call), or that
@@ -55,7 +54,7 @@ impl Client {
             message,
             move |channel, request| async move {
                 let mut client = KvClient::new(channel).max_decoding_message_size(receive_max);
-                client.range_stream(request).await
+                Replies::begin(client.range_stream(request).await?).await
             },
         );
         let answer = open.await?;
@@ -118,7 +117,7 @@ impl Client {
 /// Pieces of a large range in key order.
 #[derive(Debug)]
 pub struct RangeStream {
-    stream: Streaming<RangeStreamResponse>,
+    stream: Replies<RangeStreamResponse>,
     endpoint: String,
 }
 

@@ -3,8 +3,6 @@
 //! These calls are about the member that answers: to ask a certain one, use
 //! [`crate::Client::with_endpoints`].
 
-use tonic::Streaming;
-
 use quoin_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quoin_proto::etcdserverpb::{
     AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, DowngradeRequest,
@@ -12,7 +10,7 @@ use quoin_proto::etcdserverpb::{
     SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
 
-use super::call::{calls, send};
+use super::call::{Replies, calls, send};
 use crate::{Client, Error};
 
 calls! { MaintenanceClient:
@@ -42,7 +40,7 @@ impl Client {
             .open(SnapshotRequest {}, move |channel, request| async move {
                 let mut client =
                     MaintenanceClient::new(channel).max_decoding_message_size(receive_max);
-                client.snapshot(request).await
+                Replies::begin(client.snapshot(request).await?).await
             });
         let answer = open.await?;
         Ok(Snapshot {
@@ -55,7 +53,7 @@ impl Client {
 /// A copy of a store on its way.
 #[derive(Debug)]
 pub struct Snapshot {
-    stream: Streaming<SnapshotResponse>,
+    stream: Replies<SnapshotResponse>,
     endpoint: String,
 }
 

@@ -7,5 +7,5 @@ mod address;
 mod balancer;
 mod health;
 
-pub(crate) use address::parse;
+pub(crate) use address::{Address, parse};
 pub(crate) use balancer::{Balancer, Endpoint};

@@ -60,8 +60,13 @@ impl Mutex {
     /// A dropped call may leave the key of the waiter behind, which goes with
     /// the lease.
     pub async fn lock(&self) -> Result<MutexGuard, Error> {
+        self.lock_with(None).await
+    }
+
+    /// Like [`Mutex::lock`], and sets the value of the own key, also of an existing one.
+    pub(super) async fn lock_with(&self, value: Option<Bytes>) -> Result<MutexGuard, Error> {
         let key = Bytes::from(format!("{}{}", self.prefix, self.lease_text()));
-        let reply = self.enter(key.clone()).await?;
+        let reply = self.enter(key.clone(), value).await?;
         let own = own_create_revision(&reply)?;
         let oldest = oldest_create_revision(&reply)?;
         let mut guard = MutexGuard {
@@ -85,7 +90,7 @@ impl Mutex {
     }
 
     /// Creates the own key unless it exists, and reads the oldest one.
-    async fn enter(&self, key: Bytes) -> Result<TxnResponse, Error> {
+    async fn enter(&self, key: Bytes, value: Option<Bytes>) -> Result<TxnResponse, Error> {
         let oldest = Get::prefix(self.prefix.clone())
             .sort(SortTarget::Create, SortOrder::Ascend)
             .limit(1);
@@ -93,16 +98,23 @@ impl Mutex {
             .when(Compare::missing(key.clone()))
             .otherwise(Get::key(key.clone()))
             .otherwise(oldest.clone());
-        let create = Put::new(key, "").lease(self.lease);
-        let enter = find.clone().then(create).then(oldest);
+        let put = Put::new(key, value.clone().unwrap_or_default()).lease(self.lease);
+        let mut enter = find.clone().then(put.clone()).then(oldest);
+        if value.is_some() {
+            enter = enter.otherwise(put);
+        }
         let error = match self.client.txn(enter).await {
             Err(error) if !error.certainly_not_executed() => error,
             result => return result,
         };
         // Not sent again: a member that was cut off may yet carry out the first request, and
         // after the release that would take the lock for nobody. So only look for the key.
+        let has_value = |reply: &TxnResponse| {
+            let found = own_pair(reply).map(|pair| &pair.value);
+            value.is_none() || found.ok() == value.as_ref()
+        };
         match self.client.txn(find).await {
-            Ok(reply) if !reply.succeeded => Ok(reply),
+            Ok(reply) if !reply.succeeded && has_value(&reply) => Ok(reply),
             _ => Err(error),
         }
     }
@@ -207,18 +219,19 @@ fn own_create_revision(reply: &TxnResponse) -> Result<i64, Error> {
     if reply.succeeded {
         return Ok(reply.header.map_or(0, |header| header.revision));
     }
+    own_pair(reply).map(|pair| pair.create_revision)
+}
+
+/// The own key as it was, from a reply of [`Mutex::enter`] that found it.
+fn own_pair(reply: &TxnResponse) -> Result<&KeyValue, Error> {
     match reply
         .responses
         .first()
         .and_then(|operation| operation.response.as_ref())
     {
-        Some(Response::ResponseRange(range)) => range
-            .kvs
-            .first()
-            .map(|pair| pair.create_revision)
-            .ok_or(Error::Malformed {
-                what: "a key that exists was not returned",
-            }),
+        Some(Response::ResponseRange(range)) => range.kvs.first().ok_or(Error::Malformed {
+            what: "a key that exists was not returned",
+        }),
         _ => Err(Error::Malformed {
             what: "a range was not answered by one",
         }),

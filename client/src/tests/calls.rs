@@ -231,7 +231,7 @@ async fn endpoints_that_cannot_be_used_are_refused_at_once() {
     let refused =
         |endpoints: &[&str]| Client::new(Config::new(endpoints.iter().copied())).unwrap_err();
     assert_eq!(refused(&[]), EndpointError::None);
-    let error = refused(&["127.0.0.1:1", "https://127.0.0.1:2"]);
+    let error = refused(&["127.0.0.1:1", "ftp://127.0.0.1:2"]);
     assert!(
         matches!(error, EndpointError::SchemeUnsupported { .. }),
         "{error:?}"

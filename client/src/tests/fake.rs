@@ -29,6 +29,7 @@ use quoin_proto::server::etcdserverpb::kv_server::{Kv, KvServer};
 use quoin_proto::server::etcdserverpb::lease_server::{Lease, LeaseServer};
 use quoin_proto::server::etcdserverpb::watch_server::{Watch, WatchServer};
 
+use super::fake_auth::Authenticate;
 use crate::{Client, Config};
 
 /// State shared by members.
@@ -63,6 +64,10 @@ pub(super) struct State {
     pub(super) watches_cut_count: usize,
     /// The next watch is canceled instead of created, for this reason.
     pub(super) watch_refusal: Option<&'static str>,
+    /// The next event cancels its watch instead of being sent, for this reason.
+    pub(super) watch_cancellation: Option<&'static str>,
+    /// Number of the only token that is accepted; `None` disables authentication.
+    pub(super) valid_token: Option<usize>,
     /// Attempts to sign in.
     pub(super) sign_ins_count: usize,
     /// Metadata `hasleader` of the last call.
@@ -125,6 +130,15 @@ impl Cluster {
     fn enter<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let mut state = self.state.lock().unwrap();
         state.leader_required = request.metadata().get("hasleader").is_some();
+        match (state.valid_token, request.metadata().get("token")) {
+            (Some(_), None) => {
+                return Err(Status::invalid_argument("etcdserver: user name is empty"));
+            }
+            (Some(number), Some(token)) if *token != format!("issued-{number}") => {
+                return Err(Status::unauthenticated("etcdserver: invalid auth token"));
+            }
+            _ => {}
+        }
         state.refusal.take().map_or(Ok(()), Err)
     }
 }
@@ -225,9 +239,8 @@ async fn route(
         Some("etcdserverpb.KV") => KvServer::new(service).call(request).await,
         Some("etcdserverpb.Lease") => LeaseServer::new(service).call(request).await,
         Some("etcdserverpb.Auth") => {
-            service.cluster.state.lock().unwrap().sign_ins_count += 1;
-            let refusal = "etcdserver: authentication is not enabled";
-            Ok(Status::failed_precondition(refusal).into_http())
+            let mut grpc = tonic::server::Grpc::new(tonic_prost::ProstCodec::default());
+            Ok(grpc.unary(Authenticate(service.cluster), request).await)
         }
         _ => {
             let cut = take_one(&mut service.cluster.state.lock().unwrap().watches_cut_count);
@@ -465,7 +478,13 @@ async fn feed(
         };
         if let Some(pair) = due {
             next = pair.mod_revision + 1;
-            if tx.send(Ok(event(pair))).await.is_err() {
+            let reason = cluster.state.lock().unwrap().watch_cancellation.take();
+            let response = reason.map_or(event(pair), |reason| raw::WatchResponse {
+                canceled: true,
+                cancel_reason: reason.to_owned(),
+                ..raw::WatchResponse::default()
+            });
+            if tx.send(Ok(response)).await.is_err() {
                 return;
             }
             continue;

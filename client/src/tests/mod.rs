@@ -5,6 +5,8 @@
 
 mod calls;
 mod fake;
+mod fake_auth;
 mod lease;
 mod lock;
+mod token;
 mod watch;

@@ -21,6 +21,7 @@ use quoin_proto::etcdserverpb::{
 use super::resume::{Resume, Step};
 use crate::error::{Error, ServerErrorKind};
 use crate::retry::{Answer, Core, demand_leader, within};
+use crate::token::Generation;
 
 /// Owned by the spawned future.
 #[derive(Debug)]
@@ -33,8 +34,8 @@ pub(crate) struct Task {
     progress: mpsc::Receiver<()>,
     /// Taken when the watch exists or cannot.
     created: Option<oneshot::Sender<Result<(), Error>>>,
-    /// A new token was asked for since a stream was last confirmed.
-    token_renewed: bool,
+    /// Tokens that were rejected since a stream was last confirmed.
+    renewals_count: usize,
 }
 
 /// Why a stream is not read any more.
@@ -66,7 +67,7 @@ impl Task {
             responses,
             progress,
             created: Some(created),
-            token_renewed: false,
+            renewals_count: 0,
         }
     }
 
@@ -98,17 +99,17 @@ impl Task {
             Ok(stream) => stream,
             Err(error) => return self.classify(error),
         };
-        loop {
+        let status = loop {
             let (incoming, outgoing) = &mut stream.reply;
             tokio::select! {
                 message = incoming.message() => match message {
                     Ok(Some(response)) => {
-                        if let Some(ended) = self.handle(response).await {
+                        if let Some(ended) = self.handle(response, stream.generation).await {
                             return ended;
                         }
                     }
-                    Ok(None) => return self.lost(&stream, Status::unavailable("stream ended")),
-                    Err(status) => return self.lost(&stream, status),
+                    Ok(None) => break Status::unavailable("stream ended"),
+                    Err(status) => break status,
                 },
                 Some(()) = self.progress.recv() => {
                     // A full queue already holds a progress request.
@@ -118,21 +119,22 @@ impl Task {
                 }
                 () = self.responses.closed() => return Ended::Dropped,
             }
+        };
+        let error = Error::from_status(&stream.endpoint, status);
+        if error.is_of_token() {
+            return self.renew(error, stream.generation).await;
         }
+        self.core.balancer.failed(stream.index, Instant::now());
+        self.classify(error)
     }
 
-    async fn handle(&mut self, response: WatchResponse) -> Option<Ended> {
+    async fn handle(&mut self, response: WatchResponse, token: Generation) -> Option<Ended> {
         if response.created && !response.canceled {
-            self.token_renewed = false;
+            self.renewals_count = 0;
         }
         match self.resume.handle(response) {
             Step::Skip => None,
-            Step::End(error) if error.is_of_token() => {
-                match self.core.renew_token(&mut self.token_renewed).await {
-                    true => Some(Ended::Lost(error)),
-                    false => Some(Ended::Failed(error)),
-                }
-            }
+            Step::End(error) if error.is_of_token() => Some(self.renew(error, token).await),
             Step::End(error) => Some(Ended::Failed(error)),
             Step::Created => {
                 let created = self.created.take()?;
@@ -147,14 +149,29 @@ impl Task {
         }
     }
 
-    fn lost(&self, stream: &Answer<Stream>, status: Status) -> Ended {
-        self.core.balancer.failed(stream.index, Instant::now());
-        self.classify(Error::from_status(&stream.endpoint, status))
+    /// The server rejected the stream's token: the next stream gets a new one.
+    async fn renew(&mut self, error: Error, token: Generation) -> Ended {
+        match self.core.renew_token(token, &mut self.renewals_count).await {
+            true => Ended::Lost(error),
+            false => Ended::Failed(error),
+        }
     }
 
     fn classify(&self, error: Error) -> Ended {
         let no_leader = error.server_kind() == Some(ServerErrorKind::NoLeader);
         if no_leader && self.core.config.require_leader {
+            return Ended::Failed(error);
+        }
+        // A running watcher waits for the certificate to be fixed; a new one reports it.
+        if self.created.is_some()
+            && matches!(
+                error,
+                Error::Handshake {
+                    is_rejected: true,
+                    ..
+                }
+            )
+        {
             return Ended::Failed(error);
         }
         let internal = matches!(&error, Error::Server(server) if server.code == Code::Internal);

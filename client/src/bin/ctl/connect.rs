@@ -1,13 +1,16 @@
 //! From global flags to a client and a printer.
 
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use quoin_client::{Client, Config, Credentials};
+use quoin_client::{Client, Config, Credentials, Error, Tls};
 use quoin_discovery::{LookupError, Resolver, Service, service_name};
 
-use crate::failure::{Failure, STATUS_ERROR, STATUS_FEATURE};
+use crate::failure::{Failure, STATUS_CONNECTION, STATUS_ERROR, STATUS_FEATURE};
 use crate::flags::Flags;
 use crate::output::{Format, Printer};
+use crate::password;
 
 /// How long calls of a command may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,9 +21,58 @@ pub(crate) enum Patience {
     Endless,
 }
 
-/// A client for the endpoints of the command line.
-pub(crate) fn client(flags: Flags<'_>, patience: Patience) -> Result<Client, Failure> {
-    Ok(Client::new(config(flags, patience)?)?)
+/// A client for the endpoints of the command line, logged in if there is a `--user`.
+pub(crate) async fn client(flags: Flags<'_>, patience: Patience) -> Result<Client, Failure> {
+    logged_in(flags, config(flags, patience)?).await
+}
+
+/// Like [`client`], for a changed configuration. The login has a time limit also in commands
+/// that have none, and its failure has its own exit status, as in etcdctl.
+pub(crate) async fn logged_in(flags: Flags<'_>, config: Config) -> Result<Client, Failure> {
+    let limit = flags.global_duration("command-timeout")?;
+    let is_endless = config.request_timeout.is_none();
+    let client = build(flags, config)?;
+    let timed_out = |_| {
+        Err(Error::Timeout {
+            limit,
+            source: None,
+        })
+    };
+    let login = match is_endless {
+        true => tokio::time::timeout(limit, client.login())
+            .await
+            .unwrap_or_else(timed_out),
+        false => client.login().await,
+    };
+    login.map_err(|error| Failure::from(error).with_status(STATUS_CONNECTION))?;
+    Ok(client)
+}
+
+/// A client for `config` with the TLS options of the command line.
+pub(crate) fn build(flags: Flags<'_>, config: Config) -> Result<Client, Failure> {
+    let is_endless = config.request_timeout.is_none();
+    let mut builder = Client::builder(config);
+    if let Some(tls) = tls(flags)? {
+        builder = builder.tls(tls);
+    }
+    if is_endless {
+        builder = builder.on_handshake_failure(warn_of_repeats());
+    }
+    Ok(builder.build()?)
+}
+
+/// A command without a time limit would retry in silence. This prints a handshake failure
+/// when it occurs for the second time; the first may end the command or be harmless.
+fn warn_of_repeats() -> impl Fn(&Error) + Send + Sync {
+    let counts = Mutex::new(HashMap::<String, usize>::new());
+    move |error| {
+        let mut counts = counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let count = counts.entry(error.to_string()).or_default();
+        *count += 1;
+        if *count == 2 {
+            crate::complain(&format!("Warning: {error}; retrying"));
+        }
+    }
 }
 
 /// The configuration that the global flags describe.
@@ -28,10 +80,7 @@ pub(crate) fn config(flags: Flags<'_>, patience: Patience) -> Result<Config, Fai
     if flags.global_switch("debug")? {
         print_debug(flags)?;
     }
-    refuse_tls(flags)?;
-    let endpoints = endpoints(flags)?;
-    refuse_tls_without_scheme(flags, &endpoints)?;
-    let mut config = Config::new(endpoints);
+    let mut config = Config::new(endpoints(flags)?);
     config.dial_timeout = flags.global_duration("dial-timeout")?;
     config.keepalive_interval = flags.global_duration("keepalive-time")?.max(KEEPALIVE_MIN);
     config.keepalive_timeout = flags.global_duration("keepalive-timeout")?;
@@ -47,12 +96,14 @@ pub(crate) fn config(flags: Flags<'_>, patience: Patience) -> Result<Config, Fai
     config.receive_bytes_max = bytes("max-recv-bytes", i32::MAX as usize)?;
     let token = flags.global("auth-jwt-token")?;
     config.token = (!token.is_empty()).then_some(token);
-    config.credentials = credentials(flags)?;
+    if config.token.is_none() {
+        config.credentials = credentials(flags)?;
+    }
     Ok(config)
 }
 
 /// The endpoints that DNS lists with `--discovery-srv`, else `--endpoints`, split.
-pub(crate) fn endpoints(flags: Flags<'_>) -> Result<Vec<String>, Failure> {
+fn endpoints(flags: Flags<'_>) -> Result<Vec<String>, Failure> {
     let found = discovered(flags)?;
     if !found.is_empty() {
         return Ok(found);
@@ -87,6 +138,12 @@ fn discovered(flags: Flags<'_>) -> Result<Vec<String>, Failure> {
     let mut endpoints = secure.unwrap_or_default();
     if flags.global_switch("insecure-discovery")? {
         endpoints.extend(plain.unwrap_or_default());
+    } else {
+        for endpoint in plain.unwrap_or_default() {
+            crate::complain(&format!(
+                "ignoring discovered insecure endpoint {endpoint:?}"
+            ));
+        }
     }
     Ok(endpoints)
 }
@@ -118,33 +175,48 @@ fn credentials(flags: Flags<'_>) -> Result<Option<Credentials>, Failure> {
         _ if !password.is_empty() => (user, password),
         Some((name, password)) => (name.to_owned(), password.to_owned()),
         None => {
-            let text = "asking for a password is not available yet: use --user name:password";
-            return Err(Failure::new(STATUS_ERROR, text));
+            let typed = password::ask("Password: ");
+            (
+                user,
+                typed.map_err(|error| Failure::new(STATUS_ERROR, error.to_string()))?,
+            )
         }
     };
     Ok(Some(Credentials { name, password }))
 }
 
-fn refuse_tls(flags: Flags<'_>) -> Result<(), Failure> {
-    for name in ["cert", "key", "cacert"] {
+/// The TLS options; `None` if no flag asks for TLS.
+fn tls(flags: Flags<'_>) -> Result<Option<Tls>, Failure> {
+    let path = |name: &str| {
         if flags.is_given(name) && flags.text(name).is_empty() {
             let text = format!("empty string is passed to --{name} option");
             return Err(Failure::arguments(text));
         }
-        if !flags.global(name)?.is_empty() {
-            return Err(Failure::unavailable(&format!("TLS (--{name})")));
+        Ok(Some(flags.global(name)?).filter(|path| !path.is_empty()))
+    };
+    let mut tls = (!flags.global_switch("insecure-transport")?).then(Tls::new);
+    match (path("cert")?, path("key")?) {
+        (Some(cert), Some(key)) => tls = Some(tls.unwrap_or_default().identity_files(cert, key)),
+        (None, None) => {}
+        (cert, key) => {
+            let (cert, key) = (cert.unwrap_or_default(), key.unwrap_or_default());
+            return Err(Failure::arguments(format!(
+                "KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
+            )));
         }
     }
-    Ok(())
-}
-
-/// An endpoint without a scheme is asked over TLS where plain transport is switched off.
-fn refuse_tls_without_scheme(flags: Flags<'_>, endpoints: &[String]) -> Result<(), Failure> {
-    let asked = endpoints.iter().any(|endpoint| !endpoint.contains("://"));
-    match asked && !flags.global_switch("insecure-transport")? {
-        true => Err(Failure::unavailable("TLS (--insecure-transport=false)")),
-        false => Ok(()),
+    if let Some(path) = path("cacert")? {
+        tls = Some(tls.unwrap_or_default().ca_file(path));
     }
+    // DNS is not trusted to name the hosts: the certificate must name the domain itself.
+    let domain = flags.global("discovery-srv")?;
+    if !domain.is_empty() && !flags.global_switch("insecure-discovery")? {
+        tls = Some(tls.unwrap_or_default().server_name(domain));
+    }
+    if flags.global_switch("insecure-skip-tls-verify")? {
+        tls = Some(tls.unwrap_or_default().insecure_skip_verify());
+    }
+    Ok(tls)
 }
 
 fn print_debug(flags: Flags<'_>) -> Result<(), Failure> {
@@ -193,13 +265,24 @@ mod tests {
     }
 
     #[test]
-    fn who_switches_plain_transport_off_is_not_served_by_it() {
-        let failure = configured(&["--insecure-transport=false"]).unwrap_err();
-        assert_eq!(
-            failure.text,
-            "TLS (--insecure-transport=false) is not available yet"
-        );
-        let plain = ["--insecure-transport=false", "--endpoints=http://x:1"];
-        assert!(configured(&plain).is_ok());
+    fn any_tls_flag_switches_tls_on() {
+        let has_tls = |given: &[&str]| {
+            let line = ["quoinctl", "get", "a"].iter().chain(given);
+            let matches = crate::verbs::read(line.map(OsString::from))?.unwrap();
+            tls(Flags(matches.subcommand().unwrap().1)).map(|tls| tls.is_some())
+        };
+        assert!(!has_tls(&["--discovery-srv=example.org"]).unwrap());
+        for given in [
+            &["--insecure-transport=false"][..],
+            &["--insecure-skip-tls-verify"],
+            &["--cacert=a"],
+            &["--cert=a", "--key=b"],
+            &["--discovery-srv=example.org", "--insecure-discovery=false"],
+        ] {
+            assert!(has_tls(given).unwrap(), "{given:?}");
+        }
+        for given in ["--cert=a", "--key=a", "--cacert="] {
+            assert_eq!(has_tls(&[given]).unwrap_err().status, 128, "{given}");
+        }
     }
 }

@@ -70,6 +70,12 @@ impl From<Error> for Failure {
     }
 }
 
+impl From<quoin_client::BuildError> for Failure {
+    fn from(error: quoin_client::BuildError) -> Self {
+        Self::arguments(error.to_string())
+    }
+}
+
 impl From<quoin_client::EndpointError> for Failure {
     fn from(error: quoin_client::EndpointError) -> Self {
         Self::arguments(error.to_string())
@@ -84,11 +90,19 @@ pub(crate) fn describe(error: &Error) -> String {
             status_text(server.code, &server.message)
         }
         Error::Server(server) => server.message.clone(),
+        Error::Timeout {
+            source: Some(cause),
+            ..
+        } if matches!(**cause, Error::Handshake { .. }) => {
+            format!("context deadline exceeded: {cause}")
+        }
         Error::Timeout { .. } => "context deadline exceeded".to_owned(),
         Error::LeaseExpired { .. } => "etcdserver: requested lease not found".to_owned(),
         Error::Compacted { .. } => {
             "etcdserver: mvcc: required revision has been compacted".to_owned()
         }
+        // The reasons that concern authentication are whole statuses already.
+        Error::WatchCanceled { reason, .. } if reason.starts_with("rpc error: ") => reason.clone(),
         Error::WatchCanceled { reason, .. } => {
             let known = quoin_client::ServerError::new(Code::FailedPrecondition, reason);
             describe(&Error::Server(known))

@@ -12,6 +12,7 @@ mod file_verbs;
 mod flags;
 mod log;
 mod output;
+mod password;
 mod verbs;
 
 use std::io::Write;

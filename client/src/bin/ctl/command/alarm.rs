@@ -16,7 +16,7 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
         )));
     }
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Short)?;
+    let client = connect::client(flags, Patience::Short).await?;
     let reply = match verb {
         "disarm" => disarm(&client).await?,
         _ => list(&client).await?,

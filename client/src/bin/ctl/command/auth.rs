@@ -17,7 +17,7 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
         return Err(Failure::arguments(text));
     }
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Short)?;
+    let client = connect::client(flags, Patience::Short).await?;
     match verb {
         "enable" => {
             enable(&client).await?;

@@ -14,7 +14,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         .parse()
         .map_err(|error| Failure::new(STATUS_ERROR, parse_error("ParseInt", text, &error)))?;
     connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Short)?;
+    let client = connect::client(flags, Patience::Short).await?;
     client.compact(revision, flags.switch("physical")?).await?;
     crate::output::write(format!("compacted revision {revision}\n").as_bytes())
 }

@@ -11,9 +11,9 @@ use crate::flags::Flags;
 use crate::output::duration;
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
-    let client = connect::client(flags, Patience::Short)?;
+    let client = connect::client(flags, Patience::Short).await?;
     let mut failed = false;
-    for endpoint in endpoint::endpoints(flags).await? {
+    for endpoint in endpoint::endpoints(flags, &client).await? {
         let started_at = Instant::now();
         let result = client
             .with_endpoints([&endpoint])?

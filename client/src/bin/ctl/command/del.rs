@@ -20,7 +20,8 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         warn(start, end).await;
     }
     let printer = connect::printer(flags)?;
-    let reply = connect::client(flags, Patience::Short)?
+    let reply = connect::client(flags, Patience::Short)
+        .await?
         .delete(Delete::from(request))
         .await?;
     printer.print(&Reply::Delete(reply))

@@ -20,7 +20,7 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
         None => return Err(Failure::arguments("TARGET_VERSION not provided")),
     };
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Short)?;
+    let client = connect::client(flags, Patience::Short).await?;
     let reply = client
         .downgrade(DowngradeRequest {
             action: action.into(),

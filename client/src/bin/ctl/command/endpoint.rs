@@ -6,7 +6,7 @@ use quoin_client::proto::etcdserverpb::alarm_request::AlarmAction;
 use quoin_client::proto::etcdserverpb::{
     AlarmRequest, AlarmType, HashKvRequest, MemberListRequest, StatusRequest,
 };
-use quoin_client::{Client, Config, Get, ServerErrorKind};
+use quoin_client::{Client, Get, ServerErrorKind};
 
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR, describe};
@@ -22,11 +22,12 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
 }
 
 /// The endpoints to ask one by one: those given, or those of all members.
-pub(super) async fn endpoints(flags: Flags<'_>) -> Result<Vec<String>, Failure> {
+pub(super) async fn endpoints(flags: Flags<'_>, client: &Client) -> Result<Vec<String>, Failure> {
     if !flags.switch("cluster")? {
-        return connect::endpoints(flags);
+        return Ok(client.endpoints().map(str::to_owned).collect());
     }
-    let client = connect::client(flags, Patience::Short)?;
+    let login = client.login().await;
+    login.map_err(|error| Failure::from(error).with_status(STATUS_ERROR))?;
     let reply = client
         .member_list(MemberListRequest { linearizable: true })
         .await;
@@ -44,11 +45,12 @@ pub(super) async fn endpoints(flags: Flags<'_>) -> Result<Vec<String>, Failure> 
 
 async fn health(flags: Flags<'_>) -> Result<(), Failure> {
     let printer = connect::printer(flags)?;
-    let config = connect::config(flags, Patience::Short)?;
-    let asked = endpoints(flags)
+    // No login here: a login that fails makes the endpoint unhealthy.
+    let client = connect::build(flags, connect::config(flags, Patience::Short)?)?;
+    let asked = endpoints(flags, &client)
         .await?
         .into_iter()
-        .map(|endpoint| check(&config, endpoint));
+        .map(|endpoint| check(&client, endpoint));
     let list = futures_util::future::join_all(asked).await;
     let unhealthy = list.iter().any(|health| !health.error.is_empty());
     if printer.format == Format::Simple {
@@ -67,12 +69,8 @@ async fn health(flags: Flags<'_>) -> Result<(), Failure> {
 }
 
 /// Healthy is who reads through the leader and has no alarm.
-async fn check(config: &Config, endpoint: String) -> Health {
-    let config = Config {
-        endpoints: vec![endpoint.clone()],
-        ..config.clone()
-    };
-    let client = match Client::new(config) {
+async fn check(cluster: &Client, endpoint: String) -> Health {
+    let client = match cluster.with_endpoints([&endpoint]) {
         Ok(client) => client,
         Err(error) => {
             let error = error.to_string();
@@ -124,10 +122,10 @@ async fn alarms(client: &Client) -> String {
 
 async fn status(flags: Flags<'_>) -> Result<(), Failure> {
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Short)?;
+    let client = connect::client(flags, Patience::Short).await?;
     let mut list = Vec::new();
     let mut failed = false;
-    for endpoint in endpoints(flags).await? {
+    for endpoint in endpoints(flags, &client).await? {
         match client
             .with_endpoints([&endpoint])?
             .status(StatusRequest {})
@@ -152,10 +150,10 @@ async fn status(flags: Flags<'_>) -> Result<(), Failure> {
 async fn hash_kv(flags: Flags<'_>) -> Result<(), Failure> {
     let revision = flags.integer("rev")?;
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Short)?;
+    let client = connect::client(flags, Patience::Short).await?;
     let mut list = Vec::new();
     let mut failure = None;
-    for endpoint in endpoints(flags).await? {
+    for endpoint in endpoints(flags, &client).await? {
         match client
             .with_endpoints([&endpoint])?
             .hash_kv(HashKvRequest { revision })

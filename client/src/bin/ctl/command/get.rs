@@ -13,7 +13,7 @@ use crate::output::{Format, Reply};
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let request = request(flags)?;
     let mut printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Short)?;
+    let client = connect::client(flags, Patience::Short).await?;
     let reply = match flags.switch("stream")? {
         true => stream(&client, request).await?,
         false => client.get(Get::from(request)).await?,

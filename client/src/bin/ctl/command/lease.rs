@@ -30,7 +30,7 @@ async fn grant(flags: Flags<'_>) -> Result<(), Failure> {
         ))
     })?;
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Short)?;
+    let client = connect::client(flags, Patience::Short).await?;
     let reply = client.lease_grant(LeaseGrantRequest { ttl, id: 0 }).await;
     let reply = reply.map_err(|error| Failure::within("failed to grant lease", &error))?;
     printer.print(&Reply::LeaseGrant(reply))
@@ -39,7 +39,7 @@ async fn grant(flags: Flags<'_>) -> Result<(), Failure> {
 async fn revoke(flags: Flags<'_>) -> Result<(), Failure> {
     let id = id(&one(flags, "lease revoke command needs 1 argument")?)?;
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Short)?;
+    let client = connect::client(flags, Patience::Short).await?;
     let reply = client.lease_revoke(LeaseRevokeRequest { id }).await;
     let reply = reply.map_err(|error| Failure::within("failed to revoke lease", &error))?;
     printer.print(&Reply::Done {
@@ -55,7 +55,7 @@ async fn time_to_live(flags: Flags<'_>) -> Result<(), Failure> {
     )?)?;
     let keys = flags.switch("keys")?;
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Endless)?;
+    let client = connect::client(flags, Patience::Endless).await?;
     let reply = client
         .lease_time_to_live(LeaseTimeToLiveRequest { id, keys })
         .await;
@@ -64,7 +64,7 @@ async fn time_to_live(flags: Flags<'_>) -> Result<(), Failure> {
 
 async fn list(flags: Flags<'_>) -> Result<(), Failure> {
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Endless)?;
+    let client = connect::client(flags, Patience::Endless).await?;
     let reply = client
         .leases(LeaseLeasesRequest {})
         .await
@@ -78,7 +78,7 @@ async fn keep_alive(flags: Flags<'_>) -> Result<(), Failure> {
         "lease keep-alive command needs lease ID as argument",
     )?)?;
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Endless)?;
+    let client = connect::client(flags, Patience::Endless).await?;
     if flags.switch("once")? {
         let reply = client.keep_alive_once(id).await.map_err(connection)?;
         return printer.print(&Reply::LeaseKeepAlive(reply));

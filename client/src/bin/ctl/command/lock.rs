@@ -11,18 +11,18 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
-use crate::output::{Printer, Reply};
+use crate::output::{Printer, Reply, quote};
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let arguments = flags.arguments();
     let Some((name, command)) = arguments.split_first() else {
-        let text = "lock takes one lock name argument and an optional command to execute";
+        let text = "lock takes a lock name argument and an optional command to execute";
         return Err(Failure::arguments(text));
     };
     let name = String::from_utf8_lossy(name);
     let ttl = u64::try_from(flags.integer("ttl")?).unwrap_or(0);
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Endless)?;
+    let client = connect::client(flags, Patience::Endless).await?;
     let lease = client.grant(Duration::from_secs(ttl)).await?;
     let mut keeper = client.keep_alive(lease).await?;
     // Until here nothing is held, and a signal ends the process by itself.
@@ -46,7 +46,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
 
 /// Ends the lease, which takes the key of the lock with it, also of one still
 /// waited for. Another signal ends the wait for that.
-async fn release(client: &Client, lease: i64) -> Result<(), Failure> {
+pub(super) async fn release(client: &Client, lease: i64) -> Result<(), Failure> {
     // A new one: signals that came while a command ran were for the command.
     let mut stop = Stop::new()?;
     tokio::select! {
@@ -83,7 +83,7 @@ async fn hold(
     }
 }
 
-fn canceled() -> Failure {
+pub(super) fn canceled() -> Failure {
     Failure::new(STATUS_ERROR, "context canceled")
 }
 
@@ -100,7 +100,14 @@ async fn execute(guard: &MutexGuard, words: &[Vec<u8>]) -> Result<(), Failure> {
         .env("ETCD_LOCK_REV", guard.header().revision.to_string());
     let status = tokio::task::spawn_blocking(move || command.status()).await;
     let status = status.map_err(|error| Failure::new(STATUS_ERROR, error.to_string()))?;
-    let status = status.map_err(|error| Failure::new(STATUS_ERROR, error.to_string()))?;
+    let status = status.map_err(|error| {
+        let name = quote(words.first().map_or(&[], Vec::as_slice));
+        let reason = match error.kind() {
+            std::io::ErrorKind::NotFound => "executable file not found in $PATH".to_owned(),
+            _ => error.to_string(),
+        };
+        Failure::new(STATUS_ERROR, format!("exec: {name}: {reason}"))
+    })?;
     match status.code() {
         Some(0) => Ok(()),
         Some(code) => {
@@ -112,13 +119,13 @@ async fn execute(guard: &MutexGuard, words: &[Vec<u8>]) -> Result<(), Failure> {
 }
 
 /// SIGINT and SIGTERM.
-struct Stop {
+pub(super) struct Stop {
     interrupt: Signal,
     terminate: Signal,
 }
 
 impl Stop {
-    fn new() -> Result<Self, Failure> {
+    pub(super) fn new() -> Result<Self, Failure> {
         let listen =
             |kind| signal(kind).map_err(|error| Failure::new(STATUS_ERROR, error.to_string()));
         let interrupt = listen(SignalKind::interrupt())?;
@@ -128,7 +135,7 @@ impl Stop {
         })
     }
 
-    async fn asked(&mut self) {
+    pub(super) async fn asked(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}

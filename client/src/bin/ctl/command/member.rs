@@ -24,7 +24,7 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
 async fn list(flags: Flags<'_>) -> Result<(), Failure> {
     let linearizable = !get::serializable(flags.text("consistency"))?;
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Short)?;
+    let client = connect::client(flags, Patience::Short).await?;
     let reply = client
         .member_list(MemberListRequest { linearizable })
         .await?;
@@ -49,7 +49,7 @@ async fn add(flags: Flags<'_>) -> Result<(), Failure> {
     let peer_urls = peer_urls(flags)?;
     let is_learner = flags.switch("learner")?;
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Short)?;
+    let client = connect::client(flags, Patience::Short).await?;
     let reply = client
         .member_add(MemberAddRequest {
             peer_urls,
@@ -98,7 +98,7 @@ async fn repair(flags: Flags<'_>) -> Result<(), Failure> {
     let member_id = member_id(text)?;
     let printer = connect::printer(flags)?;
     // As long as its state takes to travel.
-    let client = connect::client(flags, Patience::Endless)?;
+    let client = connect::client(flags, Patience::Endless).await?;
     // A member that is to be repaired answers this one too.
     let linearizable = false;
     let list = client
@@ -135,7 +135,7 @@ async fn change(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
         Vec::new()
     };
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Short)?;
+    let client = connect::client(flags, Patience::Short).await?;
     let (change, header, members) = match verb {
         "remove" => {
             let reply = client.member_remove(MemberRemoveRequest { id }).await?;

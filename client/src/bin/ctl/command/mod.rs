@@ -6,6 +6,7 @@ mod compaction;
 mod defrag;
 mod del;
 mod downgrade;
+mod elect;
 mod endpoint;
 mod etcd_file;
 mod get;
@@ -47,12 +48,13 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<(), Failure> {
         "defrag" => defrag::run(flags).await,
         "move-leader" => move_leader::run(flags).await,
         "lock" => lock::run(flags).await,
+        "elect" => elect::run(flags).await,
         "recover" => recover::run(flags).await,
         "import" => etcd_file::import(flags).await,
         "export" => snapshot::export(flags).await,
         "version" => version::run(),
         "options" => crate::verbs::print_options(),
-        "elect" | "make-mirror" | "completion" => Err(Failure::unavailable(verb)),
+        "make-mirror" | "completion" => Err(Failure::unavailable(verb)),
         _ => run_below(verb, matches).await,
     }
 }

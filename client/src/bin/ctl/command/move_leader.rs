@@ -16,9 +16,9 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let target_id = u64::from_str_radix(text, 16)
         .map_err(|error| Failure::arguments(parse_error("ParseUint", text, &error)))?;
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Short)?;
-    for endpoint in connect::endpoints(flags)? {
-        let member = client.with_endpoints([&endpoint])?;
+    let client = connect::client(flags, Patience::Short).await?;
+    for endpoint in client.endpoints() {
+        let member = client.with_endpoints([endpoint])?;
         let status = member.status(StatusRequest {}).await?;
         let id = status.header.map_or(0, |header| header.member_id);
         if id == status.leader {

@@ -14,7 +14,8 @@ use crate::output::Reply;
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let request = request(flags)?;
     let printer = connect::printer(flags)?;
-    let reply = connect::client(flags, Patience::Short)?
+    let reply = connect::client(flags, Patience::Short)
+        .await?
         .put(Put::from(request))
         .await?;
     printer.print(&Reply::Put(reply))

@@ -25,7 +25,7 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
         _ => Type::Read,
     };
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Endless)?;
+    let client = connect::client(flags, Patience::Endless).await?;
     let (text, header) = match (verb, change) {
         ("add", _) => {
             let text = format!("Role {name} created");
@@ -62,7 +62,7 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
             (text, client.role_grant_permission(request).await?.header)
         }
         (_, Some((key, range_end))) => {
-            let text = revoked(&name, &key, &range_end);
+            let text = revoked(&name, &arguments[1], &range_end);
             let request = pb::AuthRoleRevokePermissionRequest {
                 role: name,
                 key,
@@ -133,7 +133,12 @@ fn range(flags: Flags<'_>, keys: &[Vec<u8>]) -> Result<(Bytes, Bytes), Failure> 
         return Err(Failure::arguments(text));
     }
     let key = keys.first().cloned().unwrap_or_default();
-    Ok(super::range(key, keys.get(1).cloned(), prefix, from_key))
+    let (key, end) = super::range(key, keys.get(1).cloned(), prefix, from_key);
+    // Servers refuse the empty key; etcdctl sends the smallest key in its place.
+    Ok(match key.is_empty() {
+        true => (Bytes::from_static(b"\0"), end),
+        false => (key, end),
+    })
 }
 
 fn revoked(role: &str, key: &[u8], end: &[u8]) -> String {

@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 use super::etcd_file;
 use crate::connect::{self, Patience};
-use crate::failure::{Failure, STATUS_INTERRUPTED, describe};
+use crate::failure::{Failure, STATUS_CONNECTION, STATUS_INTERRUPTED, describe};
 use crate::flags::Flags;
 use crate::log;
 use crate::output::{duration, size};
@@ -67,7 +67,11 @@ pub(super) async fn export(flags: Flags<'_>) -> Result<(), Failure> {
 /// Returns the version that the server names.
 async fn save(flags: Flags<'_>, path: &str) -> Result<String, Failure> {
     connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Endless)?;
+    let client = connect::client(flags, Patience::Endless).await;
+    let client = client.map_err(|failure| match failure.status {
+        STATUS_CONNECTION => failure.with_status(STATUS_INTERRUPTED),
+        _ => failure,
+    })?;
     let endpoints: Vec<&str> = client.endpoints().collect();
     let [endpoint] = &endpoints[..] else {
         let text = format!(

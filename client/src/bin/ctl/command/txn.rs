@@ -24,7 +24,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     }
     let interactive = flags.switch("interactive")?;
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Endless)?;
+    let client = connect::client(flags, Patience::Endless).await?;
     let prompt = |text: &str| match interactive {
         true => crate::output::write(text.as_bytes()),
         false => Ok(()),

@@ -4,15 +4,17 @@ use quoin_client::proto::authpb::UserAddOptions;
 use quoin_client::proto::etcdserverpb as pb;
 
 use crate::connect::{self, Patience};
-use crate::failure::{Failure, STATUS_FEATURE};
+use crate::failure::Failure;
 use crate::flags::Flags;
-use crate::output::{Format, Reply};
+use crate::output::Reply;
+use crate::password;
 
 pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
     let mut texts = flags.texts();
     check_arguments(verb, texts.len())?;
     let printer = connect::printer(flags)?;
-    let client = connect::client(flags, Patience::Endless)?;
+    // The new password is asked for before that of --user, as in etcdctl.
+    let connect = || connect::client(flags, Patience::Endless);
     let mut next = || {
         if texts.is_empty() {
             String::new()
@@ -24,14 +26,15 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
         "add" => {
             let request = new_user(flags, &next())?;
             let text = format!("User {} created", request.name);
-            (text, client.user_add(request).await?.header)
+            (text, connect().await?.user_add(request).await?.header)
         }
         "delete" => {
             let name = next();
             let text = format!("User {name} deleted");
             (
                 text,
-                client
+                connect()
+                    .await?
                     .user_delete(pb::AuthUserDeleteRequest { name })
                     .await?
                     .header,
@@ -39,32 +42,41 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
         }
         "passwd" => {
             let name = next();
-            let password = read_password(flags)?;
+            let password = read_password(flags, &name)?;
             let request = pb::AuthUserChangePasswordRequest {
                 name,
                 password,
                 hashed_password: String::new(),
             };
-            let reply = client.user_change_password(request).await?;
+            let reply = connect().await?.user_change_password(request).await?;
             ("Password updated".to_owned(), reply.header)
         }
         "grant-role" => {
             let (user, role) = (next(), next());
             let text = format!("Role {role} is granted to user {user}");
             let request = pb::AuthUserGrantRoleRequest { user, role };
-            (text, client.user_grant_role(request).await?.header)
+            (
+                text,
+                connect().await?.user_grant_role(request).await?.header,
+            )
         }
         "revoke-role" => {
             let (name, role) = (next(), next());
             let text = format!("Role {role} is revoked from user {name}");
             let request = pb::AuthUserRevokeRoleRequest { name, role };
-            (text, client.user_revoke_role(request).await?.header)
+            (
+                text,
+                connect().await?.user_revoke_role(request).await?.header,
+            )
         }
         "list" => {
-            let reply = client.user_list(pb::AuthUserListRequest {}).await?;
+            let reply = connect()
+                .await?
+                .user_list(pb::AuthUserListRequest {})
+                .await?;
             return printer.print(&Reply::UserList(reply));
         }
-        _ => return show(flags, &client, next()).await,
+        _ => return show(flags, &connect().await?, next()).await,
     };
     printer.print(&Reply::Done { text, header })
 }
@@ -81,12 +93,6 @@ async fn show(
         .await?;
     if !flags.switch("detail")? {
         return printer.print(&Reply::UserGet(name, reply));
-    }
-    if printer.format == Format::Table {
-        return Err(Failure::new(
-            STATUS_FEATURE,
-            "table not supported as output format",
-        ));
     }
     crate::output::write(format!("User: {name}\n").as_bytes())?;
     for role in reply.roles {
@@ -127,12 +133,10 @@ fn new_user(flags: Flags<'_>, argument: &str) -> Result<pb::AuthUserAddRequest, 
     let (name, password) = match argument.split_once(':') {
         _ if no_password => (argument, String::new()),
         _ if !given.is_empty() => (argument, given.to_owned()),
+        Some(("", _)) => return Err(Failure::arguments("empty user name is not allowed")),
         Some((name, password)) => (name, password.to_owned()),
-        None => (argument, read_password(flags)?),
+        None => (argument, read_password(flags, argument)?),
     };
-    if name.is_empty() {
-        return Err(Failure::arguments("empty user name is not allowed"));
-    }
     Ok(pb::AuthUserAddRequest {
         name: name.to_owned(),
         password,
@@ -141,19 +145,19 @@ fn new_user(flags: Flags<'_>, argument: &str) -> Result<pb::AuthUserAddRequest, 
     })
 }
 
-/// The first word of standard input.
-fn read_password(flags: Flags<'_>) -> Result<String, Failure> {
-    if flags.switch("interactive")? {
-        let text = "asking for a password on a terminal is not available yet: \
-                    use --interactive=false and standard input";
-        return Err(Failure::arguments(text));
+/// A new password: typed twice, or the first word of standard input.
+fn read_password(flags: Flags<'_>, name: &str) -> Result<String, Failure> {
+    let failed = |error| Failure::arguments(format!("failed to ask password: {error}"));
+    if !flags.switch("interactive")? {
+        return password::read_word().map_err(failed);
     }
-    let mut line = String::new();
-    let read = std::io::stdin().read_line(&mut line);
-    read.map_err(|error| Failure::arguments(format!("failed to ask password: {error}")))?;
-    Ok(line
-        .split_whitespace()
-        .next()
-        .unwrap_or_default()
-        .to_owned())
+    let first = password::ask(&format!("Password of {name}: ")).map_err(failed)?;
+    if first.is_empty() {
+        return Err(Failure::arguments("empty password"));
+    }
+    let prompt = format!("Type password of {name} again for confirmation: ");
+    match password::ask(&prompt).map_err(failed)? == first {
+        true => Ok(first),
+        false => Err(Failure::arguments("given passwords are different")),
+    }
 }

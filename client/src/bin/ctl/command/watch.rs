@@ -27,7 +27,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let printer = connect::printer(flags)?;
     let mut config = connect::config(flags, Patience::Endless)?;
     config.require_leader = true;
-    let client = Client::new(config)?;
+    let client = connect::logged_in(flags, config).await?;
     match request {
         None => follow_input(client, printer, &environment).await,
         Some(request) => {

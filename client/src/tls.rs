@@ -1,0 +1,89 @@
+//! TLS options. The handshake and the checks of certificates are those of `quoin-tls`.
+
+use std::path::PathBuf;
+
+use quoin_tls::{Connector, Credentials, Identity, Settings, Source};
+
+/// TLS options for [`crate::ClientBuilder::tls`].
+///
+/// By default the client trusts the system's CAs and presents no certificate. Files are
+/// checked when the client is built, and read again for a new connection if they have
+/// changed, so certificates can be rotated under a running client. A file that has become
+/// unusable leaves its last good content in force.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct Tls(Settings);
+
+/// Options whose files have been read.
+#[derive(Clone)]
+pub(crate) struct Loaded(Credentials);
+
+impl Tls {
+    /// The defaults.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Trusts the CAs in this PEM file instead of the system's.
+    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.0.trusted_ca = Some(Source::File(path.into()));
+        self
+    }
+
+    /// Trusts the CAs in this PEM text instead of the system's.
+    pub fn ca_pem(mut self, pem: impl AsRef<[u8]>) -> Self {
+        self.0.trusted_ca = Some(Source::memory(pem));
+        self
+    }
+
+    /// Presents a client certificate. The first PEM file has the certificate, followed by
+    /// any intermediate CAs; the second, which may be the same, has the unencrypted key.
+    pub fn identity_files(
+        mut self,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+    ) -> Self {
+        let (certificate, key) = (Source::File(certificate.into()), Source::File(key.into()));
+        self.0.identity = Some(Identity::new(certificate, key));
+        self
+    }
+
+    /// Like [`Tls::identity_files`], from PEM text.
+    pub fn identity_pem(mut self, certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
+        let (certificate, key) = (Source::memory(certificate), Source::memory(key));
+        self.0.identity = Some(Identity::new(certificate, key));
+        self
+    }
+
+    /// Expects this name in the servers' certificates instead of each endpoint's host. The
+    /// host of a Unix socket is its file name, up to a colon.
+    pub fn server_name(mut self, name: impl Into<String>) -> Self {
+        self.0.server_name = Some(name.into());
+        self
+    }
+
+    /// Accepts any server certificate. Anyone on the network path can then pose as the
+    /// server and read passwords and data: for tests only.
+    pub fn insecure_skip_verify(mut self) -> Self {
+        self.0.skip_verify = true;
+        self
+    }
+
+    /// Reads the files. The error names the file and its fault.
+    pub(crate) fn load(&self) -> Result<Loaded, String> {
+        let loaded = Credentials::load(self.0.clone());
+        loaded.map(Loaded).map_err(|error| error.to_string())
+    }
+}
+
+impl Loaded {
+    pub(crate) fn connector(&self) -> Connector {
+        self.0.connector(&["h2"])
+    }
+}
+
+impl std::fmt::Debug for Loaded {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.settings().fmt(f)
+    }
+}
