@@ -23,6 +23,7 @@ use super::{
     probe::ServerProbe,
     start_error::StartError,
     stores,
+    tls::Tls,
 };
 use crate::{
     base::{blocking, task_set::TaskSet},
@@ -74,7 +75,7 @@ pub enum MemberEnd {
 pub async fn start(config: Arc<ServerConfig>, metrics: Arc<Metrics>) -> Result<Server, StartError> {
     let listeners = listener::bind_all(&config)?;
     check_finished(&config)?;
-    let _tls = super::tls::Tls::load(&config)?;
+    let tls = Tls::load(&config)?;
     create_directories(&config)?;
     let mut identity = Identity::open(&config, &listeners.peer).await?;
     let log_store = LogStore::open(&raft_config(&config, &identity))?;
@@ -111,7 +112,7 @@ pub async fn start(config: Arc<ServerConfig>, metrics: Arc<Metrics>) -> Result<S
     let applier = plan.applier(&stores);
     let node = Node::start(raft_config, log_store, applier, peer, handler).await?;
     let core = plan.assemble(&config, &stores, &node);
-    let server = assemble(&config, &identity, core, &metrics, client);
+    let server = assemble(&config, &identity, core, &metrics, client, &tls);
     server.serve_metrics(metrics_listeners)?;
     Ok(server)
 }
@@ -162,6 +163,7 @@ fn assemble(
     core: Core,
     metrics: &Arc<Metrics>,
     client: Vec<Bound>,
+    tls: &Tls,
 ) -> Server {
     let Core {
         context,
@@ -171,7 +173,8 @@ fn assemble(
         initial_check,
         failure,
     } = core;
-    let serving = Serving::new(Options::from_config(config));
+    let serving = Serving::new(Options::from_config(config)).with_tls(tls.client());
+    tls.watch_expiry(metrics, &tasks);
     let serves_clients = Arc::new(AtomicBool::new(false));
     let probe = ServerProbe {
         context: context.clone(),
@@ -252,7 +255,7 @@ impl Server {
         for bound in self.client.drain(..) {
             let url = bound.url.as_str().to_owned();
             let router = self.router.clone();
-            let grpc = move |request| router.clone().answer(request, Arc::default());
+            let grpc = move |request, connection| router.clone().answer(request, connection);
             let served = self
                 .serving
                 .serve(bound, grpc, Arc::clone(&self.client_http));

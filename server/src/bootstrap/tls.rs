@@ -1,10 +1,22 @@
-//! Loads a member's certificates, generating them for auto TLS.
+//! Loads a member's certificates, generating them for auto TLS, and reports their expiry.
+
+use std::time::Duration;
 
 use quoin_raft::storage::create_directory;
-use quoin_tls::{Acceptor, Connector, Credentials};
+use quoin_tls::{Acceptor, Connector, Credentials, Expiry};
 
 use super::start_error::StartError;
-use crate::config::{ServerConfig, TlsEndpoint, Url};
+use crate::{
+    base::task_set::TaskSet,
+    config::{ServerConfig, TlsEndpoint, Url},
+    telemetry::metrics::{Metrics, SourceKind},
+};
+
+const DAY_SECONDS: i64 = 86_400;
+/// A certificate with fewer days left gets a warning each day.
+const WARNING_DAYS: i64 = 30;
+/// Files are looked at this often even without a handshake, so that metrics and warnings follow.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The loaded TLS settings of a member.
 #[derive(Clone, Debug)]
@@ -37,6 +49,67 @@ impl Tls {
     /// configuration then has no TLS peer listener.
     pub(super) fn peer(&self, alpn: &[&str]) -> (Option<Acceptor>, Connector) {
         (self.peer.acceptor(alpn).ok(), self.peer.connector(alpn))
+    }
+
+    /// The credentials of the client and metrics listeners.
+    pub(super) fn client(&self) -> Option<Credentials> {
+        self.client.clone()
+    }
+
+    /// Exports the days until each certificate file expires, and warns when they are few.
+    pub(super) fn watch_expiry(&self, metrics: &Metrics, tasks: &TaskSet) {
+        let client = self.client.iter().map(|client| ("client", client));
+        for (side, credentials) in client.chain([("peer", &self.peer)]) {
+            let expiries = credentials.expiries();
+            for Expiry { kind, .. } in &expiries {
+                let (credentials, kind) = (credentials.clone(), *kind);
+                let days_left = move || {
+                    let own = credentials
+                        .expiries()
+                        .into_iter()
+                        .find(|one| one.kind == kind);
+                    own.map_or(f64::NAN, |own| own.seconds_left as f64 / DAY_SECONDS as f64)
+                };
+                metrics.add_source(
+                    SourceKind::Gauge,
+                    "quoin_tls_certificate_expiry_days",
+                    "Days until a certificate file in use expires; negative afterwards.",
+                    &[("kind", kind), ("side", side)],
+                    days_left,
+                );
+            }
+            if !expiries.is_empty() {
+                tasks.spawn_until_stopped("certificate expiry", warn(side, credentials.clone()));
+            }
+        }
+    }
+}
+
+async fn warn(side: &'static str, credentials: Credentials) {
+    let mut warned = Vec::new();
+    loop {
+        let before = std::mem::take(&mut warned);
+        for expiry in credentials.expiries() {
+            let days = expiry.seconds_left.div_euclid(DAY_SECONDS);
+            if days < WARNING_DAYS && !before.contains(&(expiry.kind, days)) {
+                let state = if days < 0 {
+                    "has expired"
+                } else {
+                    "expires soon"
+                };
+                tracing::warn!(
+                    side,
+                    kind = expiry.kind,
+                    path = %expiry.source,
+                    "not-after" = expiry.not_after,
+                    "days-left" = days,
+                    "TLS certificate {state}; replace the file"
+                );
+            }
+            warned.push((expiry.kind, days));
+        }
+        tokio::time::sleep(REFRESH_INTERVAL).await;
+        credentials.refresh().await;
     }
 }
 

@@ -14,7 +14,7 @@ pub enum Traffic {
     GrpcAndHttp,
     /// Only gRPC.
     Grpc,
-    /// Only HTTP/1.1.
+    /// Only HTTP: HTTP/1.1, and over TLS also HTTP/2.
     Http,
 }
 
@@ -37,6 +37,10 @@ pub struct Bound {
     /// What it is for.
     pub traffic: Traffic,
     pub(super) socket: Socket,
+    /// One of its URLs is `http` or `unix`.
+    pub(super) serves_plain: bool,
+    /// One of its URLs is `https` or `unixs`.
+    pub(super) serves_tls: bool,
 }
 
 #[derive(Debug)]
@@ -116,6 +120,8 @@ impl Bound {
             url: url.clone(),
             traffic,
             socket,
+            serves_plain: !url.is_tls(),
+            serves_tls: url.is_tls(),
         })
     }
 
@@ -143,8 +149,22 @@ impl Drop for SocketFile {
     }
 }
 
+/// URLs that differ only in whether they ask for TLS share one socket.
 fn bind_urls(urls: &[Url], traffic: Traffic) -> Result<Vec<Bound>, BindError> {
-    urls.iter().map(|url| Bound::bind(url, traffic)).collect()
+    let mut sockets: Vec<Bound> = Vec::new();
+    for url in urls {
+        let is_same = |other: &Url| {
+            other.address() == url.address() && other.socket_path() == url.socket_path()
+        };
+        match sockets.iter_mut().find(|bound| is_same(&bound.url)) {
+            Some(bound) => {
+                bound.serves_plain |= !url.is_tls();
+                bound.serves_tls |= url.is_tls();
+            }
+            None => sockets.push(Bound::bind(url, traffic)?),
+        }
+    }
+    Ok(sockets)
 }
 
 fn bind_tcp(url: &Url) -> Result<TcpListener, BindError> {

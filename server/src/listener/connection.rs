@@ -12,19 +12,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::Body;
+use http_body_util::{BodyExt as _, Either, combinators::UnsyncBoxBody};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::bind::Traffic;
 use super::cork::cork;
-use super::rewind::{Protocol, Rewind};
+use super::opening::{Opened, Stream};
+use super::rewind::Protocol;
 use super::serving::Options;
 use super::streams::{StreamQueue, WithStreams};
-use crate::base::task_set::TaskSet;
-use crate::ops::HttpHandler;
+use crate::base::{connection::ConnectionInfo, task_set::TaskSet};
+use crate::ops::{HttpHandler, HttpRequest};
 
 /// What every connection of one listener shares.
 #[derive(Clone)]
@@ -44,12 +45,13 @@ pub trait GrpcService: Clone + Send + 'static {
     fn answer(
         self,
         request: http::Request<Incoming>,
+        connection: Arc<ConnectionInfo>,
     ) -> impl Future<Output = http::Response<Self::Body>> + Send + 'static;
 }
 
 impl<S, F, B> GrpcService for S
 where
-    S: Fn(http::Request<Incoming>) -> F + Clone + Send + 'static,
+    S: Fn(http::Request<Incoming>, Arc<ConnectionInfo>) -> F + Clone + Send + 'static,
     F: Future<Output = http::Response<B>> + Send + 'static,
     B: Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
@@ -59,51 +61,75 @@ where
     fn answer(
         self,
         request: http::Request<Incoming>,
+        connection: Arc<ConnectionInfo>,
     ) -> impl Future<Output = http::Response<B>> + Send + 'static {
-        self(request)
+        self(request, connection)
     }
 }
 
 /// Serves one connection until it ends or `tasks` stops and it has drained.
-pub(super) async fn serve<T, G>(io: T, handlers: Handlers<G>, tasks: TaskSet)
-where
-    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    G: GrpcService,
-{
-    let classified = tokio::select! {
-        classified = tokio::time::timeout(FIRST_BYTES_WAIT, Rewind::classify(io)) => classified,
-        () = tasks.stopping() => return,
-    };
-    let Ok(Ok((protocol, io))) = classified else {
-        tracing::debug!("connection closed before its first request");
-        return;
-    };
+pub(super) async fn serve<G: GrpcService>(opened: Opened, handlers: Handlers<G>, tasks: TaskSet) {
+    let Opened {
+        protocol,
+        stream,
+        info,
+    } = opened;
     let result = match (protocol, handlers.traffic) {
-        (Protocol::Http2, Traffic::Http) | (Protocol::Http1, Traffic::Grpc) => {
+        (Protocol::Http1, Traffic::Http | Traffic::GrpcAndHttp) => {
+            serve_http1(stream, handlers.http, info, &tasks).await
+        }
+        (Protocol::Http2, traffic) if traffic != Traffic::Http || info.is_tls => {
+            serve_http2(stream, handlers, info, &tasks).await
+        }
+        _ => {
             tracing::debug!(
                 ?protocol,
                 "connection refused: not this listener's protocol"
             );
             return;
         }
-        (Protocol::Http2, _) => serve_http2(io, handlers.grpc, &handlers.options, &tasks).await,
-        (Protocol::Http1, _) => serve_http1(io, handlers.http, &tasks).await,
     };
     if let Err(error) = result {
         tracing::debug!(%error, "client connection ended");
     }
 }
 
-async fn serve_http2<T, G>(
-    io: Rewind<T>,
-    grpc: G,
-    options: &Options,
+/// Whether an HTTP/2 request goes to the gRPC service. curl and browsers speak HTTP/2 as well.
+fn is_grpc(request: &HttpRequest, traffic: Traffic, is_tls: bool) -> bool {
+    if traffic != Traffic::GrpcAndHttp {
+        return traffic == Traffic::Grpc;
+    }
+    let content_type = request.headers().get(http::header::CONTENT_TYPE);
+    content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
+        // In plain text, a call with a wrong content type gets gRPC's refusal, as from etcd.
+        || (!is_tls
+            && request.method() == http::Method::POST
+            && !request.uri().path().starts_with("/v3/"))
+}
+
+async fn answer_http(
+    http: Arc<dyn HttpHandler>,
+    mut request: HttpRequest,
+    info: Arc<ConnectionInfo>,
+) -> http::Response<UnsyncBoxBody<Bytes, std::io::Error>> {
+    request.extensions_mut().insert(info);
+    // With a boxed error type, the compiler cannot prove that the connection's future is `Send`.
+    let response = http.handle(request).await;
+    response.map(|body| body.map_err(std::io::Error::other).boxed_unsync())
+}
+
+async fn serve_http2<G: GrpcService>(
+    io: Stream,
+    handlers: Handlers<G>,
+    info: Arc<ConnectionInfo>,
     tasks: &TaskSet,
-) -> Result<(), hyper::Error>
-where
-    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    G: GrpcService,
-{
+) -> Result<(), hyper::Error> {
+    let Handlers {
+        grpc,
+        http,
+        traffic,
+        options,
+    } = handlers;
     let streams = StreamQueue::default();
     let mut builder = http2::Builder::new(streams.clone());
     builder
@@ -125,8 +151,14 @@ where
             .keep_alive_timeout(options.keepalive_timeout);
     }
     let service = service_fn(move |request| {
-        let response = grpc.clone().answer(request);
-        async move { Ok::<_, Infallible>(response.await) }
+        let (grpc, info) = (grpc.clone(), Arc::clone(&info));
+        let http = (!is_grpc(&request, traffic, info.is_tls)).then(|| Arc::clone(&http));
+        async move {
+            Ok::<_, Infallible>(match http {
+                None => grpc.answer(request, info).await.map(Either::Left),
+                Some(http) => answer_http(http, request, info).await.map(Either::Right),
+            })
+        }
     });
     let (corked, cork) = cork(io);
     let connection = pin!(builder.serve_connection(TokioIo::new(corked), service));
@@ -139,23 +171,25 @@ where
     connection.await
 }
 
-async fn serve_http1<T>(
-    io: Rewind<T>,
+async fn serve_http1(
+    io: Stream,
     http: Arc<dyn HttpHandler>,
+    info: Arc<ConnectionInfo>,
     tasks: &TaskSet,
-) -> Result<(), hyper::Error>
-where
-    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
+) -> Result<(), hyper::Error> {
     let service = service_fn(move |request| {
-        let http = Arc::clone(&http);
-        async move { Ok::<_, Infallible>(http.handle(request).await) }
+        let (http, info) = (Arc::clone(&http), Arc::clone(&info));
+        async move { Ok::<_, Infallible>(answer_http(http, request, info).await) }
     });
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_WAIT);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
+    let mut connection = pin!(
+        builder
+            .serve_connection(TokioIo::new(io), service)
+            .with_upgrades()
+    );
     tokio::select! {
         biased;
         result = connection.as_mut() => return result,
@@ -164,9 +198,6 @@ where
     connection.await
 }
 
-/// A connection that says nothing for this long is closed: balancers open
-/// connections ahead of use, but not minutes ahead.
-const FIRST_BYTES_WAIT: Duration = Duration::from_secs(120);
 /// Time for the head of an HTTP/1.1 request, and of idling between two.
 const HEADER_WAIT: Duration = Duration::from_secs(120);
 /// Bytes one stream may send before the server reads: the largest request fits

@@ -66,7 +66,15 @@ impl<T: AsyncWrite + Unpin> Cork<T> {
     /// told at its next call.
     pub(super) fn uncork(&self, context: &mut Context<'_>) -> bool {
         let mut shared = self.shared.lock();
-        match shared.poll_drain(context) {
+        if shared.failed.is_some() {
+            return false;
+        }
+        let drained = match shared.poll_drain(context) {
+            // TLS keeps the records that the socket did not take until it is flushed.
+            Poll::Ready(Ok(())) => Pin::new(&mut shared.io).poll_flush(context),
+            other => other,
+        };
+        match drained {
             Poll::Ready(Err(error)) => {
                 shared.failed = Some(error.kind());
                 shared.collected = Vec::new();
@@ -254,6 +262,16 @@ mod tests {
             assert!(!uncork(&cork).await);
             assert_eq!(cork.shared.lock().collected.len(), 150 - 64);
         }
+    }
+
+    #[tokio::test]
+    async fn uncorking_flushes_a_stream_that_buffers() {
+        let (near, mut far) = duplex(64);
+        let (mut corked, cork) = cork(tokio::io::BufWriter::new(near));
+        corked.write_all(b"ab").await.unwrap();
+        assert!(!uncork(&cork).await);
+        drop((corked, cork));
+        assert_eq!(far.read(&mut [0; 8]).await.unwrap(), 2);
     }
 
     #[tokio::test]

@@ -2,12 +2,13 @@
 //!
 //! Binding happens before anything is opened on disk, so that a taken port is
 //! reported by itself; serving starts when the member is ready. One client port
-//! carries gRPC (HTTP/2 with prior knowledge) and HTTP/1.1, told apart by the
-//! first bytes of a connection.
+//! carries gRPC (HTTP/2 with prior knowledge) and HTTP/1.1, in plain text, in
+//! TLS or both, told apart by the first bytes of a connection.
 
 mod bind;
 mod connection;
 mod cork;
+mod opening;
 mod rewind;
 mod serving;
 mod streams;

@@ -9,12 +9,14 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::sync::OwnedSemaphorePermit;
 
 /// The protocol a connection opens with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Protocol {
     Http1,
     Http2,
+    Tls,
 }
 
 /// A stream preceded by bytes that were read from it.
@@ -25,6 +27,9 @@ pub(super) struct Rewind<T> {
     given_count: usize,
     read_count: usize,
     inner: T,
+    /// The connection's place under the limit. It is kept with the stream, because a stream that
+    /// is upgraded to a WebSocket outlives the connection's task.
+    pub(super) permit: Option<OwnedSemaphorePermit>,
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Rewind<T> {
@@ -38,9 +43,17 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Rewind<T> {
             given_count: 0,
             read_count: 0,
             inner,
+            permit: None,
         };
         loop {
             let (read, rest) = stream.prefix.split_at_mut(stream.read_count);
+            if read
+                .first()
+                .copied()
+                .is_some_and(quoin_tls::is_handshake_start)
+            {
+                return Ok((Protocol::Tls, stream));
+            }
             if !PREFACE_START.starts_with(read) {
                 return Ok((Protocol::Http1, stream));
             }

@@ -3,19 +3,23 @@
 //! Every accept loop and connection is a task of one [`TaskSet`]; `shutdown`
 //! stops accepting, lets requests in flight finish, and drops at the deadline
 //! what has not. At the connection limit a loop waits for a connection to end:
-//! the kernel's backlog then holds newcomers back.
+//! the kernel's backlog then holds newcomers back. Connections that have not
+//! finished their handshake or sent their first bytes are evicted to make room.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quoin_tls::{Credentials, PendingHandshakes, RefusalLog, Slot};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::bind::{Bound, Socket, SocketFile};
+use super::bind::{Bound, Socket, SocketFile, Traffic};
 use super::connection::{self, GrpcService, Handlers};
-use crate::base::task_set::TaskSet;
+use super::opening::{Io, Opener};
+use crate::base::{connection::ConnectionInfo, task_set::TaskSet};
 use crate::config::ServerConfig;
 use crate::ops::HttpHandler;
 
@@ -48,22 +52,60 @@ impl Options {
 #[derive(Debug)]
 pub struct Serving {
     tasks: TaskSet,
-    connections: Arc<Semaphore>,
+    limits: Limits,
     options: Options,
+    tls: Option<Credentials>,
+    refusals: RefusalLog,
+}
+
+/// The limits that a group of listeners shares.
+#[derive(Clone, Debug)]
+struct Limits {
+    connections: Arc<Semaphore>,
+    pending: PendingHandshakes,
+}
+
+impl Limits {
+    fn new(connections_max: usize) -> Self {
+        Self {
+            connections: Arc::new(Semaphore::new(connections_max)),
+            pending: PendingHandshakes::new(PENDING_MAX),
+        }
+    }
+
+    /// Waits for room for one more connection, taking it from a stalled handshake if need be.
+    async fn reserve(&self) -> io::Result<OwnedSemaphorePermit> {
+        let mut permit = std::pin::pin!(Arc::clone(&self.connections).acquire_owned());
+        loop {
+            if self.connections.available_permits() == 0 {
+                self.pending.evict_oldest();
+            }
+            if let Ok(permit) = tokio::time::timeout(EVICTION_PAUSE, &mut permit).await {
+                return permit.map_err(|_| io::ErrorKind::NotConnected.into());
+            }
+        }
+    }
 }
 
 impl Serving {
     /// Nothing served yet.
     pub fn new(options: Options) -> Self {
-        let connections = Arc::new(Semaphore::new(options.connections_max));
         Self {
             tasks: TaskSet::new(),
-            connections,
+            limits: Limits::new(options.connections_max),
             options,
+            tls: None,
+            refusals: RefusalLog::new("client"),
         }
     }
 
-    /// Starts accepting: HTTP/2 goes to `grpc`, HTTP/1.1 to `http`.
+    /// Sets the certificates of every `https` and `unixs` listener, those for metrics included.
+    #[must_use]
+    pub fn with_tls(self, tls: Option<Credentials>) -> Self {
+        Self { tls, ..self }
+    }
+
+    /// Starts accepting: gRPC goes to `grpc`, other requests to `http`.
     ///
     /// # Errors
     /// The runtime cannot take the socket.
@@ -73,12 +115,18 @@ impl Serving {
         grpc: G,
         http: Arc<dyn HttpHandler>,
     ) -> io::Result<()> {
-        tracing::info!(
-            traffic = bound.traffic.as_str(),
-            address = bound.address(),
-            "serving client traffic insecurely; this is strongly discouraged!"
-        );
-        self.accept(bound, grpc, http, Arc::clone(&self.connections))
+        let (traffic, address) = (bound.traffic.as_str(), bound.address());
+        if bound.serves_plain {
+            tracing::info!(
+                traffic,
+                address,
+                "serving client traffic insecurely; this is strongly discouraged!"
+            );
+        }
+        if bound.serves_tls {
+            tracing::info!(traffic, address, "serving client traffic securely");
+        }
+        self.accept(bound, grpc, http, self.limits.clone())
     }
 
     fn accept<G: GrpcService>(
@@ -86,8 +134,9 @@ impl Serving {
         bound: Bound,
         grpc: G,
         http: Arc<dyn HttpHandler>,
-        connections: Arc<Semaphore>,
+        limits: Limits,
     ) -> io::Result<()> {
+        let opener = Opener::new(&bound, self.tls.as_ref(), self.refusals.clone())?;
         let handlers = Handlers {
             grpc,
             http,
@@ -96,8 +145,9 @@ impl Serving {
         };
         let accept = Accept {
             handlers,
+            opener: Arc::new(opener),
             tasks: self.tasks.clone(),
-            connections,
+            limits,
         };
         match bound.socket {
             Socket::Tcp(listener) => {
@@ -114,16 +164,15 @@ impl Serving {
         Ok(())
     }
 
-    /// Starts accepting HTTP/1.1 only, whatever the socket was bound for.
+    /// Starts accepting HTTP only, whatever the socket was bound for.
     ///
     /// # Errors
     /// The runtime cannot take the socket.
     pub fn serve_http(&self, mut bound: Bound, http: Arc<dyn HttpHandler>) -> io::Result<()> {
-        bound.traffic = super::bind::Traffic::Http;
+        bound.traffic = Traffic::Http;
         tracing::info!(address = bound.address(), "serving metrics");
         // Clients that take all their connections must not keep probes out.
-        let connections = Arc::new(Semaphore::new(METRICS_CONNECTIONS_MAX));
-        self.accept(bound, no_grpc, http, connections)
+        self.accept(bound, no_grpc, http, Limits::new(METRICS_CONNECTIONS_MAX))
     }
 
     /// The accept loops and connections, to count them.
@@ -140,8 +189,9 @@ impl Serving {
 
 struct Accept<G> {
     handlers: Handlers<G>,
+    opener: Arc<Opener>,
     tasks: TaskSet,
-    connections: Arc<Semaphore>,
+    limits: Limits,
 }
 
 enum Acceptor {
@@ -153,7 +203,7 @@ enum Acceptor {
 }
 
 enum Accepted {
-    Tcp(TcpStream),
+    Tcp(TcpStream, SocketAddr),
     Unix(UnixStream),
 }
 
@@ -164,12 +214,12 @@ impl<G: GrpcService> Accept<G> {
             let accepted = tokio::select! {
                 biased;
                 () = self.tasks.stopping() => return,
-                accepted = accept_one(&self.connections, &acceptor) => accepted,
+                accepted = accept_one(&self.limits, &acceptor) => accepted,
             };
             match accepted {
-                Ok((stream, permit)) => {
+                Ok((stream, permit, slot)) => {
                     pause = ACCEPT_PAUSE_MIN;
-                    self.spawn_connection(stream, permit);
+                    self.spawn_connection(stream, permit, slot);
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");
@@ -180,30 +230,35 @@ impl<G: GrpcService> Accept<G> {
         }
     }
 
-    fn spawn_connection(&self, stream: Accepted, permit: OwnedSemaphorePermit) {
+    fn spawn_connection(&self, stream: Accepted, permit: OwnedSemaphorePermit, slot: Slot) {
         let (handlers, tasks) = (self.handlers.clone(), self.tasks.clone());
+        let opener = Arc::clone(&self.opener);
+        let (socket, remote): (Box<dyn Io>, _) = match stream {
+            Accepted::Tcp(stream, remote) => (Box::new(stream), Some(remote)),
+            Accepted::Unix(stream) => (Box::new(stream), None),
+        };
         self.tasks.spawn("client connection", async move {
-            match stream {
-                Accepted::Tcp(stream) => connection::serve(stream, handlers, tasks).await,
-                Accepted::Unix(stream) => connection::serve(stream, handlers, tasks).await,
+            let opened = tokio::select! {
+                opened = opener.open(socket, remote, slot) => opened,
+                () = tasks.stopping() => None,
+            };
+            if let Some(mut opened) = opened {
+                opened.stream.permit = Some(permit);
+                connection::serve(opened, handlers, tasks).await;
             }
-            drop(permit);
         });
     }
 }
 
 /// Free of the service's type, which need not be `Sync`.
 async fn accept_one(
-    connections: &Arc<Semaphore>,
+    limits: &Limits,
     acceptor: &Acceptor,
-) -> io::Result<(Accepted, OwnedSemaphorePermit)> {
-    let permit = Arc::clone(connections)
-        .acquire_owned()
-        .await
-        .map_err(|_| io::Error::from(io::ErrorKind::NotConnected))?;
+) -> io::Result<(Accepted, OwnedSemaphorePermit, Slot)> {
+    let permit = limits.reserve().await?;
     let stream = match acceptor {
         Acceptor::Tcp(listener) => {
-            let (stream, _) = listener.accept().await?;
+            let (stream, remote) = listener.accept().await?;
             // Replies are small and whole; waiting for more costs latency.
             stream.set_nodelay(true)?;
             // Who vanished without a word is found out within minutes.
@@ -215,16 +270,21 @@ async fn accept_one(
             // something does, the probes above are not sent.
             #[cfg(target_os = "linux")]
             SockRef::from(&stream).set_tcp_user_timeout(Some(STALL_MAX))?;
-            Accepted::Tcp(stream)
+            // A dual-stack socket reports IPv4 clients in IPv6 form.
+            let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());
+            Accepted::Tcp(stream, remote)
         }
         Acceptor::Unix(listener, _) => Accepted::Unix(listener.accept().await?.0),
     };
-    Ok((stream, permit))
+    Ok((stream, permit, limits.pending.admit().await))
 }
 
-/// The gRPC side of a listener that has none; its traffic kind keeps HTTP/2
+/// The gRPC side of a listener that has none; its traffic kind keeps calls
 /// away, this only gives the types a value.
-async fn no_grpc(_request: http::Request<hyper::body::Incoming>) -> crate::ops::HttpResponse {
+async fn no_grpc(
+    _request: http::Request<hyper::body::Incoming>,
+    _connection: Arc<ConnectionInfo>,
+) -> crate::ops::HttpResponse {
     let mut response = http::Response::new(crate::ops::full_body(""));
     *response.status_mut() = http::StatusCode::NOT_FOUND;
     response
@@ -249,6 +309,10 @@ fn connections_beside(files: usize) -> usize {
 /// cannot go on. Of engines there may be three, of up to 81 files each (sled): the state, the
 /// one it moves to, and one that a reader still holds or that the leader sends.
 const RESERVED_FILES: usize = 320;
+/// Connections that are in their handshake or have not sent their first bytes.
+const PENDING_MAX: usize = 1024;
+/// At the connection limit, the time between two looks for a connection to evict.
+const EVICTION_PAUSE: Duration = Duration::from_millis(50);
 /// Connections at a time of a listener for metrics.
 const METRICS_CONNECTIONS_MAX: usize = 64;
 /// Between signs of life on a silent connection. Source: Go's listeners, which etcd uses.
@@ -275,9 +339,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let _client = TcpStream::connect(address).await.unwrap();
-        let (places, acceptor) = (Arc::new(Semaphore::new(1)), Acceptor::Tcp(listener));
-        let (accepted, _place) = accept_one(&places, &acceptor).await.unwrap();
-        let Accepted::Tcp(stream) = accepted else {
+        let (places, acceptor) = (Limits::new(1), Acceptor::Tcp(listener));
+        let (accepted, ..) = accept_one(&places, &acceptor).await.unwrap();
+        let Accepted::Tcp(stream, _) = accepted else {
             panic!("accepted from another socket");
         };
         let timeout = SockRef::from(&stream).tcp_user_timeout().unwrap();

@@ -14,11 +14,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::{Bound, Options, Serving, Traffic};
+use crate::base::connection::ConnectionInfo;
 use crate::config::Url;
 use crate::ops::{HttpHandler, HttpRequest, HttpResponse, full_body};
 
 /// Answers HTTP/2 requests with their path; `/wait` never.
-async fn echo_grpc(request: http::Request<Incoming>) -> HttpResponse {
+async fn echo_grpc(request: http::Request<Incoming>, _: Arc<ConnectionInfo>) -> HttpResponse {
     if request.uri().path() == "/wait" {
         return std::future::pending().await;
     }

@@ -67,7 +67,7 @@ fn inspect(directory: &Path) -> io::Result<bool> {
         let name = entry?.file_name();
         if name == "member" {
             initialized = true;
-        } else {
+        } else if name != "fixtures" {
             tracing::warn!(
                 filename = %name.to_string_lossy(),
                 "data-dir" = %directory.display(),

@@ -13,8 +13,13 @@ use tokio::{sync::oneshot, time::Instant};
 
 use crate::{Cause, HandshakeError};
 
-/// A handshake younger than this is not evicted, so that a burst of real clients gets through.
+/// A handshake younger than this is not evicted.
 const GRACE: Duration = Duration::from_secs(1);
+/// The same while other handshakes succeed. In a burst of real clients the oldest are about to
+/// finish, and evicting them would waste all work.
+const BUSY_GRACE: Duration = Duration::from_secs(5);
+/// How long one success counts as handshakes succeeding.
+const BUSY_SPAN: Duration = Duration::from_millis(100);
 /// How often a full set is looked at again.
 const RETRY: Duration = Duration::from_millis(5);
 
@@ -28,6 +33,7 @@ pub struct PendingHandshakes {
 #[derive(Debug, Default)]
 struct State {
     next_id: u64,
+    last_success: Option<Instant>,
     /// In order of arrival. Dropping the sender evicts.
     slots: BTreeMap<u64, (Instant, oneshot::Sender<()>)>,
 }
@@ -49,7 +55,7 @@ impl PendingHandshakes {
         }
     }
 
-    /// A place for a connection that was just accepted. Waits at most a second.
+    /// A place for a connection that was just accepted. Waits at most five seconds.
     pub async fn admit(&self) -> Slot {
         loop {
             if let Some(slot) = self.try_admit() {
@@ -83,8 +89,10 @@ impl PendingHandshakes {
 
 impl State {
     fn evict_oldest(&mut self) -> bool {
+        let is_busy = self.last_success.is_some_and(|at| at.elapsed() < BUSY_SPAN);
+        let grace = if is_busy { BUSY_GRACE } else { GRACE };
         let oldest = self.slots.first_entry();
-        let oldest = oldest.filter(|oldest| oldest.get().0.elapsed() >= GRACE);
+        let oldest = oldest.filter(|oldest| oldest.get().0.elapsed() >= grace);
         oldest.map(|oldest| oldest.remove()).is_some()
     }
 }
@@ -100,7 +108,9 @@ impl Slot {
     ) -> Result<T, HandshakeError> {
         tokio::select! {
             biased;
-            result = handshake => result,
+            result = handshake => {
+                result.inspect(|_| self.set.lock().last_success = Some(Instant::now()))
+            }
             _ = &mut self.evicted => Err(HandshakeError::new(
                 Cause::Timeout,
                 "the handshake was not finished, and a newer connection needed its place",
@@ -112,5 +122,36 @@ impl Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         self.set.lock().slots.remove(&self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::{BUSY_SPAN, Cause, GRACE, Instant, PendingHandshakes};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_newcomer_evicts_the_oldest_after_its_grace() {
+        let (set, start) = (PendingHandshakes::new(2), Instant::now());
+        let (oldest, younger) = (set.admit().await, set.admit().await);
+        let _newcomer = set.admit().await;
+        assert_eq!(start.elapsed(), GRACE);
+        let evicted = oldest.run(pending::<Result<(), _>>()).await;
+        assert_eq!(evicted.err().map(|error| error.cause), Some(Cause::Timeout));
+        assert!(set.lock().slots.contains_key(&younger.id));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_oldest_is_spared_while_others_succeed() {
+        let set = PendingHandshakes::new(2);
+        let (_oldest, quick) = (set.admit().await, set.admit().await);
+        tokio::time::sleep(GRACE).await;
+        assert!(quick.run(ready(Ok(()))).await.is_ok());
+        set.evict_oldest();
+        assert_eq!(set.lock().slots.len(), 1);
+        tokio::time::sleep(BUSY_SPAN).await;
+        set.evict_oldest();
+        assert_eq!(set.lock().slots.len(), 0);
     }
 }
