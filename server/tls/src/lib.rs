@@ -42,3 +42,6 @@ pub use refusal_log::RefusalLog;
 pub use settings::{Identity, Settings, Source, Version};
 pub use stream::TlsStream;
 pub use suites::{SuiteSupport, cipher_suite_support};
+
+#[cfg(test)]
+mod tests;
