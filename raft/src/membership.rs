@@ -22,7 +22,7 @@ use crate::error::{MembershipError, StopReason, TransferError};
 use crate::node::MembershipChange;
 use crate::state_machine::StateMachine;
 use crate::transport::frame::Kind;
-use crate::transport::{Class, ask_roster_on};
+use crate::transport::{Class, ask_roster};
 use crate::types::{Membership, PeerNode, TypeConfig};
 
 type Change = ChangeMembers<u64, PeerNode>;
@@ -191,7 +191,7 @@ pub(crate) async fn ask_around<S: StateMachine>(core: Arc<Core<S>>) {
 async fn ask_contacts<S: StateMachine>(core: &Core<S>) {
     let peers = core.peers.shared();
     for url in &core.config.contacts {
-        let asked = ask_roster_on(&*peers.transport, url, core.config.election_timeout).await;
+        let asked = ask_roster(&*peers.transport, url, core.config.election_timeout).await;
         if asked.is_ok_and(|roster| roster.has_removed(peers.own)) {
             core.shared.left.send_replace(true);
             return;

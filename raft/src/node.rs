@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -32,7 +31,7 @@ use crate::read_index::ReadRequest;
 use crate::shared::{Shared, members_of};
 use crate::stages::Trace;
 use crate::state_machine::StateMachine;
-use crate::transport::{TcpTransport, Transport};
+use crate::transport::Transport;
 
 /// Answers requests that only the leader may answer, and what a roster needs to
 /// know beyond the membership.
@@ -107,25 +106,10 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts the member where [`Placement`] says and listens for peers.
+    /// Starts the member where [`Placement`] says and accepts peers on `transport`.
     ///
     /// # Errors
     /// The configuration, the log or the sockets cannot be used.
-    pub async fn start(
-        config: Config,
-        log_store: LogStore,
-        state_machine: impl StateMachine,
-        listeners: Vec<TcpListener>,
-        handler: Arc<dyn LeaderHandler>,
-    ) -> Result<Self, Error> {
-        let transport = Arc::new(TcpTransport::new(listeners));
-        Self::start_on(config, log_store, state_machine, transport, handler).await
-    }
-
-    /// The same on any transport.
-    ///
-    /// # Errors
-    /// As [`Node::start`].
     pub async fn start_on(
         config: Config,
         log_store: LogStore,

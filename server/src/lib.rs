@@ -14,6 +14,7 @@ pub mod mvcc;
 pub mod offline;
 pub mod ops;
 pub mod process;
+pub mod proxy;
 pub mod service;
 pub mod telemetry;
 pub mod watch;
@@ -26,6 +27,7 @@ pub mod bootstrap;
 mod cluster;
 mod duties;
 mod gateway;
+mod peer;
 mod proposal;
 
 #[doc(hidden)]

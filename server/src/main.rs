@@ -13,6 +13,7 @@ use quoin_server::base::error_chain::error_chain;
 use quoin_server::bootstrap::{self, MemberEnd, Server, StartError};
 use quoin_server::config::{self, LoadError, Loaded, Notice, ServerConfig};
 use quoin_server::process::{self, Signals, TerminationSignal};
+use quoin_server::proxy;
 use quoin_server::telemetry::logs;
 use quoin_server::telemetry::metrics::Metrics;
 
@@ -37,6 +38,10 @@ fn main() -> ExitCode {
                 }
             }
         }
+        Some((first, rest)) if first == proxy::GATEWAY_COMMAND => {
+            proxy::gateway(rest, notify_socket(&environment))
+        }
+        Some((first, rest)) if first == proxy::GRPC_PROXY_COMMAND => proxy::grpc_proxy(rest),
         _ => serve(&arguments, &environment),
     }
 }
@@ -51,8 +56,7 @@ fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode {
         return ExitCode::FAILURE;
     }
     logs::exit_on_panic();
-    let command_line: Vec<String> = std::env::args().collect();
-    tracing::info!(args = ?logs::json(&command_line), "Running: ");
+    log_command_line();
     notices.iter().for_each(logs::write_notice);
     #[cfg(debug_assertions)]
     if let Err(error) = arm_failpoints(environment) {
@@ -100,10 +104,6 @@ fn run(config: ServerConfig, environment: &[(String, String)]) -> Result<End, St
     process::announce(&config)
         .map_err(|error| format!("failed to list data directory: {error}"))?;
     process::refuse_etcd_data(&config).map_err(|error| error.to_string())?;
-    let notify_socket = environment
-        .iter()
-        .find(|(name, _)| name == "NOTIFY_SOCKET")
-        .map_or(String::new(), |(_, value)| value.clone());
     let metrics = Metrics::new(config.metrics_extensive).map_err(|error| error.to_string())?;
     metrics.server.set_feature_gates(&config.feature_gates);
     let mut builder = match config.rpc_threads_count {
@@ -120,7 +120,7 @@ fn run(config: ServerConfig, environment: &[(String, String)]) -> Result<End, St
     let end = runtime.block_on(supervise(
         Arc::new(config),
         Arc::new(metrics),
-        &notify_socket,
+        notify_socket(environment),
     ));
     // Tasks left are of connections already cut off.
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
@@ -232,9 +232,19 @@ fn refuse(error: LoadError) -> ExitCode {
 fn log_before_refusal(notices: &[Notice]) {
     // Nothing was installed before, so this cannot fail.
     let _ = logs::init_default();
-    let command_line: Vec<String> = std::env::args().collect();
-    tracing::info!(args = ?logs::json(&command_line), "Running: ");
+    log_command_line();
     notices.iter().for_each(logs::write_notice);
+}
+
+fn log_command_line() {
+    let command_line = config::shown_arguments(&std::env::args().collect::<Vec<_>>());
+    tracing::info!(args = ?logs::json(&command_line), "Running: ");
+}
+
+/// Where systemd expects to hear that the process is ready; empty without systemd.
+fn notify_socket(environment: &[(String, String)]) -> &str {
+    let found = environment.iter().find(|(name, _)| name == "NOTIFY_SOCKET");
+    found.map_or("", |(_, value)| value)
 }
 
 fn print(text: &str) {

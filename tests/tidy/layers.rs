@@ -10,7 +10,8 @@ use crate::tree::{File, files, none};
 
 /// Module, its layer, and what it may use on its own layer.
 const MODULES: &[(&str, u8, &[&str])] = &[
-    ("main", 5, &["bootstrap", "shutdown", "local"]),
+    ("main", 5, &["bootstrap", "shutdown", "local", "proxy"]),
+    ("proxy", 5, &[]),
     ("lib", 5, &[]),
     ("bootstrap", 5, &["shutdown"]),
     ("shutdown", 5, &["bootstrap"]),
@@ -19,6 +20,7 @@ const MODULES: &[(&str, u8, &[&str])] = &[
     ("fuzzing", 5, &["bootstrap"]),
     ("duties", 4, &[]),
     ("process", 4, &[]),
+    ("peer", 4, &["listener"]),
     ("listener", 4, &["gateway", "ops", "service"]),
     ("gateway", 4, &["ops", "service"]),
     ("ops", 4, &[]),

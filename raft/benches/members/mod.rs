@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use quoin_raft::transport::TcpTransport;
 use quoin_raft::{
     Applied, Committed, Config, LeaderHandler, LogStore, Member, Node, Payload, SnapshotSink,
     SnapshotSource, StateMachine, StateMachineError, WalConfig,
@@ -95,7 +96,14 @@ impl Cluster {
             let config = Config::new(id, 1, members.clone(), wal);
             let store = LogStore::open(&config)?;
             let machine = Nothing::default();
-            let node = Node::start(config, store, machine, vec![listener], Arc::new(Echo)).await?;
+            let node = Node::start_on(
+                config,
+                store,
+                machine,
+                Arc::new(TcpTransport::new(vec![listener])),
+                Arc::new(Echo),
+            )
+            .await?;
             nodes.push(node);
         }
         Ok(Self {

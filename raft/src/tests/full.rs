@@ -8,6 +8,7 @@ use quoin_wal::storage::FaultyStorage;
 
 use super::harness::{Upper, within};
 use super::register::{Disk, Register};
+use crate::transport::TcpTransport;
 use crate::{Config, LogStore, Member, Node, StopReason, WalConfig};
 
 async fn start(disk: &FaultyStorage) -> (Node, Disk) {
@@ -23,7 +24,14 @@ async fn start(disk: &FaultyStorage) -> (Node, Disk) {
     let store = LogStore::open_on(Arc::new(disk.clone()), &config).unwrap();
     let state = Disk::default();
     let register = Register::open(state.clone(), Some(store.durable()));
-    let node = Node::start(config, store, register, vec![listener], Arc::new(Upper)).await;
+    let node = Node::start_on(
+        config,
+        store,
+        register,
+        Arc::new(TcpTransport::new(vec![listener])),
+        Arc::new(Upper),
+    )
+    .await;
     (node.unwrap(), state)
 }
 

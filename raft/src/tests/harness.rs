@@ -11,6 +11,7 @@ use quoin_wal::storage::FaultyStorage;
 use tempfile::TempDir;
 
 use super::register::{Disk, Register};
+use crate::transport::TcpTransport;
 use crate::transport::memory::MemoryNetwork;
 use crate::{Config, LeaderHandler, LogStore, Member, Node, WalConfig};
 
@@ -65,7 +66,14 @@ impl TestMember {
             Net::Tcp => {
                 let bind = || TcpListener::bind(&self.address).unwrap();
                 let listener = self.listener.take().unwrap_or_else(bind);
-                Node::start(config, store, register, vec![listener], Arc::new(Upper)).await
+                Node::start_on(
+                    config,
+                    store,
+                    register,
+                    Arc::new(TcpTransport::new(vec![listener])),
+                    Arc::new(Upper),
+                )
+                .await
             }
         };
         self.node = Some(node.unwrap());

@@ -47,7 +47,9 @@ fn tcp() -> Pair {
 }
 
 async fn bytes_arrive_in_order_both_ways(pair: Pair) {
-    let (near, far) = tokio::join!(pair.near.connect(&pair.far_address), pair.far.accept());
+    let url = format!("http://{}", pair.far_address);
+    let (near, far) = tokio::join!(pair.near.connect(&url), pair.far.accept());
+    let far = far.unwrap().handshake.await;
     let (mut near, mut far) = (near.unwrap(), far.unwrap());
     let data: Vec<u8> = (0..3_000_000_u32)
         .map(|number| (number % 251) as u8)
@@ -69,7 +71,9 @@ async fn bytes_arrive_in_order_both_ways(pair: Pair) {
 }
 
 async fn a_closed_connection_ends(pair: Pair) {
-    let (near, far) = tokio::join!(pair.near.connect(&pair.far_address), pair.far.accept());
+    let url = format!("http://{}", pair.far_address);
+    let (near, far) = tokio::join!(pair.near.connect(&url), pair.far.accept());
+    let far = far.unwrap().handshake.await;
     drop(near.unwrap());
     let mut byte = [0];
     let end = within(far.unwrap().reader.read(&mut byte)).await;
@@ -79,9 +83,9 @@ async fn a_closed_connection_ends(pair: Pair) {
 async fn nobody_listening_is_an_error(pair: Pair) {
     drop(pair.far);
     let address = if pair.far_address.starts_with("far") {
-        "nobody:1"
+        "http://nobody:1"
     } else {
-        "127.0.0.1:1"
+        "http://127.0.0.1:1"
     };
     assert!(within(pair.near.connect(address)).await.is_err());
 }
@@ -208,10 +212,12 @@ async fn who_asks_for_the_members_is_told_without_a_handshake() {
     let pair = tcp();
     serve(&pair);
     let url = format!("http://{}", pair.far_address);
-    let roster = ask_roster(&url, Duration::from_secs(5)).await.unwrap();
+    let roster = ask_roster(&*pair.near, &url, Duration::from_secs(5))
+        .await
+        .unwrap();
     assert_eq!((roster.cluster_id, roster.member_id), (CLUSTER, 2));
     assert_eq!(roster.removed, [13]);
-    let nobody = ask_roster("http://127.0.0.1:1", Duration::from_secs(5)).await;
+    let nobody = ask_roster(&*pair.near, "http://127.0.0.1:1", Duration::from_secs(5)).await;
     assert!(nobody.is_err());
 }
 
@@ -232,7 +238,7 @@ async fn a_peer_that_says_nothing_is_given_up() {
     let far = Arc::clone(&pair.far);
     // Greets, then reads nothing and answers nothing.
     tokio::spawn(async move {
-        let connection = far.accept().await.unwrap();
+        let connection = far.accept().await.unwrap().handshake.await.unwrap();
         let pool = EntryPool::new(Metrics::shared());
         let mut reader = FrameReader::new(connection.reader, pool);
         let mut writer = FrameWriter::new(connection.writer, Metrics::shared());

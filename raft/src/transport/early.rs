@@ -6,7 +6,6 @@
 //! is turned away; whoever dials comes again.
 
 use std::future::Future;
-use std::net::TcpListener;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,20 +13,19 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use openraft::type_config::TypeConfigExt;
 
+use super::admission::accept_each;
 use super::frame::{FrameReader, Kind, OutFrame};
 use super::handshake::Identity;
 use super::roster::{Roster, check_question};
 use super::vectored::FrameWriter;
-use super::{Connection, TcpTransport, Transport};
+use super::{Connection, Transport};
 use crate::log_store::entry_pool::EntryPool;
 use crate::metrics::Metrics;
 use crate::types::TypeConfig;
 
-/// Answers questions for the roster on `listeners` until `work` is done. The
-/// listeners stay as they are: the member accepts on them when it runs, also who
-/// came too late for an answer here.
+/// Answers questions for the roster on `transport` until `work` is done.
 pub async fn answer_during<T>(
-    listeners: &[TcpListener],
+    transport: &dyn Transport,
     cluster_id: u64,
     member_id: u64,
     work: impl Future<Output = T>,
@@ -36,33 +34,16 @@ pub async fn answer_during<T>(
         cluster_id,
         member_id,
     };
-    let copies = listeners.iter().map(TcpListener::try_clone).collect();
-    let copies: Vec<_> = match copies {
-        Ok(copies) => copies,
-        Err(error) => {
-            tracing::warn!(%error, "peers that start now have to wait for this member");
-            Vec::new()
+    let answer_all = accept_each(transport, |accepted, ticket| async move {
+        if let Ok(connection) = accepted.handshake.await {
+            // In vain if it is none of ours, or gone.
+            let _ = TypeConfig::timeout(ANSWER_MAX, answer(connection, own)).await;
         }
-    };
-    let transport = TcpTransport::new(copies);
-    match select(pin!(work), pin!(answer_all(&transport, own))).await {
+        drop(ticket);
+    });
+    match select(pin!(work), pin!(answer_all)).await {
         Either::Left((done, _)) => done,
         Either::Right((never, _)) => match never {},
-    }
-}
-
-async fn answer_all(transport: &TcpTransport, own: Identity) -> std::convert::Infallible {
-    loop {
-        match transport.accept().await {
-            Ok(connection) => {
-                // In vain if it is none of ours, or gone.
-                let _ = TypeConfig::timeout(ANSWER_MAX, answer(connection, own)).await;
-            }
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a peer connection");
-                TypeConfig::sleep(ANSWER_MAX).await;
-            }
-        }
     }
 }
 
@@ -82,13 +63,16 @@ async fn answer(connection: Connection, own: Identity) -> Option<()> {
     Some(())
 }
 
-/// One at a time, so nobody may take long.
-const ANSWER_MAX: Duration = Duration::from_millis(100);
+/// Limit of the question and its answer.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
     use super::*;
     use crate::ask_roster;
+    use crate::transport::TcpTransport;
 
     #[tokio::test]
     async fn members_that_start_together_do_not_wait_for_each_other() {
@@ -98,10 +82,11 @@ mod tests {
             |listeners: &[TcpListener]| format!("http://{}", listeners[0].local_addr().unwrap());
         let limit = Duration::from_secs(60);
         let (of_one, of_other) = (url(&one), url(&other));
+        let (one, other) = (TcpTransport::new(one), TcpTransport::new(other));
         // Who is answered first goes on to run, and answers as a member.
         let both = tokio::sync::Barrier::new(2);
         let asks = async |url| {
-            let answer = ask_roster(url, limit).await;
+            let answer = ask_roster(&one, url, limit).await;
             both.wait().await;
             answer
         };

@@ -4,14 +4,18 @@
 //! or refuses with a reason, then closes. Members of another cluster, a
 //! member id that is not ours and members known to be removed are refused.
 
+use std::sync::Arc;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::Class;
 use super::frame::{Frame, FrameReader, Kind, OutFrame};
 use super::roster::{Roster, check_question};
 use super::vectored::FrameWriter;
+use super::{Class, Connection};
 use crate::log_store::entry_codec::{CodecError, Reader, put_text};
+use crate::log_store::entry_pool::EntryPool;
+use crate::metrics::Metrics;
 
 /// Who a member is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,7 +115,7 @@ impl Refusal {
         out.freeze()
     }
 
-    fn decode(payload: Bytes) -> Result<Self, CodecError> {
+    pub(super) fn decode(payload: Bytes) -> Result<Self, CodecError> {
         let mut reader = Reader::new(payload);
         let reason = match reader.byte()? {
             2 => Reason::Cluster,
@@ -209,6 +213,24 @@ where
     Ok(hello)
 }
 
+/// Answers the first frame of an accepted connection with a refusal, so that the dialling
+/// member can log why the transport did not admit it. The caller sets the deadline.
+pub async fn refuse(connection: Connection, text: &str) {
+    let metrics = Metrics::shared();
+    let mut reader = FrameReader::new(connection.reader, EntryPool::new(Arc::clone(&metrics)));
+    if reader.next().await.is_ok() {
+        let refusal = Refusal {
+            reason: Reason::Protocol,
+            text: text.chars().take(REFUSAL_CHARS_MAX).collect(),
+        };
+        let answer = OutFrame::new(Kind::Refused, 0, refusal.encode());
+        // The dialling member may have gone.
+        let _ = FrameWriter::new(connection.writer, metrics)
+            .write(&[answer])
+            .await;
+    }
+}
+
 fn judge(payload: Bytes, own: Identity, removed: impl Fn(u64) -> bool) -> Result<Hello, Refusal> {
     let refuse = |reason, text| Err(Refusal { reason, text });
     let hello = match Hello::decode(payload) {
@@ -252,6 +274,8 @@ pub(crate) fn greeting_again(kind: u8, payload: Bytes) -> Option<Bytes> {
     }
 }
 
+/// Keeps a refusal within the payload that the dialling side accepts before the handshake.
+const REFUSAL_CHARS_MAX: usize = 1000;
 /// First bytes of every hello.
 pub(super) const MAGIC: [u8; 8] = *b"QUOINPR\x01";
 /// Version of the peer protocol.

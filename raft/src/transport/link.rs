@@ -26,7 +26,7 @@ use super::handshake::{HandshakeError, Hello, Reason, greet};
 use super::peers::Shared;
 use super::silence::{Silence, Verdict};
 use super::vectored::FrameWriter;
-use super::{Class, Connection, address_of};
+use super::{Class, Connection};
 use crate::types::TypeConfig;
 
 /// Why a request has no answer.
@@ -63,6 +63,7 @@ impl Link {
             incoming,
             pending: Mutex::new(HashMap::new()),
             failures: 0,
+            refusal: Mutex::new(None),
             is_connected: Arc::clone(&is_connected),
         };
         tokio::spawn(task.run());
@@ -213,6 +214,8 @@ struct Task {
     incoming: mpsc::Receiver<Outgoing>,
     pending: Mutex<HashMap<u64, Waiter>>,
     failures: u32,
+    /// The refusal that was logged last since the peer took a connection.
+    refusal: Mutex<Option<String>>,
     /// Set while a connection is served.
     is_connected: Arc<AtomicBool>,
 }
@@ -231,6 +234,7 @@ impl Task {
                 Ok((reader, writer)) => {
                     self.failures = 0;
                     down = None;
+                    *self.refusal.get_mut() = None;
                     self.is_connected.store(true, Ordering::Relaxed);
                     let reason = self.serve(reader, writer, first).await;
                     self.is_connected.store(false, Ordering::Relaxed);
@@ -260,7 +264,7 @@ impl Task {
         let urls = self.urls.lock().clone();
         let mut reason = format!("member {:x} has no address", self.peer);
         for url in &urls {
-            let dial = self.shared.transport.connect(address_of(url));
+            let dial = self.shared.transport.connect(url);
             let attempt = async {
                 let connection = dial.await.map_err(|e| format!("connect to {url}: {e}"))?;
                 self.greet(connection)
@@ -290,7 +294,8 @@ impl Task {
             Err(HandshakeError::Broken(error)) => Err(error),
             Err(HandshakeError::Asked) => Err("asked for the members".into()),
             Err(HandshakeError::Refused(refusal)) => {
-                if self.failures == 0 {
+                let before = self.refusal.lock().replace(refusal.text.clone());
+                if before.as_ref() != Some(&refusal.text) {
                     tracing::error!(peer = self.peer, reason = %refusal, "peer refused us");
                 }
                 if refusal.reason == Reason::Removed {

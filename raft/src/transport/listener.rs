@@ -19,11 +19,12 @@ use futures_util::FutureExt;
 use openraft::type_config::TypeConfigExt;
 use tokio::sync::{Semaphore, mpsc};
 
-use super::Connection;
+use super::admission::{Ticket, accept_each};
 use super::frame::{Frame, FrameReader, HEADER_BYTES, Kind, OutFrame};
 use super::handshake::{HandshakeError, welcome};
 use super::peers::{Shared, Timing};
 use super::vectored::FrameWriter;
+use super::{Accepted, Connection};
 use crate::types::TypeConfig;
 
 /// Where a session puts its answers; waits when full.
@@ -45,29 +46,26 @@ pub(crate) trait Session: Send {
 /// Accepts connections until the task is dropped.
 pub(crate) async fn accept_loop<S: Service>(shared: Arc<Shared>, service: S) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    loop {
-        let Ok(slot) = Arc::clone(&slots).acquire_owned().await else {
-            return;
-        };
-        match shared.transport.accept().await {
-            Ok(connection) => {
-                let (shared, service) = (Arc::clone(&shared), service.clone());
-                tokio::spawn(async move {
-                    let address = connection.address.clone();
-                    let reason = serve(&shared, service, connection).await;
-                    tracing::debug!(address, reason, "peer connection ended");
-                    drop(slot);
-                });
-            }
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a peer connection");
-                TypeConfig::sleep(ACCEPT_PAUSE).await;
-            }
+    let serve_one = |Accepted { address, handshake }, ticket| {
+        let (shared, service, slots) = (Arc::clone(&shared), service.clone(), Arc::clone(&slots));
+        async move {
+            let reason = match handshake.await {
+                Ok(connection) => serve(&shared, service, connection, ticket, &slots).await,
+                Err(error) => error.to_string(),
+            };
+            tracing::debug!(address, reason, "peer connection ended");
         }
-    }
+    };
+    match accept_each(&*shared.transport, serve_one).await {}
 }
 
-async fn serve<S: Service>(shared: &Shared, service: S, connection: Connection) -> String {
+async fn serve<S: Service>(
+    shared: &Shared,
+    service: S,
+    connection: Connection,
+    ticket: Ticket,
+    slots: &Semaphore,
+) -> String {
     let mut reader = FrameReader::new(connection.reader, shared.pool.clone());
     let mut writer = FrameWriter::new(connection.writer, Arc::clone(&shared.metrics));
     let greeting = welcome(
@@ -86,6 +84,10 @@ async fn serve<S: Service>(shared: &Shared, service: S, connection: Connection) 
         Ok(Err(HandshakeError::Broken(error))) => return error,
         Ok(Err(HandshakeError::Asked)) => return "asked for the members".into(),
         Err(_) => return "no hello in time".into(),
+    };
+    drop(ticket);
+    let Ok(_slot) = slots.try_acquire() else {
+        return "too many peer connections".into();
     };
     let (outbox, mut answers) = mpsc::channel::<OutFrame>(OUTBOX_FRAMES_MAX);
     let session = service.session(hello.from.member_id, outbox.clone());
@@ -192,11 +194,9 @@ where
 /// The slowest supported link: 256 kbit/s, at which a chunk of a snapshot takes 8 of
 /// the 10 seconds that its sender waits. A frame that comes more slowly is given up.
 const BYTES_PER_MILLISECOND_MIN: u64 = 32;
-/// Accepted connections at once: three per member and restarts, with room.
+/// Greeted connections at once: three per member and restarts, with room.
 const CONNECTIONS_MAX: usize = 256;
 /// Answers queued per connection; sessions wait above it.
 const OUTBOX_FRAMES_MAX: usize = 1024;
 /// Frames per write.
 const WRITE_FRAMES_MAX: usize = 128;
-/// Pause after a failed accept (out of file descriptors).
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::{mpsc, watch};
 
-use super::{Connection, Transport};
+use super::{Accepted, Connection, Transport, address_of};
 use crate::types::TypeConfig;
 
 /// The network; clones share it.
@@ -120,11 +120,11 @@ impl fmt::Debug for MemoryTransport {
 }
 
 impl Transport for MemoryTransport {
-    fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Connection>> {
+    fn connect(&self, url: &str) -> BoxFuture<'static, io::Result<Connection>> {
         let (network, from, to) = (
             self.network.clone(),
             self.address.clone(),
-            address.to_owned(),
+            address_of(url).to_owned(),
         );
         async move {
             network.inner.wait_open(&from, &to).await;
@@ -140,10 +140,11 @@ impl Transport for MemoryTransport {
         .boxed()
     }
 
-    fn accept(&self) -> BoxFuture<'_, io::Result<Connection>> {
+    fn accept(&self) -> BoxFuture<'_, io::Result<Accepted>> {
         async move {
             let next = self.incoming.lock().await.recv().await;
-            next.ok_or_else(|| io::ErrorKind::NotConnected.into())
+            next.map(Accepted::from)
+                .ok_or_else(|| io::ErrorKind::NotConnected.into())
         }
         .boxed()
     }

@@ -1,11 +1,12 @@
 //! Connections between members: who talks to whom over what bytes.
 //!
-//! `Transport` gives ordered byte streams (TCP, or memory with faults); all
+//! `Transport` gives ordered byte streams (the server's sockets, or memory with faults); all
 //! framing, checksums, handshakes, reconnecting and timeouts are above it, so
 //! every implementation exercises the same code. A member dials one
 //! connection per peer and `Class`, lazily; answers come back on the
 //! connection the request went out on.
 
+mod admission;
 mod early;
 pub(crate) mod frame;
 mod handshake;
@@ -26,13 +27,13 @@ use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use early::answer_during;
+pub use handshake::refuse;
 pub(crate) use handshake::{Identity, greeting_again};
 pub(crate) use link::{Link, LinkError, Stream};
 pub(crate) use listener::{Outbox, Service, Session, accept_loop};
 pub(crate) use peers::{Peers, Shared as PeersShared, Timing};
-pub(crate) use roster::ask_roster_on;
 pub use roster::{Roster, RosterError, ask_roster};
-pub use tcp::TcpTransport;
+pub use tcp::{TcpDialer, TcpTransport};
 
 /// A source of ordered, reliable byte streams between members.
 ///
@@ -40,11 +41,34 @@ pub use tcp::TcpTransport;
 /// a connection may stall for any time; `connect` and `accept` may be called
 /// at the same time and are cancel safe.
 pub trait Transport: Send + Sync + 'static {
-    /// Opens a connection to `address` (`host:port`).
-    fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Connection>>;
+    /// Opens a connection to a peer URL. A scheme that the transport cannot honour is an error.
+    fn connect(&self, url: &str) -> BoxFuture<'static, io::Result<Connection>>;
 
-    /// The next connection somebody else opened.
-    fn accept(&self) -> BoxFuture<'_, io::Result<Connection>>;
+    /// The next connection somebody else opened. Reads nothing from it.
+    fn accept(&self) -> BoxFuture<'_, io::Result<Accepted>>;
+}
+
+/// An accepted connection whose transport handshake, if it has one, is still to run.
+pub struct Accepted {
+    /// The remote address: `host:port`, or the path of a unix socket.
+    pub address: String,
+    /// Runs in the connection's own task. It has its own deadline, and logs its own failure.
+    pub handshake: BoxFuture<'static, io::Result<Connection>>,
+}
+
+impl From<Connection> for Accepted {
+    fn from(connection: Connection) -> Self {
+        Self {
+            address: connection.address.clone(),
+            handshake: Box::pin(std::future::ready(Ok(connection))),
+        }
+    }
+}
+
+impl fmt::Debug for Accepted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Accepted from {}", self.address)
+    }
 }
 
 /// The two directions of a connection.
@@ -87,8 +111,8 @@ impl Class {
     }
 }
 
-/// `host:port` of a peer url; the scheme and a path are ignored.
-pub(crate) fn address_of(url: &str) -> &str {
+/// `host:port` of a peer URL, for in-process transports, to which schemes mean nothing.
+pub fn address_of(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     rest.split('/').next().unwrap_or(rest)
 }

@@ -5,17 +5,16 @@
 //! handshake; see docs/formats/peer_wire.md. The answer is what the asked member
 //! has applied, so one that is behind may not know a new member yet: ask another.
 
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::type_config::TypeConfigExt;
 
+use super::Transport;
 use super::frame::{FrameReader, Kind, OutFrame};
-use super::handshake::{Identity, MAGIC, VERSION};
+use super::handshake::{Identity, MAGIC, Refusal, VERSION};
 use super::vectored::FrameWriter;
-use super::{TcpTransport, Transport, address_of};
 use crate::config::Member;
 use crate::log_store::entry_codec::{CodecError, Reader, put_member, take_member};
 use crate::log_store::entry_pool::EntryPool;
@@ -46,13 +45,7 @@ pub struct RosterError(String);
 ///
 /// # Errors
 /// Nobody answers there within `limit`, or not with a roster.
-pub async fn ask_roster(url: &str, limit: Duration) -> Result<Roster, RosterError> {
-    let transport = TcpTransport::new(Vec::<TcpListener>::new());
-    ask_roster_on(&transport, url, limit).await
-}
-
-/// The same on any transport.
-pub(crate) async fn ask_roster_on(
+pub async fn ask_roster(
     transport: &dyn Transport,
     url: &str,
     limit: Duration,
@@ -65,7 +58,7 @@ pub(crate) async fn ask_roster_on(
 
 async fn ask(transport: &dyn Transport, url: &str) -> Result<Roster, RosterError> {
     let failed = |error: &dyn std::fmt::Display| RosterError(error.to_string());
-    let connection = transport.connect(address_of(url)).await;
+    let connection = transport.connect(url).await;
     let connection = connection.map_err(|error| failed(&error))?;
     let metrics = Metrics::shared();
     let pool = EntryPool::new(Arc::clone(&metrics));
@@ -78,6 +71,10 @@ async fn ask(transport: &dyn Transport, url: &str) -> Result<Roster, RosterError
     let frame = reader.next().await.map_err(|error| failed(&error))?;
     match frame.kind {
         Kind::Roster => Roster::decode(frame.payload).map_err(|error| failed(&error)),
+        Kind::Refused => match Refusal::decode(frame.payload) {
+            Ok(refusal) => Err(RosterError(format!("refused: {refusal}"))),
+            Err(error) => Err(failed(&error)),
+        },
         other => Err(RosterError(format!("answered {other:?}"))),
     }
 }

@@ -1,4 +1,7 @@
 //! TCP: no delay, one socket per connection, host names resolved at connect.
+//!
+//! The server has its own transport, with TLS and unix sockets, and takes only the dialer from
+//! here. [`TcpTransport`] carries the tests and benchmarks of this package.
 
 use std::fmt;
 use std::io;
@@ -11,14 +14,36 @@ use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::resolver::Resolver;
-use super::{Connection, Transport};
+use super::{Accepted, Connection, Transport};
 
-/// Byte streams over TCP.
+/// Opens TCP connections to peers. Clones share the addresses found for host names.
+#[derive(Clone, Default)]
+pub struct TcpDialer(Resolver);
+
+impl TcpDialer {
+    /// Connects to `host:port`.
+    ///
+    /// # Errors
+    /// The host has no address, or none of them accepts.
+    pub async fn connect(&self, address: &str) -> io::Result<TcpStream> {
+        let stream = dial(self.0.addresses(address).await?).await?;
+        stream.set_nodelay(true)?;
+        Ok(stream)
+    }
+}
+
+impl fmt::Debug for TcpDialer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("TcpDialer")
+    }
+}
+
+/// Byte streams over TCP in plain text, for `http://` URLs.
 pub struct TcpTransport {
     /// Those that are not registered yet.
     bound: Mutex<Vec<StdListener>>,
     listeners: OnceLock<Vec<TcpListener>>,
-    resolver: Resolver,
+    dialer: TcpDialer,
 }
 
 impl TcpTransport {
@@ -27,7 +52,7 @@ impl TcpTransport {
         Self {
             bound: Mutex::new(listeners),
             listeners: OnceLock::new(),
-            resolver: Resolver::default(),
+            dialer: TcpDialer::default(),
         }
     }
 
@@ -56,16 +81,17 @@ impl fmt::Debug for TcpTransport {
 }
 
 impl Transport for TcpTransport {
-    fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Connection>> {
-        let (resolver, address) = (self.resolver.clone(), address.to_owned());
+    fn connect(&self, url: &str) -> BoxFuture<'static, io::Result<Connection>> {
+        let dialer = self.dialer.clone();
+        let address = url.strip_prefix("http://").map(str::to_owned);
         async move {
-            let found = resolver.addresses(&address).await?;
-            connection(dial(found).await?, address)
+            let address = address.ok_or_else(|| io::Error::other("the scheme is not http"))?;
+            Ok(connection(dialer.connect(&address).await?, address))
         }
         .boxed()
     }
 
-    fn accept(&self) -> BoxFuture<'_, io::Result<Connection>> {
+    fn accept(&self) -> BoxFuture<'_, io::Result<Accepted>> {
         async move {
             let listeners = self.listeners()?;
             if listeners.is_empty() {
@@ -73,7 +99,8 @@ impl Transport for TcpTransport {
             }
             let accepts = listeners.iter().map(|listener| listener.accept().boxed());
             let (stream, address) = select_all(accepts).await.0?;
-            connection(stream, address.to_string())
+            stream.set_nodelay(true)?;
+            Ok(connection(stream, address.to_string()).into())
         }
         .boxed()
     }
@@ -90,14 +117,13 @@ async fn dial(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     Ok(select_ok(dials).await?.0)
 }
 
-fn connection(stream: TcpStream, address: String) -> io::Result<Connection> {
-    stream.set_nodelay(true)?;
+fn connection(stream: TcpStream, address: String) -> Connection {
     let (reader, writer) = stream.into_split();
-    Ok(Connection {
+    Connection {
         reader: Box::new(reader),
         writer: Box::new(writer),
         address,
-    })
+    }
 }
 
 #[cfg(test)]

@@ -6,9 +6,11 @@
 //!
 //! Absences: no cache, no search list (names are complete), no DNSSEC.
 
+mod endpoints;
 mod exchange;
 mod resolver;
 
+pub use endpoints::{Endpoint, NoEndpoints};
 pub use resolver::{LookupError, Resolver, SERVER_VARIABLE, Service};
 
 /// The name below which the instances of a service are listed: `_service._tcp.domain`.

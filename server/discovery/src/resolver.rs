@@ -24,6 +24,8 @@ pub struct Service {
     pub target: String,
     /// TCP port.
     pub port: u16,
+    /// Share of the connections among the records of one priority.
+    pub weight: u16,
 }
 
 /// A name that was not found. Texts: those of Go's resolver, which etcd passes on.
@@ -156,6 +158,7 @@ fn read(answer: &[u8]) -> Result<Vec<Service>, String> {
             priority: record.priority,
             target: target.trim_end_matches('.').to_owned(),
             port: record.port,
+            weight: record.weight,
         });
     }
     // A target "." says that there is no such service: RFC 2782.

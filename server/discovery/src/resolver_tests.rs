@@ -57,6 +57,7 @@ fn service(priority: u16, target: &str, port: u16) -> Service {
         priority,
         target: target.to_owned(),
         port,
+        weight: 0,
     }
 }
 

@@ -1,4 +1,4 @@
-//! The initial cluster as DNS lists it: `--discovery-srv`.
+//! The initial cluster as DNS lists it (`--discovery-srv`), or as a `registry` does.
 //!
 //! Two services are asked for and their answers put together: members that speak
 //! TLS, and those that do not. Whoever has one of this member's own addresses is this
@@ -6,12 +6,13 @@
 //! texts are etcd's. Source: etcd 3.7.
 
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     net::{SocketAddr, ToSocketAddrs},
 };
 
 use quoin_discovery::{LookupError, Resolver, Service, service_name, with_suffix};
 
+use super::registry::{self, RegistryError};
 use crate::config::{InitialMember, ServerConfig, Url};
 
 /// Why DNS does not tell the initial cluster.
@@ -27,6 +28,14 @@ pub enum DiscoveryError {
         /// `--name`.
         name: String,
     },
+    /// This member is listed with another scheme than it advertises.
+    #[error("bootstrap at {listed} from DNS has scheme mismatch with expected peer {advertised}")]
+    Scheme {
+        /// The URL that the record makes.
+        listed: String,
+        /// `--initial-advertise-peer-urls`.
+        advertised: String,
+    },
     /// A record does not make a URL.
     #[error("SRV record {target}:{port}: {reason}")]
     Target {
@@ -37,28 +46,26 @@ pub enum DiscoveryError {
         /// What is wrong with it.
         reason: String,
     },
-    /// Members that speak TLS.
-    #[error(
-        "{service} lists members that speak TLS, which is not supported by quoin yet: list them \
-         below {instead}"
-    )]
-    Tls {
-        /// The service found.
-        service: String,
-        /// The one without TLS.
-        instead: String,
-    },
+    /// The registry of v3 discovery refuses.
+    #[error(transparent)]
+    Registry(#[from] RegistryError),
     /// The lookup itself broke off.
     #[error("the lookup did not end: {0}")]
     Aborted(String),
 }
 
-/// The configuration with the initial cluster that DNS lists.
+/// The configuration with the initial cluster that DNS or the registry lists.
 ///
 /// # Errors
 /// See [`DiscoveryError`].
 pub(super) async fn discover(config: &ServerConfig) -> Result<ServerConfig, DiscoveryError> {
-    let config = config.clone();
+    let mut config = config.clone();
+    if let Some(settings) = &config.registry {
+        config.initial_cluster = registry::join(&config, settings).await?;
+        let cluster = config.initial_cluster_text();
+        tracing::info!(cluster, "discovery joined cluster successfully");
+        return Ok(config);
+    }
     let lookup = move || discover_with(&Resolver::system(), config);
     let joined = tokio::task::spawn_blocking(lookup).await;
     joined.map_err(|error| DiscoveryError::Aborted(error.to_string()))?
@@ -71,16 +78,13 @@ fn discover_with(
     let (domain, suffix) = (&config.discovery_srv, &config.discovery_srv_name);
     let secure = ask(resolver, SECURE, suffix, domain);
     let plain = ask(resolver, PLAIN, suffix, domain);
-    if secure.is_ok() {
-        return Err(DiscoveryError::Tls {
-            service: service_name(SECURE, suffix, domain),
-            instead: service_name(PLAIN, suffix, domain),
-        });
-    }
-    let services = match (secure, plain) {
-        (_, Ok(services)) => services,
+    let services: Vec<(&str, Service)> = match (secure, plain) {
         (Err(one), Err(other)) => return Err(DiscoveryError::NotFound(vec![one, other])),
-        (Ok(_), Err(other)) => return Err(DiscoveryError::NotFound(vec![other])),
+        (secure, plain) => {
+            let secure = secure.into_iter().flatten().map(|found| ("https", found));
+            let plain = plain.into_iter().flatten().map(|found| ("http", found));
+            secure.chain(plain).collect()
+        }
     };
     config.initial_cluster = members(&config, &services)?;
     tracing::info!(
@@ -107,24 +111,35 @@ fn ask(
 /// One member per record, this one under its own name.
 fn members(
     config: &ServerConfig,
-    services: &[Service],
+    services: &[(&str, Service)],
 ) -> Result<Vec<InitialMember>, DiscoveryError> {
     let advertised = config.advertise_peer_urls.iter();
-    let own: BTreeSet<SocketAddr> = advertised
-        .flat_map(|url| addresses(url.host(), url.port()))
-        .collect();
-    let mut own_urls = Vec::new();
+    let mut own: BTreeMap<SocketAddr, Vec<&Url>> = BTreeMap::new();
+    for url in advertised {
+        for address in addresses(url.host(), url.port()) {
+            own.entry(address).or_default().push(url);
+        }
+    }
+    let (mut own_urls, mut mismatch) = (Vec::new(), None);
     let mut members = Vec::new();
-    for service in services {
+    for (scheme, service) in services {
         let (target, port) = (service.target.as_str(), service.port);
-        let url = Url::parse(&format!("http://{target}:{port}"));
+        let url = Url::parse(&format!("{scheme}://{target}:{port}"));
         let url = url.map_err(|error| DiscoveryError::Target {
             target: target.to_owned(),
             port,
             reason: error.to_string(),
         })?;
         // A name that is not known yet may be that of a member that is not up yet.
-        if addresses(target, port).any(|address| own.contains(&address)) {
+        if let Some(advertised) = addresses(target, port).find_map(|address| own.get(&address)) {
+            if advertised.iter().all(|own| own.scheme() != url.scheme()) {
+                let advertised: Vec<&str> = advertised.iter().map(|own| own.as_str()).collect();
+                mismatch = Some(DiscoveryError::Scheme {
+                    listed: url.to_string(),
+                    advertised: advertised.join(","),
+                });
+                continue;
+            }
             own_urls.push(url);
         } else {
             members.push(InitialMember {
@@ -134,9 +149,8 @@ fn members(
         }
     }
     if own_urls.is_empty() {
-        return Err(DiscoveryError::NotListed {
-            name: config.name.clone(),
-        });
+        let name = config.name.clone();
+        return Err(mismatch.unwrap_or(DiscoveryError::NotListed { name }));
     }
     if let Some(other) = members.iter_mut().find(|other| other.name == config.name) {
         // A member that is called like the number of another one.

@@ -13,13 +13,17 @@ fn config(name: &str) -> ServerConfig {
     load(&arguments, &[]).unwrap().config
 }
 
-fn services(targets: &[(&str, u16)]) -> Vec<Service> {
+fn services(targets: &[(&str, u16)]) -> Vec<(&'static str, Service)> {
     let service = |(target, port): &(&str, u16)| Service {
         priority: 0,
         target: (*target).to_owned(),
         port: *port,
+        weight: 0,
     };
-    targets.iter().map(service).collect()
+    targets
+        .iter()
+        .map(|target| ("http", service(target)))
+        .collect()
 }
 
 fn text(name: &str, targets: &[(&str, u16)]) -> Result<String, String> {

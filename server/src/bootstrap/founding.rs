@@ -6,21 +6,21 @@
 //! before anything is stored: if one lists it under a published name, it has run
 //! before. Peers that do not answer prevent nothing. Source: etcd 3.7.
 
-use std::{net::TcpListener, time::Duration};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use quoin_raft::Roster;
 
-use crate::config::ServerConfig;
+use crate::{config::ServerConfig, peer::PeerNetwork};
 
 /// How long a peer may take to answer. Source: etcd 3.7.
 const ASK_MAX: Duration = Duration::from_secs(1);
 
-/// Whether a peer says that this member has run before. `listeners` answer
+/// Whether a peer says that this member has run before. The peer port answers
 /// meanwhile: the peers may be asking the same.
 pub(super) async fn has_run_before(
     config: &ServerConfig,
-    listeners: &[TcpListener],
+    network: &PeerNetwork,
     cluster_id: u64,
     member_id: u64,
 ) -> bool {
@@ -28,9 +28,12 @@ pub(super) async fn has_run_before(
     if urls.is_empty() {
         return false;
     }
-    let questions = urls.iter().map(|url| quoin_raft::ask_roster(url, ASK_MAX));
+    let transport = network.transport();
+    let questions = urls
+        .iter()
+        .map(|url| quoin_raft::ask_roster(&transport, url, ASK_MAX));
     let asked = join_all(questions);
-    let answers = quoin_raft::answer_during(listeners, cluster_id, member_id, asked).await;
+    let answers = quoin_raft::answer_during(&transport, cluster_id, member_id, asked).await;
     answers
         .iter()
         .flatten()

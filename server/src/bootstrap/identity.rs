@@ -6,7 +6,7 @@
 //! the flags say: as with etcd, `--initial-cluster` and its companions count on
 //! first boot only.
 
-use std::{fs, io, net::TcpListener, path::Path};
+use std::{fs, io, path::Path};
 
 use quoin_failpoint::failpoint;
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,7 @@ use super::{
 use crate::{
     base::atomic_file,
     config::{ClusterState, ServerConfig},
+    peer::PeerNetwork,
 };
 
 /// Name of the file below the member directory.
@@ -112,17 +113,17 @@ pub enum IdentityError {
 
 impl Identity {
     /// Reads the identity below `config.member_directory()`, or finds it out and
-    /// stores it on first boot. `listeners` are this member's for its peers.
+    /// stores it on first boot.
     pub(super) async fn open(
         config: &ServerConfig,
-        listeners: &[TcpListener],
+        network: &PeerNetwork,
     ) -> Result<Self, IdentityError> {
         let path = config.member_directory().join(FILE_NAME);
         let stored = read(&path)?;
         // Without a log there is still a first membership to write.
         let is_first_boot = stored.is_none() || !has_log(&config.wal_directory);
         let discovered;
-        let config = if is_first_boot && !config.discovery_srv.is_empty() {
+        let config = if is_first_boot && config.discovers() {
             discovered = discovery::discover(config).await?;
             &discovered
         } else {
@@ -132,7 +133,7 @@ impl Identity {
             let (cluster_id, member_id) = (ids.cluster_id, ids.member_id);
             // The file may have outlived the log, and the state be too young to tell.
             if is_first_boot
-                && founding::has_run_before(config, listeners, cluster_id, member_id).await
+                && founding::has_run_before(config, network, cluster_id, member_id).await
             {
                 let path = config.wal_directory.display().to_string();
                 return Err(IdentityError::LogMissing { path, member_id });
@@ -143,8 +144,8 @@ impl Identity {
             .check_first_boot()
             .map_err(IdentityError::FirstBoot)?;
         let ids = match config.initial_cluster_state {
-            ClusterState::New => founded(config, listeners).await?,
-            ClusterState::Existing => joined(config).await?,
+            ClusterState::New => founded(config, network).await?,
+            ClusterState::Existing => joined(config, network).await?,
         };
         failpoint!("bootstrap-identity-before-write", |text| Err(failed(
             &path,
@@ -161,7 +162,7 @@ impl Identity {
         &mut self,
         config: &ServerConfig,
     ) -> Result<(), IdentityError> {
-        if !self.members.is_empty() || config.discovery_srv.is_empty() {
+        if !self.members.is_empty() || !config.discovers() {
             return Ok(());
         }
         let stored = Ids::read(&config.member_directory())?;
@@ -219,10 +220,10 @@ impl Ids {
 }
 
 /// The ids of a member of a new cluster, unless it has run before.
-async fn founded(config: &ServerConfig, listeners: &[TcpListener]) -> Result<Ids, IdentityError> {
+async fn founded(config: &ServerConfig, network: &PeerNetwork) -> Result<Ids, IdentityError> {
     let ids = found(config)?;
     let (cluster_id, member_id) = (ids.cluster_id, ids.member_id);
-    if founding::has_run_before(config, listeners, cluster_id, member_id).await {
+    if founding::has_run_before(config, network, cluster_id, member_id).await {
         return Err(IdentityError::Bootstrapped { member_id });
     }
     Ok(ids)
@@ -243,11 +244,11 @@ fn found(config: &ServerConfig) -> Result<Ids, IdentityError> {
 }
 
 /// The ids of a member of a running cluster.
-async fn joined(config: &ServerConfig) -> Result<Ids, IdentityError> {
+async fn joined(config: &ServerConfig, network: &PeerNetwork) -> Result<Ids, IdentityError> {
     let Joined {
         cluster_id,
         member_id,
-    } = join::join(config).await?;
+    } = join::join(config, &network.transport()).await?;
     Ok(Ids {
         cluster_id,
         member_id,

@@ -7,6 +7,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use quoin_raft::transport::Transport;
 use quoin_raft::{Roster, RosterError};
 
 use crate::config::ServerConfig;
@@ -81,7 +82,10 @@ pub(super) struct Joined {
 ///
 /// # Errors
 /// See [`JoinError`].
-pub(super) async fn join(config: &ServerConfig) -> Result<Joined, JoinError> {
+pub(super) async fn join(
+    config: &ServerConfig,
+    transport: &dyn Transport,
+) -> Result<Joined, JoinError> {
     let own: BTreeSet<&str> = config
         .advertise_peer_urls
         .iter()
@@ -95,7 +99,7 @@ pub(super) async fn join(config: &ServerConfig) -> Result<Joined, JoinError> {
         .collect();
     let mut answers = Vec::new();
     for url in &urls {
-        answers.push((*url, quoin_raft::ask_roster(url, ASK_MAX).await));
+        answers.push((*url, quoin_raft::ask_roster(transport, url, ASK_MAX).await));
         if let Some(decided) = decide(config, &answers) {
             return decided;
         }

@@ -41,7 +41,7 @@ pub(super) fn check(
 
 /// The members as the checkpoint has them, with published names; before the first
 /// checkpoint, those of the initial cluster.
-fn members(identity: &Identity, stores: &Stores) -> Vec<Member> {
+pub(super) fn members(identity: &Identity, stores: &Stores) -> Vec<Member> {
     let membership = stores.backend.recovered().membership;
     let known = membership.and_then(|encoded| Quorums::decode(&encoded).ok());
     let Some(known) = known else {

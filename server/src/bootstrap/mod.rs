@@ -18,6 +18,7 @@ mod log_mark;
 mod metrics;
 mod mixed_up;
 mod probe;
+mod registry;
 mod server;
 mod simulated;
 mod start_error;

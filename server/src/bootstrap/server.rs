@@ -32,6 +32,7 @@ use crate::{
     gateway::Gateway,
     listener::{self, Bound, BoundListeners, Options, Serving},
     ops::{self, Endpoints, HttpHandler},
+    peer::{self, PeerNetwork},
     service::{Context, Router},
     telemetry::metrics::Metrics,
     watch::Hub,
@@ -73,11 +74,16 @@ pub enum MemberEnd {
 /// # Errors
 /// See [`StartError`]; nothing is left running.
 pub async fn start(config: Arc<ServerConfig>, metrics: Arc<Metrics>) -> Result<Server, StartError> {
-    let listeners = listener::bind_all(&config)?;
+    let BoundListeners {
+        peer,
+        client,
+        metrics: metrics_listeners,
+    } = listener::bind_all(&config)?;
     check_finished(&config)?;
     let tls = Tls::load(&config)?;
+    let network = PeerNetwork::new(peer, tls.peer(&[]));
     create_directories(&config)?;
-    let mut identity = Identity::open(&config, &listeners.peer).await?;
+    let mut identity = Identity::open(&config, &network).await?;
     let log_store = LogStore::open(&raft_config(&config, &identity))?;
     adopt_log(&config.wal_directory);
     if log_store.is_new() {
@@ -103,14 +109,15 @@ pub async fn start(config: Arc<ServerConfig>, metrics: Arc<Metrics>) -> Result<S
         raft_config.refused_members = forced::leave_alone(&identity, &log_store, &stores)?;
     }
     let plan = Plan::new(&config, &identity, &stores, Arc::clone(&metrics));
-    let BoundListeners {
-        peer,
-        client,
-        metrics: metrics_listeners,
-    } = listeners;
     let handler = Arc::new(plan.leader_calls.clone());
     let applier = plan.applier(&stores);
-    let node = Node::start(raft_config, log_store, applier, peer, handler).await?;
+    let transport = Arc::new(network.transport());
+    let node = Node::start_on(raft_config, log_store, applier, transport, handler).await?;
+    peer::warn_of_unserved_tls(
+        &config,
+        identity.member_id,
+        &mixed_up::members(&identity, &stores),
+    );
     let core = plan.assemble(&config, &stores, &node);
     let server = assemble(&config, &identity, core, &metrics, client, &tls);
     server.serve_metrics(metrics_listeners)?;

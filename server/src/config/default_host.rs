@@ -78,6 +78,7 @@ fn is_alone(values: &Values) -> bool {
     values.text("name") == DEFAULT_NAME
         && !values.is_set("initial-cluster")
         && values.text("discovery-srv").is_empty()
+        && values.text("discovery-endpoints").is_empty()
 }
 
 const PEER_URLS: &str = "initial-advertise-peer-urls";

@@ -49,6 +49,7 @@ pub(crate) fn apply(
         values.set(flag, value).map_err(|reason| {
             EnvironmentError::Refused(format!("invalid value \"{value}\" for {name}: {reason}"))
         })?;
+        let value = &super::registry::shown_value(flag.name, value);
         notices.push(Notice::info(
             "recognized and used environment variable",
             &[("variable-name", name), ("variable-value", value)],

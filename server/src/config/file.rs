@@ -28,20 +28,14 @@ fn parse(text: &str) -> Result<Values, String> {
         Value::Null => return Ok(values),
         _ => return Err("error unmarshaling JSON: the file is not a map of settings".to_owned()),
     };
-    let discovery = map.get("discovery-config");
-    let is_given = |pointer| {
-        let value = discovery.and_then(|discovery| discovery.pointer(pointer));
-        value.is_some_and(|value| !value.is_null())
-    };
-    if is_given("/token") || is_given("/client/endpoints") {
-        // Ignored, each member would found a cluster of its own.
-        return Err(
-            "discovery-config is not supported by quoin: use initial-cluster, or \
-                    discovery-srv"
-                .to_owned(),
-        );
-    }
     apply(&map, "", &mut values)?;
+    let discovery = map.get("discovery-config").unwrap_or(&Value::Null);
+    for (flag, value) in super::registry::file_settings(discovery) {
+        if let Some(text) = flag_text(flag.kind, flag.name, value)? {
+            let set = values.set(flag, &text);
+            set.map_err(|reason| format!("invalid value for {}: {reason}", flag.name))?;
+        }
+    }
     for (section, prefix) in [
         ("client-transport-security", ""),
         ("peer-transport-security", "peer-"),

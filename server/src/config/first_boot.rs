@@ -21,6 +21,11 @@ pub struct BootstrapMember {
 }
 
 impl ServerConfig {
+    /// Whether DNS or a registry lists the initial cluster, in place of `--initial-cluster`.
+    pub fn discovers(&self) -> bool {
+        !self.discovery_srv.is_empty() || self.registry.is_some()
+    }
+
     /// The initial members with their ids, and the cluster's id.
     pub fn bootstrap_members(&self) -> (Vec<BootstrapMember>, u64) {
         let members: Vec<BootstrapMember> = self

@@ -24,6 +24,12 @@ pub fn usage_text() -> &'static str {
 
   quoin local
     Start a cluster of several members on this machine to try things out.
+
+  quoin gateway start
+    Forward TCP connections from one address to the members of a cluster.
+
+  quoin grpc-proxy
+    Show how to run etcd's gRPC proxy in front of quoin.
 "
 }
 

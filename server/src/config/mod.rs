@@ -18,6 +18,7 @@ mod go_values;
 mod help;
 mod identity;
 mod load;
+mod registry;
 mod resolve;
 mod resolved;
 mod table;
@@ -30,9 +31,11 @@ pub use describe::start_line;
 pub use feature_gates::{FeatureGate, FeatureGates, Stage};
 pub use first_boot::BootstrapMember;
 pub use go_values::format_duration;
+pub(crate) use go_values::parse_duration;
 pub use help::{help_text, usage_text, version_text};
 pub use identity::{cluster_id, member_id};
 pub use load::{LoadError, Loaded, Notice, NoticeLevel, load};
+pub use registry::{RegistryConfig, RegistryLogin, shown_arguments};
 pub use resolved::{
     AutoCompaction, BackendConfig, ClusterState, CorsOrigins, Engine, InitialMember, Keepalive,
     LogFormat, LogLevel, LogOutput, LogsConfig, Quota, ServerConfig,

@@ -54,6 +54,11 @@ pub(super) fn resolve(
         .then(|| values.duration("compact-hash-check-time"));
     let auto_compaction = auto_compaction(values)?;
     let initial_cluster = initial_cluster(values)?;
+    let registry = super::registry::resolve(values)?;
+    let token = registry.as_ref().map(|registry| registry.token.as_str());
+    let token = token
+        .unwrap_or(values.text("initial-cluster-token"))
+        .to_owned();
     let name = values.text("name").to_owned();
     let (data_directory, wal_directory) = directories(values, &name, notices);
     let listen_client_urls = values.urls("listen-client-urls");
@@ -78,7 +83,8 @@ pub(super) fn resolve(
             "existing" => ClusterState::Existing,
             _ => ClusterState::New,
         },
-        initial_cluster_token: values.text("initial-cluster-token").to_owned(),
+        initial_cluster_token: token,
+        registry,
         heartbeat_interval,
         election_timeout,
         initial_election_tick_advance: values.bool("initial-election-tick-advance"),
@@ -297,8 +303,13 @@ const SEVERAL_SOURCES: &str = "multiple discovery or bootstrap flags are set. Ch
 fn initial_cluster(values: &Values) -> Result<Vec<InitialMember>, Refusal> {
     let name = values.text("name");
     let advertised = values.text("initial-advertise-peer-urls");
-    if !values.text("discovery-srv").is_empty() {
-        if !values.text("initial-cluster").is_empty() {
+    let is_given = |name: &&str| !values.text(name).is_empty();
+    let sources = ["discovery-srv", "discovery-endpoints"]
+        .into_iter()
+        .filter(is_given)
+        .count();
+    if sources > 0 {
+        if sources > 1 || is_given(&"initial-cluster") {
             return Err(SEVERAL_SOURCES.to_owned().into());
         }
         return Ok(Vec::new());

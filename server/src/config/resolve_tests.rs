@@ -126,8 +126,8 @@ fn refusals_have_etcds_texts() {
 #[test]
 fn an_absent_feature_is_refused_by_name_but_its_default_is_not() {
     for arguments in [
-        "--discovery-token=x",
         "--feature-gates=SetMemberLocalAddr=true",
+        "--log-outputs=systemd/journal",
     ] {
         let text = refusal(&[arguments]);
         assert!(text.ends_with("is not supported by quoin yet"), "{text}");

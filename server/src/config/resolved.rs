@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::feature_gates::FeatureGates;
+use super::registry::RegistryConfig;
 use super::tls::TlsConfig;
 use super::url::Url;
 
@@ -43,6 +44,8 @@ pub struct ServerConfig {
     pub discovery_srv: String,
     /// Suffix of the services below that domain; may be empty.
     pub discovery_srv_name: String,
+    /// The registry of v3 discovery; with one, `initial_cluster` is empty here too.
+    pub registry: Option<RegistryConfig>,
     /// Whether a first boot creates a cluster or joins one.
     pub initial_cluster_state: ClusterState,
     /// Mixed into member and cluster ids on first boot.

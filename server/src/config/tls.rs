@@ -63,6 +63,11 @@ pub(super) fn resolve(values: &Values, notices: &mut Vec<Notice>) -> Result<TlsC
     peer.settings.check_client_address = !values.bool("peer-skip-client-san-verification");
     // Each member signs its own certificate, so none can verify another.
     peer.settings.skip_verify = peer.auto;
+    // DNS can name any host, and a public CA would vouch for it: expect the domain instead.
+    let domain = values.text("discovery-srv");
+    if !domain.is_empty() && peer.settings.trusted_ca.is_none() {
+        peer.settings.server_name = Some(domain.to_owned());
+    }
     let client = endpoint(values, &CLIENT, &common, notices)?;
     let first_tls = |flag: &&str| values.urls(flag).into_iter().find(Url::is_tls);
     if let Some(url) = PEER.listeners.iter().find_map(first_tls)

@@ -36,15 +36,15 @@ pub struct Bound {
     pub url: Url,
     /// What it is for.
     pub traffic: Traffic,
-    pub(super) socket: Socket,
+    pub(crate) socket: Socket,
     /// One of its URLs is `http` or `unix`.
-    pub(super) serves_plain: bool,
+    pub(crate) serves_plain: bool,
     /// One of its URLs is `https` or `unixs`.
-    pub(super) serves_tls: bool,
+    pub(crate) serves_tls: bool,
 }
 
 #[derive(Debug)]
-pub(super) enum Socket {
+pub(crate) enum Socket {
     Tcp(TcpListener),
     /// The file is removed when the listener goes.
     Unix(UnixListener, SocketFile),
@@ -53,8 +53,8 @@ pub(super) enum Socket {
 /// All sockets of a member.
 #[derive(Debug)]
 pub struct BoundListeners {
-    /// For other members; non-blocking.
-    pub peer: Vec<TcpListener>,
+    /// For other members.
+    pub peer: Vec<Bound>,
     /// For clients.
     pub client: Vec<Bound>,
     /// For metrics and health only.
@@ -73,9 +73,6 @@ pub enum BindError {
         #[source]
         source: io::Error,
     },
-    /// Peers speak TCP only.
-    #[error("listen peer url {0}: unix sockets are not supported between quoin members")]
-    PeerOverUnix(String),
 }
 
 /// Binds every listen URL of the configuration.
@@ -83,13 +80,8 @@ pub enum BindError {
 /// # Errors
 /// The first that cannot be bound; those before it are closed again.
 pub fn bind_all(config: &ServerConfig) -> Result<BoundListeners, BindError> {
-    let mut peer = Vec::new();
-    for url in &config.listen_peer_urls {
-        if url.socket_path().is_some() {
-            return Err(BindError::PeerOverUnix(url.to_string()));
-        }
-        peer.push(bind_tcp(url)?);
-    }
+    // The peer transport serves these, and does not look at `traffic`.
+    let peer = bind_urls(&config.listen_peer_urls, Traffic::Grpc)?;
     let shared = config.listen_client_http_urls.is_empty();
     let grpc = if shared {
         Traffic::GrpcAndHttp
@@ -140,7 +132,7 @@ impl Bound {
 
 /// A socket file, removed on drop.
 #[derive(Debug)]
-pub(super) struct SocketFile(PathBuf);
+pub(crate) struct SocketFile(PathBuf);
 
 impl Drop for SocketFile {
     fn drop(&mut self) {

@@ -14,6 +14,7 @@ mod serving;
 mod streams;
 mod turn;
 
+pub(crate) use bind::Socket;
 pub use bind::{BindError, Bound, BoundListeners, Traffic, bind_all};
 pub use serving::{Options, Serving};
 

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use quoin_raft::transport::{Connection, Transport};
+use quoin_raft::transport::{Accepted, Connection, Transport, address_of};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
 
@@ -323,8 +323,8 @@ pub(super) struct Access {
 }
 
 impl Transport for Access {
-    fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Connection>> {
-        let to = address
+    fn connect(&self, url: &str) -> BoxFuture<'static, io::Result<Connection>> {
+        let to = address_of(url)
             .strip_prefix('m')
             .and_then(|rest| rest.split(':').next());
         let to = to.and_then(|id| id.parse().ok()).unwrap_or(0);
@@ -345,10 +345,10 @@ impl Transport for Access {
         .boxed()
     }
 
-    fn accept(&self) -> BoxFuture<'_, io::Result<Connection>> {
+    fn accept(&self) -> BoxFuture<'_, io::Result<Accepted>> {
         async move {
             let next = self.incoming.lock().await.recv().await;
-            next.ok_or_else(|| io::ErrorKind::NotConnected.into())
+            next.map(Accepted::from).ok_or_else(|| io::ErrorKind::NotConnected.into())
         }
         .boxed()
     }

@@ -1,7 +1,7 @@
 //! Flags of membership, bootstrap and compaction.
 
 use super::Kind::{Bool, Duration, QuotedWord, Signed, Text, Urls, Word};
-use super::{Flag, absent, honoured, ineffective};
+use super::{Flag, honoured, ineffective};
 
 pub(super) const CLUSTERING: &[Flag] = &[
     honoured(
@@ -90,54 +90,74 @@ pub(super) const CLUSTERING: &[Flag] = &[
 ];
 
 pub(super) const DISCOVERY: &[Flag] = &[
-    absent("discovery-token", Text, "", "Token of a discovery service."),
-    absent(
+    honoured(
+        "discovery-token",
+        Text,
+        "",
+        "Name of the new cluster in the registry of v3 discovery.",
+    ),
+    honoured(
         "discovery-endpoints",
         Text,
         "",
-        "Endpoints of a discovery service.",
+        "Client addresses of that registry: an etcd or quoin cluster.",
     ),
-    ineffective(
+    honoured(
         "discovery-dial-timeout",
         Duration,
         "2s",
-        "See discovery-endpoints.",
+        "Limit of connecting to the registry; 0 is none.",
     ),
-    ineffective(
+    honoured(
         "discovery-request-timeout",
         Duration,
         "5s",
-        "See discovery-endpoints.",
+        "Limit of one request to the registry; 0 is none.",
     ),
-    ineffective(
+    honoured(
         "discovery-keepalive-time",
         Duration,
         "2s",
-        "See discovery-endpoints.",
+        "Interval of pings to the registry, at least 10s; 0 sends none.",
     ),
-    ineffective(
+    honoured(
         "discovery-keepalive-timeout",
         Duration,
         "6s",
-        "See discovery-endpoints.",
+        "Time that the registry has to answer a ping.",
     ),
-    ineffective(
+    honoured(
         "discovery-insecure-transport",
         Bool,
         "true",
-        "See discovery-endpoints.",
+        "False uses TLS for endpoints without a scheme.",
     ),
-    ineffective(
+    honoured(
         "discovery-insecure-skip-tls-verify",
         Bool,
         "false",
-        "See discovery-endpoints.",
+        "Do not verify the registry's certificate.",
     ),
-    absent("discovery-cert", Text, "", "See discovery-endpoints."),
-    absent("discovery-key", Text, "", "See discovery-endpoints."),
-    absent("discovery-cacert", Text, "", "See discovery-endpoints."),
-    absent("discovery-user", Text, "", "See discovery-endpoints."),
-    absent("discovery-password", Text, "", "See discovery-endpoints."),
+    honoured(
+        "discovery-cert",
+        Text,
+        "",
+        "Client certificate for the registry.",
+    ),
+    honoured("discovery-key", Text, "", "Key of that certificate."),
+    honoured(
+        "discovery-cacert",
+        Text,
+        "",
+        "CA bundle that verifies the registry.",
+    ),
+    honoured(
+        "discovery-user",
+        Text,
+        "",
+        "user[:password] at the registry.",
+    ),
+    honoured("discovery-password", Text, "", "Password of that user."),
     ineffective(
         "discovery-fallback",
         Word(&["exit", "proxy"]),

@@ -14,7 +14,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use quoin_raft::storage::MemoryStorage;
-use quoin_raft::transport::{Connection, Transport};
+use quoin_raft::transport::{Accepted, Connection, Transport};
 use quoin_raft::{
     Applied, Blocking, Committed, Config, LeaderHandler, LogStore, Member, Node, Payload,
     Placement, Pump, SnapshotSink, SnapshotSource, StateMachine, StateMachineError, StopReason,
@@ -195,7 +195,7 @@ struct PeersOf {
 }
 
 impl Transport for PeersOf {
-    fn connect(&self, _address: &str) -> BoxFuture<'static, io::Result<Connection>> {
+    fn connect(&self, _url: &str) -> BoxFuture<'static, io::Result<Connection>> {
         let answers = self.answers.clone();
         async move {
             if answers.0.lock().is_empty() {
@@ -208,10 +208,10 @@ impl Transport for PeersOf {
         .boxed()
     }
 
-    fn accept(&self) -> BoxFuture<'_, io::Result<Connection>> {
+    fn accept(&self) -> BoxFuture<'_, io::Result<Accepted>> {
         async {
             match self.incoming.lock().await.recv().await {
-                Some(connection) => Ok(connection),
+                Some(connection) => Ok(connection.into()),
                 None => std::future::pending().await,
             }
         }

@@ -1,0 +1,128 @@
+//! Dials a peer URL as its scheme says, and logs TLS failures at a bounded rate.
+//!
+//! In TLS 1.3 a peer refuses this member's certificate only after the handshake. So a dial counts
+//! as successful once the peer's first bytes have been read.
+
+use std::collections::HashMap;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quoin_raft::transport::{Connection, TcpDialer};
+use quoin_tls::{Cause, Connector, HandshakeError};
+use tokio::io::{AsyncRead, ReadBuf};
+
+use super::schemes::PLAIN_PEER_ADVICE;
+use super::stream;
+use crate::config::Url;
+
+/// Opens connections to peers. Clones share the log's rate limit.
+#[derive(Clone)]
+pub(super) struct Dialer {
+    tcp: TcpDialer,
+    tls: Connector,
+    failures: FailureLog,
+}
+
+impl Dialer {
+    pub(super) fn new(tls: Connector) -> Self {
+        Self {
+            tcp: TcpDialer::default(),
+            tls,
+            failures: FailureLog::default(),
+        }
+    }
+
+    pub(super) async fn dial(self, url: String) -> io::Result<Connection> {
+        let parsed = Url::parse(&url).map_err(io::Error::other)?;
+        let socket = stream::connect(&self.tcp, &parsed).await?;
+        let address = parsed.address().to_owned();
+        if !parsed.is_tls() {
+            return Ok(stream::plain(socket, Vec::new(), address));
+        }
+        let name = stream::server_name(&parsed);
+        let secured = self.tls.connect(name, stream::buffered(socket)).await;
+        let secured = secured.inspect_err(|error| {
+            let may_be_plain = matches!(error.cause, Cause::Closed | Cause::PlainText);
+            self.failures
+                .report(&url, error, may_be_plain.then_some(PLAIN_PEER_ADVICE));
+        })?;
+        let mut connection = stream::secure(secured, address);
+        connection.reader = Box::new(FirstRead {
+            inner: connection.reader,
+            pending: Some((self.failures, url)),
+        });
+        Ok(connection)
+    }
+}
+
+/// Reports the outcome of a connection's first read to the log.
+struct FirstRead {
+    inner: Box<dyn AsyncRead + Send + Unpin>,
+    pending: Option<(FailureLog, String)>,
+}
+
+impl AsyncRead for FirstRead {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let result = ready!(Pin::new(&mut self.inner).poll_read(context, buffer));
+        if let Some((log, url)) = self.pending.take() {
+            let alert = result
+                .as_ref()
+                .err()
+                .and_then(|error| HandshakeError::find(error));
+            match alert {
+                Some(alert) => log.report(&url, alert, None),
+                None if buffer.filled().len() > before => log.clear(&url),
+                None => log.report(&url, &HandshakeError::new(Cause::Closed, CLOSED_TEXT), None),
+            }
+        }
+        Poll::Ready(result)
+    }
+}
+
+/// The peer URLs whose TLS dials fail at present.
+#[derive(Clone, Default)]
+struct FailureLog(Arc<Mutex<HashMap<String, Failing>>>);
+
+struct Failing {
+    since: Instant,
+    logged_at: Option<Instant>,
+}
+
+impl FailureLog {
+    fn report(&self, url: &str, error: &HandshakeError, advice: Option<&str>) {
+        let now = Instant::now();
+        let mut urls = self.0.lock();
+        let failing = urls.entry(url.to_owned()).or_insert(Failing {
+            since: now,
+            logged_at: None,
+        });
+        let may_pass = error.cause == Cause::Closed && now - failing.since < CLOSED_GRACE;
+        if may_pass || failing.logged_at.is_some_and(|at| now - at < LOG_INTERVAL) {
+            return;
+        }
+        failing.logged_at = Some(now);
+        drop(urls);
+        tracing::warn!("remote-peer-url" = url, %error, advice, "TLS handshake with peer failed");
+    }
+
+    fn clear(&self, url: &str) {
+        self.0.lock().remove(url);
+    }
+}
+
+const CLOSED_TEXT: &str = "the peer closed the connection after the handshake; it does so when \
+                           this member's certificate does not cover the address it dials from, \
+                           and its log then says so";
+/// A peer that starts or stops also closes connections; that is not logged for this long.
+const CLOSED_GRACE: Duration = Duration::from_secs(2);
+/// One line per peer URL in this time.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
