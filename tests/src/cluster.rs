@@ -26,6 +26,7 @@ pub use crate::options::Options;
 use crate::{
     Error, Result, binaries,
     interpose::{self, Control, Recorder},
+    mutual_tls::{self, TlsFiles},
     ports::Reservation,
     process::Process,
     wait,
@@ -46,6 +47,8 @@ const LOG_COLUMNS_SHOWN: usize = 240;
 pub struct Member {
     /// `m0`, `m1` and so on; also the name it has in the cluster.
     pub name: String,
+    /// Scheme of both listeners.
+    pub scheme: &'static str,
     /// Address of both listeners.
     pub host: String,
     /// Port of the client listener.
@@ -77,20 +80,20 @@ impl Member {
     #[must_use]
     pub fn peer_url(&self) -> String {
         let port = self.wire_port.unwrap_or(self.peer_port);
-        format!("http://{}:{port}", self.host)
+        format!("{}://{}:{port}", self.scheme, self.host)
     }
 
     /// Where it serves clients.
     #[must_use]
     pub fn client_url(&self) -> String {
-        format!("http://{}:{}", self.host, self.client_port)
+        format!("{}://{}:{}", self.scheme, self.host, self.client_port)
     }
 
     /// Where clients reach it through its wire, if it has one.
     #[must_use]
     pub fn wired_url(&self) -> String {
         let port = self.client_wire_port.unwrap_or(self.client_port);
-        format!("http://{}:{port}", self.host)
+        format!("{}://{}:{port}", self.scheme, self.host)
     }
 }
 
@@ -105,6 +108,7 @@ pub struct Cluster {
     discovery: Option<String>,
     interposed: bool,
     recorder: Option<Recorder>,
+    tls: Option<TlsFiles>,
     folder: Option<TempDir>,
     ports: Vec<Reservation>,
 }
@@ -135,7 +139,15 @@ impl Cluster {
         let folder = folder.map_err(Error::io("temporary folder"))?;
         let trace = folder.path().join("trace");
         let recorder = options.recorded.then(|| Recorder::create(&trace));
-        let (flags, environment) = (options.flags, options.environment);
+        let tls = options
+            .tls
+            .then(|| TlsFiles::write(folder.path()))
+            .transpose()?;
+        let tls_flags = tls.iter().flat_map(TlsFiles::member_flags);
+        let (flags, environment) = (
+            tls_flags.chain(options.flags).collect(),
+            options.environment,
+        );
         let mut cluster = Self {
             members: Vec::new(),
             binary,
@@ -145,6 +157,7 @@ impl Cluster {
             discovery: options.discovery,
             interposed: options.interposed,
             recorder: recorder.transpose()?,
+            tls,
             folder: Some(folder),
             ports: Vec::new(),
         };
@@ -176,6 +189,7 @@ impl Cluster {
             None => (folder.join(&name), None),
         };
         self.members.push(Member {
+            scheme: if self.tls.is_some() { "https" } else { "http" },
             host: HOST.to_owned(),
             client_port,
             peer_port,
@@ -263,6 +277,12 @@ impl Cluster {
     pub fn control(&self, position: usize) -> Result<&Control> {
         let control = self.member(position)?.control.as_ref();
         control.ok_or_else(|| Error::malformed("cluster", "started without a control"))
+    }
+
+    /// The certificates, with [`Options::tls`].
+    #[must_use]
+    pub fn tls(&self) -> Option<&TlsFiles> {
+        self.tls.as_ref()
     }
 
     /// The trace, if there is one. Members have their position plus 1 as tags.
@@ -474,7 +494,7 @@ impl Cluster {
         };
         let client = member.client_url();
         let peer = member.peer_url();
-        let listen = format!("http://{}:{}", member.host, member.peer_port);
+        let listen = format!("{}://{}:{}", member.scheme, member.host, member.peer_port);
         let first = self.members.iter().filter(|other| other.joins.is_none());
         let first = first.map(|other| format!("{}={}", other.name, other.peer_url()));
         let peers = match &member.joins {
@@ -542,9 +562,11 @@ impl Drop for Cluster {
 pub fn channel(url: &str) -> Result<Channel> {
     let endpoint = Endpoint::from_shared(url.to_owned());
     let endpoint = endpoint.map_err(|error| Error::malformed(url, error.to_string()))?;
-    Ok(endpoint
-        .connect_timeout(Duration::from_secs(2))
-        .connect_lazy())
+    let endpoint = endpoint.connect_timeout(Duration::from_secs(2));
+    Ok(match url.starts_with("https://") {
+        true => endpoint.connect_with_connector_lazy(mutual_tls::Connect),
+        false => endpoint.connect_lazy(),
+    })
 }
 
 /// Whether a member refuses for the sake of its state, so that clients ask another one.

@@ -1,11 +1,11 @@
 //! HTTP/1.1, enough for health, metrics and failpoints.
 
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
 };
 
-use crate::{Error, Result};
+use crate::{Error, Result, cluster::Member, mutual_tls};
 
 /// Status and body of `GET path` on a local port.
 ///
@@ -20,9 +20,38 @@ pub async fn get(port: u16, path: &str) -> Result<(u16, String)> {
 /// # Errors
 /// As [`get`].
 pub async fn send(port: u16, method: &str, path: &str, body: &str) -> Result<(u16, String)> {
-    let what = format!("{method} {path} on port {port}");
     let stream = TcpStream::connect(("127.0.0.1", port)).await;
-    let mut stream = stream.map_err(Error::io(&*what))?;
+    let stream = stream.map_err(Error::io(format!("{method} {path} on port {port}")))?;
+    exchange(stream, port, method, path, body).await
+}
+
+/// The same on a member's client port, with mutual TLS if its cluster has that.
+///
+/// # Errors
+/// As [`get`].
+pub async fn send_to(
+    member: &Member,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> Result<(u16, String)> {
+    let port = member.client_port;
+    if member.scheme == "http" {
+        return send(port, method, path, body).await;
+    }
+    let stream = mutual_tls::connect(&member.host, port, &[]).await;
+    let stream = stream.map_err(Error::io(format!("{method} {path} on port {port}")))?;
+    exchange(stream, port, method, path, body).await
+}
+
+async fn exchange(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    port: u16,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> Result<(u16, String)> {
+    let what = format!("{method} {path} on port {port}");
     let length = body.len();
     let request = format!(
         "{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\
@@ -32,6 +61,7 @@ pub async fn send(port: u16, method: &str, path: &str, body: &str) -> Result<(u1
         .write_all(request.as_bytes())
         .await
         .map_err(Error::io(&*what))?;
+    stream.flush().await.map_err(Error::io(&*what))?;
     let mut reply = Vec::new();
     stream
         .read_to_end(&mut reply)

@@ -27,6 +27,7 @@ pub mod http;
 pub mod interop;
 pub mod interpose;
 pub mod members;
+pub mod mutual_tls;
 pub mod noise;
 mod options;
 pub mod planted;

@@ -24,6 +24,8 @@ pub struct Options {
     pub place: Option<PathBuf>,
     /// What members do to their files is recorded; see [`crate::cluster::Cluster::recorder`].
     pub recorded: bool,
+    /// Client and peer ports use mutual TLS.
+    pub tls: bool,
 }
 
 impl Options {
@@ -40,7 +42,16 @@ impl Options {
             interposed: false,
             place: None,
             recorded: false,
+            tls: false,
         }
+    }
+
+    /// Uses mutual TLS on client and peer ports. The cluster's channels present a certificate;
+    /// other clients find the files in [`crate::cluster::Cluster::tls`].
+    #[must_use]
+    pub fn tls(mut self) -> Self {
+        self.tls = true;
+        self
     }
 
     /// Lets disks and clocks fail: see [`crate::cluster::Cluster::control`].

@@ -30,6 +30,8 @@ pub struct Means {
     pub has_interpose: bool,
     /// The server has failpoints.
     pub has_failpoints: bool,
+    /// Client and peer ports use mutual TLS.
+    pub tls: bool,
     /// Further flags of every member.
     pub flags: Vec<String>,
     /// Environment variables of every member.
@@ -45,6 +47,7 @@ impl Default for Means {
             members_count: 3,
             has_interpose: cfg!(target_os = "linux"),
             has_failpoints: quoin_failpoint::is_built_in(),
+            tls: false,
             flags: Vec::new(),
             variables: Vec::new(),
         }
@@ -131,7 +134,10 @@ impl Means {
             format!("--snapshot-count={count}"),
             format!("--snapshot-catchup-entries={kept}"),
         ];
-        let options = Options::new(self.members_count);
+        let options = Options {
+            tls: self.tls,
+            ..Options::new(self.members_count)
+        };
         let options = match self.has_interpose && self.server == Server::Quoin {
             true => options.interposed(),
             false => options,

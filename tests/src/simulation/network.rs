@@ -348,7 +348,8 @@ impl Transport for Access {
     fn accept(&self) -> BoxFuture<'_, io::Result<Accepted>> {
         async move {
             let next = self.incoming.lock().await.recv().await;
-            next.map(Accepted::from).ok_or_else(|| io::ErrorKind::NotConnected.into())
+            next.map(Accepted::from)
+                .ok_or_else(|| io::ErrorKind::NotConnected.into())
         }
         .boxed()
     }

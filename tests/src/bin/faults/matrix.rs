@@ -270,7 +270,10 @@ impl Matrix {
             command.push_str(&format!(" --pause-ms {}", self.pause_ms));
         }
         match &side.of_round {
-            round::Target::Own(_) => command.push_str(&format!(" --nodes {}", self.nodes)),
+            round::Target::Own(means) => {
+                command.push_str(&format!(" --nodes {}", self.nodes));
+                command.push_str(if means.tls { " --tls" } else { "" });
+            }
             round::Target::Outside(outside) => {
                 if side.may_disturb {
                     command.push_str(" --disturb");

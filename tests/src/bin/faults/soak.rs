@@ -51,6 +51,9 @@ pub(crate) struct Soak {
     /// keys, not only of ours.
     #[arg(long)]
     disturb: bool,
+    /// Starts the clusters with mutual TLS on client and peer ports.
+    #[arg(long)]
+    tls: bool,
     #[command(flatten)]
     matrix: Matrix,
     #[command(flatten)]
@@ -99,12 +102,18 @@ impl Soak {
     /// Runs rounds until the time is over; violations are an exit status.
     #[expect(clippy::print_stdout, reason = "a command prints its results")]
     pub(crate) fn run(&self) -> Fallible<Totals> {
+        if self.tls && matches!(self.target, Target::Urls(_)) {
+            return Err(
+                "--tls needs a cluster that is started here: --target quoin or etcd".into(),
+            );
+        }
         let matrix = self.matrix.allowed(&self.target, self.disturb)?;
         let entry = self.record.begin(Verb::Soak, self.target.name())?;
         let means = Means {
             binary: self.binary.clone(),
             other_binary: self.other_binary.clone(),
             members_count: matrix.nodes,
+            tls: self.tls,
             ..Means::default()
         };
         let side = Side {

@@ -116,8 +116,7 @@ pub(in crate::faults) async fn arm(
     actions: &str,
 ) -> Result<()> {
     let path = format!("/debug/failpoints/{name}");
-    let port = cluster.member(member)?.client_port;
-    match http::send(port, "PUT", &path, actions).await? {
+    match http::send_to(cluster.member(member)?, "PUT", &path, actions).await? {
         (204, _) => Ok(()),
         (404, _) => Err(Error::malformed(
             path,
@@ -132,6 +131,6 @@ pub(in crate::faults) async fn disarm(cluster: &Cluster, member: usize, name: &s
     let path = format!("/debug/failpoints/{name}");
     if let Ok(member) = cluster.member(member) {
         // One that does not run any more has nothing armed.
-        let _ = http::send(member.client_port, "DELETE", &path, "").await;
+        let _ = http::send_to(member, "DELETE", &path, "").await;
     }
 }
