@@ -1,5 +1,6 @@
 //! Runs clients of other languages, and etcdctl, against a cluster of three, and
-//! carries a store from etcd to Quoin and back.
+//! carries a store from etcd to Quoin and back. Runs kubeadm's control plane, Patroni and
+//! etcd's gRPC proxy on top of the server.
 //!
 //! Prints a table and exits non-zero where something failed. Needs the tools
 //! of the languages and their registries; see docs/TESTING.md.
@@ -15,7 +16,7 @@ use clap::{Parser, ValueEnum};
 use quoin_tests::{
     Error, Result,
     cluster::{Cluster, Options},
-    interop::{care, ctl, etcd_files, languages::Language},
+    interop::{care, ctl, etcd_files, grpc_proxy, kubeadm, languages::Language, patroni},
 };
 
 /// Runs clients of other languages against a cluster of three.
@@ -33,8 +34,20 @@ struct Arguments {
     /// The reference server's tool for files.
     #[arg(long, default_value = "etcdutl")]
     etcdutl: PathBuf,
-    /// Only these: python, node, rust, go, etcdctl, care, etcd-files.
+    /// Runs the kubeadm case on this server, inside the namespace that the case has created.
+    #[arg(long = kubeadm::INSIDE_FLAG, hide = true)]
+    kubeadm_inside: Option<PathBuf>,
+    /// Only these cases.
+    #[arg(value_parser = case_names())]
     only: Vec<String>,
+}
+
+/// The cases that run etcd or etcdctl, whatever the target is.
+const NEED_REFERENCE: [&str; 5] = ["etcdctl", "care", "etcd-files", "grpc-proxy", "patroni-tls"];
+
+fn case_names() -> Vec<&'static str> {
+    let languages = Language::ALL.map(Language::name);
+    [&languages[..], &NEED_REFERENCE, &["patroni", "kubeadm"]].concat()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -48,6 +61,19 @@ struct Row {
     name: &'static str,
     seconds: f32,
     problem: Option<String>,
+}
+
+impl Row {
+    /// Runs a case and times it.
+    async fn of(name: &'static str, case: impl Future<Output = Result<()>>) -> Self {
+        let started = Instant::now();
+        let problem = case.await.err().map(|error| error.to_string());
+        Self {
+            name,
+            seconds: started.elapsed().as_secs_f32(),
+            problem,
+        }
+    }
 }
 
 /// Commands whose output is compared with what the reference server makes of them.
@@ -106,6 +132,12 @@ impl Session {
 #[tokio::main]
 async fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
+    let tell = |line: &str| println!("{line}");
+    if let Some(server) = &arguments.kubeadm_inside {
+        let run = kubeadm::run_inside(server, &tell).await;
+        let failed = run.inspect_err(|error| tell(&error.to_string())).is_err();
+        return Ok(ExitCode::from(u8::from(failed)));
+    }
     let wanted =
         |name: &str| arguments.only.is_empty() || arguments.only.iter().any(|one| one == name);
     let reference = Options::new(3).binary(Some(arguments.etcd.clone()));
@@ -113,7 +145,9 @@ async fn main() -> Result<ExitCode> {
         Target::Quoin => Options::new(3),
         Target::Etcd => reference.clone(),
     };
-    for binary in [&arguments.etcd, &arguments.etcdctl] {
+    let (etcd, etcdctl) = (&arguments.etcd, &arguments.etcdctl);
+    let needs_reference = NEED_REFERENCE.into_iter().any(wanted);
+    for binary in [etcd, etcdctl].into_iter().filter(|_| needs_reference) {
         let known = Command::new(binary).arg("--help").output();
         known.map_err(Error::io(format!(
             "{} cannot be run; put etcd and etcdctl 3.7 into PATH, or name them with --etcd and --etcdctl",
@@ -127,7 +161,20 @@ async fn main() -> Result<ExitCode> {
         }
     }
     if wanted("etcd-files") {
-        rows.push(etcd_files(&arguments).await);
+        let mut tell = tell;
+        let case = etcd_files::run(etcd, etcdctl, &arguments.etcdutl, &mut tell);
+        rows.push(Row::of("etcd-files", case).await);
+    }
+    if wanted("grpc-proxy") {
+        rows.push(Row::of("grpc-proxy", grpc_proxy::run(etcd, target.clone())).await);
+    }
+    if wanted("kubeadm") {
+        rows.push(Row::of("kubeadm", kubeadm::run(target.binary.clone(), &tell)).await);
+    }
+    for (name, secured_by) in [("patroni", None), ("patroni-tls", Some(etcdctl.as_path()))] {
+        if wanted(name) {
+            rows.push(Row::of(name, patroni::run(target.clone(), secured_by, &tell)).await);
+        }
     }
     let languages = Language::ALL
         .into_iter()
@@ -140,18 +187,6 @@ async fn main() -> Result<ExitCode> {
         }
     }
     Ok(report(&rows))
-}
-
-async fn etcd_files(arguments: &Arguments) -> Row {
-    let started = Instant::now();
-    let (etcd, etcdctl) = (&arguments.etcd, &arguments.etcdctl);
-    let mut tell = |line: &str| println!("{line}");
-    let run = etcd_files::run(etcd, etcdctl, &arguments.etcdutl, &mut tell).await;
-    Row {
-        name: "etcd-files",
-        seconds: started.elapsed().as_secs_f32(),
-        problem: run.err().map(|error| error.to_string()),
-    }
 }
 
 async fn run(language: Language, cluster: &Cluster) -> Row {
@@ -180,14 +215,14 @@ fn report(rows: &[Row]) -> ExitCode {
             println!("{}: {problem}\n", row.name);
         }
     }
-    println!("{:<10} {:<8} {:>8}", "client", "result", "seconds");
+    println!("{:<12} {:<8} {:>8}", "case", "result", "seconds");
     for row in rows {
         let result = if row.problem.is_some() {
             "FAILED"
         } else {
             "ok"
         };
-        println!("{:<10} {result:<8} {:>8.1}", row.name, row.seconds);
+        println!("{:<12} {result:<8} {:>8.1}", row.name, row.seconds);
     }
     ExitCode::from(u8::from(rows.iter().any(|row| row.problem.is_some())))
 }

@@ -7,10 +7,15 @@ use std::{
     time::Duration,
 };
 
+use super::programs::{install_python, run, sources};
 use crate::{Error, Result, process::Process, wait};
 
 /// How long a check program may run.
 const CHECK_DEADLINE: Duration = Duration::from_secs(120);
+
+/// The Maven goal that copies a project's libraries into a directory.
+const COPY_DEPENDENCIES: &str =
+    "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
 
 /// A client library of another language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,12 +28,14 @@ pub enum Language {
     Rust,
     /// The module `clientv3`.
     Go,
+    /// The lock and election clients of jetcd, for Java.
+    Jetcd,
 }
 
 impl Language {
     /// All of them, in the order in which they run: the Rust client's build
     /// may use the `protoc` that the Python packages bring.
-    pub const ALL: [Self; 4] = [Self::Python, Self::Node, Self::Rust, Self::Go];
+    pub const ALL: [Self; 5] = [Self::Python, Self::Node, Self::Rust, Self::Go, Self::Jetcd];
 
     /// Its name on the command line and in the table.
     #[must_use]
@@ -38,6 +45,7 @@ impl Language {
             Self::Node => "node",
             Self::Rust => "rust",
             Self::Go => "go",
+            Self::Jetcd => "jetcd",
         }
     }
 
@@ -49,14 +57,7 @@ impl Language {
         let (source, target) = (self.source(), self.target());
         fs::create_dir_all(&target).map_err(Error::io(target.display().to_string()))?;
         match self {
-            Self::Python => {
-                if !target.join("bin/pip").exists() {
-                    run(Command::new("python3").args(["-m", "venv"]).arg(&target))?;
-                }
-                let mut pip = Command::new(target.join("bin/pip"));
-                pip.args(["install", "--quiet", "--no-deps", "--requirement"]);
-                run(pip.arg(source.join("requirements.txt")))
-            }
+            Self::Python => install_python(self.name(), &["--no-deps"]).map(drop),
             Self::Node => {
                 for file in ["package.json", "check.js"] {
                     fs::copy(source.join(file), target.join(file))
@@ -83,6 +84,12 @@ impl Language {
                 go.args(["build", "-o"]).arg(target.join("check")).arg(".");
                 run(go.current_dir(&source))
             }
+            Self::Jetcd => {
+                let mut maven = Command::new("mvn");
+                maven.args(["--quiet", "--batch-mode", COPY_DEPENDENCIES]);
+                maven.arg(format!("-DoutputDirectory={}", target.display()));
+                run(maven.current_dir(&source))
+            }
         }
     }
 
@@ -97,9 +104,11 @@ impl Language {
             Self::Node => (PathBuf::from("node"), Some(target.join("check.js"))),
             Self::Rust => (target.join("debug/quoin-interop"), None),
             Self::Go => (target.join("check"), None),
+            Self::Jetcd => (PathBuf::from("java"), Some(source.join("Check.java"))),
         };
         let environment = [
             ("ENDPOINTS".to_owned(), endpoints.join(",")),
+            ("CLASSPATH".to_owned(), format!("{}/*", target.display())),
             // The generated code of the Python package needs it.
             (
                 "PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION".to_owned(),
@@ -120,9 +129,7 @@ impl Language {
     }
 
     fn source(self) -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("interop")
-            .join(self.name())
+        sources(self.name())
     }
 
     fn target(self) -> PathBuf {
@@ -160,20 +167,4 @@ fn bundled_protoc() -> Result<Option<PathBuf>> {
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     fs::set_permissions(&script, mode).map_err(Error::io("protoc script"))?;
     Ok(Some(script))
-}
-
-fn run(command: &mut Command) -> Result<()> {
-    let what = format!("{command:?}");
-    let output = command
-        .stdin(Stdio::null())
-        .output()
-        .map_err(Error::io(&*what))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let text = [output.stdout, output.stderr].concat();
-    Err(Error::malformed(
-        what,
-        String::from_utf8_lossy(&text).into_owned(),
-    ))
 }

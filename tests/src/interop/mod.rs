@@ -5,10 +5,14 @@
 //! from `tests/interop/`. `etcdctl` is compared line by line with what it
 //! prints against the reference server, reading and writing (`ctl`) and taking care
 //! of the cluster (`care`). `etcd_files` carries a store from the reference server to
-//! Quoin and back.
+//! Quoin and back. `kubeadm`, `patroni` and `grpc_proxy` run whole programs on top of it.
 
 pub mod care;
 pub mod ctl;
 pub mod etcd_files;
+pub mod grpc_proxy;
+pub mod kubeadm;
 pub mod languages;
 pub mod normalise;
+pub mod patroni;
+pub mod programs;
