@@ -5,9 +5,11 @@
 #![expect(clippy::unwrap_used, reason = "a failing test is its error path")]
 
 mod bad_input;
+mod caller;
 mod catch_up;
 mod corruption;
 mod crash;
+mod deadlines;
 mod diagnostics;
 mod digest;
 mod discovery;
@@ -16,10 +18,12 @@ mod etcd_file;
 mod failpoints;
 mod force_new_cluster;
 mod leaks;
+mod locks;
 mod membership;
 mod metrics;
 mod offline;
 mod partition;
+mod permissions;
 mod power_loss;
 mod quorum;
 mod recover;

@@ -6,13 +6,13 @@
 
 /// One RPC.
 #[derive(Debug)]
-pub(crate) struct Method {
+pub struct Method {
     /// `/package.Service/Method`.
-    pub(crate) path: &'static str,
+    pub path: &'static str,
     pub(super) handler: Handler,
     pub(super) permission: Permission,
     /// The reply is a stream of messages.
-    pub(super) is_streaming: bool,
+    pub is_streaming: bool,
     /// A learner serves it.
     pub(super) on_learner: bool,
     /// A quarantined member serves it: the call reports on the quarantine or ends it.
@@ -94,8 +94,9 @@ impl Method {
     }
 }
 
+/// Every method.
 #[rustfmt::skip]
-pub(super) static METHODS: &[Method] = {
+pub static METHODS: &[Method] = {
     use Handler::{DeleteRange, KeepAlive, Put, Range, Txn, Watch};
     use Permission::{PerMessage, PerRequest, Public, Root, User};
     use ServiceName::{Auth, Cluster, Election, Health, Kv, Lease, Lock, Maintenance, Repair};

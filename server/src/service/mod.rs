@@ -46,6 +46,7 @@ pub(crate) use header::HeaderSource;
 pub(crate) use leader_calls::{LeaderCall, LeaderCalls};
 pub(crate) use lease_id::LeaseIds;
 pub use loopback::Loopback;
+pub use methods::{METHODS, Method};
 pub(crate) use reconfigurer::Reconfigurer;
 pub(crate) use router::Router;
 pub(crate) use slow::SlowLog;
