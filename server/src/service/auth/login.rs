@@ -7,7 +7,7 @@ use std::{sync::Arc, time::SystemTime};
 
 use tonic::Status;
 
-use super::{AuthService, refused, status};
+use super::{AuthService, Call, refused, status};
 use crate::{
     auth::{Action, Error, Identity, Login, Password, TokenKind, TokenSecret},
     base::blocking,
@@ -19,7 +19,12 @@ const ATTEMPTS_MAX: usize = 32;
 
 impl AuthService {
     /// Returns a token for the user `name`.
-    pub(super) async fn log_in(&self, name: String, password: Password) -> Result<String, Status> {
+    pub(super) async fn log_in(
+        &self,
+        call: &Call,
+        name: String,
+        password: Password,
+    ) -> Result<String, Status> {
         let auth = &self.context.auth;
         self.context.linearize().await?;
         let mut hash = auth.state().password_hash(&name).map_err(refused)?;
@@ -31,7 +36,7 @@ impl AuthService {
             if !is_checked {
                 let verdict = auth.passwords().verify(password.clone(), hash.clone());
                 if !verdict.await.map_err(refused)? {
-                    return Err(self.failed(&user));
+                    return Err(self.failed(call, &user));
                 }
             }
             let (current, revision) = {
@@ -78,10 +83,11 @@ impl AuthService {
         }
     }
 
-    fn failed(&self, user: &str) -> Status {
+    fn failed(&self, call: &Call, user: &str) -> Status {
         if let Some(suppressed) = self.failures.take() {
             tracing::warn!(
                 user = (!user.is_empty()).then_some(user),
+                "remote-addr" = call.remote().map(tracing::field::display),
                 suppressed = (suppressed > 0).then_some(suppressed),
                 "invalid authentication was requested"
             );

@@ -182,8 +182,11 @@ impl Auth for AuthService {
         &self,
         request: Request<pb::AuthenticateRequest>,
     ) -> Answer<pb::AuthenticateResponse> {
+        let call = Call::of(&request);
         let pb::AuthenticateRequest { name, password } = request.into_inner();
-        let token = self.log_in(name, Password::truncated(password)).await?;
+        let token = self
+            .log_in(&call, name, Password::truncated(password))
+            .await?;
         let header = Some(self.context.current_header());
         Ok(Response::new(pb::AuthenticateResponse { header, token }))
     }
