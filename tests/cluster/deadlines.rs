@@ -5,6 +5,10 @@ use quoin_tests::{
     http, wait,
 };
 use serde_json::json;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
 
 use crate::caller::Caller;
 
@@ -24,12 +28,16 @@ async fn counted_once(cluster: &Cluster, method: &str, code: &str) {
 async fn calls_and_streams_end_at_their_deadline_and_are_counted() {
     let cluster = Cluster::start(Options::new(1)).await.unwrap();
     let caller = Caller::new(&cluster, 0);
-    let hurried = caller.with("grpc-timeout", "500m");
-    caller.ok("Lock.Lock", json!({"name": "held"})).await;
-    hurried
-        .call("Lock.Lock", json!({"name": "held"}))
-        .await
-        .unwrap_err();
+    caller.ok("Lock.Lock", json!({"name": "q"})).await;
+    // Through the gateway, because a gRPC client would give up by its own timer.
+    let port = cluster.member(0).unwrap().client_port;
+    let mut socket = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    let request = "POST /v3/lock/lock HTTP/1.1\r\nHost: localhost\r\nGrpc-Timeout: 200m\r\n\
+        Connection: close\r\nContent-Length: 15\r\n\r\n{\"name\":\"cQ==\"}";
+    socket.write_all(request.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 504"), "{response}");
     counted_once(&cluster, "Lock", "DeadlineExceeded").await;
 
     // This client's timer stops with the response headers, so the server ends the stream.
