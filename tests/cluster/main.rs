@@ -31,6 +31,8 @@ mod replication;
 mod shutdown;
 mod space;
 mod support;
+mod tls_flags;
+mod tls_listeners;
 mod transfers;
 mod upgrade;
 mod wrong_data;
