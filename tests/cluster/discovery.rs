@@ -131,7 +131,7 @@ async fn a_member_that_dns_does_not_list_is_refused_in_etcds_words() {
     names.list("_etcd-server-ssl._tcp.example.org", &ports);
     let text = refusal(&mut cluster).await;
     assert!(
-        text.contains("TLS, which is not supported by quoin yet"),
+        text.contains("has scheme mismatch with expected peer http://"),
         "{text}"
     );
 }
@@ -159,4 +159,21 @@ async fn founders_that_ended_before_their_first_entry_found_the_cluster_later() 
     cluster.wait_ready().await.unwrap();
     put(&cluster, 0, "k", "v").await;
     assert_members_agree(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_with_tls_are_found_below_the_ssl_service() {
+    let names = NameServer::start().unwrap();
+    let options = Options::new(2).tls().discovery(DOMAIN);
+    let mut cluster =
+        Cluster::prepare(options.variable("QUOIN_DNS_SERVER", names.address())).unwrap();
+    let ports = [0, 1].map(|member| cluster.member(member).unwrap().peer_port);
+    names.list("_etcd-server-ssl._tcp.example.org", &ports);
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    let members = cluster.members(0).await.unwrap();
+    let secure = members
+        .iter()
+        .filter(|member| member.peer_urls[0].starts_with("https://"));
+    assert_eq!(secure.count(), 2, "{members:?}");
 }

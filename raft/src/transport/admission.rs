@@ -85,11 +85,35 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
 mod tests {
-    use super::victim;
+    use tokio::io::AsyncReadExt;
+    use tokio::sync::mpsc;
 
-    #[test]
-    fn the_busiest_host_loses_its_oldest_connection() {
-        assert_eq!(victim(&["peer", "flood", "other", "flood"]), 1);
-        assert_eq!(victim(&["b", "a"]), 0);
+    use super::*;
+    use crate::tests::harness::within;
+    use crate::transport::memory::MemoryNetwork;
+
+    #[tokio::test]
+    async fn silent_connections_displace_each_other_and_not_a_peer() {
+        let network = MemoryNetwork::new();
+        let [member, peer, flood] = ["member:1", "peer:1", "flood:1"].map(|at| network.join(at));
+        let (served, mut arrivals) = mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            let never_greeted = |accepted, ticket| {
+                served.send(()).unwrap();
+                async move {
+                    let _held = (accepted, ticket);
+                    std::future::pending().await
+                }
+            };
+            accept_each(&member, never_greeted).await
+        });
+        let mut connections = Vec::new();
+        for from in [&peer].into_iter().chain([&flood; UNFINISHED_MAX]) {
+            connections.push(from.connect("http://member:1").await.unwrap());
+            within(arrivals.recv()).await.unwrap();
+        }
+        // The peer's connection is the oldest, but the flood's first one is closed.
+        let end = within(connections[1].reader.read(&mut [0])).await;
+        assert!(matches!(end, Ok(0) | Err(_)));
     }
 }
