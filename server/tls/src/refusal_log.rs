@@ -42,7 +42,11 @@ impl RefusalLog {
         let endpoint = self.endpoint;
         let address = remote.map_or_else(|| "@".to_owned(), |remote| remote.to_string());
         if error.cause == Cause::Closed {
-            tracing::debug!("remote-addr" = address, %error, "rejected connection on {endpoint} endpoint");
+            tracing::debug!(
+                "remote-addr" = address,
+                %error,
+                "rejected connection on {endpoint} endpoint"
+            );
             return;
         }
         let mut window = self.window.lock().unwrap_or_else(PoisonError::into_inner);

@@ -98,7 +98,12 @@ impl<T: Material<N>, const N: usize> Reloading<T, N> {
                 tracing::info!(kind, path, "reloaded TLS file");
             }
             Err(error) => {
-                tracing::warn!(kind, path, %error, "cannot reload TLS file; keeping the last good one");
+                tracing::warn!(
+                    kind,
+                    path,
+                    %error,
+                    "cannot reload TLS file; keeping the last good one"
+                );
             }
         }
     }

@@ -13,7 +13,7 @@ pub struct Settings {
     pub identity: Option<Identity>,
     /// Presented by the connector.
     pub client_identity: Option<Identity>,
-    /// PEM bundle of trusted CAs; the system's without it. Makes the acceptor require a certificate.
+    /// Trusted CAs, PEM; the system's without it. Makes the acceptor require a certificate.
     pub trusted_ca: Option<Source>,
     /// Revocation lists, DER or PEM; checked in both directions.
     pub crl: Option<Source>,
