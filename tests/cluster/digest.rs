@@ -37,7 +37,7 @@ const EAGER: [&str; 3] = [
 
 /// Writes a key into the store of a stopped member, behind its last entry; answers
 /// that entry's index.
-async fn plant(cluster: &Cluster, position: usize, value: &'static str) -> u64 {
+pub(crate) async fn plant(cluster: &Cluster, position: usize, value: &'static str) -> u64 {
     let directory = cluster.member(position).unwrap().data.join("member");
     let identity = fs::read(directory.join("identity.json")).unwrap();
     let identity: serde_json::Value = serde_json::from_slice(&identity).unwrap();

@@ -2,12 +2,18 @@
 
 use std::{fs, path::Path};
 
-use quoin_proto::etcdserverpb::{AlarmRequest, maintenance_client::MaintenanceClient};
+use quoin_proto::etcdserverpb::{
+    AlarmRequest, AuthEnableRequest, auth_client::AuthClient, maintenance_client::MaintenanceClient,
+};
 use quoin_tests::{
     cluster::{Cluster, Options},
-    upgrade::{Recorded, recorded_cluster, recorded_member},
+    upgrade::{
+        Recorded, recorded_cluster, recorded_member, unpack,
+        users::{self, ALICE, Token},
+    },
     wait,
 };
+use tonic::Code;
 
 use crate::support::{assert_members_agree, get, put};
 
@@ -87,6 +93,14 @@ async fn a_cluster_of_format_1_is_started_member_by_member() {
         assert_as_recorded(&recorded, member).await;
     }
     write_again(&recorded.cluster, 1).await;
+    let refusal = users::enable(&recorded.cluster, 1)
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        refusal.contains("upgrade or remove first: m2 ("),
+        "{refusal}"
+    );
     // The last one comes back to newer entries.
     recorded.cluster.start_member(2).unwrap();
     recorded.cluster.wait_ready().await.unwrap();
@@ -99,6 +113,48 @@ async fn a_cluster_of_format_1_is_started_member_by_member() {
     recorded.cluster.start_all().unwrap();
     recorded.cluster.wait_ready().await.unwrap();
     assert_members_agree(&recorded.cluster).await;
+    users::enable(&recorded.cluster, 1).await.unwrap();
+    users::check_enforced(&recorded.cluster, 2).await.unwrap();
+}
+
+/// A started member on a copy of the archive `name`.
+fn started_on(name: &str) -> Cluster {
+    let mut cluster = Cluster::prepare(Options::new(1).flags(["--bcrypt-cost=4"])).unwrap();
+    unpack(&recordings().join(name), &cluster.member(0).unwrap().data).unwrap();
+    cluster.start_all().unwrap();
+    cluster
+}
+
+#[tokio::test]
+async fn a_directory_of_format_3_opens_with_its_users() {
+    let cluster = started_on("v3-users.tar.gz");
+    users::check_enforced(&cluster, 0).await.unwrap();
+}
+
+/// A release without authentication imported `etcd_file/small.db` with `--accept-no-auth`,
+/// served it, and was killed.
+#[tokio::test]
+async fn an_import_without_enforcement_serves_on_until_authentication_is_enabled() {
+    let mut cluster = started_on("v2-accept-no-auth.tar.gz");
+    cluster.wait_ready().await.unwrap();
+    let warning = "`quoinctl auth enable` enforces";
+    let process = cluster.process(0).unwrap();
+    process.wait_output(warning, wait::DEADLINE).await.unwrap();
+    assert_eq!(get(&cluster, 0, "served").await.as_deref(), Some("openly"));
+
+    // Preparing the users does not lock the clients out, before or after a restart.
+    let nobody = Token::default();
+    nobody.set_password(&cluster, 0, ALICE).await.unwrap();
+    cluster.terminate(0).await.unwrap();
+    cluster.start_all().unwrap();
+    assert!(!users::wait_status(&cluster, 0).await.unwrap().enabled);
+    assert_eq!(nobody.put(&cluster, 0, "z").await.unwrap(), Code::Ok);
+
+    let mut auth = AuthClient::new(cluster.channel(0).unwrap());
+    auth.auth_enable(AuthEnableRequest {}).await.unwrap();
+    cluster.kill(0).unwrap();
+    cluster.start_all().unwrap();
+    users::check_enforced(&cluster, 0).await.unwrap();
 }
 
 /// A stopped member, and its data directory.

@@ -30,7 +30,7 @@ use crate::{
     mvcc::{Event, Previous, WriteTransaction},
     proposal::{
         Applied, ApplyError, Envelope, Outcome, Passage, Registry, Reply,
-        frame::{FrameError, FrameReader},
+        frame::{FrameError, FrameReader, has_auth_command},
     },
     telemetry::metrics::Metrics,
     watch::{self, Hub},
@@ -556,7 +556,8 @@ impl quoin_raft::StateMachine for Applier {
     fn is_long(&self, entry: &Committed) -> bool {
         let state = &self.state;
         matches!(&entry.payload, Payload::Normal(frame)
-            if long::is_long(frame, &state.store, &state.lessor))
+            if long::is_long(frame, &state.store, &state.lessor)
+                || (has_auth_command(frame) && state.auth.state().is_large()))
     }
 
     fn checkpoint(

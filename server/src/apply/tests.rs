@@ -23,7 +23,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::{
     agreement::{self, Agreement, Finding, Subject, Vote},
-    auth::AuthStore,
+    auth::{self, AuthStore},
     backend::{Backend, Config, EngineKind, Identity, Unlogged},
     base::key_range::KeyRange,
     lease::{self, Lessor},
@@ -98,14 +98,17 @@ impl Bed {
 
 /// A batch of another member.
 fn frame(requests: Vec<Request>) -> Bytes {
+    frame_of(requests.into_iter().map(Envelope::internal))
+}
+
+fn frame_of(commands: impl IntoIterator<Item = Envelope>) -> Bytes {
     let pool = EntryPool::new(quoin_raft::Metrics::shared());
     let id = BatchId {
         origin: 1,
         number: 1,
     };
     let mut frame = FrameBuilder::new(&pool, id, 64);
-    for request in requests {
-        let command = Envelope::internal(request);
+    for command in commands {
         frame.push(&command, command.encoded_len());
     }
     frame.finish()
@@ -484,4 +487,38 @@ async fn a_compaction_is_finished_when_it_is_done_and_not_when_later_ones_are() 
         .unwrap();
     drop(view);
     running.abort();
+}
+
+#[test]
+fn commands_behind_the_switch_in_one_entry_are_checked() {
+    let mut bed = Bed::new();
+    let grant = LeaseGrantRequest { id: 9, ttl: 100 };
+    bed.apply(
+        vec![Request::LeaseGrant(grant), put("a", 0), put("a", 0)],
+        1,
+    );
+    let actions = auth::tests::set_up([auth::tests::write("a", "")]);
+    // The revision begins at 1, and every action but the last increases it.
+    let revision = actions.len() as u64;
+    let [root, alice] = ["root", "alice"].map(|user| auth::Identity {
+        user: user.into(),
+        revision,
+    });
+    let enable = actions.into_iter().map(|it| Envelope::auth(None, it));
+    let revoke = Request::LeaseRevoke(LeaseRevokeRequest { id: 9 });
+    let entry = frame_of(enable.chain([
+        Envelope::client(None, put("a", 0)),
+        Envelope::internal(compact(2)),
+        Envelope::client(None, compact(3)),
+        Envelope::client(Some(&alice), compact(3)),
+        Envelope::client(Some(&alice), put("a", 0)),
+        // From here on, the lease has a key that alice may not write.
+        Envelope::client(Some(&root), put("z", 9)),
+        Envelope::client(Some(&alice), put("a", 9)),
+        Envelope::client(Some(&alice), revoke),
+    ]));
+    assert_eq!(entry[0], 2, "older releases must refuse the frame");
+    bed.apply_frame(entry, 1).unwrap();
+    assert_eq!((bed.store.revision(), bed.store.compact_revision()), (5, 2));
+    assert_eq!(bed.lessor.keys(9), ["z"]);
 }

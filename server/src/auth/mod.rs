@@ -29,3 +29,8 @@ pub(crate) use password::Password;
 pub(crate) use simple_token::TokenSecret;
 pub(crate) use state::{Caller, Identity, State};
 pub(crate) use store::{AuthStore, TokenKind};
+
+#[cfg(test)]
+mod jwt_tests;
+#[cfg(test)]
+pub(crate) mod tests;

@@ -185,3 +185,21 @@ impl Table {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_table_drops_the_old_tokens_of_the_user_who_filled_it() {
+        let tokens = SimpleTokens::new(Duration::MAX);
+        let key = |index: u64| std::array::from_fn(|at| index.to_le_bytes()[at % 8]);
+        tokens.insert(key(0), "quiet", 0);
+        let last = TOKENS_COUNT_MAX as u64 + 1;
+        (1..=last).for_each(|index| tokens.insert(key(index), "busy", index));
+        let table = &tokens.table.read().tokens;
+        assert!(table.len() <= TOKENS_COUNT_MAX);
+        let kept = [0, 1, last].map(|index| table.contains_key(&key(index)));
+        assert_eq!(kept, [true, false, true]);
+    }
+}

@@ -23,6 +23,8 @@ pub(super) const ROOT: &str = "root";
 pub(super) const ENABLED_ROW: &[u8] = b"authEnabled";
 /// Row of [`Table::Auth`] with the auth revision: 8 bytes, big-endian.
 pub(super) const REVISION_ROW: &[u8] = b"authRevision";
+/// Users, roles and permissions from which a state is large.
+const LARGE_COUNT: usize = 256;
 
 /// An authenticated user.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -175,6 +177,14 @@ impl State {
     /// Whether the stored state already excludes releases without authentication.
     pub(crate) fn is_in_use(&self) -> bool {
         self.is_enforced.is_some()
+    }
+
+    /// Whether an entry full of changes could take long enough to delay heartbeats: each change
+    /// copies the maps, and merges the permissions of the users that it concerns.
+    pub(crate) fn is_large(&self) -> bool {
+        let permissions = self.roles.values().map(|role| role.key_permission.len());
+        let count = self.users.len() + self.roles.len();
+        count >= LARGE_COUNT || count + permissions.sum::<usize>() >= LARGE_COUNT
     }
 
     /// The auth revision, which changes of users and roles increase.

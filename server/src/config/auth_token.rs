@@ -71,3 +71,33 @@ pub(super) fn parse(text: &str, notices: &mut Vec<Notice>) -> Result<AuthToken, 
     }
     Ok(AuthToken::Jwt(jwt))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_are_read_and_mistakes_are_named() {
+        let mut notices = Vec::new();
+        let parsed = parse(
+            "jwt,sign-method=RS256,pub-key=a,ttl=2m,other=1",
+            &mut notices,
+        );
+        let expected = JwtOptions {
+            sign_method: "RS256".to_owned(),
+            public_key: Some("a".into()),
+            private_key: None,
+            ttl: Duration::from_secs(120),
+        };
+        assert_eq!((parsed, notices.len()), (Ok(AuthToken::Jwt(expected)), 1));
+        for (text, reason) in [
+            ("jtw", "neither simple nor jwt"),
+            ("jwt,ttl", "is not NAME=VALUE"),
+            ("jwt,ttl=1s,ttl=2s", "given twice"),
+            ("jwt,ttl=5", "not a positive duration"),
+        ] {
+            let error = parse(text, &mut notices).unwrap_err();
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+}

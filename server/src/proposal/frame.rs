@@ -163,6 +163,11 @@ impl Iterator for FrameReader {
     }
 }
 
+/// Whether an encoded frame holds an auth command.
+pub(crate) fn has_auth_command(frame: &[u8]) -> bool {
+    frame.first() == Some(&VERSION_AUTH)
+}
+
 fn next_command(rest: &mut Bytes) -> Result<Envelope, FrameError> {
     Ok(Envelope::decode(next_encoded(rest)?)?)
 }

@@ -2,16 +2,20 @@
 //!
 //! `record` writes the recordings that later builds are tested with. `rolling`
 //! starts a cluster with one build and restarts its members one by one with
-//! another, while writers go on: see docs/TESTING.md.
+//! another, while writers go on, and then enables authentication: see docs/TESTING.md.
 #![expect(clippy::print_stdout, reason = "a command prints its results")]
 
 use std::path::{Path, PathBuf};
 
 use clap::{Parser, Subcommand};
+use quoin_proto::etcdserverpb::{
+    AlarmRequest, AuthStatusRequest, auth_client::AuthClient, maintenance_client::MaintenanceClient,
+};
 use quoin_tests::{
     Error, Result,
-    cluster::{Cluster, Options},
-    upgrade,
+    cluster::{Cluster, Options, refused},
+    upgrade::{self, users},
+    wait,
     workload::{self, Load},
 };
 
@@ -30,6 +34,11 @@ enum Verb {
         name: String,
         /// Where to.
         folder: PathBuf,
+    },
+    /// Writes a recording of a member with users and authentication on.
+    RecordUsers {
+        /// The archive to write.
+        archive: PathBuf,
     },
     /// Restarts three members one by one with another binary under load, once
     /// with each engine.
@@ -50,6 +59,7 @@ const WRITES_BETWEEN: usize = 300;
 async fn main() -> Result<()> {
     match Arguments::parse().verb {
         Verb::Record { name, folder } => record(&name, &folder).await,
+        Verb::RecordUsers { archive } => users::record(&archive).await,
         Verb::Rolling { from, to } => {
             for engine in ["sled", "redb"] {
                 rolling(&from, &to, engine).await?;
@@ -77,14 +87,21 @@ async fn rolling(from: &Path, to: &Path, engine: &str) -> Result<()> {
     let flags = [
         format!("--backend-engine={engine}"),
         "--snapshot-count=500".into(),
+        "--state-digest-interval=200ms".into(),
+        "--bcrypt-cost=4".into(),
     ];
     let options = Options::new(3).binary(Some(from.to_owned())).flags(flags);
     let mut cluster = Cluster::start(options).await?;
+    let mut auth = AuthClient::new(cluster.channel(0)?);
+    let had_auth = auth.auth_status(AuthStatusRequest {}).await.is_ok();
     let mut load = Load::start(&cluster.urls())?;
     let reads = load.read_along();
     load.wait_acknowledged(WRITES_BETWEEN).await?;
     cluster.set_binary(to.to_owned());
     for position in 0..cluster.members_count() {
+        if position > 0 && !had_auth {
+            check_refused(&cluster, position).await?;
+        }
         cluster.terminate(position).await?;
         cluster.start_member(position)?;
         cluster.wait_member_ready(position).await?;
@@ -105,5 +122,56 @@ async fn rolling(from: &Path, to: &Path, engine: &str) -> Result<()> {
         "{engine}: {} acknowledged writes are on all members; reads: {reads:?}",
         history.acknowledged_count()
     );
+    check_enabled(&cluster).await?;
+    println!("{engine}: all members enforce authentication; no alarm was raised");
+    if !had_auth {
+        check_no_way_back(&mut cluster, from).await?;
+        println!("{engine}: the older server refuses the directories");
+    }
+    Ok(())
+}
+
+/// An upgraded member refuses to add a user, and names the member at `outdated`.
+async fn check_refused(cluster: &Cluster, outdated: usize) -> Result<()> {
+    match users::enable(cluster, 0).await {
+        Err(Error::Refused { message, .. }) if message.contains(&format!("m{outdated} (")) => {
+            println!("refused: {message}");
+            Ok(())
+        }
+        other => Err(Error::malformed("a mixed cluster", format!("{other:?}"))),
+    }
+}
+
+/// Authentication can be enabled, and no member has differed from the others on the way.
+async fn check_enabled(cluster: &Cluster) -> Result<()> {
+    users::enable(cluster, 0).await?;
+    for position in 0..cluster.members_count() {
+        users::check_enforced(cluster, position).await?;
+    }
+    let root = users::Token::of(cluster, 0, users::ROOT).await?;
+    let mut maintenance = MaintenanceClient::new(root.channel(cluster, 0)?);
+    let reply = maintenance.alarm(AlarmRequest::default()).await;
+    match &reply.map_err(refused("alarm list"))?.get_ref().alarms[..] {
+        [] => Ok(()),
+        alarms => Err(Error::malformed("alarms", format!("{alarms:?}"))),
+    }
+}
+
+/// The older server exits on a directory with users: one that has them in its checkpoint, and one
+/// that may have them in its log only.
+async fn check_no_way_back(cluster: &mut Cluster, older: &Path) -> Result<()> {
+    cluster.set_binary(older.to_owned());
+    cluster.kill(0)?;
+    cluster.terminate(1).await?;
+    for position in [0, 1] {
+        cluster.start_member(position)?;
+        let process = cluster.process(position)?;
+        process.wait_ended(wait::DEADLINE).await?;
+        let last = process.output_end(1);
+        if !last.contains("version") {
+            return Err(Error::malformed(older, last));
+        }
+        println!("m{position}: {}", last.trim());
+    }
     Ok(())
 }

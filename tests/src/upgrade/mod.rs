@@ -8,6 +8,7 @@
 mod archive;
 mod facts;
 mod recording;
+pub mod users;
 
 pub use archive::{pack, unpack};
 pub use facts::Facts;

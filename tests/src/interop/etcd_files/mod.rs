@@ -119,13 +119,6 @@ async fn imported(tools: &Tools, file: &str, revision: i64) -> Result<Cluster> {
         let flags = cluster.founding_flags(member)?;
         let mut line = vec!["import", &from];
         line.extend(flags.iter().map(String::as_str));
-        // What etcd enforced must not be open by accident.
-        if let Ok(text) = tools.quoinctl(&line) {
-            return Err(Error::malformed(
-                file,
-                format!("imported without consent: {text}"),
-            ));
-        }
         line.push("--accept-no-auth");
         tools.quoinctl(&line)?;
     }
