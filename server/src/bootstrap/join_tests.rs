@@ -92,9 +92,12 @@ fn peers_of_two_clusters_are_refused() {
 
 #[tokio::test]
 async fn nobody_to_ask_and_nobody_who_answers_are_said() {
-    let alone = join(&config("c=http://127.0.0.1:3")).await.unwrap_err();
+    let tcp = quoin_raft::transport::TcpTransport::new(Vec::new());
+    let alone = join(&config("c=http://127.0.0.1:3"), &tcp)
+        .await
+        .unwrap_err();
     assert!(matches!(alone, JoinError::Alone), "{alone}");
-    let silent = join(&config(ALL)).await.unwrap_err().to_string();
+    let silent = join(&config(ALL), &tcp).await.unwrap_err().to_string();
     assert!(
         silent.contains("could not retrieve cluster information"),
         "{silent}"
