@@ -31,6 +31,8 @@ use crate::{
     telemetry::metrics::Metrics,
 };
 
+pub use crate::gateway::fuzzing as gateway;
+
 /// A state in memory and what applies to it.
 #[derive(Debug)]
 pub struct State {
@@ -231,6 +233,13 @@ pub fn token_user(token: &str) -> Option<String> {
     let identity = simple.resolve(token).ok();
     let identity = identity.or_else(|| jwt().identify(token, now))?;
     Some(identity.user.to_string())
+}
+
+/// Reads `token` on a member whose only simple token is `secret` at `index`. Returns the log
+/// index that the member would wait for, and whether it accepts the token.
+pub fn simple_token(secret: &str, index: u64, token: &str) -> (Option<u64>, bool) {
+    let store = AuthStore::with_token(secret, index);
+    (store.token_index(token), store.resolve(token).is_ok())
 }
 
 /// A JWT of any header and claims with a good `HS256` signature, to reach the JSON readers.

@@ -149,6 +149,13 @@ impl AuthStore {
         identity.ok_or(Error::InvalidToken)
     }
 
+    /// A store that accepts one simple token without a login. For fuzzing.
+    pub(crate) fn with_token(secret: &str, index: u64) -> Self {
+        let (store, digest) = (Self::default(), simple_token::digest(secret));
+        store.shared.tokens.insert(digest, "fuzzing", index);
+        store
+    }
+
     /// The log index that a simple token claims to be assigned at. It is unverified input.
     pub(crate) fn token_index(&self, token: &str) -> Option<u64> {
         let (_secret, index) = simple_token::parse(token)?;

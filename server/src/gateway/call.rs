@@ -252,7 +252,7 @@ async fn json_reply(method: &'static MethodDescriptor, message: Bytes) -> Result
         };
         let mut out = Vec::with_capacity(message.len() / 2 * 3 + 256);
         out.extend_from_slice(open.as_bytes());
-        json::write(&method.output(), message, &mut out)
+        json::write(&method.output(), message, json::WHOLE_BYTES_MAX, &mut out)
             .map_err(|cause| error::internal(&cause))?;
         out.extend_from_slice(close.as_bytes());
         Ok(out)

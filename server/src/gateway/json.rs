@@ -5,10 +5,7 @@ use prost::{
     Message as _,
     encoding::{DecodeContext, decode_key, skip_field},
 };
-use prost_reflect::{
-    DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions,
-};
-use serde_json::Value;
+use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions};
 use tonic::Status;
 
 use super::error;
@@ -21,63 +18,31 @@ const WRITING: SerializeOptions = SerializeOptions::new().use_proto_field_name(t
 
 /// Messages above this size are converted field by field. A `DynamicMessage` takes several
 /// hundred bytes per nested message, which a range of a million keys cannot afford at once.
-const WHOLE_BYTES_MAX: usize = 256 * 1024;
+pub(super) const WHOLE_BYTES_MAX: usize = 256 * 1024;
 
 /// The protobuf encoding of the JSON object `json`.
 ///
 /// # Errors
 /// `json` is malformed, or does not fit `kind`.
-pub(crate) fn to_protobuf(kind: MessageDescriptor, json: &[u8]) -> Result<Vec<u8>, Status> {
+pub(super) fn to_protobuf(kind: MessageDescriptor, json: &[u8]) -> Result<Vec<u8>, Status> {
     let mut parser = serde_json::Deserializer::from_slice(json);
-    let message = DynamicMessage::deserialize_with_options(kind.clone(), &mut parser, &READING);
-    let message = match message {
-        Err(cause) if cause.to_string().starts_with("invalid base64") => {
-            with_wrapped_base64(kind, json).ok_or(cause)
-        }
-        other => other,
-    };
+    let message = DynamicMessage::deserialize_with_options(kind, &mut parser, &READING);
     let message = message.map_err(|cause| error::malformed(&cause))?;
     Ok(message.encode_to_vec())
 }
 
-/// Reads a request whose base64 has line breaks. MIME encoders write them and Go skips them.
-fn with_wrapped_base64(kind: MessageDescriptor, json: &[u8]) -> Option<DynamicMessage> {
-    let mut value = serde_json::from_slice(json).ok()?;
-    remove_line_breaks(&Kind::Message(kind.clone()), &mut value);
-    DynamicMessage::deserialize_with_options(kind, value, &READING).ok()
-}
-
-fn remove_line_breaks(kind: &Kind, value: &mut Value) {
-    match (kind, value) {
-        (Kind::Bytes, Value::String(text)) => text.retain(|next| !matches!(next, '\r' | '\n')),
-        (_, Value::Array(items)) => {
-            items
-                .iter_mut()
-                .for_each(|item| remove_line_breaks(kind, item));
-        }
-        (Kind::Message(kind), Value::Object(members)) => {
-            for (name, member) in members {
-                let field = kind.get_field_by_name(name);
-                if let Some(field) = field.or_else(|| kind.get_field_by_json_name(name)) {
-                    remove_line_breaks(&field.kind(), member);
-                }
-            }
-        }
-        _ => {}
-    }
-}
-
-/// Appends the JSON form of `encoded` to `out`. The elements of a repeated field must be
-/// adjacent, as every encoder in the server writes them.
+/// Appends the JSON form of `encoded` to `out`, field by field above `whole_bytes_max`. The
+/// elements of a repeated field must be adjacent, as every encoder in the server writes them.
 ///
 /// # Errors
 /// `encoded` is not a message of `kind`.
-pub(crate) fn write(
+pub(super) fn write(
     kind: &MessageDescriptor,
     encoded: Bytes,
+    whole_bytes_max: usize,
     out: &mut Vec<u8>,
 ) -> Result<(), BoxError> {
-    if encoded.len() <= WHOLE_BYTES_MAX {
+    if encoded.len() <= whole_bytes_max {
         return write_whole(kind, encoded, out);
     }
     let mut rest = encoded;
@@ -108,7 +73,7 @@ pub(crate) fn write(
             let mut element = Bytes::new();
             let context = DecodeContext::default();
             prost::encoding::bytes::merge(wire_type, &mut element, &mut run, context)?;
-            write(&nested, element, out)?;
+            write(&nested, element, whole_bytes_max, out)?;
             out.extend((!run.is_empty()).then_some(b','));
         }
         out.extend_from_slice(close.as_bytes());

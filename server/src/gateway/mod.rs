@@ -6,11 +6,12 @@
 
 mod call;
 mod error;
-pub(crate) mod json;
+pub mod fuzzing;
+mod json;
 mod metadata;
 mod response;
-pub(crate) mod routes;
-pub(crate) mod splitter;
+mod routes;
+mod splitter;
 mod websocket;
 
 use std::{future::Future, pin::Pin, sync::Arc};
@@ -21,6 +22,7 @@ use http_body_util::BodyExt as _;
 
 use self::call::{Caller, Input};
 use crate::{
+    auth::AuthStore,
     base::{connection::ConnectionInfo, task_set::TaskSet},
     config::ServerConfig,
     ops::{HttpHandler, HttpRequest, HttpResponse},
@@ -35,6 +37,9 @@ const JSON_EXPANSION: usize = 2;
 /// Answers the requests below `/v3/` and `/v3beta/`.
 pub(crate) struct Gateway {
     caller: Caller,
+    auth: AuthStore,
+    /// `--client-cert-auth`: over gRPC a certificate identifies the user.
+    trusts_certificates: bool,
     /// Owns the WebSocket connections.
     tasks: TaskSet,
 }
@@ -53,6 +58,8 @@ impl Gateway {
                 router: router.clone(),
                 json_bytes_max: message_bytes_max.saturating_mul(JSON_EXPANSION),
             },
+            auth: context.auth.clone(),
+            trusts_certificates: config.tls.client.settings.client_cert_auth,
             tasks: tasks.clone(),
         };
         config.enable_grpc_gateway.then(|| Arc::new(gateway) as _)
@@ -61,6 +68,9 @@ impl Gateway {
     async fn answer(&self, request: HttpRequest) -> HttpResponse {
         let connection = request.extensions().get::<Arc<ConnectionInfo>>();
         let connection = connection.cloned().unwrap_or_default();
+        if connection.common_name.is_some() && self.trusts_certificates && self.auth.is_enforced() {
+            return response::common_name_refusal();
+        }
         let Some(method) = routes::find(request.uri().path()) else {
             return response::failure(&error::not_found());
         };

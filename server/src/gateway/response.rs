@@ -10,7 +10,7 @@ use http_body_util::{BodyExt as _, StreamBody};
 use tonic::{Code, Status};
 
 use super::{call::Chunks, error};
-use crate::ops::{HttpBody, HttpResponse, full_body};
+use crate::ops::{HttpBody, HttpResponse, full_body, text_as_is};
 
 /// The response to a unary call.
 pub(super) async fn single(replies: Chunks) -> HttpResponse {
@@ -46,6 +46,14 @@ pub(super) fn failure(status: &Status) -> HttpResponse {
         response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
     }
     response
+}
+
+/// Refuses a client whose certificate names a user, who would not be the caller.
+pub(super) fn common_name_refusal() -> HttpResponse {
+    text_as_is(
+        StatusCode::BAD_REQUEST,
+        "CommonName of client sending a request against gateway will be ignored and not used as expected\n",
+    )
 }
 
 fn json(code: Code, body: HttpBody) -> HttpResponse {

@@ -75,7 +75,7 @@ static METHODS: LazyLock<HashMap<&str, MethodDescriptor>> = LazyLock::new(|| {
 });
 
 /// The method that `path` calls.
-pub(crate) fn find(path: &str) -> Option<&'static MethodDescriptor> {
+pub(super) fn find(path: &str) -> Option<&'static MethodDescriptor> {
     let route = path
         .strip_prefix("/v3/")
         .or_else(|| path.strip_prefix("/v3beta/"))?;

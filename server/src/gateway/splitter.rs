@@ -10,11 +10,11 @@ use super::error;
 
 /// Deepest nesting of objects and arrays: about 40 nested transactions. It is below the
 /// recursion limits of the JSON parser and of the protobuf decoder.
-pub(crate) const DEPTH_MAX: usize = 124;
+pub(super) const DEPTH_MAX: usize = 124;
 
 /// The state between two chunks of a body.
 #[derive(Debug)]
-pub(crate) struct Splitter {
+pub(super) struct Splitter {
     /// The part of the current object that earlier chunks held.
     object: BytesMut,
     /// Open objects and arrays; zero between two objects.
@@ -33,7 +33,7 @@ enum Place {
 
 impl Splitter {
     /// A splitter for objects of at most `bytes_max` bytes each.
-    pub(crate) fn new(bytes_max: usize) -> Self {
+    pub(super) fn new(bytes_max: usize) -> Self {
         Self {
             object: BytesMut::new(),
             depth: 0,
@@ -47,7 +47,7 @@ impl Splitter {
     ///
     /// # Errors
     /// The value is not an object, is too long or is nested too deeply.
-    pub(crate) fn next(&mut self, chunk: &mut Bytes) -> Result<Option<Bytes>, Status> {
+    pub(super) fn next(&mut self, chunk: &mut Bytes) -> Result<Option<Bytes>, Status> {
         if self.depth == 0 {
             let is_space = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
             chunk.advance(chunk.iter().take_while(is_space).count());
@@ -71,7 +71,7 @@ impl Splitter {
     ///
     /// # Errors
     /// It did.
-    pub(crate) fn finish(&self) -> Result<(), Status> {
+    pub(super) fn finish(&self) -> Result<(), Status> {
         match self.depth {
             0 => Ok(()),
             _ => Err(error::malformed(&"the body ends inside an object")),

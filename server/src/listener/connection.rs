@@ -25,7 +25,7 @@ use super::rewind::Protocol;
 use super::serving::Options;
 use super::streams::{StreamQueue, WithStreams};
 use crate::base::{connection::ConnectionInfo, task_set::TaskSet};
-use crate::ops::{HttpHandler, HttpRequest};
+use crate::ops::{HttpHandler, HttpRequest, is_gateway_path};
 
 /// What every connection of one listener shares.
 #[derive(Clone)]
@@ -104,7 +104,7 @@ fn is_grpc(request: &HttpRequest, traffic: Traffic, is_tls: bool) -> bool {
         // In plain text, a call with a wrong content type gets gRPC's refusal, as from etcd.
         || (!is_tls
             && request.method() == http::Method::POST
-            && !request.uri().path().starts_with("/v3/"))
+            && !is_gateway_path(request.uri().path()))
 }
 
 async fn answer_http(

@@ -142,7 +142,8 @@ impl std::fmt::Debug for Endpoints {
     }
 }
 
-fn is_gateway_path(path: &str) -> bool {
+/// Whether `path` belongs to the JSON gateway.
+pub(crate) fn is_gateway_path(path: &str) -> bool {
     path.starts_with("/v3/") || path.starts_with("/v3beta/")
 }
 

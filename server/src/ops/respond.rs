@@ -11,7 +11,7 @@ pub(super) fn text(status: StatusCode, body: impl Into<String>) -> HttpResponse 
 }
 
 /// An answer of plain text that browsers must not guess about.
-pub(super) fn text_as_is(status: StatusCode, body: impl Into<String>) -> HttpResponse {
+pub(crate) fn text_as_is(status: StatusCode, body: impl Into<String>) -> HttpResponse {
     let mut response = text(status, body);
     set(
         &mut response,

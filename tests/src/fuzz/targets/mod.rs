@@ -6,12 +6,14 @@
 
 mod configuration;
 mod files;
+mod json;
 mod listener;
 mod log;
 mod peer_stream;
 mod peers;
 mod plants;
 mod state;
+mod tokens;
 
 use super::Target;
 
@@ -26,6 +28,8 @@ pub fn all() -> Vec<Target> {
         files::TARGETS,
         configuration::TARGETS,
         listener::TARGETS,
+        json::TARGETS,
+        tokens::TARGETS,
     ]
     .concat()
 }
