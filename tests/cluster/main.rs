@@ -18,6 +18,7 @@ mod disk_faults;
 mod etcd_file;
 mod failpoints;
 mod force_new_cluster;
+mod gateway;
 mod leaks;
 mod locks;
 mod membership;

@@ -56,6 +56,9 @@ pub fn method(pool: &DescriptorPool, name: &str) -> Result<MethodDescriptor> {
 /// Metadata of a call.
 pub type Metadata = BTreeMap<String, String>;
 
+/// Where the task of a stream puts what it receives.
+pub(super) type Replies = mpsc::Sender<std::result::Result<Bytes, Status>>;
+
 /// A client of one server.
 #[derive(Clone, Debug)]
 pub struct Client {
@@ -108,22 +111,13 @@ impl Client {
     /// # Errors
     /// The metadata is not valid.
     pub fn open(&self, method: &MethodDescriptor, metadata: &Metadata) -> Result<Stream> {
-        let (sender, requests) = mpsc::channel(QUEUE_MESSAGES_MAX);
-        let (replies, receiver) = mpsc::channel(QUEUE_MESSAGES_MAX);
-        let request = with_metadata(Request::new(ReceiverStream::new(requests)), metadata)?;
+        let head = with_metadata(Request::new(()), metadata)?;
         let path = path(method)?;
         let mut grpc = self.grpc();
-        let task = tokio::spawn(async move {
-            if let Err(status) = forward(&mut grpc, request, path, &replies).await {
-                // The player may have dropped the stream already.
-                let _sent = replies.send(Err(status)).await;
-            }
-        });
-        Ok(Stream {
-            sender: Some(sender),
-            receiver,
-            task,
-        })
+        Ok(Stream::spawn(move |requests, replies| async move {
+            let request = head.map(|()| ReceiverStream::new(requests));
+            forward(&mut grpc, request, path, &replies).await
+        }))
     }
 
     async fn run(&self, method: &MethodDescriptor, request: Request<Bytes>) -> Result<Finished> {
@@ -169,6 +163,27 @@ impl Client {
 }
 
 impl Stream {
+    /// Runs `carry` in a task: it takes what is sent and passes on what is received.
+    pub(super) fn spawn<F>(carry: impl FnOnce(mpsc::Receiver<Bytes>, Replies) -> F) -> Self
+    where
+        F: Future<Output = std::result::Result<(), Status>> + Send + 'static,
+    {
+        let (sender, requests) = mpsc::channel(QUEUE_MESSAGES_MAX);
+        let (replies, receiver) = mpsc::channel(QUEUE_MESSAGES_MAX);
+        let carried = carry(requests, replies.clone());
+        let task = tokio::spawn(async move {
+            if let Err(status) = carried.await {
+                // The player may have dropped the stream already.
+                let _sent = replies.send(Err(status)).await;
+            }
+        });
+        Self {
+            sender: Some(sender),
+            receiver,
+            task,
+        }
+    }
+
     /// Sends one message.
     ///
     /// # Errors
@@ -204,7 +219,7 @@ async fn forward(
     grpc: &mut Grpc<Channel>,
     request: Request<ReceiverStream<Bytes>>,
     path: http::uri::PathAndQuery,
-    replies: &mpsc::Sender<std::result::Result<Bytes, Status>>,
+    replies: &Replies,
 ) -> std::result::Result<(), Status> {
     let unreachable = |error| Status::unavailable(format!("not reachable: {error}"));
     grpc.ready().await.map_err(unreachable)?;

@@ -3,7 +3,8 @@
 //! - `{"$fill": ["x", 1000]}` is a string of 1000 times `x`.
 //! - `{"$each": 3, "of": X}`, as an element of an array, is X three times with
 //!   `$i` in its strings replaced by 000, 001, 002.
-//! - `"$name"` is the number that an earlier step saved under `name`.
+//! - `"$name"` is the value that an earlier step saved under `name`. In metadata, flags and
+//!   HTTP bodies `$name` may also be part of a text.
 //!
 //! A trace stores the short form, so that it stays readable.
 
@@ -11,14 +12,14 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-/// Numbers saved by earlier steps: lease ids chosen by the server.
-pub type Saved = BTreeMap<String, i64>;
+/// Values saved by earlier steps: ids and tokens chosen by the server.
+pub type Saved = BTreeMap<String, Value>;
 
 /// Expands all shorthands in `json`.
 #[must_use]
 pub fn expand(json: &Value, saved: &Saved) -> Value {
     match json {
-        Value::String(text) => saved_number(text, saved).unwrap_or_else(|| json.clone()),
+        Value::String(text) => saved_value(text, saved).unwrap_or_else(|| json.clone()),
         Value::Array(items) => {
             let items = items.iter().flat_map(|item| expand_element(item, saved));
             Value::Array(items.collect())
@@ -31,6 +32,23 @@ pub fn expand(json: &Value, saved: &Saved) -> Value {
         }),
         other => other.clone(),
     }
+}
+
+/// Replaces every `$name` in `text` by the saved string, or by the JSON of another saved value.
+#[must_use]
+pub fn substitute(text: &str, saved: &Saved) -> String {
+    let mut pieces = text.split('$');
+    let mut out = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let rest = piece.trim_start_matches(|next: char| next.is_alphabetic() || next == '_');
+        let name = piece.strip_suffix(rest).unwrap_or_default();
+        out += &match saved.get(name) {
+            Some(Value::String(value)) => format!("{value}{rest}"),
+            Some(value) => format!("{value}{rest}"),
+            None => format!("${piece}"),
+        };
+    }
+    out
 }
 
 /// Replaces `$i` in every string of `json` by a three-digit `index`.
@@ -62,10 +80,8 @@ fn expand_element(item: &Value, saved: &Saved) -> Vec<Value> {
         .collect()
 }
 
-fn saved_number(text: &str, saved: &Saved) -> Option<Value> {
-    saved
-        .get(text.strip_prefix('$')?)
-        .map(|number| Value::from(*number))
+fn saved_value(text: &str, saved: &Saved) -> Option<Value> {
+    saved.get(text.strip_prefix('$')?).cloned()
 }
 
 fn filled(object: &Map<String, Value>) -> Option<Value> {
@@ -83,7 +99,7 @@ mod tests {
 
     #[test]
     fn shorthands_expand() {
-        let saved = Saved::from([("lease".to_owned(), 7)]);
+        let saved = Saved::from([("lease".to_owned(), json!(7))]);
         let short = json!({
             "lease": "$lease",
             "value": {"$fill": ["ab", 2]},
@@ -95,5 +111,6 @@ mod tests {
             "ops": [{"key": "k000"}, {"key": "k001"}, 1],
         });
         assert_eq!(expand(&short, &saved), long);
+        assert_eq!(substitute("$lease.$leases $", &saved), "7.$leases $");
     }
 }

@@ -8,6 +8,8 @@
 //! that no client would send.
 
 pub mod client;
+pub mod deployment;
+pub mod endpoint;
 pub mod expand;
 pub mod message;
 pub mod normalise;
@@ -15,3 +17,4 @@ pub mod player;
 pub mod script;
 pub mod suite;
 pub mod trace;
+pub mod web;

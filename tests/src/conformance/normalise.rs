@@ -2,12 +2,17 @@
 //!
 //! Only what must differ between any two runs is replaced: ids of members and
 //! of the cluster, terms, log indexes, addresses, sizes on disk, the version,
-//! the seconds a lease has left. Zero stays absent, so presence is compared.
+//! the seconds a lease has left, what is random in a token, a snapshot's bytes,
+//! the words of a JSON parser. Zero stays absent, so presence is compared.
 //! Long lists and long values are cut to a digest, to keep traces readable.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::{
+    hash::{DefaultHasher, Hash, Hasher},
+    time::{SystemTime, UNIX_EPOCH},
+};
 
-use serde_json::{Map, Value};
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use serde_json::{Map, Value, json};
 
 use super::expand::Saved;
 
@@ -29,9 +34,69 @@ pub fn normalise(kind: &str, mut reply: Value, saved: &Saved) -> Value {
         "StatusResponse" => reply["dbSizeInUse"] = Value::from("#size"),
         "LeaseLeasesResponse" => sort(&mut reply, "leases"),
         "LeaseTimeToLiveResponse" => sort(&mut reply, "keys"),
-        _ => {}
+        "AuthenticateResponse" => reply["token"] = token_form(&reply["token"]),
+        "SnapshotResponse" => reply["remaining_bytes"] = Value::from("#size"),
+        // Sorted by their random ids.
+        _ => sort(&mut reply, "members"),
     }
     shorten(reply)
+}
+
+/// Normalises one line of the JSON gateway's response to the request `target`.
+#[must_use]
+pub fn normalise_line(target: &str, mut line: Value, saved: &Saved) -> Value {
+    let kind = match target.split_once("/v3/").map_or("", |(_, route)| route) {
+        "maintenance/status" => "StatusResponse",
+        "maintenance/hash" => "HashResponse",
+        "maintenance/snapshot" => "SnapshotResponse",
+        "lease/timetolive" | "kv/lease/timetolive" => "LeaseTimeToLiveResponse",
+        "lease/leases" | "kv/lease/leases" => "LeaseLeasesResponse",
+        "auth/authenticate" => "AuthenticateResponse",
+        _ => "",
+    };
+    if let Some(result) = line.get_mut("result") {
+        *result = normalise(kind, result.take(), saved);
+    } else if line.get("header").is_some() {
+        line = normalise(kind, line, saved);
+    } else if line["code"] == 3 {
+        let message = line["message"].as_str().unwrap_or_default();
+        if !message.starts_with("etcdserver: ") && !message.contains("grpc-timeout") {
+            line["message"] = Value::from("#the parser's words");
+        }
+    }
+    line
+}
+
+/// What is fixed in a token: the form of a simple one, or a JWT's header and claims.
+fn token_form(token: &Value) -> Value {
+    let decoded = |part: &str| {
+        let bytes = BASE64_URL_SAFE_NO_PAD.decode(part).unwrap_or_default();
+        let mut object: Map<String, Value> = serde_json::from_slice(&bytes).unwrap_or_default();
+        object.sort_keys();
+        Value::Object(object)
+    };
+    let parts: Vec<_> = token.as_str().unwrap_or_default().split('.').collect();
+    match parts.as_slice() {
+        [letters, index]
+            if letters.bytes().all(|byte| byte.is_ascii_alphabetic())
+                && index.parse::<u64>().is_ok() =>
+        {
+            Value::from(format!("#{} letters and an index", letters.len()))
+        }
+        [header, claims, _signature] => {
+            let mut claims = decoded(claims);
+            let now = SystemTime::now()
+                .duration_since(UNIX_EPOCH)
+                .unwrap_or_default();
+            let left = claims["exp"]
+                .as_u64()
+                .unwrap_or(0)
+                .saturating_sub(now.as_secs());
+            claims["exp"] = Value::from(format!("#in {} minutes", (left + 30) / 60));
+            json!({"header": decoded(header), "claims": claims})
+        }
+        _ => token.clone(),
+    }
 }
 
 /// The placeholder for a field that differs between servers, if it is one.
@@ -44,7 +109,8 @@ fn placeholder(kind: &str, name: &str) -> Option<&'static str> {
         ("StatusResponse", "version") => "#version",
         ("HashResponse", "hash") => "#hash",
         ("member" | "members", "ID") => "#id",
-        ("member" | "members", "peer_urls" | "client_urls") => "#url",
+        ("member" | "members", "peer_urls" | "client_urls" | "peerURLs" | "clientURLs") => "#url",
+        ("SnapshotResponse", "blob") => "#bytes",
         _ => return None,
     })
 }
@@ -71,16 +137,21 @@ fn replace(kind: &str, value: Value, saved: &Saved) -> Value {
 }
 
 fn saved_name(field: &str, value: Value, saved: &Saved) -> Value {
-    let number = value.as_i64().filter(|_| matches!(field, "ID" | "lease"));
-    let name = number.and_then(|number| saved.iter().find(|(_, saved)| **saved == number));
+    let is_chosen = matches!(field, "ID" | "lease" | "key");
+    let name = saved
+        .iter()
+        .find(|(_, saved)| is_chosen && **saved == value);
     name.map_or(value, |(name, _)| Value::from(format!("${name}")))
 }
 
 /// A remaining time is compared as right or wrong: at most what was granted,
 /// and not more than a few seconds less.
 fn time_to_live(reply: &mut Value) {
-    let granted = reply.get("grantedTTL").and_then(Value::as_i64).unwrap_or(0);
-    let left = reply.get("TTL").and_then(Value::as_i64).unwrap_or(0);
+    let number = |field: &str| {
+        let quoted = || reply[field].as_str()?.parse().ok();
+        reply[field].as_i64().or_else(quoted).unwrap_or(0)
+    };
+    let (granted, left) = (number("grantedTTL"), number("TTL"));
     if left > 0
         && (granted - 5..=granted).contains(&left)
         && let Some(field) = reply.get_mut("TTL")
@@ -135,7 +206,7 @@ mod tests {
 
     #[test]
     fn only_what_must_differ_is_replaced() {
-        let saved = Saved::from([("l".to_owned(), 77)]);
+        let saved = Saved::from([("l".to_owned(), json!(77))]);
         let reply = json!({
             "header": {"cluster_id": 5, "member_id": 6, "revision": 3, "raft_term": 2},
             "kvs": [{"key": "a", "lease": 77, "version": 1}],

@@ -7,14 +7,25 @@
 //! KV.Range {"key": ""}           a call; its JSON may go on over lines
 //! KV.Range {} hasleader=true     metadata after the JSON
 //! 30 KV.Put {"key": "k$i"}       the same call 30 times
-//! save lease ID                  keeps a number of the last reply as $lease
+//! save lease ID                  keeps a field of the last reply as $lease
+//! save a,b kvs.0.key,token       two fields, one of them nested
+//! KV.Range {} token=$b           a saved value as metadata
+//! until ok KV.Range {}           repeats a call until it succeeds; or: until error
+//! POST /v3/kv/put Name=value {}  an HTTP request: headers, then the body on the same line
 //! open w Watch.Watch             a stream named w; metadata as above
 //! send w {"create_request": {}}
 //! receive w 2                    two messages, compared whole
 //! events w 5                     messages with five events, grouping ignored
+//! silent w                       nothing arrives for a moment
 //! half-close w
 //! drop w
+//! open w POST /v3/watch          an HTTP request as a stream; WS opens a WebSocket
+//! pause 400                      waits, in milliseconds
+//! connect tls alice              where the next steps go; see `deployment`
+//! member restart --flag          changes the cluster; see `deployment`
 //! ```
+//!
+//! A unary call that has to wait is opened as a stream too.
 
 use std::path::Path;
 
@@ -52,7 +63,8 @@ pub fn parse(area: &str, path: &Path, text: &str) -> Result<Trace> {
             trace.server.push(flag.to_owned());
             continue;
         }
-        while let Some(open) = line.find('{')
+        while split_target(&line).is_none()
+            && let Some(open) = line.find('{')
             && first_json(&line[open..]).is_none()
         {
             let (_, more) = lines.next().ok_or_else(|| wrong("JSON does not end"))?;
@@ -100,7 +112,8 @@ fn action(line: &str) -> Option<Action> {
     let count = || second.map_or(Some(1), |count| count.parse().ok());
     Some(match verb {
         "open" => {
-            let (method, metadata) = second?.split_once(' ').unwrap_or((second?, ""));
+            let words = split_target(second?).or_else(|| second?.split_once(' '));
+            let (method, metadata) = words.unwrap_or((second?, ""));
             let metadata = parse_metadata(metadata)?;
             Action::Open {
                 stream: stream()?,
@@ -122,7 +135,41 @@ fn action(line: &str) -> Option<Action> {
         },
         "half-close" => Action::HalfClose { stream: stream()? },
         "drop" => Action::Drop { stream: stream()? },
-        _ => return call(line),
+        "silent" => Action::Silent { stream: stream()? },
+        "pause" => Action::Pause(first?.parse().ok()?),
+        "connect" => Action::Connect(line.split_once(' ')?.1.to_owned()),
+        "member" => Action::Member(line.split_once(' ')?.1.to_owned()),
+        "until" if matches!(first?, "ok" | "error") => Action::Until {
+            succeeds: first? == "ok",
+            call: Box::new(call(second?)?),
+        },
+        _ => return http_call(line).or_else(|| call(line)),
+    })
+}
+
+/// `METHOD /path` at the start of `text`, and what follows it.
+fn split_target(text: &str) -> Option<(&str, &str)> {
+    let (method, rest) = text.split_once(" /")?;
+    let path_length = rest.find(' ').unwrap_or(rest.len());
+    let (target, rest) = text.split_at(method.len() + 2 + path_length);
+    let is_method = method.bytes().all(|byte| byte.is_ascii_uppercase());
+    is_method.then(|| (target, rest.trim_start()))
+}
+
+fn http_call(line: &str) -> Option<Action> {
+    let (target, mut rest) = split_target(line)?;
+    let mut metadata = Metadata::new();
+    while rest.starts_with(|first: char| first.is_ascii_uppercase()) {
+        let (header, after) = rest.split_once(' ').unwrap_or((rest, ""));
+        metadata.extend(parse_metadata(header)?);
+        rest = after;
+    }
+    Some(Action::Call {
+        method: target.to_owned(),
+        request: Value::from(rest),
+        metadata,
+        times: 1,
+        save: None,
     })
 }
 

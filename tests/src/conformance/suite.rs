@@ -8,16 +8,13 @@ use std::{
 use serde_json::Value;
 
 use super::{
-    client::{Client, descriptors},
+    deployment::Deployment,
+    endpoint::Endpoint,
     player::Player,
     script,
     trace::{Step, Trace},
 };
-use crate::{
-    Error, Result,
-    cluster::{self, Cluster, Options},
-    golden,
-};
+use crate::{Error, Result, golden};
 
 /// A step whose outcome is not the recorded one.
 #[derive(Clone, Debug)]
@@ -88,11 +85,9 @@ pub fn load_trace(area: &str) -> Result<Trace> {
 /// # Errors
 /// The server does not start, or a step makes no sense.
 pub async fn play_fresh(trace: &Trace, binary: Option<&Path>) -> Result<Trace> {
-    let options = Options::new(1)
-        .binary(binary.map(Path::to_owned))
-        .flags(&trace.server);
-    let cluster = Cluster::start(options).await?;
-    play(trace, &cluster.url(0)).await
+    let deployment = Deployment::start(binary, &trace.server).await?;
+    let player = Player::new(deployment.endpoint("0")?, Some(deployment))?;
+    Ok(play_steps(trace, player).await)
 }
 
 /// Plays an area on the server at `url`, which must hold a fresh store.
@@ -100,8 +95,10 @@ pub async fn play_fresh(trace: &Trace, binary: Option<&Path>) -> Result<Trace> {
 /// # Errors
 /// A step makes no sense.
 pub async fn play(trace: &Trace, url: &str) -> Result<Trace> {
-    let client = Client::new(cluster::channel(url)?);
-    let mut player = Player::new(client, descriptors()?);
+    Ok(play_steps(trace, Player::new(Endpoint::plain(url), None)?).await)
+}
+
+async fn play_steps(trace: &Trace, mut player: Player) -> Trace {
     let mut found = trace.clone();
     for step in &mut found.steps {
         step.outcome = match player.play(&step.action).await {
@@ -109,7 +106,7 @@ pub async fn play(trace: &Trace, url: &str) -> Result<Trace> {
             Err(error) => serde_json::json!({"failed": error.to_string()}),
         };
     }
-    Ok(found)
+    found
 }
 
 /// Compares the outcomes of two plays of the same area.

@@ -39,11 +39,11 @@ pub struct Step {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// A unary or server-streaming call.
+    /// A unary or server-streaming call, or an HTTP request.
     Call {
-        /// Short name, for example `KV.Range`.
+        /// Short name, for example `KV.Range`, or a target such as `POST /v3/kv/range`.
         method: String,
-        /// The request, with shorthands.
+        /// The request, with shorthands; the body of an HTTP request as a string.
         request: Value,
         /// Metadata sent along.
         #[serde(default, skip_serializing_if = "Metadata::is_empty")]
@@ -51,7 +51,7 @@ pub enum Action {
         /// How often; `$i` counts. Only the last outcome is kept.
         #[serde(default = "once", skip_serializing_if = "is_once")]
         times: u64,
-        /// A number of the reply to save: name and field.
+        /// Fields of the reply to save: names and paths, each separated by commas.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         save: Option<(String, String)>,
     },
@@ -92,6 +92,24 @@ pub enum Action {
         /// Name of the stream.
         stream: String,
     },
+    /// Shows that nothing arrives on a stream for a moment.
+    Silent {
+        /// Name of the stream.
+        stream: String,
+    },
+    /// Repeats a call until it succeeds, or until it fails.
+    Until {
+        /// Which of the two ends the repetition.
+        succeeds: bool,
+        /// The call.
+        call: Box<Self>,
+    },
+    /// Waits so many milliseconds.
+    Pause(u64),
+    /// Sends the next steps elsewhere; see `Deployment::endpoint`.
+    Connect(String),
+    /// Restarts, adds or kills a member; see `Deployment::change`.
+    Member(String),
     /// Cancels a stream.
     Drop {
         /// Name of the stream.
