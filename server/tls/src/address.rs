@@ -2,10 +2,23 @@
 //!
 //! The address must be one of the certificate's, or one that a DNS name in it resolves to, or have
 //! a reverse record that matches such a name. A certificate without any of these names passes.
+//!
+//! A match by DNS is remembered for a minute. A peer gives up a dial after one election timeout,
+//! so with slower DNS than that it gets in only because its next dial needs no lookup.
 
-use std::net::{IpAddr, ToSocketAddrs};
+use std::{
+    net::{IpAddr, ToSocketAddrs},
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
+};
 
 use crate::PeerCertificate;
+
+const MATCH_LIFETIME: Duration = Duration::from_secs(60);
+const MATCHES_MAX: usize = 256;
+
+/// Recent matches of a certificate's DNS names with an address, oldest first.
+static MATCHES: Mutex<Vec<(Vec<String>, IpAddr, Instant)>> = Mutex::new(Vec::new());
 
 pub(crate) async fn check(peer: &PeerCertificate, remote: IpAddr) -> Result<(), String> {
     let has_no_names = peer.ip_addresses.is_empty() && peer.dns_names.is_empty();
@@ -16,7 +29,10 @@ pub(crate) async fn check(peer: &PeerCertificate, remote: IpAddr) -> Result<(), 
         return Err(peer.mismatch(&remote.to_string()));
     }
     let names = peer.dns_names.clone();
-    let lookup = move || resolves_to(&names, remote) || is_named(&names, remote);
+    let lookup = move || {
+        let ask = || resolves_to(&names, remote) || is_named(&names, remote);
+        matches(&names, remote, Instant::now, ask)
+    };
     if tokio::task::spawn_blocking(lookup).await.unwrap_or(false) {
         return Ok(());
     }
@@ -30,6 +46,32 @@ pub(crate) async fn check(peer: &PeerCertificate, remote: IpAddr) -> Result<(), 
         names.join(" "),
         peer.ip_addresses
     ))
+}
+
+/// A remembered match, or else the answer of `ask`. Mismatches are not remembered.
+fn matches(
+    names: &[String],
+    remote: IpAddr,
+    now: impl Fn() -> Instant,
+    ask: impl FnOnce() -> bool,
+) -> bool {
+    let lock = || MATCHES.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_fresh = |at: &Instant| now().duration_since(*at) < MATCH_LIFETIME;
+    if lock()
+        .iter()
+        .any(|(known, address, at)| known == names && *address == remote && is_fresh(at))
+    {
+        return true;
+    }
+    if !ask() {
+        return false;
+    }
+    let mut known = lock();
+    if known.len() >= MATCHES_MAX {
+        known.remove(0);
+    }
+    known.push((names.to_vec(), remote, now()));
+    true
 }
 
 fn resolves_to(names: &[String], remote: IpAddr) -> bool {
@@ -57,7 +99,18 @@ fn covers(name: &str, record: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::covers;
+    use super::{Instant, IpAddr, MATCH_LIFETIME, covers, matches};
+
+    #[test]
+    fn only_a_match_is_remembered_and_only_for_its_address_and_lifetime() {
+        let (names, start) = (["m0.example".to_owned()], Instant::now());
+        let (own, other) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
+        assert!(!matches(&names, own, || start, || false));
+        assert!(matches(&names, own, || start, || true));
+        assert!(matches(&names, own, || start, || false));
+        assert!(!matches(&names, other, || start, || false));
+        assert!(!matches(&names, own, || start + MATCH_LIFETIME, || false));
+    }
 
     #[test]
     fn a_wildcard_covers_whole_labels_of_a_reverse_record() {
