@@ -196,6 +196,13 @@ async fn a_refused_peer_is_logged_on_both_sides_and_silent_connections_keep_nobo
         cluster.kill(1).unwrap();
     }
 
+    // A peer that accepts and says nothing.
+    cluster.process(0).unwrap().pause().unwrap();
+    cluster.start_member(1).unwrap();
+    logged(&mut cluster, 1, &["did not finish the handshake"]).await;
+    cluster.kill(1).unwrap();
+    cluster.process(0).unwrap().resume().unwrap();
+
     // More than the 256 that may be unfinished at a time.
     let address = ("127.0.0.1", cluster.member(0).unwrap().peer_port);
     let mut silent = Vec::new();

@@ -25,14 +25,17 @@ pub(super) struct Dialer {
     tcp: TcpDialer,
     tls: Connector,
     failures: FailureLog,
+    /// This member has no TLS port itself, so its cluster may have been formed without TLS.
+    listens_plain_only: bool,
 }
 
 impl Dialer {
-    pub(super) fn new(tls: Connector) -> Self {
+    pub(super) fn new(tls: Connector, listens_plain_only: bool) -> Self {
         Self {
             tcp: TcpDialer::default(),
             tls,
             failures: FailureLog::default(),
+            listens_plain_only,
         }
     }
 
@@ -44,25 +47,65 @@ impl Dialer {
             return Ok(stream::plain(socket, Vec::new(), address));
         }
         let name = stream::server_name(&parsed);
-        let secured = self.tls.connect(name, stream::buffered(socket)).await;
-        let secured = secured.inspect_err(|error| {
-            let may_be_plain = matches!(error.cause, Cause::Closed | Cause::PlainText);
-            self.failures
-                .report(&url, error, may_be_plain.then_some(PLAIN_PEER_ADVICE));
-        })?;
+        let attempt = Attempt {
+            log: self.failures,
+            url: Some(url),
+        };
+        let secured = match self.tls.connect(name, stream::buffered(socket)).await {
+            Ok(secured) => secured,
+            Err(error) => {
+                let may_be_plain = self.listens_plain_only
+                    && matches!(error.cause, Cause::Closed | Cause::PlainText);
+                attempt.fail(&error, may_be_plain.then_some(PLAIN_PEER_ADVICE));
+                return Err(error.into());
+            }
+        };
         let mut connection = stream::secure(secured, address);
         connection.reader = Box::new(FirstRead {
             inner: connection.reader,
-            pending: Some((self.failures, url)),
+            attempt: Some(attempt),
         });
         Ok(connection)
     }
 }
 
-/// Reports the outcome of a connection's first read to the log.
+/// A TLS dial whose outcome is open. Dropping it means that the caller's deadline has passed.
+struct Attempt {
+    log: FailureLog,
+    /// Taken when the outcome is reported.
+    url: Option<String>,
+}
+
+impl Attempt {
+    fn succeed(mut self) {
+        if let Some(url) = self.url.take() {
+            self.log.clear(&url);
+        }
+    }
+
+    fn fail(mut self, error: &HandshakeError, advice: Option<&str>) {
+        if let Some(url) = self.url.take() {
+            self.log.report(&url, error, advice);
+        }
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        if let Some(url) = &self.url {
+            self.log.report(
+                url,
+                &HandshakeError::new(Cause::Timeout, TIMEOUT_TEXT),
+                None,
+            );
+        }
+    }
+}
+
+/// Ends the attempt with the outcome of the connection's first read.
 struct FirstRead {
     inner: Box<dyn AsyncRead + Send + Unpin>,
-    pending: Option<(FailureLog, String)>,
+    attempt: Option<Attempt>,
 }
 
 impl AsyncRead for FirstRead {
@@ -73,15 +116,15 @@ impl AsyncRead for FirstRead {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let result = ready!(Pin::new(&mut self.inner).poll_read(context, buffer));
-        if let Some((log, url)) = self.pending.take() {
+        if let Some(attempt) = self.attempt.take() {
             let alert = result
                 .as_ref()
                 .err()
                 .and_then(|error| HandshakeError::find(error));
             match alert {
-                Some(alert) => log.report(&url, alert, None),
-                None if buffer.filled().len() > before => log.clear(&url),
-                None => log.report(&url, &HandshakeError::new(Cause::Closed, CLOSED_TEXT), None),
+                Some(alert) => attempt.fail(alert, None),
+                None if buffer.filled().len() > before => attempt.succeed(),
+                None => attempt.fail(&HandshakeError::new(Cause::Closed, CLOSED_TEXT), None),
             }
         }
         Poll::Ready(result)
@@ -105,7 +148,8 @@ impl FailureLog {
             since: now,
             logged_at: None,
         });
-        let may_pass = error.cause == Cause::Closed && now - failing.since < CLOSED_GRACE;
+        let may_pass =
+            matches!(error.cause, Cause::Closed | Cause::Timeout) && now - failing.since < GRACE;
         if may_pass || failing.logged_at.is_some_and(|at| now - at < LOG_INTERVAL) {
             return;
         }
@@ -122,7 +166,9 @@ impl FailureLog {
 const CLOSED_TEXT: &str = "the peer closed the connection after the handshake; it does so when \
                            this member's certificate does not cover the address it dials from, \
                            and its log then says so";
-/// A peer that starts or stops also closes connections; that is not logged for this long.
-const CLOSED_GRACE: Duration = Duration::from_secs(2);
+const TIMEOUT_TEXT: &str = "the peer accepted the connection, but did not finish the handshake \
+                            within --election-timeout";
+/// A peer that starts or stops also closes or ignores connections; that is not logged this long.
+const GRACE: Duration = Duration::from_secs(2);
 /// One line per peer URL in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);

@@ -34,6 +34,7 @@ impl PeerNetwork {
         ports: Vec<Bound>,
         (acceptor, connector): (Option<Acceptor>, Connector),
     ) -> Self {
+        let dialer = Dialer::new(connector, ports.iter().all(|port| !port.serves_tls));
         let refusals = RefusalLog::new("peer");
         let with_policy = |port: Bound| {
             let policy = Policy {
@@ -45,7 +46,7 @@ impl PeerNetwork {
         };
         Self {
             ports: ports.into_iter().map(with_policy).collect(),
-            dialer: Dialer::new(connector),
+            dialer,
         }
     }
 
