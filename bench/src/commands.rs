@@ -7,6 +7,7 @@ use tokio::task::LocalSet;
 use crate::{
     Error, Result, compaction,
     compare::{metric::Metric, sample::Sample, session, statistics::Spread},
+    connection::Access,
     flags::{Command, LoadFlags, RangeFlags, ReadyFlags, WatchFlags},
     load::{self, Options},
     progress::{note, print},
@@ -127,6 +128,7 @@ fn local<T>(work: impl Future<Output = T>) -> Result<T> {
 fn options(flags: &LoadFlags) -> Options {
     Options {
         endpoints: flags.endpoints.clone(),
+        access: Access::PLAIN,
         clients_count: flags.clients.max(1),
         connections_count: flags.connections.max(1),
         threads_count: flags.threads.max(1),

@@ -242,6 +242,9 @@ pub struct CompareFlags {
     /// The etcd binary; without it, looked for in PATH and in the cache folder.
     #[arg(long)]
     pub etcd: Option<PathBuf>,
+    /// Compare with this Quoin binary instead of etcd, to see what a change costs.
+    #[arg(long, conflicts_with = "etcd", requires = "output")]
+    pub baseline: Option<PathBuf>,
     /// The Quoin binary; without it, built first if necessary.
     #[arg(long)]
     pub quoin: Option<PathBuf>,
@@ -273,6 +276,10 @@ pub struct CompareFlags {
     /// be repeated.
     #[arg(long)]
     pub only: Vec<String>,
+    /// Leave out the work of this name, or those whose names start with it; may
+    /// be repeated.
+    #[arg(long)]
+    pub skip: Vec<String>,
     /// Folder of the report.
     #[arg(long, default_value = "docs/benchmarks")]
     pub output: PathBuf,
@@ -314,6 +321,13 @@ mod tests {
         assert_eq!(value_bytes("16"), Ok(16));
         assert_eq!(value_bytes("1048576"), Ok(1 << 20));
         assert!(value_bytes("15").is_err() && value_bytes("x").is_err());
+    }
+
+    #[test]
+    fn a_baseline_does_not_overwrite_the_report_on_etcd() {
+        let line = ["b", "compare", "--baseline=old", "--output=elsewhere"];
+        assert!(Flags::try_parse_from(line).is_ok());
+        assert!(Flags::try_parse_from(&line[..3]).is_err());
     }
 
     #[test]

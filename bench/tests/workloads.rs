@@ -11,6 +11,7 @@ use std::{
 };
 
 use quoin_bench::{
+    connection::Access,
     load::{self, Options, Outcome},
     workload::{
         Workload,
@@ -46,6 +47,7 @@ impl Server {
         let folder = member.data.clone();
         let options = Options {
             endpoints: vec![endpoint],
+            access: Access::PLAIN,
             clients_count: 8,
             connections_count: 4,
             threads_count: 2,

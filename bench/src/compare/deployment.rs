@@ -10,7 +10,8 @@ use quoin_tests::cluster::{Cluster, Options as ClusterOptions};
 
 use crate::{
     Error, Result,
-    compare::{sample::Sample, system::System, work::Work},
+    compare::{sample::Sample, security::Security, system::System, work::Work},
+    connection::Access,
     flags::CompareFlags,
     load::{self, Options, Outcome},
     usage::Usage,
@@ -37,6 +38,8 @@ pub struct Deployment {
     pub cluster: Cluster,
     /// Client addresses.
     pub endpoints: Vec<SocketAddr>,
+    /// What clients need to be served.
+    pub access: Access,
     /// Processes.
     pub pids: Vec<u32>,
     /// Data of the leader.
@@ -52,8 +55,21 @@ impl Deployment {
     /// # Errors
     /// They do not start or find no leader.
     pub async fn start(system: &System, members_count: usize, flags: &[String]) -> Result<Self> {
+        Self::start_secured(system, members_count, flags, Security::Plain).await
+    }
+
+    /// Like [`Self::start`], with TLS and authentication as `security` says.
+    ///
+    /// # Errors
+    /// As for [`Self::start`], or authentication cannot be enabled.
+    pub async fn start_secured(
+        system: &System,
+        members_count: usize,
+        flags: &[String],
+        security: Security,
+    ) -> Result<Self> {
         let options = ClusterOptions::new(members_count).binary(Some(system.binary.clone()));
-        let options = options.flags(flags);
+        let options = security.apply(options.flags(flags));
         let mut cluster = Cluster::start(options).await?;
         let leader = cluster.wait_leader().await?;
         let (mut endpoints, mut pids) = (Vec::new(), Vec::new());
@@ -64,8 +80,10 @@ impl Deployment {
             pids.push(cluster.process(position)?.id());
         }
         let folder = cluster.member(leader)?.data.clone();
+        let access = security.open(&cluster, leader).await?;
         Ok(Self {
             cluster,
+            access,
             endpoints,
             pids,
             folder,
@@ -98,6 +116,7 @@ impl Deployment {
         }
         Options {
             endpoints: self.endpoints.clone(),
+            access: self.access.clone(),
             clients_count: work.clients_count,
             connections_count: work.connections_count,
             threads_count: 1,
@@ -116,7 +135,10 @@ impl Deployment {
             return Ok(());
         };
         let (clients, connections) = FILLERS_COUNT;
-        let options = Options::to_the_end(self.endpoints.clone(), clients, connections, seed);
+        let options = Options {
+            access: self.access.clone(),
+            ..Options::to_the_end(self.endpoints.clone(), clients, connections, seed)
+        };
         let filled = load::run(&options, &Workload::fill(keys, work.value_bytes))?;
         complete(&filled, keys.keys_count)?;
         self.filled.push(keys.prefix);

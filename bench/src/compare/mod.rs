@@ -5,7 +5,8 @@
 //! [`loaded`] the stage with many keys, [`growth`] Quoin alone on much data.
 //! [`sample`] holds the figures ([`metric`]) that one run of one work gave,
 //! [`reuse`] what its buffer pools did, [`statistics`] makes medians and ratios
-//! of rounds, [`session`] alternates the systems.
+//! of rounds, [`session`] alternates the systems. [`security`] switches on TLS
+//! and authentication for the stages that measure them.
 
 pub mod deployment;
 pub mod growth;
@@ -15,6 +16,7 @@ pub mod plan;
 pub mod reuse;
 pub mod round;
 pub mod sample;
+pub mod security;
 pub mod session;
 pub mod statistics;
 pub mod system;

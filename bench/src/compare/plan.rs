@@ -5,7 +5,10 @@
 //! each other on one cluster; each stage begins on fresh directories.
 
 use crate::{
-    compare::work::{Kind, Work},
+    compare::{
+        security::Security,
+        work::{Kind, Work},
+    },
     flags::CompareFlags,
     workload::range::Rows,
 };
@@ -62,6 +65,8 @@ pub struct Stage {
     /// True if idle memory is measured before the first work, which takes a
     /// rest.
     pub is_rested: bool,
+    /// Whether the cluster uses TLS and authentication.
+    pub security: Security,
     /// In the order they run.
     pub works: Vec<Work>,
 }
@@ -73,6 +78,7 @@ pub fn stages(flags: &CompareFlags) -> Vec<Stage> {
     let stage = |members_count, works| Stage {
         members_count,
         is_rested: false,
+        security: Security::Plain,
         works,
     };
     vec![
@@ -96,8 +102,39 @@ pub fn stages(flags: &CompareFlags) -> Vec<Stage> {
                 ),
             ],
         ),
+        secured(Security::Tls, "tls", "mutual TLS", bytes),
+        secured(Security::Token, "token", "mutual TLS and a token", bytes),
         stage(3, vec![loaded(flags)]),
     ]
+}
+
+/// The reads and puts of 1000 clients again, on a secured cluster.
+fn secured(security: Security, name: &str, title: &str, bytes: usize) -> Stage {
+    let read = Kind::Range {
+        rows: Rows::One,
+        serializable: false,
+        streamed: false,
+    };
+    let works = [
+        ("range", "linearizable range of one key", read),
+        ("put", "put", Kind::Put),
+    ];
+    let works = works.map(|(operation, what, kind)| {
+        let title = format!("{what}, 3 nodes, 1000 clients, {title}");
+        work(
+            &format!("secure-{name}-{operation}"),
+            &title,
+            kind,
+            1000,
+            bytes,
+        )
+    });
+    Stage {
+        members_count: 3,
+        is_rested: false,
+        security,
+        works: works.into(),
+    }
 }
 
 fn reads(bytes: usize) -> Vec<Work> {

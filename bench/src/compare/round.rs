@@ -11,6 +11,7 @@ use crate::{
         plan::Stage,
         reuse::Reuse,
         sample::Sample,
+        security::Security,
         system::System,
         work::{Kind, Work},
     },
@@ -43,7 +44,8 @@ pub async fn run(
         members_count: stage.members_count,
         ..Round::default()
     };
-    let mut deployment = match Deployment::start(system, stage.members_count, &[]).await {
+    let started = Deployment::start_secured(system, stage.members_count, &[], stage.security);
+    let mut deployment = match started.await {
         Ok(deployment) => deployment,
         Err(error) => {
             let text = format!("the cluster did not start: {error}");
@@ -69,7 +71,9 @@ pub async fn run(
         progress.step(&summary(system, work, &sample));
         round.samples.push((work.name.clone(), sample));
     }
-    round.reuse = Reuse::of(&deployment.endpoints).await;
+    if stage.security == Security::Plain {
+        round.reuse = Reuse::of(&deployment.endpoints).await;
+    }
     round
 }
 

@@ -22,7 +22,7 @@ use crate::{
 const READY: &str = "ready";
 
 /// Name that `--only` knows the growth measurement by.
-const GROWTH: &str = "growth";
+pub const GROWTH: &str = "growth";
 
 /// Everything that was measured.
 #[derive(Debug)]
@@ -81,9 +81,15 @@ impl Session {
         works.find(|work| work.name == name)
     }
 
+    /// False if `--only` or `--skip` leaves out the work of this name.
+    #[must_use]
+    pub fn wants(&self, name: &str) -> bool {
+        is_wanted(&self.plan, &self.flags, name)
+    }
+
     async fn run(flags: CompareFlags) -> Result<Self> {
         let plan = plan::stages(&flags);
-        let chosen = |name: &str| is_chosen(&plan, &flags.only, name);
+        let chosen = |name: &str| is_wanted(&plan, &flags, name);
         let stages: Vec<Stage> = plan
             .iter()
             .filter_map(|stage| part(stage, chosen))
@@ -171,6 +177,12 @@ fn part(stage: &Stage, chosen: impl Fn(&str) -> bool) -> Option<Stage> {
     let works = stage.works.iter().filter(|work| chosen(&work.name));
     let works: Vec<Work> = works.cloned().collect();
     (!works.is_empty()).then_some(Stage { works, ..*stage })
+}
+
+/// True if `--only` chooses the work and `--skip` does not.
+fn is_wanted(plan: &[Stage], flags: &CompareFlags, name: &str) -> bool {
+    let is_skipped = !flags.skip.is_empty() && is_chosen(plan, &flags.skip, name);
+    is_chosen(plan, &flags.only, name) && !is_skipped
 }
 
 /// True if `only` names this work, or the start of its name and no other work;

@@ -23,16 +23,17 @@ pub struct System {
 }
 
 impl System {
-    /// etcd and Quoin, in this order.
+    /// etcd or the baseline, and Quoin, in this order.
     ///
     /// # Errors
     /// A binary is not there or does not run.
     pub fn both(flags: &CompareFlags) -> Result<[Self; 2]> {
-        let etcd = match &flags.etcd {
-            Some(path) => path.clone(),
-            None => find_etcd()?,
+        let other = match (&flags.baseline, &flags.etcd) {
+            (Some(path), _) => Self::new("baseline", path.clone())?,
+            (None, Some(path)) => Self::new("etcd", path.clone())?,
+            (None, None) => Self::new("etcd", find_etcd()?)?,
         };
-        Ok([Self::new("etcd", etcd)?, Self::quoin(flags.quoin.clone())?])
+        Ok([other, Self::quoin(flags.quoin.clone())?])
     }
 
     /// Quoin: this binary, or the one that is built here.

@@ -67,7 +67,7 @@ impl Target {
 }
 
 /// All of them, in the order of the goal.
-pub const TARGETS: [Target; 19] = [
+pub const TARGETS: [Target; 23] = [
     ratio("put-3-1000", Metric::CpuAll, Bound::AtMost(0.25)),
     ratio("put-3-1000", Metric::Throughput, Bound::AtLeast(3.0)),
     ratio("put-3-1000", Metric::P99, Bound::AtMost(0.33)),
@@ -86,6 +86,10 @@ pub const TARGETS: [Target; 19] = [
     ratio("loaded", Metric::Restart, Bound::AtMost(0.33)),
     ratio("loaded", Metric::Join, Bound::AtMost(0.5)),
     ratio("loaded", Metric::Device, Bound::AtMost(0.6)),
+    ratio("secure-tls-put", Metric::CpuAll, Bound::AtMost(0.3)),
+    ratio("secure-tls-range", Metric::CpuAll, Bound::AtMost(0.3)),
+    ratio("secure-token-put", Metric::CpuAll, Bound::AtMost(0.3)),
+    ratio("secure-token-range", Metric::CpuAll, Bound::AtMost(0.3)),
     Target {
         evidence: Evidence::Growth {
             metric: Metric::Throughput,

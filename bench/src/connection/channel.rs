@@ -8,10 +8,13 @@ use h2::{
     client::{ResponseFuture, SendRequest},
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Uri, Version, header};
-use tokio::net::TcpStream;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
 
 use crate::connection::{
-    Call, Failure, Rows, Stream, failure::check, frames::PREFIX_BYTES, stream::join,
+    Access, Call, Failure, Rows, Stream, failure::check, frames::PREFIX_BYTES, stream::join,
 };
 
 /// Flow-control window of a stream: more than the largest reply asked for.
@@ -35,23 +38,28 @@ impl Connection {
     /// # Errors
     /// There is no server, or it does not speak HTTP/2.
     pub async fn open(address: SocketAddr) -> Result<Self, Failure> {
-        let socket = TcpStream::connect(address).await;
-        let socket = socket.map_err(|error| Failure::Transport(format!("{address}: {error}")))?;
+        Self::open_with(address, &Access::PLAIN).await
+    }
+
+    /// Like [`Self::open`], with TLS and a token where `access` has them.
+    ///
+    /// # Errors
+    /// As for [`Self::open`], or the TLS handshake fails.
+    pub async fn open_with(address: SocketAddr, access: &Access) -> Result<Self, Failure> {
+        let failed = |error: std::io::Error| Failure::Transport(format!("{address}: {error}"));
+        let socket = TcpStream::connect(address).await.map_err(failed)?;
         let no_delay = socket.set_nodelay(true);
         no_delay.map_err(|error| Failure::Transport(error.to_string()))?;
-        let mut builder = h2::client::Builder::new();
-        builder
-            .initial_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .max_frame_size(1 << 20)
-            .enable_push(false);
-        let (sender, driver) = builder.handshake(socket).await?;
-        // Ends with the connection, whose failure every call on it reports.
-        tokio::task::spawn_local(async move {
-            let _ended = driver.await;
-        });
+        let (scheme, sender) = match &access.tls {
+            None => ("http", handshake(socket).await?),
+            Some(connector) => {
+                let socket = connector.connect(&address.ip().to_string(), socket).await;
+                let socket = socket.map_err(|error| failed(error.into()))?;
+                ("https", handshake(socket).await?)
+            }
+        };
         let uris = Call::ALL.map(|call| {
-            let uri = format!("http://{address}{}", call.path()).parse::<Uri>();
+            let uri = format!("{scheme}://{address}{}", call.path()).parse::<Uri>();
             uri.map_err(|error| Failure::Transport(error.to_string()))
         });
         let mut headers = HeaderMap::new();
@@ -60,6 +68,9 @@ impl Connection {
             HeaderValue::from_static("application/grpc"),
         );
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
+        if let Some(token) = &access.token {
+            headers.insert("token", token.clone());
+        }
         Ok(Self {
             sender,
             uris: uris.into_iter().collect::<Result<_, _>>()?,
@@ -133,6 +144,24 @@ impl Connection {
         *request.headers_mut() = self.headers.clone();
         Ok(self.sender.send_request(request, false)?)
     }
+}
+
+/// Starts HTTP/2 on `socket`, and the task that drives it.
+async fn handshake(
+    socket: impl AsyncRead + AsyncWrite + Unpin + 'static,
+) -> Result<SendRequest<Bytes>, Failure> {
+    let mut builder = h2::client::Builder::new();
+    builder
+        .initial_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_frame_size(1 << 20)
+        .enable_push(false);
+    let (sender, driver) = builder.handshake(socket).await?;
+    // Ends with the connection, whose failure every call on it reports.
+    tokio::task::spawn_local(async move {
+        let _ended = driver.await;
+    });
+    Ok(sender)
 }
 
 /// Waits for the reply's headers and judges them.

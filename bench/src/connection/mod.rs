@@ -8,6 +8,7 @@
 //! a lost connection is a result. Must run inside a `LocalSet`, which drives
 //! the connection.
 
+mod access;
 mod call;
 mod channel;
 mod failure;
@@ -15,6 +16,7 @@ mod frames;
 mod rows;
 mod stream;
 
+pub use access::Access;
 pub use call::Call;
 pub use channel::Connection;
 pub use failure::Failure;

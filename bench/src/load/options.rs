@@ -2,11 +2,15 @@
 
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
+use crate::connection::Access;
+
 /// How a load is put on a cluster.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Client addresses of the members; connections are spread over them.
     pub endpoints: Vec<SocketAddr>,
+    /// TLS settings and token of every connection.
+    pub access: Access,
     /// Clients, each with at most one request in flight.
     pub clients_count: usize,
     /// Connections that the clients share; never more than clients.
@@ -38,6 +42,7 @@ impl Options {
     ) -> Self {
         Self {
             endpoints,
+            access: Access::PLAIN,
             clients_count,
             connections_count,
             threads_count: 1,

@@ -147,7 +147,7 @@ impl Share {
             let Some(endpoint) = options.endpoints.get(member) else {
                 return Err(Failure::Transport("no endpoint".to_owned()));
             };
-            connections.push(Connection::open(*endpoint).await?);
+            connections.push(Connection::open_with(*endpoint, &options.access).await?);
         }
         Ok(connections)
     }

@@ -37,7 +37,7 @@ pub(super) fn write(page: &mut String, session: &Session) -> Result {
     for (name, value) in rows {
         writeln!(page, "| {name} | {value} |")?;
     }
-    let value_bytes = flags.value_bytes;
+    let (value_bytes, other) = (flags.value_bytes, etcd.name);
     writeln!(
         page,
         "\nBoth systems run in turn on this machine, alternating which goes first, every round \
@@ -45,7 +45,7 @@ pub(super) fn write(page: &mut String, session: &Session) -> Result {
          Unless said otherwise, values\nhave {value_bytes} bytes and keys 16; puts and \
          transactions spread over {KEYS_WRITTEN_COUNT} keys, reads over {KEYS_READ_COUNT}.\n\
          Related works run after each other on one cluster. Connections are spread over all \
-         members, the\nfirst one to the leader. Ratios are Quoin over etcd, paired by round: the \
+         members, the\nfirst one to the leader. Ratios are Quoin over {other}, paired by round: the \
          median, and in parentheses\nleast and greatest. Below 1 Quoin is lower, which is better \
          for all but throughput. CPU is user and\nsystem time of the server processes from \
          `/proc`.\n"
@@ -74,6 +74,13 @@ fn command(flags: &CompareFlags) -> String {
     command.push_str(&format!(" --value-bytes {value_bytes}"));
     if let Some(gib) = flags.growth {
         command.push_str(&format!(" --growth {gib}"));
+    }
+    if flags.baseline.is_some() {
+        command.push_str(" --baseline BINARY --output DIR");
+    }
+    for skip in &flags.skip {
+        command.push_str(" --skip ");
+        command.push_str(skip);
     }
     for only in &flags.only {
         command.push_str(" --only ");

@@ -17,7 +17,8 @@ pub fn render(session: &Session) -> String {
 }
 
 fn write_page(page: &mut String, session: &Session) -> Result {
-    writeln!(page, "# Quoin beside etcd\n")?;
+    let [other, _] = &session.systems;
+    writeln!(page, "# Quoin beside {}\n", other.name)?;
     facts::write(page, session)?;
     verdicts::write(page, session)?;
     works::write_ratios(page, session)?;
@@ -130,6 +131,17 @@ mod tests {
             .map(|(name, _)| name)
             .collect();
         assert!(names.iter().all(|name| page.contains(name)) && names.len() == 2);
+    }
+
+    #[test]
+    fn flags_that_choose_works_choose_their_targets() {
+        let mut session = session(|plan| plan);
+        session.flags.only = vec!["secure".to_owned()];
+        assert_eq!(render(&session).matches("| <= ").count(), 4);
+        session.flags.skip = vec!["secure-token".to_owned()];
+        assert_eq!(render(&session).matches("| <= 0.3 |").count(), 2);
+        session.flags.baseline = Some("old".into());
+        assert!(!render(&session).contains("## Targets"));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::fmt::{Result, Write};
 
 use crate::{
     compare::{
-        session::Session,
+        session::{self, Session},
         statistics::Spread,
         targets::{Bound, Evidence, TARGETS, Target, Verdict},
     },
@@ -14,8 +14,17 @@ use crate::{
 /// The row that has nothing of etcd in it.
 const GROWTH: &str = "put on 10 GB against put on nothing, of our own";
 
-/// Writes the table of targets.
+/// Writes the table of targets, without those of works that the flags leave out.
 pub(super) fn write(page: &mut String, session: &Session) -> Result {
+    let is_wanted = |target: &Target| match target.evidence {
+        Evidence::Ratio { work, .. } => session.wants(work),
+        Evidence::Growth { .. } => session.wants(session::GROWTH),
+    };
+    let targets: Vec<Target> = TARGETS.into_iter().filter(is_wanted).collect();
+    // Targets are ratios to etcd.
+    if targets.is_empty() || session.flags.baseline.is_some() {
+        return Ok(());
+    }
     writeln!(page, "## Targets\n")?;
     writeln!(
         page,
@@ -24,7 +33,7 @@ pub(super) fn write(page: &mut String, session: &Session) -> Result {
     )?;
     writeln!(page, "| work | figure | target | measured | |")?;
     writeln!(page, "| --- | --- | ---: | ---: | --- |")?;
-    for target in TARGETS {
+    for target in targets {
         let (work, figure) = names(session, &target);
         let measured = measured(session, &target);
         writeln!(
