@@ -8,6 +8,8 @@ mod authentication;
 mod bad_input;
 mod caller;
 mod catch_up;
+mod client_auth;
+mod client_tls;
 mod corruption;
 mod crash;
 mod deadlines;

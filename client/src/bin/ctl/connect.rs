@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use quoin_client::{Client, Config, Credentials, Error, Tls};
-use quoin_discovery::{LookupError, Resolver, Service, service_name};
+use quoin_discovery::Resolver;
 
 use crate::failure::{Failure, STATUS_CONNECTION, STATUS_ERROR, STATUS_FEATURE};
 use crate::flags::Flags;
@@ -123,29 +123,18 @@ fn discovered(flags: Flags<'_>) -> Result<Vec<String>, Failure> {
         return Ok(Vec::new());
     }
     let suffix = flags.global("discovery-srv-name")?;
-    let resolver = Resolver::system();
-    let ask = |scheme: &str, service: &str| {
-        let found = resolver.services(&service_name(service, &suffix, &domain))?;
-        let url = |service: &Service| format!("{scheme}://{}:{}", service.target, service.port);
-        Ok::<Vec<String>, LookupError>(found.iter().map(url).collect())
-    };
-    let secure = ask("https", "etcd-client-ssl");
-    let plain = ask("http", "etcd-client");
-    if let (Err(one), Err(other)) = (&secure, &plain) {
-        let text = format!("dns lookup errors: {one} and {other}");
-        return Err(Failure::new(STATUS_ERROR, text));
-    }
-    let mut endpoints = secure.unwrap_or_default();
-    if flags.global_switch("insecure-discovery")? {
-        endpoints.extend(plain.unwrap_or_default());
-    } else {
-        for endpoint in plain.unwrap_or_default() {
-            crate::complain(&format!(
-                "ignoring discovered insecure endpoint {endpoint:?}"
-            ));
+    let found = Resolver::system().endpoints(&domain, &suffix);
+    let found = found.map_err(|error| Failure::new(STATUS_ERROR, error.to_string()))?;
+    let takes_plain = flags.global_switch("insecure-discovery")?;
+    let mut urls = Vec::new();
+    for endpoint in found {
+        let url = endpoint.url();
+        match endpoint.is_tls || takes_plain {
+            true => urls.push(url),
+            false => crate::complain(&format!("ignoring discovered insecure endpoint {url:?}")),
         }
     }
-    Ok(endpoints)
+    Ok(urls)
 }
 
 /// A printer for `--write-out`.

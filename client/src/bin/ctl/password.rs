@@ -1,7 +1,7 @@
 //! Reading passwords from standard input, without echo if that is a terminal.
 //!
 //! Input is read byte by byte and unbuffered: what follows the password's line belongs to
-//! the command, for example the value of a put.
+//! the command, for example the lines of a transaction.
 
 use std::io::{self, IsTerminal};
 
