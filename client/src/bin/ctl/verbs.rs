@@ -126,21 +126,33 @@ fn global_flags() -> Vec<Arg> {
             "0",
             "largest reply accepted; 0 is no limit",
         ),
-        switch("insecure-transport", "no TLS for endpoints without a scheme, unless a certificate flag is given (default)").default_value("true"),
+        switch(
+            "insecure-transport",
+            "no TLS for host:port without a certificate flag (default)",
+        )
+        .default_value("true"),
         switch(
             "insecure-skip-tls-verify",
             "use TLS without checking the server's certificate; for tests only",
         ),
         switch(
             "insecure-discovery",
-            "take endpoints without TLS from DNS (default); if false, certificates must name the domain",
+            "use plain endpoints from DNS (default); if false, certificates must name the domain",
         )
         .default_value("true"),
         value("cert", "", "client certificate, a PEM file"),
         value("key", "", "private key of --cert, a PEM file"),
-        value("cacert", "", "CAs to trust instead of the system's, a PEM file"),
+        value(
+            "cacert",
+            "",
+            "CAs to trust instead of the system's, a PEM file",
+        ),
         value("auth-jwt-token", "", "token to sign in with"),
-        value("user", "", "name[:password] to sign in with; prompts without a password"),
+        value(
+            "user",
+            "",
+            "name[:password] to sign in with; prompts without a password",
+        ),
         value("password", "", "password of --user"),
         value(
             "discovery-srv",
