@@ -46,8 +46,8 @@ pub(super) fn write(page: &mut String, session: &Session) -> Result {
          transactions spread over {KEYS_WRITTEN_COUNT} keys, reads over {KEYS_READ_COUNT}.\n\
          Related works run after each other on one cluster. Connections are spread over all \
          members, the\nfirst one to the leader. Ratios are Quoin over {other}, paired by round: \
-         the median, and in parentheses\nleast and greatest. Below 1 Quoin is lower, which is better \
-         for all but throughput. CPU is user and\nsystem time of the server processes from \
+         the median, and in parentheses\nleast and greatest. Below 1 Quoin is lower, which is \
+         better for all but throughput. CPU is user and\nsystem time of the server processes from \
          `/proc`.\n"
     )
 }
