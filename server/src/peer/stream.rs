@@ -54,7 +54,8 @@ pub(super) fn buffered(socket: Socket) -> BufReader<Socket> {
 }
 
 /// A connection over an established TLS session.
-pub(super) fn secure(stream: TlsStream<BufReader<Socket>>, address: String) -> Connection {
+pub(super) fn secure(mut stream: TlsStream<BufReader<Socket>>, address: String) -> Connection {
+    stream.set_write_limit(WRITE_BYTES_MAX);
     let (reader, writer) = tokio::io::split(stream);
     connection(reader, writer, address)
 }
@@ -71,5 +72,7 @@ fn connection(
     }
 }
 
+/// As much as rustls passes to one system call: 64 records of the largest size.
+const WRITE_BYTES_MAX: usize = 1 << 20;
 /// Four TLS records of the largest size.
 const READ_BUFFER_BYTES: usize = 64 << 10;

@@ -39,6 +39,18 @@ impl<S> TlsStream<S> {
         self.inner.get_ref().1.alpn_protocol()
     }
 
+    /// Lets one write take up to `bytes`, in place of 64 KiB. The buffer grows only as needed.
+    pub fn set_write_limit(&mut self, bytes: usize) {
+        match &mut *self.inner {
+            tokio_rustls::TlsStream::Client(stream) => {
+                stream.get_mut().1.set_buffer_limit(Some(bytes))
+            }
+            tokio_rustls::TlsStream::Server(stream) => {
+                stream.get_mut().1.set_buffer_limit(Some(bytes))
+            }
+        }
+    }
+
     /// The underlying stream.
     pub fn get_ref(&self) -> &S {
         self.inner.get_ref().0
