@@ -26,6 +26,23 @@ impl Cluster {
         Ok(ClusterClient::new(self.channel(position)?))
     }
 
+    /// The flags that a tool needs to make the data of a member that has not run,
+    /// each `--name=value`: they describe it as a first member of this cluster.
+    ///
+    /// # Errors
+    /// There is no such member.
+    pub fn founding_flags(&self, position: usize) -> Result<Vec<String>> {
+        let member = self.member(position)?;
+        let all = (0..self.members_count()).filter_map(|position| self.member(position).ok());
+        let all = all.map(|member| format!("{}={}", member.name, member.peer_url()));
+        Ok(vec![
+            format!("--name={}", member.name),
+            format!("--data-dir={}", member.data.display()),
+            format!("--initial-advertise-peer-urls={}", member.peer_url()),
+            format!("--initial-cluster={}", all.collect::<Vec<_>>().join(",")),
+        ])
+    }
+
     /// Adds a member by a call to the one at `through`, and starts nothing;
     /// returns its position.
     ///
