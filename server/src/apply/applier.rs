@@ -164,20 +164,7 @@ impl Applier {
                 let mut replies = Vec::new();
                 for command in reader {
                     let command = command.map_err(at(index))?;
-                    let outcome = match (&command.request, &command.auth) {
-                        (Some(request), _) => {
-                            let outcome = self.apply_command(&mut context, &command, request);
-                            stopwatch.lap(&self.parts.metrics, request, &outcome);
-                            outcome
-                        }
-                        (None, Some(auth)) => {
-                            let caller = command.caller();
-                            let outcome = authorize::apply(&self.state, &mut context, caller, auth);
-                            stopwatch.restart();
-                            outcome
-                        }
-                        (None, None) => Err(ApplyError::Unknown),
-                    };
+                    let outcome = self.apply_envelope(&mut context, &command, &mut stopwatch);
                     if let Err(ApplyError::Store { reason }) = &outcome {
                         return Err(StateMachineError::new(format!(
                             "log entry {index}: {reason}"
@@ -233,6 +220,27 @@ impl Applier {
                 header.member_id = self.parts.member_id;
                 header.raft_term = term;
             }
+        }
+    }
+
+    fn apply_envelope(
+        &self,
+        context: &mut EntryContext<'_>,
+        envelope: &Envelope,
+        stopwatch: &mut Stopwatch<'_>,
+    ) -> Reply {
+        match (&envelope.request, &envelope.auth) {
+            (Some(request), _) => {
+                let outcome = self.apply_command(context, envelope, request);
+                stopwatch.lap(&self.parts.metrics, request, &outcome);
+                outcome
+            }
+            (None, Some(auth)) => {
+                let outcome = authorize::apply(&self.state, context, envelope.caller(), auth);
+                stopwatch.restart();
+                outcome
+            }
+            (None, None) => Err(ApplyError::Unknown),
         }
     }
 
