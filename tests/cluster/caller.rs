@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
 use quoin_tests::{
-    cluster::Cluster,
+    cluster::{Cluster, channel},
     conformance::{
         client::{Client, Metadata, Stream, method},
         message::{from_json, to_json},
@@ -40,8 +40,13 @@ pub(crate) struct Open {
 impl Caller {
     /// An anonymous client.
     pub(crate) fn new(cluster: &Cluster, member: usize) -> Self {
+        Self::to(&cluster.url(member))
+    }
+
+    /// An anonymous client of any server.
+    pub(crate) fn to(url: &str) -> Self {
         Self {
-            client: Client::new(cluster.channel(member).unwrap()),
+            client: Client::new(channel(url).unwrap()),
             metadata: Metadata::new(),
         }
     }

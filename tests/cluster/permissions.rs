@@ -1,9 +1,19 @@
 //! No call gets past the permissions: every method, and each way in which etcd was bypassed.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, process::Stdio};
 
-use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::{
+    binaries,
+    cluster::{Cluster, Options},
+    ports::Reservation,
+    wait,
+};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncBufReadExt, BufReader},
+    process::Command,
+};
 
 use crate::{
     caller::{Caller, DESCRIPTORS, Reply},
@@ -15,7 +25,7 @@ const DENIED: &str = "etcdserver: permission denied";
 /// A member with the key `secret`, attached to lease 7, and a user who may read `r`, write `w`
 /// and do both to `rw`.
 struct Scene {
-    _cluster: Cluster,
+    cluster: Cluster,
     anonymous: Caller,
     root: Caller,
     user: Caller,
@@ -38,7 +48,7 @@ async fn scene() -> Scene {
         .await;
     root.ok("KV.Put", json!({"key": "w", "value": "s"})).await;
     Scene {
-        _cluster: cluster,
+        cluster,
         user: anonymous.login("user").await,
         anonymous,
         root,
@@ -319,4 +329,83 @@ async fn a_token_and_a_permission_hold_at_once_on_every_member() {
             Err(DENIED.into())
         );
     }
+}
+
+/// etcd's #7165, #13883, #14355 and #14571: permissions from before a snapshot stayed in force.
+#[tokio::test]
+async fn a_snapshot_replaces_the_permissions_that_a_member_had() {
+    let short_log = ["--snapshot-count=20", "--snapshot-catchup-entries=2"];
+    let options = Options::new(3).flags(["--bcrypt-cost=4"]).flags(short_log);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    let leader = cluster.wait_leader().await.unwrap();
+    let follower = (leader + 1) % 3;
+    let root = Caller::new(&cluster, leader).enable_auth().await;
+    root.add_user("user", &[("READ", "old", "")]).await;
+    let user = Caller::new(&cluster, follower).login("user").await;
+    user.ok("KV.Range", json!({"key": "old"})).await;
+    cluster.terminate(follower).await.unwrap();
+    let revoke = json!({"role": "user", "key": "old"});
+    root.ok("Auth.RoleRevokePermission", revoke).await;
+    let grant = json!({"name": "user", "perm": {"key": "new"}});
+    root.ok("Auth.RoleGrantPermission", grant).await;
+    for _ in 0..100 {
+        root.ok("KV.Put", json!({"key": "filler"})).await;
+    }
+    cluster.start_member(follower).unwrap();
+    let user = login_once_ready(&cluster, follower, "user").await;
+    let log = cluster.process(follower).unwrap().output();
+    assert!(log.contains("applied snapshot"), "{log}");
+    let reply = user.call("KV.Range", json!({"key": "old"})).await;
+    assert_eq!(reply, Err(DENIED.into()));
+    user.ok("KV.Range", json!({"key": "new"})).await;
+}
+
+/// etcd's #9630, #10407, #10594, #11643, #13503 and #13984: a restart applied auth commands again.
+#[tokio::test]
+async fn a_restart_leaves_the_auth_revision_as_it_was() {
+    let mut scene = scene().await;
+    for is_killed in [true, false] {
+        // Granting this again has no other effect than a new auth revision.
+        let grant = json!({"name": "user", "perm": {"key": "r"}});
+        scene.root.ok("Auth.RoleGrantPermission", grant).await;
+        let before = scene.root.ok("Auth.AuthStatus", json!({})).await;
+        if is_killed {
+            scene.cluster.kill(0).unwrap();
+        } else {
+            scene.cluster.terminate(0).await.unwrap();
+        }
+        scene.cluster.start_member(0).unwrap();
+        scene.root = login_once_ready(&scene.cluster, 0, "root").await;
+        let after = scene.root.ok("Auth.AuthStatus", json!({})).await;
+        assert_eq!(after["authRevision"], before["authRevision"]);
+    }
+}
+
+#[tokio::test]
+async fn a_local_cluster_starts_again_after_authentication_was_enabled() {
+    let (folder, ports) = (tempfile::tempdir().unwrap(), Reservation::pair().unwrap());
+    let port = ports[0].port();
+    let mut command = Command::new(binaries::quoin().unwrap());
+    command.args(["local", "--members=1", &format!("--base-port={port}")]);
+    command.current_dir(folder.path()).kill_on_drop(true);
+    let mut first = command.stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(first.stdout.take().unwrap()).lines();
+    while !lines.next_line().await.unwrap().unwrap().contains("Try next") {}
+    Caller::to(&format!("http://127.0.0.1:{port}")).enable_auth().await;
+    let pid = Pid::from_raw(first.id().unwrap().try_into().unwrap()).unwrap();
+    kill_process(pid, Signal::TERM).unwrap();
+    first.wait().await.unwrap();
+    let second = command.arg("--exit-after-demo").output().await.unwrap();
+    let text = String::from_utf8_lossy(&second.stdout);
+    assert!(second.status.success(), "{second:?}");
+    assert!(text.contains("Authentication is enabled"), "{text}");
+}
+
+async fn login_once_ready(cluster: &Cluster, member: usize, name: &str) -> Caller {
+    let ready = wait::until("an answer", wait::DEADLINE, async || {
+        let caller = Caller::new(cluster, member);
+        caller.call("Auth.AuthStatus", json!({})).await?;
+        Ok(caller)
+    });
+    ready.await.unwrap().login(name).await
 }

@@ -76,6 +76,20 @@ impl Reservation {
         self.port
     }
 
+    /// Reserves two ports with consecutive numbers.
+    ///
+    /// # Errors
+    /// None were found.
+    pub fn pair() -> Result<[Self; 2]> {
+        for _ in 0..TRIES {
+            let first = Self::new()?;
+            if let Ok(second) = Self::of(first.port + 1) {
+                return Ok([first, second]);
+            }
+        }
+        Err(Error::malformed("ports", "no two free ports in a row"))
+    }
+
     fn of(port: u16) -> io::Result<Self> {
         let socket = TcpSocket::new_v4()?;
         socket.bind((Ipv4Addr::LOCALHOST, port).into())?;

@@ -13,6 +13,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, Streaming};
 
+use crate::{auth, service::status};
+
 use super::LocalError;
 use super::arguments::Arguments;
 use super::paint::Paint;
@@ -50,7 +52,14 @@ pub(crate) async fn answers(clients: &Clients) -> bool {
     };
     let mut kv = clients.kv.clone();
     let call = tokio::time::timeout(CALL_PATIENCE, kv.range(request));
-    matches!(call.await, Ok(Ok(_)))
+    // A member checks permissions after it has asked the quorum.
+    let reply = call.await;
+    reply.is_ok_and(|reply| reply.err().is_none_or(|status| needs_user(&status)))
+}
+
+/// The refusal of an anonymous call while authentication is enabled.
+fn needs_user(status: &Status) -> bool {
+    status.message() == status::auth(&auth::Error::UserEmpty).message()
 }
 
 /// What is being started.
@@ -102,7 +111,13 @@ pub(crate) async fn show(
             status.code()
         ))
     };
-    steps.show_leader(plan, say).await.map_err(failed)?;
+    match steps.show_leader(plan, say).await {
+        Err(status) if needs_user(&status) => {
+            say("\n  Authentication is enabled: no demonstration. Add --user to the commands.\n");
+            return Ok(());
+        }
+        shown => shown.map_err(failed)?,
+    }
     steps.show_write_read_watch(say).await.map_err(failed)?;
     steps.show_latency(say).await.map_err(failed)
 }
