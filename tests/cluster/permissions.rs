@@ -390,8 +390,16 @@ async fn a_local_cluster_starts_again_after_authentication_was_enabled() {
     command.current_dir(folder.path()).kill_on_drop(true);
     let mut first = command.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(first.stdout.take().unwrap()).lines();
-    while !lines.next_line().await.unwrap().unwrap().contains("Try next") {}
-    Caller::to(&format!("http://127.0.0.1:{port}")).enable_auth().await;
+    while !lines
+        .next_line()
+        .await
+        .unwrap()
+        .unwrap()
+        .contains("Try next")
+    {}
+    Caller::to(&format!("http://127.0.0.1:{port}"))
+        .enable_auth()
+        .await;
     let pid = Pid::from_raw(first.id().unwrap().try_into().unwrap()).unwrap();
     kill_process(pid, Signal::TERM).unwrap();
     first.wait().await.unwrap();
