@@ -103,22 +103,27 @@ impl Caller {
 
     /// Starts a call and sends its first message.
     pub(crate) async fn open(&self, name: &str, request: Value) -> Open {
+        let mut open = self.open_silently(name);
+        open.send(request).await;
+        open
+    }
+
+    /// Starts a call and sends only its headers.
+    pub(crate) fn open_silently(&self, name: &str) -> Open {
         let method = method(&DESCRIPTORS, name).unwrap();
         let stream = self.client.open(&method, &self.metadata).unwrap();
-        let mut open = Open { method, stream };
-        open.send(request).await;
-        if !open.method.is_client_streaming() {
-            open.stream.half_close();
-        }
-        open
+        Open { method, stream }
     }
 }
 
 impl Open {
-    pub(crate) async fn send(&self, request: Value) {
+    pub(crate) async fn send(&mut self, request: Value) {
         let request = from_json(&self.method.input(), &request).unwrap();
         // A refusal can end the stream first; the next reply shows it.
         let _ = self.stream.send(Bytes::from(request.encode_to_vec())).await;
+        if !self.method.is_client_streaming() {
+            self.stream.half_close();
+        }
     }
 
     pub(crate) async fn next(&mut self) -> Reply {

@@ -21,6 +21,13 @@ use crate::{
 };
 
 const DENIED: &str = "etcdserver: permission denied";
+/// Methods that read no token.
+const PUBLIC: [&str; 4] = [
+    "Auth.Authenticate",
+    "Health.Check",
+    "Health.List",
+    "Health.Watch",
+];
 
 /// A member with the key `secret`, attached to lease 7, and a user who may read `r`, write `w`
 /// and do both to `rw`.
@@ -202,14 +209,41 @@ fn request_for(name: &str) -> Value {
     }
 }
 
+fn method_names() -> Vec<String> {
+    let mut names = Vec::new();
+    for service in DESCRIPTORS.services() {
+        let methods = service.methods();
+        names.extend(methods.map(|method| format!("{}.{}", service.name(), method.name())));
+    }
+    names
+}
+
+#[tokio::test]
+async fn headers_sent_before_authentication_was_enabled_admit_no_later_message() {
+    let options = Options::new(1).flags(["--bcrypt-cost=4"]);
+    let cluster = Cluster::start(options).await.unwrap();
+    let anonymous = Caller::new(&cluster, 0);
+    let mut names = method_names();
+    names.retain(|name| !PUBLIC.contains(&name.as_str()) && name != "Auth.AuthStatus");
+    let held: Vec<_> = names
+        .iter()
+        .map(|name| anonymous.open_silently(name))
+        .collect();
+    // On the same connection, so these calls follow all those headers.
+    anonymous.enable_auth().await;
+    for (name, mut call) in names.iter().zip(held) {
+        call.send(request_for(name)).await;
+        let reply = watch_error(call.next().await);
+        assert_eq!(
+            reply,
+            Err("etcdserver: user name is empty".into()),
+            "{name}"
+        );
+    }
+}
+
 #[tokio::test]
 async fn every_method_refuses_nobody_a_user_without_rights_and_a_stale_token() {
-    let public = [
-        "Auth.Authenticate",
-        "Health.Check",
-        "Health.List",
-        "Health.Watch",
-    ];
     let for_users = [
         "Cluster.MemberList",
         "Maintenance.Status",
@@ -232,13 +266,9 @@ async fn every_method_refuses_nobody_a_user_without_rights_and_a_stale_token() {
         )
     };
     let before = state().await;
-    for method in DESCRIPTORS
-        .services()
-        .flat_map(|service| service.methods().collect::<Vec<_>>())
-    {
-        let name = format!("{}.{}", method.parent_service().name(), method.name());
+    for name in method_names() {
         let name = name.as_str();
-        let is_public = public.contains(&name);
+        let is_public = PUBLIC.contains(&name);
         let is_open = is_public || name == "Auth.AuthStatus";
         for (caller, is_allowed, refusal) in [
             (&scene.anonymous, is_open, "etcdserver: user name is empty"),

@@ -29,8 +29,6 @@ use crate::{
     service::{Context, Router},
 };
 
-/// Room for JSON on top of `--max-request-bytes`, as gRPC has for protobuf.
-const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
 /// How much longer a message may be as JSON: base64 adds a third, field names the rest.
 const JSON_EXPANSION: usize = 2;
 
@@ -52,11 +50,10 @@ impl Gateway {
         context: &Context,
         tasks: &TaskSet,
     ) -> Option<Arc<dyn HttpHandler>> {
-        let message_bytes_max = context.limits.request_bytes_max + MESSAGE_OVERHEAD_BYTES;
         let gateway = Self {
             caller: Caller {
                 router: router.clone(),
-                json_bytes_max: message_bytes_max.saturating_mul(JSON_EXPANSION),
+                json_bytes_max: router.message_bytes_max().saturating_mul(JSON_EXPANSION),
             },
             auth: context.auth.clone(),
             trusts_certificates: config.tls.client.settings.client_cert_auth,

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body::Body as HttpBody;
+use http_body_util::Full;
 use prost::Message;
 use quoin_proto::etcdserverpb::RangeRequest;
 use quoin_proto::server::{
@@ -188,33 +189,34 @@ impl Router {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
     {
         let services = &*self.services;
-        call.identity = services.admit(method, &call).await?;
-        let kv = &services.kv;
+        let (kv, bytes_max) = (&services.kv, services.message_bytes_max);
         match method.handler {
             Handler::Range => {
-                let message: RangeRequest = services.receive(request).await?;
+                let message: RangeRequest = services.receive(method, &mut call, request).await?;
                 if !message.serializable && services.context.node.is_learner() {
                     return Err(status::not_supported_for_learner());
                 }
                 Ok(unary::range_reply(kv.range(&call, message).await?))
             }
             Handler::Put => {
-                let message = services.receive(request).await?;
+                let message = services.receive(method, &mut call, request).await?;
                 Ok(unary::reply(&kv.put(&call, message).await?))
             }
             Handler::DeleteRange => {
-                let message = services.receive(request).await?;
+                let message = services.receive(method, &mut call, request).await?;
                 Ok(unary::reply(&kv.delete_range(&call, message).await?))
             }
             Handler::Txn => {
-                let message = services.receive(request).await?;
+                let message = services.receive(method, &mut call, request).await?;
                 Ok(unary::reply(&kv.txn(&call, message).await?))
             }
             Handler::Watch => {
+                services.admit(method, &mut call).await?;
                 let requests = services.receive_stream(request);
                 Ok(streaming::reply(services.watch.open(call, requests)))
             }
             Handler::KeepAlive => {
+                services.admit(method, &mut call).await?;
                 let requires_leader = call.requires_leader;
                 let requests = services.receive_stream(request);
                 let replies = services.lease.keep_alive(call, requests);
@@ -224,15 +226,20 @@ impl Router {
                 })
             }
             Handler::Generated(service) => {
-                let mut request = request.map(Body::new);
-                request.extensions_mut().insert(call);
+                let (mut head, body) = request.into_parts();
+                let message = unary::receive_framed(&head.headers, body, bytes_max).await?;
+                services.admit(method, &mut call).await?;
+                head.extensions.insert(call);
+                let request = Request::from_parts(head, Body::new(Full::new(message)));
                 let Ok(response) = self.call_generated(service, request).await;
-                match translate_transport_error(&response, services.message_bytes_max) {
-                    Some(status) => Err(status),
-                    None => Ok(response.map(ReplyBody::Streamed)),
-                }
+                Ok(response.map(ReplyBody::Streamed))
             }
         }
+    }
+
+    /// Largest message taken from a client, bytes.
+    pub(crate) fn message_bytes_max(&self) -> usize {
+        self.services.message_bytes_max
     }
 
     fn call_generated(&self, service: ServiceName, request: Request<Body>) -> Generated {
@@ -265,8 +272,11 @@ impl Router {
 }
 
 impl Services {
-    /// Applies the method's row to a call; returns the caller's identity.
-    async fn admit(&self, method: &Method, call: &Call) -> Result<Option<Identity>, Status> {
+    /// Applies the method's row to a call, and records the caller's identity in it.
+    ///
+    /// A call with one request message is admitted when that message has arrived. A client could
+    /// otherwise send its headers while it has a permission, and the message after losing it.
+    async fn admit(&self, method: &Method, call: &mut Call) -> Result<(), Status> {
         let context = &self.context;
         if !method.on_learner && context.node.is_learner() {
             return Err(status::not_supported_for_learner());
@@ -278,7 +288,7 @@ impl Services {
             return Err(status::no_leader());
         }
         if method.permission == Permission::Public || !context.auth.is_enforced() {
-            return Ok(None);
+            return Ok(());
         }
         let check = |identity: Option<&Identity>| match method.permission {
             Permission::User => context.auth.check_authenticated(identity),
@@ -286,20 +296,28 @@ impl Services {
             Permission::Public | Permission::PerRequest | Permission::PerMessage => Ok(()),
         };
         let decided = context.authorize_settled(call, check).await;
-        match method.permission {
-            // This member has caught up with the token's entry; the rest is up to the handler.
-            Permission::PerMessage => Ok(None),
-            _ => decided,
+        // A handler that identifies per message only needs this member to have caught up.
+        if method.permission != Permission::PerMessage {
+            call.identity = decided?;
         }
+        Ok(())
     }
 
-    async fn receive<B, M>(&self, request: Request<B>) -> Result<M, Status>
+    /// Reads the one message of a call, then admits the call.
+    async fn receive<B, M>(
+        &self,
+        method: &Method,
+        call: &mut Call,
+        request: Request<B>,
+    ) -> Result<M, Status>
     where
         B: HttpBody<Data = Bytes>,
         M: Message + Default,
     {
         let (head, body) = request.into_parts();
-        unary::receive(&head.headers, body, self.message_bytes_max).await
+        let message = unary::receive(&head.headers, body, self.message_bytes_max).await?;
+        self.admit(method, call).await?;
+        Ok(message)
     }
 
     /// The messages of a call as they come.
@@ -352,20 +370,4 @@ fn encoding_error(error: Status, encoding: Option<&HeaderValue>) -> Status {
     } else {
         error
     }
-}
-
-/// tonic reports a message above the limit in words of its own; clients of
-/// etcd know those of grpc-go.
-fn translate_transport_error(response: &Response<Body>, limit: usize) -> Option<Status> {
-    let code = response.headers().get(Status::GRPC_STATUS)?;
-    let too_large = HeaderValue::from(Code::OutOfRange as i32);
-    if code != too_large {
-        return None;
-    }
-    let status = Status::from_header_map(response.headers())?;
-    let found = status
-        .message()
-        .strip_prefix("Error, decoded message length too large: found ")?;
-    let found = found.split(' ').next()?.parse().ok()?;
-    Some(status::message_too_large(found, limit))
 }

@@ -50,6 +50,23 @@ where
     M: Message + Default,
     B: Body<Data = Bytes>,
 {
+    let mut message = receive_framed(headers, body, bytes_max).await?;
+    message.advance(PREFIX_BYTES);
+    M::decode(message).map_err(|_error| status::message_malformed())
+}
+
+/// The one message of a request behind its prefix, not decoded.
+///
+/// # Errors
+/// As [`receive`], but for a malformed message.
+pub(super) async fn receive_framed<B>(
+    headers: &HeaderMap,
+    body: B,
+    bytes_max: usize,
+) -> Result<Bytes, Status>
+where
+    B: Body<Data = Bytes>,
+{
     let mut body = pin!(body);
     let mut framed = Framed::default();
     while let Some(frame) = poll_fn(|context| body.as_mut().poll_frame(context)).await {
@@ -59,7 +76,7 @@ where
             framed.check(headers, bytes_max)?;
         }
     }
-    M::decode(framed.message()?).map_err(|_error| status::message_malformed())
+    framed.message()
 }
 
 /// A reply of one message.
@@ -171,7 +188,7 @@ impl Framed {
         Ok(())
     }
 
-    /// The message; what comes behind it is ignored, as etcd 3.7 does.
+    /// Prefix and message; what comes behind it is ignored, as etcd 3.7 does.
     fn message(self) -> Result<Bytes, Status> {
         let (_, length) = self.prefix().ok_or_else(status::message_missing)?;
         let mut bytes = if self.joined.is_empty() {
@@ -182,8 +199,7 @@ impl Framed {
         if bytes.len() < PREFIX_BYTES + length {
             return Err(status::message_cut_off());
         }
-        bytes.advance(PREFIX_BYTES);
-        bytes.truncate(length);
+        bytes.truncate(PREFIX_BYTES + length);
         Ok(bytes)
     }
 }
