@@ -114,3 +114,31 @@ async fn a_waiter_outlives_its_token_but_not_its_permission() {
     root.ok("Lock.Unlock", json!({"key": "q/1"})).await;
     assert_eq!(waiters[0].next().await.unwrap()["key"], "q/2");
 }
+
+#[tokio::test]
+async fn an_abandoned_call_does_not_release_the_lock_that_its_retry_holds() {
+    let mut cluster = Cluster::start(Options::new(3).flags(CALM)).await.unwrap();
+    let leader = cluster.wait_leader().await.unwrap();
+    let follower = (leader + 1) % 3;
+    let caller = Caller::new(&cluster, leader);
+    for id in 1..=2 {
+        caller
+            .ok("Lease.LeaseGrant", json!({"ID": id, "TTL": 600}))
+            .await;
+    }
+    caller.ok("Lock.Lock", ticket(1)).await;
+    let stalled = Caller::new(&cluster, follower);
+    let abandoned = stalled.open("Lock.Lock", ticket(2)).await;
+    queue_reaches(&stalled, 2).await;
+    cluster.process(follower).unwrap().pause().unwrap();
+    drop(abandoned);
+    caller.ok("Lock.Unlock", json!({"key": "q/1"})).await;
+    caller.ok("Lock.Lock", ticket(2)).await;
+    cluster.process(follower).unwrap().resume().unwrap();
+    // The follower proposes in order, so its clean-up is applied before the last of these.
+    for _ in 0..3 {
+        stalled.ok("KV.Put", json!({"key": "barrier"})).await;
+    }
+    let holder = caller.ok("Election.Leader", json!({"name": "q"})).await;
+    assert_eq!(holder["kv"]["key"], "q/2");
+}

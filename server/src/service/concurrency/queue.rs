@@ -63,8 +63,6 @@ pub(super) struct Acquired {
 struct Joined {
     ticket: Ticket,
     header: Option<ResponseHeader>,
-    /// This call created the key; otherwise an earlier call with the same lease did.
-    is_new: bool,
     is_head: bool,
 }
 
@@ -84,7 +82,7 @@ impl Queue {
     /// An inner call failed. The key is then removed, if that is still possible.
     ///
     /// # Cancel safety
-    /// The work runs as a task of `tasks`. If the caller goes away, the task removes the key,
+    /// The work runs as a task of `tasks`. If the caller goes away, the task leaves the queue,
     /// even when the transaction that creates it was still in flight.
     pub(super) async fn acquire(
         self,
@@ -114,12 +112,9 @@ impl Queue {
         };
         if result.is_err() {
             self.leave(&joined.ticket).await;
-            return drop(reply.send(result));
         }
-        // An earlier call with the same lease may have been told that it holds this key.
-        if reply.send(result).is_err() && joined.is_new {
-            self.leave(&joined.ticket).await;
-        }
+        // The caller may have gone.
+        let _ = reply.send(result);
     }
 
     /// Creates the caller's key, or finds the one that its lease has already.
@@ -150,7 +145,6 @@ impl Queue {
         }
         Ok(Joined {
             header: response.header,
-            is_new: response.succeeded,
             is_head: first_pair(&response, 1).is_some_and(|head| head.key == ticket.key),
             ticket,
         })
@@ -205,9 +199,21 @@ impl Queue {
         }
     }
 
-    /// Removes the key of a caller that no longer waits. If that fails, the lease removes it.
+    /// Removes the key of a caller that no longer waits, unless the key is at the head: the
+    /// caller may have asked another member with the same lease, and hold the lock by now. A key
+    /// that stays ends with its lease.
     async fn leave(&self, ticket: &Ticket) {
-        if let Err(error) = self.resign(ticket).await {
+        let is_head = Compare {
+            result: CompareResult::Greater.into(),
+            range_end: self.prefix_end.clone(),
+            ..created_at(self.prefix.clone(), ticket.revision - 1)
+        };
+        let unless_head = Operation::RequestTxn(TxnRequest {
+            compare: vec![is_head],
+            success: Vec::new(),
+            failure: operations([delete(ticket.key.clone())]),
+        });
+        if let Err(error) = self.if_held(ticket, unless_head).await {
             let error = error.message();
             tracing::debug!(error, "failed to remove the key of a lock waiter");
         }
@@ -231,11 +237,7 @@ impl Queue {
     /// # Errors
     /// The transaction failed.
     pub(super) async fn resign(&self, ticket: &Ticket) -> Result<TxnResponse, Status> {
-        let delete = Operation::RequestDeleteRange(DeleteRangeRequest {
-            key: ticket.key.clone(),
-            ..DeleteRangeRequest::default()
-        });
-        self.if_held(ticket, delete).await
+        self.if_held(ticket, delete(ticket.key.clone())).await
     }
 
     async fn if_held(&self, ticket: &Ticket, operation: Operation) -> Result<TxnResponse, Status> {
@@ -347,6 +349,13 @@ fn put(key: Bytes, value: Bytes, lease: i64) -> Operation {
         value,
         lease,
         ..PutRequest::default()
+    })
+}
+
+fn delete(key: Bytes) -> Operation {
+    Operation::RequestDeleteRange(DeleteRangeRequest {
+        key,
+        ..DeleteRangeRequest::default()
     })
 }
 
