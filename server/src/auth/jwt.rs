@@ -2,10 +2,11 @@
 //!
 //! The signature is verified with the configured method before any JSON is parsed; the header
 //! never selects an algorithm or a key. Verified tokens are cached by their SHA-256, so that a
-//! call does not pay for a public-key operation.
+//! call does not pay for a public-key operation. So are rejected ones, because a stream presents
+//! its token again with every message.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     fmt,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -24,7 +25,7 @@ use crate::config::JwtOptions;
 
 /// Bytes of a token.
 const TOKEN_BYTES_MAX: usize = 16 * 1024;
-/// Tokens in the cache. A full cache is emptied.
+/// Tokens in each cache. A full cache is emptied.
 const CACHED_COUNT_MAX: usize = 32 * 1024;
 
 /// Signs and verifies tokens.
@@ -33,6 +34,8 @@ pub(crate) struct Jwt {
     key: Key,
     ttl: Duration,
     verified: RwLock<HashMap<Digest, Verified>>,
+    /// Apart from `verified`, so that forged tokens cannot evict good ones.
+    rejected: RwLock<HashSet<Digest>>,
 }
 
 /// The content of a token with a good signature. Times are seconds since 1970.
@@ -69,6 +72,7 @@ impl Jwt {
             key: Key::load(options)?,
             ttl: options.ttl,
             verified: RwLock::default(),
+            rejected: RwLock::default(),
         })
     }
 
@@ -79,6 +83,7 @@ impl Jwt {
             key: Key::of_secret(secret),
             ttl,
             verified: RwLock::default(),
+            rejected: RwLock::default(),
         }
     }
 
@@ -117,7 +122,17 @@ impl Jwt {
         if let Some(verified) = self.verified.read().get(&digest) {
             return verified.identity_at(now);
         }
-        let verified = self.verify(token)?;
+        if self.rejected.read().contains(&digest) {
+            return None;
+        }
+        let Some(verified) = self.verify(token) else {
+            let mut cache = self.rejected.write();
+            if cache.len() >= CACHED_COUNT_MAX {
+                cache.clear();
+            }
+            cache.insert(digest);
+            return None;
+        };
         let identity = verified.identity_at(now);
         let mut cache = self.verified.write();
         if cache.len() >= CACHED_COUNT_MAX {

@@ -3,7 +3,8 @@
 //! Older releases must store the same bytes as newer ones while a cluster is upgraded, or the
 //! members' digests would differ. So a member announces its support through a command that all
 //! releases apply alike: it publishes attributes under the complement of its id. No member has
-//! that id, so no member list shows them.
+//! that id, so no member list shows them. The row outlives its member, because an older release
+//! would not delete it.
 
 use quoin_proto::{etcdserverpb::Member, quoinpb::MemberAttributes};
 
