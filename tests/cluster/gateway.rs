@@ -91,6 +91,10 @@ async fn requests_are_limited_in_bytes_and_in_nesting() {
     let (status, lines) = post(&endpoint, "/v3/kv/txn", nested(500)).await;
     assert_eq!(status, 400);
     assert!(lines[0].to_string().contains("nested deeper"), "{lines:?}");
+    let many = format!(r#"{{"compare":[{}{{}}]}}"#, "{},".repeat(50_000));
+    let (status, lines) = post(&endpoint, "/v3/kv/txn", many).await;
+    assert_eq!(status, 400);
+    assert!(lines[0].to_string().contains("100000 values"), "{lines:?}");
 }
 
 #[tokio::test]

@@ -12,6 +12,10 @@ use super::error;
 /// recursion limits of the JSON parser and of the protobuf decoder.
 pub(super) const DEPTH_MAX: usize = 124;
 
+/// Most fields and array elements in one object. Each costs hundreds of bytes once parsed, and
+/// that happens before the caller is identified. A transaction of 128 operations has about 1,000.
+const VALUES_COUNT_MAX: usize = 100_000;
+
 /// The state between two chunks of a body.
 #[derive(Debug)]
 pub(super) struct Splitter {
@@ -19,6 +23,8 @@ pub(super) struct Splitter {
     object: BytesMut,
     /// Open objects and arrays; zero between two objects.
     depth: usize,
+    /// Opening brackets and commas in the current object: one for each field and element.
+    values_count: usize,
     place: Place,
     bytes_max: usize,
 }
@@ -37,6 +43,7 @@ impl Splitter {
         Self {
             object: BytesMut::new(),
             depth: 0,
+            values_count: 0,
             place: Place::Structure,
             bytes_max,
         }
@@ -46,9 +53,10 @@ impl Splitter {
     /// `None` when `chunk` is used up.
     ///
     /// # Errors
-    /// The value is not an object, is too long or is nested too deeply.
+    /// The value is not an object, is too long, has too many parts or is nested too deeply.
     pub(super) fn next(&mut self, chunk: &mut Bytes) -> Result<Option<Bytes>, Status> {
         if self.depth == 0 {
+            self.values_count = 0;
             let is_space = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
             chunk.advance(chunk.iter().take_while(is_space).count());
             if chunk.first().is_some_and(|first| *first != b'{') {
@@ -93,7 +101,14 @@ impl Splitter {
                     let detail = format_args!("nested deeper than {DEPTH_MAX} levels");
                     return Err(error::malformed(&detail));
                 }
-                (Place::Structure, b'{' | b'[') => self.depth += 1,
+                (Place::Structure, b'{' | b'[' | b',') => {
+                    self.depth += usize::from(*byte != b',');
+                    self.values_count += 1;
+                    if self.values_count > VALUES_COUNT_MAX {
+                        let detail = format_args!("more than {VALUES_COUNT_MAX} values");
+                        return Err(error::malformed(&detail));
+                    }
+                }
                 (Place::Structure, b'}' | b']') => {
                     self.depth -= 1;
                     if self.depth == 0 {
