@@ -182,7 +182,8 @@ impl Core {
             tracing::debug!(endpoint = endpoint.name, %error, "call failed, asking again");
             tries.note(index, error, endpoints_count)?;
         }
-        Err(tries.last.take().unwrap_or(Error::Closed))
+        let last = tries.unsure.take().or(tries.last.take());
+        Err(last.unwrap_or(Error::Closed))
     }
 
     /// Discards a rejected token. Returns whether to try again with a new one;
@@ -259,6 +260,9 @@ struct Tries {
     asked: Option<usize>,
     /// Some member may have executed the request.
     sent: bool,
+    /// The last failure of an attempt that may have been executed. The call reports it in
+    /// place of a later failure that would say that nothing was.
+    unsure: Option<Error>,
     /// Tokens of this call that were rejected.
     renewals_count: usize,
     /// Indexes of the endpoints whose last attempt ended in a rejected handshake.
@@ -279,7 +283,10 @@ impl Tries {
             self.rejecting.push(index);
         }
         if self.rejecting.len() == endpoints_count {
-            return Err(error);
+            return Err(self.unsure.take().unwrap_or(error));
+        }
+        if self.sent && !error.certainly_not_executed() {
+            self.unsure = Some(error.clone());
         }
         // A failed handshake explains more than another member that is down.
         match (&self.last, &error) {
@@ -338,3 +345,28 @@ const RENEWALS_MAX: usize = 5;
 
 /// The release of the API that this client was written for.
 const API_VERSION: &str = "3.7";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejected_handshake_does_not_hide_an_attempt_that_was_sent() {
+        let rejected = || Error::Handshake {
+            endpoint: "a".into(),
+            reason: "expired".into(),
+            is_rejected: true,
+        };
+        let mut tries = Tries::default();
+        let error = tries.note(0, rejected(), 1).unwrap_err();
+        assert!(error.certainly_not_executed());
+        tries.sent = true;
+        let lost = Error::Timeout {
+            limit: std::time::Duration::ZERO,
+            source: None,
+        };
+        tries.note(0, lost, 1).unwrap();
+        let error = tries.note(0, rejected(), 1).unwrap_err();
+        assert!(!error.certainly_not_executed());
+    }
+}
