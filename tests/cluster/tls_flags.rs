@@ -96,6 +96,13 @@ fn a_flag_that_protects_nothing_gets_a_warning() {
 }
 
 #[test]
+fn cipher_suites_that_leave_no_version_do_not_stop_a_plain_text_member() {
+    let flags = "--cipher-suites=TLS_RSA_WITH_AES_128_GCM_SHA256 --tls-max-version=TLS1.2";
+    let peer = loaded(flags).unwrap().config.tls.peer;
+    quoin_tls::Credentials::load(peer.settings).unwrap();
+}
+
+#[test]
 fn the_maps_of_a_configuration_file_reach_their_sides() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = "client-transport-security:\n  trusted-ca-file: ca\n  allowed-cn: [a, b]\n\

@@ -68,6 +68,10 @@ pub(super) fn resolve(values: &Values, notices: &mut Vec<Notice>) -> Result<TlsC
     if !domain.is_empty() && peer.settings.trusted_ca.is_none() {
         peer.settings.server_name = Some(domain.to_owned());
     }
+    if !peer.has_certificate() && peer.settings.trusted_ca.is_none() {
+        // The list is meant for the client side; it must not stop a plain-text member.
+        peer.settings.cipher_suites.clear();
+    }
     let client = endpoint(values, &CLIENT, &common, notices)?;
     let first_tls = |flag: &&str| values.urls(flag).into_iter().find(Url::is_tls);
     if let Some(url) = PEER.listeners.iter().find_map(first_tls)

@@ -97,10 +97,8 @@ impl Trust<'_> {
         let is_valid_for = |host: &str| {
             let name = ServerName::try_from(host);
             name.is_ok_and(|name| entity.verify_is_valid_for_subject_name(&name).is_ok())
-                || names.dns_names.iter().any(|name| {
-                    // A text that is no host name, such as a wildcard, matches itself.
-                    host.parse::<std::net::IpAddr>().is_err() && name.eq_ignore_ascii_case(host)
-                })
+                || (host.parse::<std::net::IpAddr>().is_err()
+                    && names.dns_names.iter().any(|name| go_matches(name, host)))
         };
         if let Some(host) = host.filter(|host| !is_valid_for(host)) {
             let alert = CertificateError::NotValidForName;
@@ -136,7 +134,9 @@ impl Trust<'_> {
         let mut below = 0;
         for intermediate in path.intermediate_certificates() {
             let der = intermediate.der();
-            self.check_issuer(&parse(&der).map_err(Distrust::bad)?, below)?;
+            let intermediate = parse(&der).map_err(Distrust::bad)?;
+            self.check_revocation(&intermediate)?;
+            self.check_issuer(&intermediate, below)?;
             below += 1;
         }
         // webpki offers each anchor with this name and key in turn, so a renewed CA is found.
@@ -149,16 +149,18 @@ impl Trust<'_> {
             // A self-signed certificate that is itself trusted need not be a CA.
             return Ok(());
         }
-        self.check_issuer(&parse(der).map_err(Distrust::bad)?, below)
+        let anchor = parse(der).map_err(Distrust::bad)?;
+        // A root's serial number is not from the series that its revocation list covers.
+        if anchor.subject().as_raw() != anchor.issuer().as_raw() {
+            self.check_revocation(&anchor)?;
+        }
+        self.check_issuer(&anchor, below)
     }
 
     /// Checks a CA that has `below` intermediate CAs between itself and the leaf.
     fn check_issuer(&self, issuer: &X509Certificate<'_>, below: u32) -> Result<(), Distrust> {
         let name = shorten(&issuer.subject().to_string());
         self.check_validity(issuer, &format!(" (the CA {name:?})"))?;
-        if issuer.subject().as_raw() != issuer.issuer().as_raw() {
-            self.check_revocation(issuer)?;
-        }
         let constraints = issuer.basic_constraints().ok().flatten();
         let path_max = constraints.and_then(|found| found.value.path_len_constraint);
         let may_sign = issuer
@@ -263,6 +265,14 @@ impl Trust<'_> {
         };
         Distrust::unverified(alert, &format!("x509: {text}"))
     }
+}
+
+/// The matches that Go makes and webpki does not: a wildcard above a single label, such as
+/// `*.etcd`, and a text that is no host name, which matches itself.
+fn go_matches(name: &str, host: &str) -> bool {
+    let parents = name.strip_prefix("*.").zip(host.split_once('.'));
+    name.eq_ignore_ascii_case(host)
+        || parents.is_some_and(|(parent, (_label, rest))| parent.eq_ignore_ascii_case(rest))
 }
 
 /// Go's rule for extended key usage: absent, "any", or the one of the owner's role.

@@ -14,7 +14,7 @@ use rustls::{
 };
 use tokio::io::duplex;
 
-use super::{Outcome, connect, connect_as, form, load, parameters, testdata};
+use super::{Outcome, connect, connect_as, form, load, parameters, revoking, testdata, with_crl};
 use crate::{Identity, Settings, Source};
 
 const USUAL: &str = "key-prime256v1";
@@ -238,6 +238,52 @@ async fn allowed_names_select_among_trusted_certificates() {
             as_client.await.refused(alert, words);
         }
     }
+}
+
+#[tokio::test]
+async fn a_wildcard_covers_one_label_however_short_its_parent() {
+    let mut leaf = parameters("member", false);
+    leaf.subject_alt_names = vec![SanType::DnsName("*.etcd".try_into().unwrap())];
+    let [root, chain, key] = issue(&[parameters("ca", true), leaf]);
+    let client = load(&Settings {
+        client_identity: Some(Identity::new(Source::memory(&chain), Source::memory(&key))),
+        ..form(USUAL, "client")
+    });
+    for (host, is_covered) in [("m0.ETCD", true), ("a.m0.etcd", false), ("etcd", false)] {
+        let server = load(&Settings {
+            trusted_ca: Some(Source::memory(&root)),
+            allowed_hostnames: vec![host.to_owned()],
+            ..form(USUAL, "server")
+        });
+        let outcome = connect(&server, &client).await;
+        if is_covered {
+            outcome.accepted();
+        } else {
+            outcome.refused("authentication failed", "bad certificate");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_revoked_intermediate_is_refused_even_with_the_name_of_its_root() {
+    let mut rolled_over = parameters("ca", true);
+    rolled_over.serial_number = Some(0x1234.into());
+    let leaf = parameters("client", false);
+    let [root, chain, key] = issue(&[parameters("ca", true), rolled_over, leaf]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, &chain).unwrap();
+    let server = Settings {
+        trusted_ca: Some(Source::memory(&root)),
+        ..form(USUAL, "server")
+    };
+    let client = load(&Settings {
+        client_identity: Some(Identity::new(Source::memory(&chain), Source::memory(&key))),
+        ..form(USUAL, "client")
+    });
+    connect(&load(&server), &client).await.accepted();
+    let server = with_crl(&server, revoking(file.path(), &[1]).der());
+    let outcome = connect(&server, &client).await;
+    outcome.refused("serial 1234 revoked", "revoked certificate");
 }
 
 #[tokio::test]
