@@ -443,7 +443,7 @@ async fn login_once_ready(cluster: &Cluster, member: usize, name: &str) -> Calle
     let ready = wait::until("an answer", wait::DEADLINE, async || {
         let caller = Caller::new(cluster, member);
         caller.call("Auth.AuthStatus", json!({})).await?;
-        Ok(caller)
+        Ok::<_, String>(caller)
     });
     ready.await.unwrap().login(name).await
 }
