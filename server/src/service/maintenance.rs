@@ -59,7 +59,8 @@ impl MaintenanceService {
             raft_term: context.header.applied.term(),
             raft_applied_index: context.header.applied.index(),
             errors,
-            db_size_in_use: signed(sizes.in_use_bytes),
+            // Not zero either: JSON omits a zero, and etcd's reply always has this field.
+            db_size_in_use: signed(sizes.in_use_bytes.max(1)),
             is_learner: raft.is_learner,
             storage_version: version::STORAGE.to_owned(),
             db_size_quota: context
