@@ -124,16 +124,13 @@ fn syntax_exits_with_two_and_meaning_with_one() {
         stderr.starts_with("flag provided but not defined: -foo\nUsage:\n"),
         "{stderr}"
     );
-    let (status, _, stderr) = output(&["--cert-file=a.pem"]);
+    let (status, _, stderr) = output(&["--tls-min-version=TLS1.3", "--tls-max-version=TLS1.2"]);
     assert_eq!(status, Some(1));
     assert!(
         stderr.contains("\"msg\":\"failed to verify flags\""),
         "{stderr}"
     );
-    assert!(
-        stderr.contains("--cert-file=a.pem is not supported by quoin yet"),
-        "{stderr}"
-    );
+    assert!(stderr.contains("is greater than max version"), "{stderr}");
     let (status, stdout, stderr) = output(&["--help"]);
     assert_eq!(status, Some(0));
     assert!(stdout.contains("--initial-cluster-state") && stderr.starts_with("Usage:"));
