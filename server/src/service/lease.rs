@@ -39,6 +39,46 @@ impl LeaseService {
         Self { context }
     }
 
+    /// Lease.LeaseGrant.
+    ///
+    /// # Errors
+    /// The time to live is too large, the id is taken, or no quorum took the grant in time.
+    pub(super) async fn grant(
+        &self,
+        call: &Call,
+        mut request: LeaseGrantRequest,
+    ) -> Result<LeaseGrantResponse, Status> {
+        if request.ttl > lease::TTL_SECONDS_MAX {
+            return Err(status::lease_ttl_too_large());
+        }
+        request.ttl = self.context.lessor.proposed_ttl(request.ttl);
+        self.context.check_quota(quota::LEASE_COST).await?;
+        while request.id == 0 {
+            request.id = self.context.new_lease_id();
+        }
+        let durations = &self.context.metrics.server.request_durations.lease_grant;
+        match self
+            .context
+            .propose_timed(
+                call.identity(),
+                CommandRequest::LeaseGrant(request),
+                durations,
+            )
+            .await?
+        {
+            Outcome::LeaseGrant { id, ttl, revision } => {
+                let header = Some(self.context.header.with_revision(revision));
+                Ok(LeaseGrantResponse {
+                    header,
+                    id,
+                    ttl,
+                    error: String::new(),
+                })
+            }
+            other => Err(status::unexpected_outcome(&other)),
+        }
+    }
+
     /// Lease.LeaseKeepAlive: one reply per request, in order; the first error ends
     /// the stream.
     pub(crate) fn keep_alive<R>(
@@ -65,36 +105,10 @@ impl Lease for LeaseService {
         &self,
         request: Request<LeaseGrantRequest>,
     ) -> Result<Response<LeaseGrantResponse>, Status> {
-        let (call, mut request) = (Call::of(&request), request.into_inner());
-        if request.ttl > lease::TTL_SECONDS_MAX {
-            return Err(status::lease_ttl_too_large());
-        }
-        request.ttl = self.context.lessor.proposed_ttl(request.ttl);
-        self.context.check_quota(quota::LEASE_COST).await?;
-        while request.id == 0 {
-            request.id = self.context.new_lease_id();
-        }
-        let durations = &self.context.metrics.server.request_durations.lease_grant;
-        match self
-            .context
-            .propose_timed(
-                call.identity(),
-                CommandRequest::LeaseGrant(request),
-                durations,
-            )
-            .await?
-        {
-            Outcome::LeaseGrant { id, ttl, revision } => {
-                let header = Some(self.context.header.with_revision(revision));
-                Ok(Response::new(LeaseGrantResponse {
-                    header,
-                    id,
-                    ttl,
-                    error: String::new(),
-                }))
-            }
-            other => Err(status::unexpected_outcome(&other)),
-        }
+        let call = Call::of(&request);
+        self.grant(&call, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn lease_revoke(
@@ -199,9 +213,10 @@ async fn renew(
     request: LeaseKeepAliveRequest,
 ) -> Result<LeaseKeepAliveResponse, Status> {
     context.check_sound()?;
-    context
-        .authorize_leases(call, &[request.id], Mode::Write)
-        .await?;
+    if context.auth.is_enforced() {
+        // Boxed: each renewal's future is allocated, and without authentication it stays small.
+        Box::pin(context.authorize_leases(call, &[request.id], Mode::Write)).await?;
+    }
     let header = Some(context.current_header());
     let reply = context.ask_leader(&LeaderCall::KeepAlive(request)).await?;
     let mut response =

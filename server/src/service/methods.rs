@@ -27,6 +27,7 @@ pub(super) enum Handler {
     DeleteRange,
     Txn,
     Watch,
+    Grant,
     KeepAlive,
     Generated(ServiceName),
 }
@@ -97,7 +98,7 @@ impl Method {
 /// Every method.
 #[rustfmt::skip]
 pub static METHODS: &[Method] = {
-    use Handler::{DeleteRange, KeepAlive, Put, Range, Txn, Watch};
+    use Handler::{DeleteRange, Grant, KeepAlive, Put, Range, Txn, Watch};
     use Permission::{PerMessage, PerRequest, Public, Root, User};
     use ServiceName::{Auth, Cluster, Election, Health, Kv, Lease, Lock, Maintenance, Repair};
     &[
@@ -111,7 +112,7 @@ pub static METHODS: &[Method] = {
 
         method("/etcdserverpb.Watch/Watch", Watch, PerMessage).streaming(),
 
-        tonic("/etcdserverpb.Lease/LeaseGrant", Lease, User),
+        method("/etcdserverpb.Lease/LeaseGrant", Grant, User),
         tonic("/etcdserverpb.Lease/LeaseRevoke", Lease, User),
         method("/etcdserverpb.Lease/LeaseKeepAlive", KeepAlive, PerMessage).streaming(),
         tonic("/etcdserverpb.Lease/LeaseTimeToLive", Lease, User),

@@ -210,6 +210,10 @@ impl Router {
                 let message = services.receive(method, &mut call, request).await?;
                 Ok(unary::reply(&kv.txn(&call, message).await?))
             }
+            Handler::Grant => {
+                let message = services.receive(method, &mut call, request).await?;
+                Ok(unary::reply(&services.lease.grant(&call, message).await?))
+            }
             Handler::Watch => {
                 services.admit(method, &mut call).await?;
                 let requests = services.receive_stream(request);
