@@ -362,7 +362,7 @@ mod tests {
         assert!(error.certainly_not_executed());
         tries.sent = true;
         let lost = Error::Timeout {
-            limit: std::time::Duration::ZERO,
+            limit: Duration::ZERO,
             source: None,
         };
         tries.note(0, lost, 1).unwrap();
