@@ -1,4 +1,4 @@
-//! What a connection needs to be served by a secured cluster.
+//! TLS settings and the token for connections to a secured cluster.
 
 use http::HeaderValue;
 use quoin_tls::Connector;

@@ -116,10 +116,6 @@ const SESSION: [Line<'static>; 62] = [
     exact("get e"),
 ];
 
-/// What a server says of a call that its version does not have: no difference
-/// in behaviour, but a gap that docs tell of.
-const NOT_OFFERED: &str = "is not offered by this version";
-
 /// Commands about a lease that exists.
 const LEASE_COMMANDS: [&str; 9] = [
     "put leased v --lease=ID",
@@ -190,7 +186,7 @@ pub fn commands_count() -> usize {
 }
 
 pub(super) fn note(differences: &mut Vec<String>, command: &str, expected: &str, found: &str) {
-    if expected != found && !found.contains(NOT_OFFERED) {
+    if expected != found {
         differences.push(format!(
             "etcdctl {command}\n--- expected\n{expected}\n--- found\n{found}\n"
         ));
