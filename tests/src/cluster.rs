@@ -27,7 +27,7 @@ use crate::{
     Error, Result, binaries,
     interpose::{self, Control, Recorder},
     mutual_tls::{self, TlsFiles},
-    ports::Reservation,
+    ports::{self, Reservation},
     process::Process,
     wait,
     wires::Wires,
@@ -296,10 +296,12 @@ impl Cluster {
     /// # Errors
     /// There is no such member or it cannot be waited for.
     pub fn kill(&mut self, position: usize) -> Result<()> {
-        match self.member_mut(position)?.process.take() {
-            Some(mut process) => process.kill(),
-            None => Ok(()),
+        let member = self.member_mut(position)?;
+        if let Some(mut process) = member.process.take() {
+            process.kill()?;
+            ports::wait_closed(&member.host, member.peer_port);
         }
+        Ok(())
     }
 
     /// Kills every member with SIGKILL.

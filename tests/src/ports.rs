@@ -13,8 +13,9 @@
 use std::{
     collections::VecDeque,
     io,
-    net::{Ipv4Addr, TcpListener},
+    net::{Ipv4Addr, TcpListener, TcpStream},
     sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
 };
 
 use rand::RngExt;
@@ -35,6 +36,9 @@ const REMEMBERED_COUNT: usize = 5_000;
 
 /// Reservations that [`free`] keeps: a quarter of the usual limit of file descriptors.
 const KEPT_COUNT: usize = 256;
+
+/// Longest wait in [`wait_closed`].
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A port of 127.0.0.1 that no test process is given until this value is dropped.
 #[derive(Debug)]
@@ -127,11 +131,34 @@ pub fn listen() -> Result<(u16, TcpListener)> {
     Ok((port, listener.map_err(Error::io(format!("port {port}")))?))
 }
 
+/// Waits, for five seconds at most, until nothing listens on the port of a killed server.
+///
+/// sled runs the program `sync` when it opens. If the server is killed between that child's
+/// fork and its exec, the child keeps the server's sockets and locks until it is scheduled.
+pub fn wait_closed(host: &str, port: u16) {
+    let deadline = Instant::now() + CLOSE_TIMEOUT;
+    while TcpStream::connect((host, port)).is_ok() && Instant::now() < deadline {
+        // Few enough probes that they do not fill the listener's backlog.
+        std::thread::sleep(CLOSE_TIMEOUT / 100);
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::net::TcpStream;
-
     use super::*;
+
+    #[test]
+    fn a_port_is_closed_when_the_last_copy_of_its_listener_is() {
+        let port = free().unwrap();
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
+        let holder = std::thread::spawn(move || {
+            // Outlasts two probes.
+            listener.incoming().take(2).count()
+        });
+        wait_closed("127.0.0.1", port);
+        TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap_err();
+        assert_eq!(holder.join().unwrap(), 2);
+    }
 
     #[test]
     fn a_reserved_port_takes_a_server_and_no_other_probe() {
