@@ -209,27 +209,27 @@ impl fmt::Debug for RedbFile {
 }
 
 impl redb::StorageBackend for RedbFile {
-    fn len(&self) -> Result<u64, io::Error> {
-        self.file.length()
+    fn len(&self) -> Result<u64, redb::BackendError> {
+        Ok(self.file.length()?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         match self.file.read_at(offset, out)? {
             length if length == out.len() => Ok(()),
-            _ => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
         }
     }
 
-    fn set_len(&self, length: u64) -> Result<(), io::Error> {
-        self.storage.set_length(&self.path, length)
+    fn set_len(&self, length: u64) -> Result<(), redb::BackendError> {
+        Ok(self.storage.set_length(&self.path, length)?)
     }
 
-    fn sync_data(&self) -> Result<(), io::Error> {
-        self.file.sync_data()
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
+        Ok(self.file.sync_data()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
-        self.file.write_at(offset, data)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
+        Ok(self.file.write_at(offset, data)?)
     }
 }
 

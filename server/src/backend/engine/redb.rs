@@ -14,7 +14,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use redb::{
-    Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction,
+    CompactionMode, Database, Durability, ReadableDatabase, ReadableTable, TableDefinition,
+    WriteTransaction,
 };
 
 use super::{Change, Engine, EngineTable, OpenEngine, RowKey, RowVisitor};
@@ -231,7 +232,10 @@ impl Engine for RedbEngine {
     }
 
     fn reclaim(&self) -> Result<(), Error> {
-        self.database.write().compact().map_err(failed("compact"))?;
+        self.database
+            .write()
+            .compact(CompactionMode::Balanced)
+            .map_err(failed("compact"))?;
         Ok(())
     }
 }

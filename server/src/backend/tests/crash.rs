@@ -133,29 +133,31 @@ fn apply(bytes: &mut Vec<u8>, event: &Event, random: Option<&mut SmallRng>) {
 }
 
 impl redb::StorageBackend for Disk {
-    fn len(&self) -> Result<u64, std::io::Error> {
+    fn len(&self) -> Result<u64, redb::BackendError> {
         Ok(self.bytes.lock().len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), std::io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         let bytes = self.bytes.lock();
         let range = offset as usize..offset as usize + out.len();
-        let found = bytes.get(range).ok_or(std::io::ErrorKind::UnexpectedEof)?;
+        let found = bytes
+            .get(range)
+            .ok_or(std::io::Error::from(std::io::ErrorKind::UnexpectedEof))?;
         out.copy_from_slice(found);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> Result<(), std::io::Error> {
+    fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
         self.note(Event::SetLen(len));
         Ok(())
     }
 
-    fn sync_data(&self) -> Result<(), std::io::Error> {
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
         self.note(Event::Sync);
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), std::io::Error> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
         self.note(Event::Write(offset, data.to_vec()));
         Ok(())
     }

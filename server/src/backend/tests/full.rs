@@ -33,29 +33,31 @@ impl SmallDisk {
 }
 
 impl redb::StorageBackend for SmallDisk {
-    fn len(&self) -> Result<u64, std::io::Error> {
+    fn len(&self) -> Result<u64, redb::BackendError> {
         Ok(self.bytes.lock().len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), std::io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         let bytes = self.bytes.lock();
         let range = offset as usize..offset as usize + out.len();
-        let found = bytes.get(range).ok_or(std::io::ErrorKind::UnexpectedEof)?;
+        let found = bytes
+            .get(range)
+            .ok_or(std::io::Error::from(std::io::ErrorKind::UnexpectedEof))?;
         out.copy_from_slice(found);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> Result<(), std::io::Error> {
+    fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
         self.check(len)?;
         self.bytes.lock().resize(len as usize, 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> Result<(), std::io::Error> {
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), std::io::Error> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
         let end = offset as usize + data.len();
         self.check(end as u64)?;
         let mut bytes = self.bytes.lock();
