@@ -50,7 +50,7 @@ pub use error::{
 };
 pub use log_store::entry_pool::{EntryBuffer, EntryPool};
 pub use log_store::{Durable, Entries, LogExamination, LogStore, Quorums};
-pub use metrics::{Counter, Metrics};
+pub use metrics::{Counter, Metrics, PeerMetrics};
 pub use node::{LeaderHandler, Leadership, MembershipChange, Node, Status};
 /// Version of the log's format that this build writes and reads.
 pub use quoin_wal::FORMAT_VERSION as LOG_FORMAT_VERSION;

@@ -4,9 +4,12 @@
 //! server; every counter is monotonic unless its name says otherwise. No
 //! counter is used to decide anything.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use quoin_wal::Histogram;
 
 /// A monotonic counter.
@@ -105,12 +108,20 @@ pub struct Metrics {
     pub disk_stalls: Counter,
     /// Times the leader changed as seen here.
     pub leader_changes: Counter,
+    peers: Mutex<BTreeMap<u64, Arc<PeerMetrics>>>,
 }
 
 impl Metrics {
     /// Fresh counters behind an `Arc`.
     pub fn shared() -> Arc<Self> {
         Arc::new(Self::default())
+    }
+
+    /// The counters of every other member, by id.
+    pub fn peers(&self) -> Vec<(u64, Arc<PeerMetrics>)> {
+        let peers = self.peers.lock();
+        let entry = |(id, peer): (&u64, &Arc<PeerMetrics>)| (*id, Arc::clone(peer));
+        peers.iter().map(entry).collect()
     }
 
     /// Share of buffers that came from the pool, in 0..=1; 1 before any use.
@@ -120,5 +131,38 @@ impl Metrics {
             return 1.0;
         }
         1.0 - self.pool_misses.value() as f64 / gets as f64
+    }
+}
+
+/// What this member counts about one peer.
+#[derive(Debug, Default)]
+pub struct PeerMetrics {
+    /// Bytes written to the peer, headers included.
+    pub sent_bytes: Counter,
+    /// Bytes read from the peer, headers included.
+    pub received_bytes: Counter,
+    /// Requests that could not be sent or got no answer, probes included.
+    pub send_failures: Counter,
+    /// Connections from the peer that ended with an error.
+    pub receive_failures: Counter,
+    /// Gauge: 1 while the peer answers probes, else 0.
+    pub active: Counter,
+    /// Times that the peer became inactive.
+    pub disconnects: Counter,
+    /// Snapshots sent completely to the peer.
+    pub snapshots_sent: Counter,
+    /// Snapshots that could not be sent to the peer.
+    pub snapshots_send_failed: Counter,
+    /// Snapshots received from the peer.
+    pub snapshots_received: Counter,
+    /// Snapshots from the peer that were refused or broken off.
+    pub snapshots_receive_failed: Counter,
+    round_trips: Mutex<VecDeque<Duration>>,
+}
+
+impl PeerMetrics {
+    /// Removes and returns the round-trip times measured since the last call.
+    pub fn take_round_trips(&self) -> Vec<Duration> {
+        self.round_trips.lock().drain(..).collect()
     }
 }
