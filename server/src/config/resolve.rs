@@ -465,6 +465,11 @@ fn backend(values: &Values) -> BackendConfig {
         engine,
         hot_bytes_max: values.unsigned("backend-hot-bytes").max(HOT_BYTES_MIN),
         cache_bytes_max: values.unsigned("backend-cache-bytes"),
+        scrub_interval: values.duration("backend-scrub-interval"),
+        scrub_bytes_per_second: values.unsigned("backend-scrub-rate"),
+        bootstrap_defrag_bytes_min: values
+            .unsigned("bootstrap-defrag-threshold-megabytes")
+            .saturating_mul(1 << 20),
     }
 }
 

@@ -317,6 +317,12 @@ pub struct BackendConfig {
     pub hot_bytes_max: u64,
     /// Bytes of blocks cached for reads.
     pub cache_bytes_max: u64,
+    /// Pause between two passes of the scrub; zero disables it.
+    pub scrub_interval: Duration,
+    /// Read rate of the scrub; zero disables it.
+    pub scrub_bytes_per_second: u64,
+    /// Unused bytes from which a start defragments the backend; zero for never.
+    pub bootstrap_defrag_bytes_min: u64,
 }
 
 /// `--backend-engine`.

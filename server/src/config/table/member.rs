@@ -118,6 +118,18 @@ pub(super) const STORAGE: &[Flag] = &[
         "quoin: stored blocks cached for reads.",
     ),
     honoured(
+        "backend-scrub-interval",
+        Duration,
+        "6h",
+        "quoin: pause between two background checks of all stored data; 0: no checks.",
+    ),
+    honoured(
+        "backend-scrub-rate",
+        Unsigned,
+        "4194304",
+        "quoin: bytes per second that such a check reads at most; 0: no checks.",
+    ),
+    honoured(
         "wal-kept-bytes",
         Unsigned,
         "268435456",
@@ -167,11 +179,11 @@ pub(super) const STORAGE: &[Flag] = &[
         "false",
         "Lock the process into memory.",
     ),
-    ineffective(
+    honoured(
         "bootstrap-defrag-threshold-megabytes",
         Unsigned,
         "0",
-        "Defragment at start; quoin gives space back while running.",
+        "Defragment at start if at least this much would be freed; 0: never.",
     ),
 ];
 
