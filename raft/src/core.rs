@@ -462,7 +462,8 @@ impl<S: StateMachine> Core<S> {
         }
         self.shared.leadership.send_if_modified(|current| {
             let is_new = *current != leadership;
-            if current.leader != leadership.leader {
+            // Losing a leader is not a change; learning of the next one is. Source: etcd 3.7.
+            if leadership.leader.is_some() && current.leader != leadership.leader {
                 self.metrics().leader_changes.add(1);
             }
             *current = leadership;
