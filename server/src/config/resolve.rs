@@ -73,6 +73,7 @@ pub(super) fn resolve(
         listen_client_urls,
         listen_client_http_urls,
         listen_metrics_urls: values.urls("listen-metrics-urls"),
+        socket_reuse_port: values.bool("socket-reuse-port"),
         tls: super::tls::resolve(values, notices)?,
         advertise_peer_urls: values.urls("initial-advertise-peer-urls"),
         advertise_client_urls: values.urls("advertise-client-urls"),

@@ -31,6 +31,8 @@ pub struct ServerConfig {
     pub listen_client_http_urls: Vec<Url>,
     /// Extra listeners for metrics and health.
     pub listen_metrics_urls: Vec<Url>,
+    /// Whether TCP listeners set `SO_REUSEPORT`. They always set `SO_REUSEADDR`, as etcd's do.
+    pub socket_reuse_port: bool,
     /// Certificates and TLS rules of the listeners, and for dialing peers.
     pub tls: TlsConfig,
     /// Peer URLs told to the other members, sorted.

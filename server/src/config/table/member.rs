@@ -224,13 +224,13 @@ pub(super) const REQUESTS: &[Flag] = &[
         "20s",
         "Wait for the answer to a ping.",
     ),
-    absent(
+    honoured(
         "socket-reuse-port",
         Bool,
         "false",
         "Share listen ports between processes.",
     ),
-    ineffective(
+    honoured(
         "socket-reuse-address",
         Bool,
         "false",
