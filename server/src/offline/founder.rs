@@ -14,6 +14,8 @@ use crate::{
     config::{self, LoadError, ServerConfig},
 };
 
+const DEFAULT_CLUSTER_FLAG: &str = "--initial-cluster=default=http://localhost:2380";
+
 /// A first member of a cluster that is made from a state.
 #[derive(Debug, Clone)]
 pub struct Founder {
@@ -39,7 +41,13 @@ impl Founder {
     /// [`OfflineError::Flags`] with the server's text.
     pub fn from_flags(flags: &[String]) -> Result<Self, OfflineError> {
         let loaded = config::load(flags, &[]).map_err(|error| OfflineError::Flags(text(error)))?;
-        let config = loaded.config;
+        let mut config = loaded.config;
+        // The server replaces this default by its own name and URLs. Here that would hide a
+        // forgotten flag, and turn each restored member into a cluster of its own.
+        if flags.iter().any(|flag| flag == DEFAULT_CLUSTER_FLAG) {
+            let is_default = |member: &config::InitialMember| member.name == "default";
+            config.initial_cluster.retain(is_default);
+        }
         config.check_first_boot().map_err(OfflineError::Flags)?;
         let (members, cluster_id) = config.bootstrap_members();
         let own = members.iter().find(|member| member.name == config.name);
