@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::blocking::Blocking;
+use crate::origin::Origin;
 
 /// One member of the cluster as Raft knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -68,6 +69,8 @@ pub struct Config {
     pub member_id: u64,
     /// The cluster; a peer of another cluster is refused at the handshake.
     pub cluster_id: u64,
+    /// What the cluster was founded with; a peer of another origin is refused too.
+    pub origin: Origin,
     /// First membership, used only when the log is new. Empty means "join":
     /// wait until the leader of an existing cluster makes contact.
     pub members: Vec<Member>,
@@ -114,6 +117,7 @@ impl Config {
         Self {
             member_id,
             cluster_id,
+            origin: Origin::default(),
             members,
             contacts: Vec::new(),
             refused_members: Vec::new(),

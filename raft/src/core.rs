@@ -344,6 +344,7 @@ fn connect_peers(
     };
     Peers::new(transport::PeersShared {
         own,
+        origin: config.origin.clone(),
         transport,
         timing: transport::Timing::new(config.election_timeout),
         pool: log_store.entry_pool().clone(),

@@ -28,6 +28,7 @@ mod membership;
 mod metrics;
 mod network;
 mod node;
+mod origin;
 mod read_index;
 mod repair;
 mod rpc;
@@ -52,6 +53,7 @@ pub use log_store::entry_pool::{EntryBuffer, EntryPool};
 pub use log_store::{Durable, Entries, LogExamination, LogStore, Quorums};
 pub use metrics::{Counter, Metrics, PeerMetrics};
 pub use node::{LeaderHandler, Leadership, MembershipChange, Node, Status};
+pub use origin::Origin;
 /// Version of the log's format that this build writes and reads.
 pub use quoin_wal::FORMAT_VERSION as LOG_FORMAT_VERSION;
 /// Durations by bucket, and the upper bounds of the buckets in microseconds.

@@ -114,6 +114,7 @@ fn peers(transport: Arc<dyn Transport>, cluster_id: u64, member_id: u64) -> Peer
     };
     Peers::new(PeersShared {
         own,
+        origin: crate::Origin::default(),
         transport,
         timing: Timing {
             connect_timeout: Duration::from_secs(5),
@@ -246,10 +247,18 @@ async fn a_peer_that_says_nothing_is_given_up() {
             cluster_id: CLUSTER,
             member_id: 2,
         };
+        let origin = crate::Origin::default();
         assert!(
-            welcome(&mut reader, &mut writer, own, |_| false, Roster::default)
-                .await
-                .is_ok()
+            welcome(
+                &mut reader,
+                &mut writer,
+                own,
+                &origin,
+                |_| false,
+                Roster::default
+            )
+            .await
+            .is_ok()
         );
         std::future::pending::<()>().await;
     });

@@ -3,6 +3,8 @@
 //! The dialling side says who it is and whom it wants; the other side accepts
 //! or refuses with a reason, then closes. Members of another cluster, a
 //! member id that is not ours and members known to be removed are refused.
+//! So are members of another [`Origin`]. Its fingerprint travels in the id field of the
+//! frame header, which older builds send as 0 and do not read.
 
 use std::sync::Arc;
 
@@ -16,6 +18,7 @@ use super::{Class, Connection};
 use crate::log_store::entry_codec::{CodecError, Reader, put_text};
 use crate::log_store::entry_pool::EntryPool;
 use crate::metrics::Metrics;
+use crate::origin::Origin;
 
 /// Who a member is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +51,7 @@ pub(crate) enum Reason {
     Cluster = 2,
     Member = 3,
     Removed = 4,
+    Origin = 5,
 }
 
 /// A handshake that did not succeed.
@@ -121,6 +125,7 @@ impl Refusal {
             2 => Reason::Cluster,
             3 => Reason::Member,
             4 => Reason::Removed,
+            5 => Reason::Origin,
             _ => Reason::Protocol,
         };
         Ok(Self {
@@ -135,13 +140,14 @@ pub(crate) async fn greet<R, W>(
     reader: &mut FrameReader<R>,
     writer: &mut FrameWriter<W>,
     hello: &Hello,
+    origin: &Origin,
 ) -> Result<(), HandshakeError>
 where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
     let broken = |error: String| HandshakeError::Broken(error);
-    let frame = OutFrame::new(Kind::Hello, 0, hello.encode());
+    let frame = OutFrame::new(Kind::Hello, origin.fingerprint, hello.encode());
     writer
         .write(&[frame])
         .await
@@ -156,7 +162,13 @@ where
             Ok(())
         }
         Kind::Refused => match Refusal::decode(payload) {
-            Ok(refusal) => Err(HandshakeError::Refused(refusal)),
+            Ok(mut refusal) => {
+                if refusal.reason == Reason::Origin {
+                    let own = origin.describe();
+                    refusal.text = format!("this member was made from {own}; {}", refusal.text);
+                }
+                Err(HandshakeError::Refused(refusal))
+            }
             Err(error) => Err(broken(error.to_string())),
         },
         other => Err(broken(format!("unexpected {other:?} in the handshake"))),
@@ -169,6 +181,7 @@ pub(crate) async fn welcome<R, W>(
     reader: &mut FrameReader<R>,
     writer: &mut FrameWriter<W>,
     own: Identity,
+    origin: &Origin,
     removed: impl Fn(u64) -> bool,
     roster: impl Fn() -> Roster,
 ) -> Result<Hello, HandshakeError>
@@ -182,10 +195,10 @@ where
         .await
         .map_err(|error| broken(error.to_string()))?;
     let verdict = match frame.kind {
-        Kind::Hello => judge(frame.payload, own, removed),
+        Kind::Hello => judge(frame, own, origin, removed),
         Kind::AskRoster => match check_question(frame.payload) {
             Ok(()) => {
-                let answer = OutFrame::new(Kind::Roster, 0, roster().encode());
+                let answer = OutFrame::new(Kind::Roster, origin.fingerprint, roster().encode());
                 let written = writer.write(&[answer]).await;
                 written.map_err(|error| broken(error.to_string()))?;
                 return Err(HandshakeError::Asked);
@@ -231,9 +244,14 @@ pub async fn refuse(connection: Connection, text: &str) {
     }
 }
 
-fn judge(payload: Bytes, own: Identity, removed: impl Fn(u64) -> bool) -> Result<Hello, Refusal> {
+fn judge(
+    frame: Frame,
+    own: Identity,
+    origin: &Origin,
+    removed: impl Fn(u64) -> bool,
+) -> Result<Hello, Refusal> {
     let refuse = |reason, text| Err(Refusal { reason, text });
-    let hello = match Hello::decode(payload) {
+    let hello = match Hello::decode(frame.payload) {
         Ok(hello) => hello,
         Err(error) => return refuse(Reason::Protocol, format!("hello: {error}")),
     };
@@ -243,6 +261,18 @@ fn judge(payload: Bytes, own: Identity, removed: impl Fn(u64) -> bool) -> Result
             own.cluster_id, hello.from.cluster_id
         );
         return refuse(Reason::Cluster, text);
+    }
+    // Before removal: a cluster of another origin must not make the sender stop.
+    if origin.conflicts_with(frame.id) {
+        let text = format!(
+            "members were made from different data: member {:x} from {}, member {:x} from \
+             other data (origin {:016x}). {ORIGIN_ADVICE}",
+            own.member_id,
+            origin.describe(),
+            hello.from.member_id,
+            frame.id
+        );
+        return refuse(Reason::Origin, text);
     }
     // Whomever it wants: all that it knew may have been replaced by those who answer now.
     if removed(hello.from.member_id) {
@@ -274,6 +304,10 @@ pub(crate) fn greeting_again(kind: u8, payload: Bytes) -> Option<Bytes> {
     }
 }
 
+const ORIGIN_ADVICE: &str = "Stop the member with the wrong data, move its data directory aside \
+                             and make it again from the same source as the others; if it has \
+                             served in this cluster before, `member remove` and `member add` it \
+                             instead";
 /// Keeps a refusal within the payload that the dialling side accepts before the handshake.
 const REFUSAL_CHARS_MAX: usize = 1000;
 /// First bytes of every hello.
@@ -284,6 +318,75 @@ pub(super) const VERSION: u16 = 1;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn hello_frame(payload: Bytes) -> Frame {
+        Frame {
+            kind: Kind::Hello,
+            id: 0,
+            payload,
+        }
+    }
+
+    /// Member 3 dials member 2, which holds it to be removed or not.
+    async fn shake(dialling: &Origin, accepting: &Origin, is_removed: bool) -> Option<Refusal> {
+        let framed = |stream| {
+            let (reader, writer) = tokio::io::split(stream);
+            let reader = FrameReader::new(reader, EntryPool::new(Metrics::shared()));
+            (reader, FrameWriter::new(writer, Metrics::shared()))
+        };
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let (mut near, mut far) = (framed(near), framed(far));
+        let member = |member_id| Identity {
+            cluster_id: 1,
+            member_id,
+        };
+        let hello = Hello {
+            class: Class::Control,
+            from: member(3),
+            to: 2,
+        };
+        let (own, removed) = (member(2), |_| is_removed);
+        let (greeted, welcomed) = tokio::join!(
+            greet(&mut near.0, &mut near.1, &hello, dialling),
+            welcome(
+                &mut far.0,
+                &mut far.1,
+                own,
+                accepting,
+                removed,
+                Roster::default
+            )
+        );
+        assert_eq!(greeted.is_ok(), welcomed.is_ok());
+        greeted.err().map(|error| match error {
+            HandshakeError::Refused(refusal) => refusal,
+            other => unreachable!("{other:?}"),
+        })
+    }
+
+    #[tokio::test]
+    async fn only_two_known_origins_that_differ_are_refused() {
+        let origin = |fingerprint, source: &str| Origin {
+            fingerprint,
+            source: source.to_owned(),
+        };
+        let (monday, tuesday) = (origin(1, "monday.db"), origin(2, "tuesday.db"));
+        let (copy, unknown) = (origin(1, "copy.db"), Origin::default());
+        for (one, other) in [(&monday, &copy), (&monday, &unknown), (&unknown, &monday)] {
+            assert_eq!(shake(one, other, false).await, None);
+        }
+        for is_removed in [false, true] {
+            let Refusal { reason, text } = shake(&monday, &tuesday, is_removed).await.unwrap();
+            assert_eq!(reason, Reason::Origin);
+            assert!(
+                text.starts_with("this member was made from monday.db"),
+                "{text}"
+            );
+            assert!(text.contains("member 2 from tuesday.db"), "{text}");
+        }
+        let long = origin(3, &"\u{1f600}".repeat(5000));
+        assert!(shake(&monday, &long, false).await.is_some());
+    }
 
     #[test]
     fn a_hello_of_a_later_protocol_is_refused_by_number() {
@@ -299,10 +402,11 @@ mod tests {
             },
             to: 2,
         };
-        assert!(judge(hello.encode(), own, |_| false).is_ok());
+        let judge = |payload| judge(hello_frame(payload), own, &Origin::default(), |_| false);
+        assert!(judge(hello.encode()).is_ok());
         let mut later = hello.encode().to_vec();
         later[MAGIC.len()..MAGIC.len() + 2].copy_from_slice(&99_u16.to_le_bytes());
-        let refusal = judge(later.into(), own, |_| false).unwrap_err();
+        let refusal = judge(later.into()).unwrap_err();
         assert_eq!(refusal.reason, Reason::Protocol);
         assert_eq!(
             refusal.text,

@@ -289,7 +289,7 @@ impl Task {
             from: self.shared.own,
             to: self.peer,
         };
-        match greet(&mut reader, &mut writer, &hello).await {
+        match greet(&mut reader, &mut writer, &hello, &self.shared.origin).await {
             Ok(()) => Ok((reader, writer)),
             Err(HandshakeError::Broken(error)) => Err(error),
             Err(HandshakeError::Asked) => Err("asked for the members".into()),

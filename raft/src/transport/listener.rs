@@ -72,6 +72,7 @@ async fn serve<S: Service>(
         &mut reader,
         &mut writer,
         shared.own,
+        &shared.origin,
         |id| (shared.is_removed)(id),
         || (shared.roster)(),
     );

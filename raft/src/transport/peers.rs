@@ -106,6 +106,7 @@ impl fmt::Debug for Peers {
 /// What every connection of a member needs.
 pub(crate) struct Shared {
     pub(crate) own: Identity,
+    pub(crate) origin: crate::Origin,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) timing: Timing,
     pub(crate) pool: EntryPool,

@@ -34,6 +34,9 @@ pub struct Roster {
     pub members: Vec<Member>,
     /// Members that were removed, ascending by id.
     pub removed: Vec<u64>,
+    /// Fingerprint of the answering member's [`crate::Origin`]; 0 if unknown. It travels in
+    /// the frame header, so only [`ask_roster`] fills it in.
+    pub origin: u64,
 }
 
 /// Why a peer did not tell its members.
@@ -70,7 +73,10 @@ async fn ask(transport: &dyn Transport, url: &str) -> Result<Roster, RosterError
     reader.expect_up_to(ROSTER_BYTES_MAX);
     let frame = reader.next().await.map_err(|error| failed(&error))?;
     match frame.kind {
-        Kind::Roster => Roster::decode(frame.payload).map_err(|error| failed(&error)),
+        Kind::Roster => Ok(Roster {
+            origin: frame.id,
+            ..Roster::decode(frame.payload).map_err(|error| failed(&error))?
+        }),
         Kind::Refused => match Refusal::decode(frame.payload) {
             Ok(refusal) => Err(RosterError(format!("refused: {refusal}"))),
             Err(error) => Err(failed(&error)),
@@ -110,6 +116,7 @@ impl Roster {
             member_id: own.member_id,
             members,
             removed,
+            origin: 0,
         }
     }
 

@@ -62,6 +62,7 @@ mod tests {
             member_id: 1,
             members: vec![member(1, "a"), member(2, "b"), member(3, "")],
             removed: vec![4],
+            origin: 0,
         };
         assert!(lists(&roster, 7, 2));
         // Founded without it, which is about to start for the first time.

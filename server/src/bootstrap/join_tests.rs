@@ -26,6 +26,7 @@ fn roster(cluster_id: u64, ports: &[u64]) -> Roster {
         member_id: 101,
         members: ports.iter().map(member).collect(),
         removed: vec![9],
+        origin: 5,
     }
 }
 
