@@ -9,6 +9,7 @@ use http::{
 use tonic::Status;
 
 use super::error;
+use crate::service::deadline;
 
 /// Marks a call as the gateway's: a client certificate does not identify its user.
 const GATEWAY_MARK: HeaderName = HeaderName::from_static("grpcgateway-accept");
@@ -25,7 +26,7 @@ pub(super) fn from_headers(headers: &HeaderMap) -> Result<HeaderMap, Status> {
         .get("grpc-timeout")
         .filter(|value| !value.is_empty())
     {
-        let timeout = value.to_str().ok().and_then(parse_timeout);
+        let timeout = value.to_str().ok().and_then(deadline::parse);
         let timeout = timeout.ok_or_else(|| error::invalid_timeout(value.as_bytes()))?;
         if !timeout.is_zero() {
             request.set_timeout(timeout.min(TIMEOUT_MAX));
@@ -51,19 +52,4 @@ fn forwarded_as(name: &HeaderName) -> Option<HeaderName> {
     }
     let key = name.as_str().strip_prefix("grpc-metadata-")?;
     key.parse().ok().filter(|_| !key.starts_with("grpc-"))
-}
-
-/// gRPC's timeout syntax, with any number of digits.
-fn parse_timeout(text: &str) -> Option<Duration> {
-    let (count, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let count: u64 = count.parse().ok()?;
-    Some(match unit {
-        "H" => Duration::from_secs(count.saturating_mul(3600)),
-        "M" => Duration::from_secs(count.saturating_mul(60)),
-        "S" => Duration::from_secs(count),
-        "m" => Duration::from_millis(count),
-        "u" => Duration::from_micros(count),
-        "n" => Duration::from_nanos(count),
-        _ => return None,
-    })
 }

@@ -26,12 +26,15 @@ pub(super) enum Lane {
     Disk,
     /// A hash of everything.
     Hash,
+    /// Compression or decompression of one message.
+    Gzip,
 }
 
 static WALKS: Semaphore = Semaphore::const_new(4);
 static SHORT_READS: Semaphore = Semaphore::const_new(4);
 static DISK_READS: Semaphore = Semaphore::const_new(16);
 static HASHES: Semaphore = Semaphore::const_new(1);
+static GZIPS: Semaphore = Semaphore::const_new(4);
 
 /// Reads the newest state: here, unless it `is_long`, the thread has no time left for
 /// reads, or it turns out to need the disk, which is what `needs_disk` tells of a failure.
@@ -86,6 +89,7 @@ pub(super) async fn run<T: Send + 'static>(
         Lane::Short => &SHORT_READS,
         Lane::Disk => &DISK_READS,
         Lane::Hash => &HASHES,
+        Lane::Gzip => &GZIPS,
     };
     let place = places.acquire().await;
     let place = place.map_err(|closed| status::internal(&closed))?;

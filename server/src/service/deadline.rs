@@ -17,7 +17,7 @@ const DIGITS_MAX: usize = 8;
 /// The header is not up to eight digits followed by a unit.
 pub(super) fn from_header(header: &HeaderValue) -> Result<Option<Instant>, Status> {
     let text = header.as_bytes();
-    let timeout = parse(text).ok_or_else(|| status::malformed_timeout(text))?;
+    let timeout = parse_strict(text).ok_or_else(|| status::malformed_timeout(text))?;
     // A timeout beyond the clock's range never fires.
     Ok(Instant::now().checked_add(timeout))
 }
@@ -40,22 +40,27 @@ pub(super) async fn enforce<T>(
     }
 }
 
-fn parse(text: &[u8]) -> Option<Duration> {
-    let (unit, digits) = text.split_last()?;
-    if digits.is_empty() || digits.len() > DIGITS_MAX || !digits.iter().all(u8::is_ascii_digit) {
-        return None;
-    }
-    let add_digit = |sum: u64, digit: &u8| sum * 10 + u64::from(digit - b'0');
-    let count = digits.iter().fold(0, add_digit);
+/// A count and a unit. The JSON gateway takes counts of any length, as etcd's does.
+pub(crate) fn parse(text: &str) -> Option<Duration> {
+    let (count, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let count: u64 = count.parse().ok()?;
     Some(match unit {
-        b'H' => Duration::from_secs(count * 3600),
-        b'M' => Duration::from_secs(count * 60),
-        b'S' => Duration::from_secs(count),
-        b'm' => Duration::from_millis(count),
-        b'u' => Duration::from_micros(count),
-        b'n' => Duration::from_nanos(count),
+        "H" => Duration::from_secs(count.saturating_mul(3600)),
+        "M" => Duration::from_secs(count.saturating_mul(60)),
+        "S" => Duration::from_secs(count),
+        "m" => Duration::from_millis(count),
+        "u" => Duration::from_micros(count),
+        "n" => Duration::from_nanos(count),
         _ => return None,
     })
+}
+
+/// As [`parse`], with the protocol's limits: no sign, and up to eight digits.
+fn parse_strict(text: &[u8]) -> Option<Duration> {
+    if text.len() > DIGITS_MAX + 1 || text.starts_with(b"+") {
+        return None;
+    }
+    parse(std::str::from_utf8(text).ok()?)
 }
 
 #[cfg(test)]
@@ -74,10 +79,10 @@ mod tests {
             ("0S", 0),
         ] {
             let expected = Duration::from_nanos(nanoseconds);
-            assert_eq!(parse(text.as_bytes()), Some(expected), "{text}");
+            assert_eq!(parse_strict(text.as_bytes()), Some(expected), "{text}");
         }
         for text in ["", "S", "5", "5s", "-5S", "+5S", "1.5S", "123456789n"] {
-            assert_eq!(parse(text.as_bytes()), None, "{text}");
+            assert_eq!(parse_strict(text.as_bytes()), None, "{text}");
         }
     }
 }

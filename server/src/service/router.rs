@@ -7,7 +7,7 @@
 use std::{collections::HashMap, convert::Infallible, future::Future, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
-use futures_util::{Stream, TryStreamExt};
+use futures_util::{Stream, TryStreamExt, future::Either};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body::Body as HttpBody;
 use http_body_util::Full;
@@ -40,6 +40,7 @@ use super::{
     accounting::{CallGuard, GuardedStream, code_in},
     auth::AuthService,
     cluster::ClusterService,
+    compression,
     concurrency::ConcurrencyService,
     health::HealthService,
     kv::KvService,
@@ -118,7 +119,7 @@ impl Router {
     /// Answers one request that arrived on `connection`.
     pub(crate) async fn answer<B>(
         self,
-        request: Request<B>,
+        mut request: Request<B>,
         connection: Arc<ConnectionInfo>,
     ) -> Response<ReplyBody>
     where
@@ -138,12 +139,15 @@ impl Router {
         let call = Call::new(request.headers(), connection, trusts_certificates);
         let deadline = call.as_ref().ok().and_then(|call| call.deadline);
         let mut guard = CallGuard::new(counters.clone(), deadline);
-        let result = match call {
-            Ok(call) => {
-                let served = std::pin::pin!(self.serve(method, call, request));
+        let result = match (call, compression::take_gzip(request.headers_mut())) {
+            (Ok(call), Ok(is_gzip)) => {
+                let served = std::pin::pin!(match is_gzip {
+                    false => Either::Left(self.serve(method, call, request)),
+                    true => Either::Right(Box::pin(self.serve_gzip(method, call, request))),
+                });
                 super::deadline::enforce(deadline, served).await
             }
-            Err(status) => Err(status),
+            (Err(status), _) | (_, Err(status)) => Err(status),
         };
         let response = result.unwrap_or_else(unary::refusal);
         // Only a refusal has its status in the headers.
@@ -176,6 +180,21 @@ impl Router {
 
     pub(super) fn tasks(&self) -> &TaskSet {
         &self.services.tasks
+    }
+
+    async fn serve_gzip<B>(
+        &self,
+        method: &Method,
+        call: Call,
+        request: Request<B>,
+    ) -> Result<Response<ReplyBody>, Status>
+    where
+        B: HttpBody<Data = Bytes> + Send + 'static,
+        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
+        let request = compression::decompress(request, self.services.message_bytes_max);
+        let response = self.serve(method, call, request).await?;
+        Ok(compression::compress(response))
     }
 
     async fn serve<B>(
@@ -231,7 +250,7 @@ impl Router {
             }
             Handler::Generated(service) => {
                 let (mut head, body) = request.into_parts();
-                let message = unary::receive_framed(&head.headers, body, bytes_max).await?;
+                let message = unary::receive_framed(body, bytes_max).await?;
                 services.admit(method, &mut call).await?;
                 head.extensions.insert(call);
                 let request = Request::from_parts(head, Body::new(Full::new(message)));
@@ -315,11 +334,10 @@ impl Services {
         request: Request<B>,
     ) -> Result<M, Status>
     where
-        B: HttpBody<Data = Bytes>,
+        B: HttpBody<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
         M: Message + Default,
     {
-        let (head, body) = request.into_parts();
-        let message = unary::receive(&head.headers, body, self.message_bytes_max).await?;
+        let message = unary::receive(request.into_body(), self.message_bytes_max).await?;
         self.admit(method, call).await?;
         Ok(message)
     }
@@ -334,13 +352,11 @@ impl Services {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
         M: Message + Default + 'static,
     {
-        let (head, body) = request.into_parts();
+        let body = request.into_body();
         let decoder = ProstCodec::<M, M>::default().decoder();
         let limit = self.message_bytes_max;
         let requests = Streaming::new_request(decoder, body, None, Some(limit));
-        let encoding = head.headers.get("grpc-encoding").cloned();
-        let translate = move |error| encoding_error(error, encoding.as_ref());
-        requests.map_err(translate)
+        requests.map_err(encoding_error)
     }
 }
 
@@ -368,9 +384,9 @@ fn check_content_type(headers: &HeaderMap) -> Result<(), Status> {
 }
 
 /// tonic reports a compressed message in words of its own.
-fn encoding_error(error: Status, encoding: Option<&HeaderValue>) -> Status {
+fn encoding_error(error: Status) -> Status {
     if error.message().contains("compressed-flag") {
-        status::message_encoding(1, encoding)
+        status::message_encoding(1, None)
     } else {
         error
     }

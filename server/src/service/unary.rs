@@ -6,7 +6,7 @@
 //! from the socket, and the reply is encoded once, at its exact size.
 //! Refusals have grpc-go's codes and texts. Source: gRPC over HTTP/2.
 
-use std::{pin::pin, sync::LazyLock};
+use std::{error::Error, pin::pin, sync::LazyLock};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::future::poll_fn;
@@ -22,7 +22,7 @@ use super::{
 };
 
 /// Compression flag and length in front of a message.
-const PREFIX_BYTES: usize = 5;
+pub(super) const PREFIX_BYTES: usize = 5;
 
 /// Headers of a reply that succeeds.
 static HEADERS: LazyLock<HeaderMap> = LazyLock::new(|| {
@@ -41,16 +41,12 @@ static TRAILERS: LazyLock<HeaderMap> = LazyLock::new(|| {
 /// # Errors
 /// There is no message, it is too large, compressed or malformed, or the
 /// client went away.
-pub(super) async fn receive<M, B>(
-    headers: &HeaderMap,
-    body: B,
-    bytes_max: usize,
-) -> Result<M, Status>
+pub(super) async fn receive<M, B>(body: B, bytes_max: usize) -> Result<M, Status>
 where
     M: Message + Default,
-    B: Body<Data = Bytes>,
+    B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
 {
-    let mut message = receive_framed(headers, body, bytes_max).await?;
+    let mut message = receive_framed(body, bytes_max).await?;
     message.advance(PREFIX_BYTES);
     M::decode(message).map_err(|_error| status::message_malformed())
 }
@@ -59,21 +55,21 @@ where
 ///
 /// # Errors
 /// As [`receive`], but for a malformed message.
-pub(super) async fn receive_framed<B>(
-    headers: &HeaderMap,
-    body: B,
-    bytes_max: usize,
-) -> Result<Bytes, Status>
+pub(super) async fn receive_framed<B>(body: B, bytes_max: usize) -> Result<Bytes, Status>
 where
-    B: Body<Data = Bytes>,
+    B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
 {
     let mut body = pin!(body);
     let mut framed = Framed::default();
     while let Some(frame) = poll_fn(|context| body.as_mut().poll_frame(context)).await {
-        let frame = frame.map_err(|_reset| status::client_gone())?;
+        // Decompression fails with a status; any other error is the transport's.
+        let frame = frame.map_err(|error| match error.into().downcast::<Status>() {
+            Ok(status) => *status,
+            Err(_reset) => status::client_gone(),
+        })?;
         if let Ok(chunk) = frame.into_data() {
             framed.push(chunk);
-            framed.check(headers, bytes_max)?;
+            framed.check(bytes_max)?;
         }
     }
     framed.message()
@@ -175,12 +171,12 @@ impl Framed {
         length.is_some_and(|length| self.bytes().len() >= length)
     }
 
-    fn check(&self, headers: &HeaderMap, bytes_max: usize) -> Result<(), Status> {
+    fn check(&self, bytes_max: usize) -> Result<(), Status> {
         let Some((flag, length)) = self.prefix() else {
             return Ok(());
         };
         if flag != 0 {
-            return Err(status::message_encoding(flag, headers.get("grpc-encoding")));
+            return Err(status::message_encoding(flag, None));
         }
         if length > bytes_max {
             return Err(status::message_too_large(length, bytes_max));
@@ -217,17 +213,17 @@ mod tests {
     use super::*;
 
     /// Receives a request whose frames have these bytes.
-    async fn received(chunks: &[&[u8]], headers: &HeaderMap) -> Result<RangeRequest, Status> {
+    async fn received(chunks: &[&[u8]]) -> Result<RangeRequest, Status> {
         let frames: Vec<_> = chunks
             .iter()
             .map(|chunk| Ok::<_, Infallible>(Frame::data(Bytes::copy_from_slice(chunk))))
             .collect();
-        receive(headers, StreamBody::new(stream::iter(frames)), 100).await
+        receive(StreamBody::new(stream::iter(frames)), 100).await
     }
 
     /// Code and text of a refusal.
-    async fn refused(chunks: &[&[u8]], headers: &HeaderMap) -> (Code, String) {
-        let status = received(chunks, headers).await.unwrap_err();
+    async fn refused(chunks: &[&[u8]]) -> (Code, String) {
+        let status = received(chunks).await.unwrap_err();
         (status.code(), status.message().to_owned())
     }
 
@@ -236,7 +232,7 @@ mod tests {
         let framed = b"\0\0\0\0\x03\x0a\x01a";
         for cut in 0..framed.len() {
             let (head, tail) = framed.split_at(cut);
-            let request = received(&[head, tail], &HeaderMap::new()).await.unwrap();
+            let request = received(&[head, tail]).await.unwrap();
             assert_eq!(request.key, "a");
         }
         let mut arrived = Framed::default();
@@ -245,42 +241,26 @@ mod tests {
         }
         assert_eq!(arrived.bytes(), framed, "what follows is not kept");
         let repeated = [&framed[..], &framed[..]];
-        assert_eq!(
-            received(&repeated, &HeaderMap::new()).await.unwrap().key,
-            "a"
-        );
+        assert_eq!(received(&repeated).await.unwrap().key, "a");
     }
 
     /// Source: etcd 3.7.3, asked with the same bytes.
     #[tokio::test]
     async fn what_is_no_message_is_refused_as_etcd_does() {
-        let none = HeaderMap::new();
         let unknown = |text: &str| (Code::Unknown, text.to_owned());
-        assert_eq!(refused(&[], &none).await, unknown("EOF"));
-        assert_eq!(refused(&[b"\0\0\0"], &none).await, unknown("EOF"));
-        let cut_off = refused(&[b"\0\0\0\0\x05\x0a"], &none).await;
+        assert_eq!(refused(&[]).await, unknown("EOF"));
+        assert_eq!(refused(&[b"\0\0\0"]).await, unknown("EOF"));
+        let cut_off = refused(&[b"\0\0\0\0\x05\x0a"]).await;
         assert_eq!(cut_off, unknown("unexpected EOF"));
-        let garbage = refused(&[b"\0\0\0\0\x03\xff\xff\xff"], &none).await;
+        let garbage = refused(&[b"\0\0\0\0\x03\xff\xff\xff"]).await;
         assert_eq!(garbage.0, Code::Internal);
-        let flag = refused(&[b"\x07\0\0\0\0"], &none).await;
+        let flag = refused(&[b"\x07\0\0\0\0"]).await;
         assert_eq!(flag.1, "grpc: received unexpected payload format 7");
-        let large = refused(&[b"\0\0\0\0\x65"], &none).await;
+        let bare = refused(&[b"\x01\0\0\0\0"]).await;
+        assert_eq!(bare.0, Code::Internal);
+        let large = refused(&[b"\0\0\0\0\x65"]).await;
         let text = "grpc: received message larger than max (101 vs. 100)";
         assert_eq!(large, (Code::ResourceExhausted, text.to_owned()));
-    }
-
-    #[tokio::test]
-    async fn compression_is_refused_by_its_name() {
-        let bare = refused(&[b"\x01\0\0\0\0"], &HeaderMap::new()).await;
-        assert_eq!(bare.0, Code::Internal);
-        let name = HeaderName::from_static("grpc-encoding");
-        let named = HeaderMap::from_iter([(name, HeaderValue::from_static("foo"))]);
-        let (code, text) = refused(&[b"\x01\0\0\0\0"], &named).await;
-        assert_eq!(code, Code::Unimplemented);
-        assert_eq!(
-            text,
-            "grpc: Decompressor is not installed for grpc-encoding \"foo\""
-        );
     }
 
     #[tokio::test]

@@ -1,0 +1,232 @@
+//! gzip for gRPC messages, as a layer between the router and every handler.
+//!
+//! The request body of a call with `grpc-encoding: gzip` is decompressed message by message, so
+//! handlers only see plain messages. Its replies are compressed, whatever `grpc-accept-encoding`
+//! says; other calls do not pass through this module. Source: observed etcd 3.7.3.
+//!
+//! All (de)compression is offloaded: two kilobytes on the wire can expand to the message limit.
+
+use std::{
+    error::Error,
+    io::{self, Read as _, Write as _},
+    pin::Pin,
+};
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use flate2::{Compression, bufread::MultiGzDecoder, write::GzEncoder};
+use futures_util::stream;
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use http_body::{Body as HttpBody, Frame};
+use http_body_util::{BodyExt as _, StreamBody};
+use tonic::{Status, body::Body};
+
+use super::{
+    beside::{self, Lane},
+    reply::ReplyBody,
+    status,
+    unary::PREFIX_BYTES,
+};
+
+/// The header that names the compression of a call's messages.
+const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+
+/// Removes `grpc-encoding` from request headers, and returns whether it was `gzip`.
+///
+/// # Errors
+/// It names another compression.
+pub(super) fn take_gzip(headers: &mut HeaderMap) -> Result<bool, Status> {
+    let encoding = headers.remove(ENCODING);
+    match encoding.as_ref().map(HeaderValue::as_bytes) {
+        None | Some(b"" | b"identity") => Ok(false),
+        Some(b"gzip") => Ok(true),
+        Some(_) => Err(status::message_encoding(1, encoding.as_ref())),
+    }
+}
+
+/// Decompresses the messages of `request`. `bytes_max` applies before and after decompression.
+pub(super) fn decompress<B>(request: Request<B>, bytes_max: usize) -> Request<Body>
+where
+    B: HttpBody<Data = Bytes> + Send + 'static,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
+    request.map(|body| {
+        let body = body.map_err(|_reset| status::client_gone());
+        convert(Box::pin(body), bytes_max, inflate)
+    })
+}
+
+/// Compresses the messages of `response`.
+pub(super) fn compress(mut response: Response<ReplyBody>) -> Response<ReplyBody> {
+    // A refusal consists of headers alone.
+    if response.body().is_end_stream() {
+        return response;
+    }
+    let gzip = HeaderValue::from_static("gzip");
+    response.headers_mut().insert(ENCODING, gzip);
+    response.map(|body| ReplyBody::Streamed(convert(Box::pin(body), usize::MAX, deflate)))
+}
+
+type Source = Pin<Box<dyn HttpBody<Data = Bytes, Error = Status> + Send>>;
+
+/// Converts one message, prefix included, within a limit in bytes.
+type Conversion = fn(Bytes, usize) -> Result<Bytes, Status>;
+
+/// A body with the converted messages of `source`, and its trailers.
+fn convert(source: Source, bytes_max: usize, conversion: Conversion) -> Body {
+    let state = (source, BytesMut::new());
+    let frames = stream::try_unfold(state, move |(mut source, mut buffer)| async move {
+        let frame = loop {
+            if let Some(message) = split_message(&mut buffer, bytes_max)? {
+                let converted = beside::run(Lane::Gzip, move || conversion(message, bytes_max));
+                break Frame::data(converted.await??);
+            }
+            // A large Range reply is encoded as it is polled, and never has to wait.
+            tokio::task::coop::consume_budget().await;
+            match source.frame().await.transpose()?.map(Frame::into_data) {
+                Some(Ok(chunk)) => buffer.extend_from_slice(&chunk),
+                Some(Err(trailers)) => break trailers,
+                None if buffer.len() < PREFIX_BYTES => return Ok(None),
+                None => return Err(status::message_cut_off()),
+            }
+        };
+        Ok(Some((frame, (source, buffer))))
+    });
+    // tonic polls a request body again after its end.
+    Body::new(StreamBody::new(stream::StreamExt::fuse(frames)))
+}
+
+/// Takes the first message, with its prefix, out of `buffer` if it is complete.
+fn split_message(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<Bytes>, Status> {
+    let Some(&[_, ref length @ ..]) = buffer.first_chunk::<PREFIX_BYTES>() else {
+        return Ok(None);
+    };
+    let length = u32::from_be_bytes(*length) as usize;
+    if length > bytes_max {
+        return Err(status::message_too_large(length, bytes_max));
+    }
+    let end = PREFIX_BYTES + length;
+    if buffer.len() < end {
+        return Ok(None);
+    }
+    let message = buffer.split_to(end).freeze();
+    if buffer.is_empty() {
+        // An idle stream must not keep the allocation of its largest message.
+        *buffer = BytesMut::new();
+    }
+    Ok(Some(message))
+}
+
+fn inflate(mut message: Bytes, bytes_max: usize) -> Result<Bytes, Status> {
+    match message.first() {
+        Some(1) => message.advance(PREFIX_BYTES),
+        Some(0) | None => return Ok(message),
+        Some(&flag) => return Err(status::message_encoding(flag, None)),
+    }
+    let mut plain = vec![0; PREFIX_BYTES];
+    let mut decoder = MultiGzDecoder::new(&message[..]).take(bytes_max as u64 + 1);
+    match decoder.read_to_end(&mut plain) {
+        Ok(length) if length > bytes_max => Err(decompressed_too_large(bytes_max)),
+        Ok(_) => with_length(plain),
+        Err(cause) => Err(not_gzip(&cause)),
+    }
+}
+
+fn deflate(mut message: Bytes, _bytes_max: usize) -> Result<Bytes, Status> {
+    message.advance(PREFIX_BYTES);
+    let mut encoder = GzEncoder::new(vec![1, 0, 0, 0, 0], Compression::fast());
+    let packed: io::Result<_> = encoder.write_all(&message).and_then(|()| encoder.finish());
+    with_length(packed.map_err(|cause| status::internal(&cause))?)
+}
+
+/// Fills in the length in the prefix of `message`.
+fn with_length(mut message: Vec<u8>) -> Result<Bytes, Status> {
+    let length = u32::try_from(message.len() - PREFIX_BYTES);
+    let length = length.map_err(|cause| status::internal(&cause))?;
+    message[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+    Ok(message.into())
+}
+
+/// A message that exceeds the limit once it is decompressed, in grpc-go's words.
+pub(crate) fn decompressed_too_large(max_bytes: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: received message after decompression larger than max {max_bytes}"
+    ))
+}
+
+/// A compressed message that cannot be decompressed.
+pub(crate) fn not_gzip(cause: &io::Error) -> Status {
+    Status::internal(format!("grpc: failed to decompress the message: {cause}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+
+    use super::*;
+
+    fn framed(flag: u8, payload: &[u8]) -> Vec<u8> {
+        let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
+        [&[flag][..], &length, payload].concat()
+    }
+
+    fn gzip(plain: &[u8]) -> Vec<u8> {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+        encoder.write_all(plain).unwrap();
+        encoder.finish().unwrap()
+    }
+
+    /// What a handler reads of `sent`, which arrives in pieces of 7 bytes.
+    async fn received(sent: &[u8]) -> Result<Bytes, Status> {
+        let frame = |piece| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(piece)));
+        let frames: Vec<_> = sent.chunks(7).map(frame).collect();
+        let request = decompress(Request::new(StreamBody::new(stream::iter(frames))), 1000);
+        Ok(request.into_body().collect().await?.to_bytes())
+    }
+
+    #[tokio::test]
+    async fn each_message_is_decompressed_if_its_flag_says_so() {
+        let two_members = [gzip(b"c"), gzip(b"d")].concat();
+        let sent = [
+            framed(1, &gzip(&[7; 1000])),
+            framed(0, b"b"),
+            framed(1, &two_members),
+        ];
+        let plain = [framed(0, &[7; 1000]), framed(0, b"b"), framed(0, b"cd")];
+        assert_eq!(received(&sent.concat()).await.unwrap(), plain.concat());
+    }
+
+    /// Source of the codes: etcd 3.7.3, asked with the same kinds of messages.
+    #[tokio::test]
+    async fn oversized_and_damaged_messages_are_refused() {
+        let packed = gzip(b"abc");
+        let (large, damaged) = (Code::ResourceExhausted, "failed to decompress");
+        for (sent, code, text) in [
+            (framed(1, &gzip(&[0; 1001])), large, "after decompression"),
+            (framed(1, &[0; 1001]), large, "(1001 vs. 1000)"),
+            (framed(1, &[b'x'; 30]), Code::Internal, damaged),
+            (framed(1, b""), Code::Internal, damaged),
+            (framed(1, &packed[..20]), Code::Internal, damaged),
+            (framed(7, b""), Code::Internal, "payload format 7"),
+            (framed(1, &packed)[..9].into(), Code::Unknown, "unexpected"),
+        ] {
+            let status = received(&sent).await.unwrap_err();
+            assert_eq!(status.code(), code, "{status}");
+            assert!(status.message().contains(text), "{status}");
+        }
+    }
+
+    #[test]
+    fn another_compression_is_refused_by_its_name() {
+        let take = |name| {
+            let header = (ENCODING, HeaderValue::from_static(name));
+            take_gzip(&mut HeaderMap::from_iter([header]))
+        };
+        assert!(take("gzip").unwrap() && !take("identity").unwrap() && !take("").unwrap());
+        let status = take("deflate").unwrap_err();
+        let text = "grpc: Decompressor is not installed for grpc-encoding \"deflate\"";
+        assert_eq!(
+            (status.code(), status.message()),
+            (Code::Unimplemented, text)
+        );
+    }
+}
