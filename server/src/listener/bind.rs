@@ -80,17 +80,18 @@ pub enum BindError {
 /// # Errors
 /// The first that cannot be bound; those before it are closed again.
 pub fn bind_all(config: &ServerConfig) -> Result<BoundListeners, BindError> {
+    let bind = |urls: &[Url], traffic| bind_urls(urls, traffic, config.socket_reuse_port);
     // The peer transport serves these, and does not look at `traffic`.
-    let peer = bind_urls(&config.listen_peer_urls, Traffic::Grpc)?;
+    let peer = bind(&config.listen_peer_urls, Traffic::Grpc)?;
     let shared = config.listen_client_http_urls.is_empty();
     let grpc = if shared {
         Traffic::GrpcAndHttp
     } else {
         Traffic::Grpc
     };
-    let mut client = bind_urls(&config.listen_client_urls, grpc)?;
-    client.extend(bind_urls(&config.listen_client_http_urls, Traffic::Http)?);
-    let metrics = bind_urls(&config.listen_metrics_urls, Traffic::Http)?;
+    let mut client = bind(&config.listen_client_urls, grpc)?;
+    client.extend(bind(&config.listen_client_http_urls, Traffic::Http)?);
+    let metrics = bind(&config.listen_metrics_urls, Traffic::Http)?;
     Ok(BoundListeners {
         peer,
         client,
@@ -99,14 +100,14 @@ pub fn bind_all(config: &ServerConfig) -> Result<BoundListeners, BindError> {
 }
 
 impl Bound {
-    /// Binds one URL.
+    /// Binds one URL. With `reuse_port`, a TCP port can be shared with other processes.
     ///
     /// # Errors
     /// The operating system's refusal.
-    pub fn bind(url: &Url, traffic: Traffic) -> Result<Self, BindError> {
+    pub fn bind(url: &Url, traffic: Traffic, reuse_port: bool) -> Result<Self, BindError> {
         let socket = match url.socket_path() {
             Some(path) => bind_unix(url, path)?,
-            None => Socket::Tcp(bind_tcp(url)?),
+            None => Socket::Tcp(bind_tcp(url, reuse_port)?),
         };
         Ok(Self {
             url: url.clone(),
@@ -142,7 +143,7 @@ impl Drop for SocketFile {
 }
 
 /// URLs that differ only in whether they ask for TLS share one socket.
-fn bind_urls(urls: &[Url], traffic: Traffic) -> Result<Vec<Bound>, BindError> {
+fn bind_urls(urls: &[Url], traffic: Traffic, reuse_port: bool) -> Result<Vec<Bound>, BindError> {
     let mut sockets: Vec<Bound> = Vec::new();
     for url in urls {
         let is_same = |other: &Url| {
@@ -153,51 +154,55 @@ fn bind_urls(urls: &[Url], traffic: Traffic) -> Result<Vec<Bound>, BindError> {
                 bound.serves_plain |= !url.is_tls();
                 bound.serves_tls |= url.is_tls();
             }
-            None => sockets.push(Bound::bind(url, traffic)?),
+            None => sockets.push(Bound::bind(url, traffic, reuse_port)?),
         }
     }
     Ok(sockets)
 }
 
-fn bind_tcp(url: &Url) -> Result<TcpListener, BindError> {
-    // std sets SO_REUSEADDR before binding, as etcd's listeners have it.
+fn bind_tcp(url: &Url, reuse_port: bool) -> Result<TcpListener, BindError> {
     let refused = |source| BindError::Io {
         address: url.address().to_owned(),
         source,
     };
     let address = url.socket_address().map_err(refused)?;
     let bound = match address.ip() {
-        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => bind_everywhere(address),
-        _ => TcpListener::bind(address),
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => bind_everywhere(address, reuse_port),
+        _ => listen(address, reuse_port),
     };
     let listener = bound.map_err(|source| BindError::Io {
         address: address.to_string(),
         source,
     })?;
     listener.set_nonblocking(true).map_err(refused)?;
-    // std has room for 128: whoever comes then is held up for seconds by lost packets.
-    let socket = socket2::SockRef::from(&listener);
-    socket.listen(BACKLOG).map_err(refused)?;
     Ok(listener)
 }
 
 /// `0.0.0.0` means all addresses of the machine, those of IPv6 too, where it has any.
 /// Source: Go's `net.Listen`, which etcd uses.
-fn bind_everywhere(address: SocketAddr) -> io::Result<TcpListener> {
+fn bind_everywhere(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     let everywhere = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()));
-    let bound = socket2::Socket::new(socket2::Domain::IPV6, socket2::Type::STREAM, None).and_then(
-        |socket| {
-            socket.set_only_v6(false)?;
-            socket.set_reuse_address(true)?;
-            socket.bind(&everywhere.into())?;
-            socket.listen(BACKLOG)?;
-            Ok(socket.into())
-        },
-    );
-    match bound {
-        Err(error) if error.kind() != io::ErrorKind::AddrInUse => TcpListener::bind(address),
+    match listen(everywhere, reuse_port) {
+        Err(error) if error.kind() != io::ErrorKind::AddrInUse => listen(address, reuse_port),
         bound => bound,
     }
+}
+
+fn listen(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
+    let domain = socket2::Domain::for_address(address);
+    let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None)?;
+    if address.ip() == Ipv6Addr::UNSPECIFIED {
+        socket.set_only_v6(false)?;
+    }
+    // Go sets it on every listener, so etcd has it with or without `--socket-reuse-address`.
+    socket.set_reuse_address(true)?;
+    if reuse_port {
+        socket.set_reuse_port(true)?;
+    }
+    socket.bind(&address.into())?;
+    // std has room for 128: whoever comes then is held up for seconds by lost packets.
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
 }
 
 /// Connections that the system holds until they are accepted; it has a limit of its own.

@@ -13,13 +13,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body::Body;
 use http_body_util::{BodyExt as _, Either, combinators::UnsyncBoxBody};
-use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 
 use super::bind::Traffic;
 use super::cork::cork;
+use super::frames::FRAME_BYTES_MAX;
+use super::intake::{Intake, Pace};
+use super::linger::{Linger, RequestBody};
 use super::opening::{Opened, Stream};
 use super::rewind::Protocol;
 use super::serving::Options;
@@ -44,14 +46,14 @@ pub trait GrpcService: Clone + Send + 'static {
     /// Answers one request.
     fn answer(
         self,
-        request: http::Request<Incoming>,
+        request: http::Request<RequestBody>,
         connection: Arc<ConnectionInfo>,
     ) -> impl Future<Output = http::Response<Self::Body>> + Send + 'static;
 }
 
 impl<S, F, B> GrpcService for S
 where
-    S: Fn(http::Request<Incoming>, Arc<ConnectionInfo>) -> F + Clone + Send + 'static,
+    S: Fn(http::Request<RequestBody>, Arc<ConnectionInfo>) -> F + Clone + Send + 'static,
     F: Future<Output = http::Response<B>> + Send + 'static,
     B: Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
@@ -60,7 +62,7 @@ where
 
     fn answer(
         self,
-        request: http::Request<Incoming>,
+        request: http::Request<RequestBody>,
         connection: Arc<ConnectionInfo>,
     ) -> impl Future<Output = http::Response<B>> + Send + 'static {
         self(request, connection)
@@ -131,18 +133,20 @@ async fn serve_http2<G: GrpcService>(
         options,
     } = handlers;
     let streams = StreamQueue::default();
+    // h2 remembers twice this many reset streams, or 8,192 if there is no limit.
+    let streams_max = Some(options.concurrent_streams_max).filter(|max| *max != u32::MAX);
     let mut builder = http2::Builder::new(streams.clone());
     builder
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(options.concurrent_streams_max)
+        .max_concurrent_streams(streams_max)
         .max_frame_size(FRAME_BYTES_MAX)
         .max_send_buf_size(SEND_BUFFER_BYTES)
         .max_header_list_size(HEADER_LIST_BYTES_MAX)
-        // Rapid cancellation is normal for clients that hedge; the limit only
-        // stops floods.
-        .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
+        // These two close the connections of honest clients too; `Intake` bounds floods.
+        .max_pending_accept_reset_streams(usize::MAX)
+        .max_local_error_reset_streams(None)
         // gRPC knows no use for it.
         .auto_date_header(false);
     if !options.keepalive_interval.is_zero() && !options.keepalive_timeout.is_zero() {
@@ -150,19 +154,25 @@ async fn serve_http2<G: GrpcService>(
             .keep_alive_interval(options.keepalive_interval)
             .keep_alive_timeout(options.keepalive_timeout);
     }
+    let linger = Linger::new(streams.clone(), tasks.clone());
     let service = service_fn(move |request| {
-        let (grpc, info) = (grpc.clone(), Arc::clone(&info));
+        let (grpc, info, linger) = (grpc.clone(), Arc::clone(&info), Arc::clone(&linger));
         let http = (!is_grpc(&request, traffic, info.is_tls)).then(|| Arc::clone(&http));
         async move {
             Ok::<_, Infallible>(match http {
-                None => grpc.answer(request, info).await.map(Either::Left),
+                None => {
+                    let request = request.map(|body| linger.wrap(body));
+                    grpc.answer(request, info).await.map(Either::Left)
+                }
                 Some(http) => answer_http(http, request, info).await.map(Either::Right),
             })
         }
     });
     let (corked, cork) = cork(io);
-    let connection = pin!(builder.serve_connection(TokioIo::new(corked), service));
-    let mut connection = WithStreams::new(connection, cork, streams);
+    let pace = Pace::default();
+    let io = TokioIo::new(Intake::new(corked, pace.clone()));
+    let connection = pin!(builder.serve_connection(io, service));
+    let mut connection = WithStreams::new(connection, cork, streams, pace);
     tokio::select! {
         biased;
         result = &mut connection => return result,
@@ -209,12 +219,7 @@ const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// half of this, at 256 bytes each. A client that renews many leases has thousands
 /// waiting while there is no leader; even a stream's window full of them is within that.
 const CONNECTION_WINDOW_BYTES: u32 = 128 << 20;
-/// Largest HTTP/2 frame accepted; the protocol's minimum, as gRPC peers expect.
-const FRAME_BYTES_MAX: u32 = 16 * 1024;
 /// Bytes of responses buffered per stream before the service is held back.
 const SEND_BUFFER_BYTES: usize = 1 << 20;
 /// Bytes of one request's headers: tokens are long, more is an attack.
 const HEADER_LIST_BYTES_MAX: u32 = 64 * 1024;
-/// Streams reset by the client that the server has not seen yet, past which
-/// the connection is a flood.
-const PENDING_RESETS_MAX: usize = 1024;

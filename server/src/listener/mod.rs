@@ -5,9 +5,13 @@
 //! carries gRPC (HTTP/2 with prior knowledge) and HTTP/1.1, in plain text, in
 //! TLS or both, told apart by the first bytes of a connection.
 
+mod authority;
 mod bind;
 mod connection;
 mod cork;
+mod frames;
+mod intake;
+mod linger;
 mod opening;
 mod rewind;
 mod serving;
@@ -16,7 +20,12 @@ mod turn;
 
 pub(crate) use bind::Socket;
 pub use bind::{BindError, Bound, BoundListeners, Traffic, bind_all};
+#[doc(hidden)]
+pub use frames::filter_frames;
+pub use linger::RequestBody;
 pub use serving::{Options, Serving};
 
+#[cfg(test)]
+mod http2_tests;
 #[cfg(test)]
 mod tests;

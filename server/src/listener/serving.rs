@@ -282,7 +282,7 @@ async fn accept_one(
 /// The gRPC side of a listener that has none; its traffic kind keeps calls
 /// away, this only gives the types a value.
 async fn no_grpc(
-    _request: http::Request<hyper::body::Incoming>,
+    _request: http::Request<super::RequestBody>,
     _connection: Arc<ConnectionInfo>,
 ) -> crate::ops::HttpResponse {
     let mut response = http::Response::new(crate::ops::full_body(""));

@@ -11,7 +11,7 @@
 
 use std::{
     future::Future,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll},
 };
@@ -20,7 +20,7 @@ use futures_util::stream::{FuturesUnordered, Stream};
 use parking_lot::Mutex;
 use tokio::io::AsyncWrite;
 
-use super::{cork::Cork, turn::Turn};
+use super::{cork::Cork, intake::Pace, turn::Turn};
 
 type StreamFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -45,6 +45,7 @@ where
 pub(super) struct WithStreams<C, T> {
     members: Members<C, T>,
     turn: Turn,
+    pace: Pace,
 }
 
 struct Members<C, T> {
@@ -55,9 +56,9 @@ struct Members<C, T> {
 }
 
 impl<C, T> WithStreams<C, T> {
-    /// `connection` opens its streams through `queue` and writes behind
-    /// `cork`.
-    pub(super) fn new(connection: C, cork: Cork<T>, queue: StreamQueue) -> Self {
+    /// `connection` opens its streams through `queue`, writes behind `cork`
+    /// and reads at `pace`.
+    pub(super) fn new(connection: C, cork: Cork<T>, queue: StreamQueue, pace: Pace) -> Self {
         let members = Members {
             connection,
             cork,
@@ -67,6 +68,7 @@ impl<C, T> WithStreams<C, T> {
         Self {
             members,
             turn: Turn::new(),
+            pace,
         }
     }
 
@@ -96,7 +98,8 @@ where
             while let Poll::Ready(Some(())) = Pin::new(&mut self.streams).poll_next(context) {
                 ended = true;
             }
-            if !ended {
+            // A stream that dropped its request early has queued the task that discards the rest.
+            if !ended && self.queue.opened.lock().is_empty() {
                 return Poll::Pending;
             }
         }
@@ -119,8 +122,17 @@ where
     type Output = C::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<C::Output> {
-        let Self { members, turn } = &mut *self;
-        turn.run(context, members, Members::poll_round, Members::uncork)
+        let Self {
+            members,
+            turn,
+            pace,
+        } = &mut *self;
+        let polled = turn.run(context, members, Members::poll_round, Members::uncork);
+        if polled.is_pending() && pace.end_turn() {
+            // Unlike a plain wake, this lets the runtime poll its other sockets and timers first.
+            let _ = pin!(tokio::task::yield_now()).poll(context);
+        }
+        polled
     }
 }
 
@@ -160,7 +172,12 @@ mod tests {
             .map(|_| Box::pin(async {}) as StreamFuture)
             .collect();
         let connection = connection(queue.clone(), streams, Rc::clone(&polls));
-        let mut both = WithStreams::new(connection, cork(tokio::io::empty()).1, queue);
+        let mut both = WithStreams::new(
+            connection,
+            cork(tokio::io::empty()).1,
+            queue,
+            Pace::default(),
+        );
         poll_fn(|context| {
             assert!(Pin::new(&mut both).poll(context).is_pending());
             Poll::Ready(())
@@ -178,7 +195,7 @@ mod tests {
             pending::<()>().await;
         });
         let (close, closed) = oneshot::channel::<()>();
-        let both = WithStreams::new(closed, cork(tokio::io::empty()).1, queue);
+        let both = WithStreams::new(closed, cork(tokio::io::empty()).1, queue, Pace::default());
         let close = async { close.send(()).unwrap() };
         let (ended, ()) = tokio::join!(both, close);
         ended.unwrap();
@@ -195,7 +212,13 @@ mod tests {
             let _held = held;
             pending::<()>().await;
         });
-        WithStreams::new(ready(()), cork(tokio::io::empty()).1, queue).await;
+        WithStreams::new(
+            ready(()),
+            cork(tokio::io::empty()).1,
+            queue,
+            Pace::default(),
+        )
+        .await;
         let left = dropped.try_recv();
         assert_eq!(left, Err(oneshot::error::TryRecvError::Closed));
     }

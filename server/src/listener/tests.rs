@@ -8,18 +8,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Empty};
-use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 
-use super::{Bound, Options, Serving, Traffic};
+use super::{Bound, Options, RequestBody, Serving, Traffic};
 use crate::base::connection::ConnectionInfo;
 use crate::config::Url;
 use crate::ops::{HttpHandler, HttpRequest, HttpResponse, full_body};
 
 /// Answers HTTP/2 requests with their path; `/wait` never.
-async fn echo_grpc(request: http::Request<Incoming>, _: Arc<ConnectionInfo>) -> HttpResponse {
+async fn echo_grpc(request: http::Request<RequestBody>, _: Arc<ConnectionInfo>) -> HttpResponse {
     if request.uri().path() == "/wait" {
         return std::future::pending().await;
     }
@@ -27,7 +26,7 @@ async fn echo_grpc(request: http::Request<Incoming>, _: Arc<ConnectionInfo>) -> 
     HttpResponse::new(full_body(body))
 }
 
-struct EchoHttp;
+pub(super) struct EchoHttp;
 
 impl HttpHandler for EchoHttp {
     fn handle(
@@ -52,7 +51,7 @@ fn options(connections_max: usize) -> Options {
 }
 
 fn serve(traffic: Traffic, connections_max: usize) -> (SocketAddr, Serving) {
-    let bound = Bound::bind(&Url::parse("http://127.0.0.1:0").unwrap(), traffic).unwrap();
+    let bound = Bound::bind(&Url::parse("http://127.0.0.1:0").unwrap(), traffic, false).unwrap();
     let address = bound.address().parse().unwrap();
     let serving = Serving::new(options(connections_max));
     serving.serve(bound, echo_grpc, Arc::new(EchoHttp)).unwrap();
@@ -181,7 +180,7 @@ async fn a_unix_socket_is_served_and_its_file_removed() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("client.sock");
     let url = Url::parse(&format!("unix://{}", path.display())).unwrap();
-    let bound = Bound::bind(&url, Traffic::GrpcAndHttp).unwrap();
+    let bound = Bound::bind(&url, Traffic::GrpcAndHttp, false).unwrap();
     let serving = Serving::new(options(10));
     serving.serve(bound, echo_grpc, Arc::new(EchoHttp)).unwrap();
     let mut stream = UnixStream::connect(&path).await.unwrap();
@@ -199,7 +198,7 @@ async fn a_unix_socket_is_served_and_its_file_removed() {
 #[test]
 fn clients_that_come_together_have_room_to_wait() {
     let url = Url::parse("http://127.0.0.1:0").unwrap();
-    let bound = Bound::bind(&url, Traffic::GrpcAndHttp).unwrap();
+    let bound = Bound::bind(&url, Traffic::GrpcAndHttp, false).unwrap();
     let address: SocketAddr = bound.address().parse().unwrap();
     let connect = |_| std::net::TcpStream::connect_timeout(&address, Duration::from_secs(5));
     // Nobody accepts them, and std alone has room for 128.
@@ -212,9 +211,39 @@ fn a_taken_port_is_named() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
     let url = Url::parse(&format!("http://{address}")).unwrap();
-    let error = Bound::bind(&url, Traffic::Http).unwrap_err();
+    let error = Bound::bind(&url, Traffic::Http, false).unwrap_err();
     assert_eq!(
         error.to_string(),
         format!("listen tcp {address}: bind: address already in use")
     );
+}
+
+#[test]
+fn the_socket_options_apply_to_peer_client_and_metrics_ports() {
+    for reuse_port in [false, true] {
+        let arguments = [
+            "--listen-peer-urls=http://127.0.0.1:0",
+            "--listen-client-urls=http://127.0.0.1:0",
+            "--advertise-client-urls=http://127.0.0.1:2379",
+            "--listen-client-http-urls=http://localhost:0",
+            "--listen-metrics-urls=http://0.0.0.0:0",
+            &format!("--socket-reuse-port={reuse_port}"),
+        ];
+        let loaded = crate::config::load(&arguments.map(str::to_owned), &[]).unwrap();
+        let all = super::bind_all(&loaded.config).unwrap();
+        let all: Vec<_> = [all.peer, all.client, all.metrics]
+            .into_iter()
+            .flatten()
+            .collect();
+        assert_eq!(all.len(), 4);
+        for bound in &all {
+            let super::Socket::Tcp(listener) = &bound.socket else {
+                panic!("not a TCP socket");
+            };
+            assert!(socket2::SockRef::from(listener).reuse_address().unwrap());
+            let url = Url::parse(&format!("http://{}", bound.address())).unwrap();
+            let second = Bound::bind(&url, bound.traffic, true);
+            assert_eq!(second.is_ok(), reuse_port, "{url:?}");
+        }
+    }
 }

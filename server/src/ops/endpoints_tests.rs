@@ -68,7 +68,12 @@ fn serve(server: FakeServer, flags: &[&str], metrics_port: bool) -> (SocketAddr,
     } else {
         Endpoints::client_port(&config, probe, metrics, None)
     };
-    let bound = Bound::bind(&Url::parse("http://127.0.0.1:0").unwrap(), Traffic::Http).unwrap();
+    let bound = Bound::bind(
+        &Url::parse("http://127.0.0.1:0").unwrap(),
+        Traffic::Http,
+        false,
+    )
+    .unwrap();
     let address = bound.address().parse().unwrap();
     let serving = Serving::new(Options::from_config(&config));
     serving.serve_http(bound, Arc::new(endpoints)).unwrap();

@@ -1,0 +1,164 @@
+//! The socket as h2 sees it: frames are filtered, and read no faster than they are dealt with.
+//!
+//! h2 reads until the socket is empty before it hands out a stream or writes a byte, and defends
+//! its memory by counting resets and closing the connection. A backlog of calls that timed out
+//! during a pause looks the same to those counters as a flood. They are switched off, and memory
+//! is bounded by backpressure instead:
+//!
+//! - After [`TURN_FRAMES_MAX`] frames, reading pauses until the task has run the streams that
+//!   these opened or reset, and has yielded to other tasks.
+//! - While the client takes no replies, at most [`BLOCKED_FRAMES_MAX`] more frames are read, which
+//!   bounds the resets and replies that h2 queues for it.
+//!
+//! Open streams are bounded by `--max-concurrent-streams`, as in etcd.
+
+use std::{
+    io::{self, IoSlice},
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::BytesMut;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::frames::FrameFilter;
+
+/// Frames read in one turn of the task: some 500 calls, whose replies leave in one write.
+pub(super) const TURN_FRAMES_MAX: usize = 1024;
+/// Frames read since h2 last had nothing left to write. A queued reset takes about 500 bytes.
+pub(super) const BLOCKED_FRAMES_MAX: usize = 32 * 1024;
+
+/// A connection's socket behind the filter and the limits.
+#[derive(Debug)]
+pub(super) struct Intake<T> {
+    io: T,
+    filter: FrameFilter,
+    pace: Pace,
+    /// The last value written to `Counts::is_blocked`, which saves a lock for each write.
+    is_blocked: bool,
+}
+
+/// The counts that the limits apply to. All clones belong to one task.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Pace(Arc<Mutex<Counts>>);
+
+#[derive(Debug, Default)]
+struct Counts {
+    /// Frames read in the current turn.
+    turn: usize,
+    /// Frames read in earlier turns, since one ended with nothing left to write.
+    blocked: usize,
+    /// The socket did not take h2's last write.
+    is_blocked: bool,
+    /// A read was put off, and no waker is registered for it.
+    is_paused: bool,
+}
+
+impl Pace {
+    /// Ends a turn of the task. Returns true if the task must run again to go on reading.
+    pub(super) fn end_turn(&self) -> bool {
+        let mut counts = self.0.lock();
+        let turn = std::mem::take(&mut counts.turn);
+        counts.blocked = match counts.is_blocked {
+            true => counts.blocked + turn,
+            false => 0,
+        };
+        // Above the limit, the socket wakes the task when it takes bytes again.
+        counts.blocked < BLOCKED_FRAMES_MAX && std::mem::take(&mut counts.is_paused)
+    }
+
+    /// Counts `frames` as read, and returns whether more may be read.
+    fn admits_more(&self, frames: usize) -> bool {
+        let mut counts = self.0.lock();
+        counts.turn += frames;
+        counts.is_paused = counts.turn >= TURN_FRAMES_MAX || counts.blocked >= BLOCKED_FRAMES_MAX;
+        !counts.is_paused
+    }
+}
+
+impl<T> Intake<T> {
+    /// The owner of the connection calls [`Pace::end_turn`] whenever its task is about to sleep.
+    pub(super) fn new(io: T, pace: Pace) -> Self {
+        Self {
+            io,
+            filter: FrameFilter::new(),
+            pace,
+            is_blocked: false,
+        }
+    }
+
+    fn note_write(&mut self, result: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if self.is_blocked != result.is_pending() {
+            self.is_blocked = result.is_pending();
+            self.pace.0.lock().is_blocked = self.is_blocked;
+        }
+        result
+    }
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for Intake<T> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Self {
+            io, filter, pace, ..
+        } = self.get_mut();
+        let start = buffer.filled().len();
+        while filter.ready.is_empty() {
+            if !pace.admits_more(std::mem::take(&mut filter.cost)) {
+                return Poll::Pending;
+            }
+            ready!(Pin::new(&mut *io).poll_read(context, buffer))?;
+            let fresh = &mut buffer.filled_mut()[start..];
+            let is_end = fresh.is_empty();
+            let count = filter.push(fresh);
+            buffer.set_filled(start + count);
+            if count > 0 || is_end {
+                return Poll::Ready(Ok(()));
+            }
+        }
+        let count = filter.ready.len().min(buffer.remaining());
+        buffer.put_slice(&filter.ready.split_to(count));
+        if filter.ready.is_empty() {
+            // Most connections are idle most of the time.
+            filter.ready = BytesMut::new();
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<T: AsyncWrite + Unpin> AsyncWrite for Intake<T> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let result = Pin::new(&mut self.io).poll_write(context, bytes);
+        self.note_write(result)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let result = Pin::new(&mut self.io).poll_write_vectored(context, slices);
+        self.note_write(result)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.io.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_shutdown(context)
+    }
+}
