@@ -18,6 +18,7 @@ use openraft::type_config::TypeConfigExt;
 use openraft::{Raft, SnapshotPolicy};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::announce;
 use crate::applier::{Applier, ApplierControl, CheckpointPace};
 use crate::config::Config;
 use crate::contact::Contact;
@@ -32,6 +33,7 @@ use crate::membership;
 use crate::metrics::Metrics;
 use crate::network::Network;
 use crate::node::{LeaderHandler, Leadership};
+use crate::probes;
 use crate::read_index::ReadRequest;
 use crate::repair::Repair;
 use crate::shared::{Shared, is_learner};
@@ -248,6 +250,8 @@ impl<S: StateMachine> Core<S> {
         tokio::spawn(purge_loop(Arc::clone(self)));
         tokio::spawn(disk_watch::watch(Arc::clone(self)));
         tokio::spawn(heartbeats::send(Arc::clone(self)));
+        tokio::spawn(probes::run(Arc::clone(self)));
+        tokio::spawn(announce::leaders(Arc::clone(&self.shared)));
         tokio::spawn(expire_loop(Arc::clone(self)));
         tokio::spawn(standing::last_resort(Arc::clone(self)));
         tokio::spawn(membership::upkeep_loop(Arc::clone(self)));
@@ -353,6 +357,7 @@ fn connect_peers(
             leaving.left.send_replace(true);
         }),
         is_removed: Box::new(move |member| refusing.is_removed(member)),
+        removals: shared.removals.subscribe(),
         roster: Box::new(move || telling.roster(own, |id| naming.published_name(id))),
     })
 }
@@ -381,8 +386,6 @@ fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         // A leader must not end because of what a follower forgot; see `acknowledged`.
         allow_log_reversion: Some(true),
         quorum_loss_probe_interval: Some(election.saturating_mul(2)),
-        // The last one is what a member that comes up may have to wait.
-        backoff: "20ms 50ms 100ms 150ms".into(),
         state_machine_channel_size: Some(APPLY_QUEUE_MAX),
         ..Default::default()
     };

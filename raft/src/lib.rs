@@ -9,6 +9,7 @@
 //! Absences: no key, no protobuf, no gRPC. Payloads are bytes.
 
 mod acknowledged;
+mod announce;
 mod answers;
 mod applier;
 mod blocking;
@@ -29,6 +30,7 @@ mod metrics;
 mod network;
 mod node;
 mod origin;
+mod probes;
 mod read_index;
 mod repair;
 mod rpc;

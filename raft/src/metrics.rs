@@ -124,6 +124,20 @@ impl Metrics {
         peers.iter().map(entry).collect()
     }
 
+    /// Keeps counters for exactly these peers.
+    pub(crate) fn track_peers(&self, ids: impl Iterator<Item = u64>) {
+        let mut peers = self.peers.lock();
+        let kept = ids.map(|id| (id, peers.remove(&id).unwrap_or_default()));
+        *peers = kept.collect();
+    }
+
+    /// Updates the counters of a peer. Traffic with a non-member is not counted.
+    pub(crate) fn with_peer(&self, id: u64, update: impl FnOnce(&PeerMetrics)) {
+        if let Some(peer) = self.peers.lock().get(&id) {
+            update(peer);
+        }
+    }
+
     /// Share of buffers that came from the pool, in 0..=1; 1 before any use.
     pub fn pool_reuse_rate(&self) -> f64 {
         let gets = self.pool_gets.value();
@@ -165,4 +179,15 @@ impl PeerMetrics {
     pub fn take_round_trips(&self) -> Vec<Duration> {
         self.round_trips.lock().drain(..).collect()
     }
+
+    pub(crate) fn note_round_trip(&self, took: Duration) {
+        let mut round_trips = self.round_trips.lock();
+        if round_trips.len() == ROUND_TRIPS_MAX {
+            round_trips.pop_front();
+        }
+        round_trips.push_back(took);
+    }
 }
+
+/// Round-trip times kept per peer between two scrapes; the oldest is dropped.
+const ROUND_TRIPS_MAX: usize = 1024;

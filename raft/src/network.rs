@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, BoxStream};
@@ -274,17 +275,24 @@ impl RaftNetworkV2<TypeConfig> for Client {
             return Err(Unreachable::from_string(reason).into());
         }
         let link = self.link(Class::Snapshot);
+        let send = async {
+            // A peer that is down takes no transfer slot and causes no log lines.
+            link.ping().await?;
+            self.transfers.send(self.target, &link, vote, pinned).await
+        };
         let sent = tokio::select! {
-            sent = self.transfers.send(self.target, &link, vote, pinned) => sent,
+            sent = send => sent,
             closed = cancel => return Err(closed.into()),
         };
         match sent {
             Ok(told) => {
                 metrics.snapshots_sent.add(1);
+                metrics.with_peer(self.target, |peer| peer.snapshots_sent.add(1));
                 Ok(SnapshotResponse::new(learnt(self.ends(), &vote, told)))
             }
             Err(error) => {
                 metrics.snapshots_send_failed.add(1);
+                metrics.with_peer(self.target, |peer| peer.snapshots_send_failed.add(1));
                 Err(Unreachable::new(&error).into())
             }
         }
@@ -303,8 +311,15 @@ impl RaftNetworkV2<TypeConfig> for Client {
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        None
+        Some(backoff())
     }
+}
+
+/// Pauses between attempts to replicate to a peer that cannot be reached. The last one repeats:
+/// it is the longest that a member that comes up waits for entries.
+fn backoff() -> Backoff {
+    let millis = [20, 50, 100].into_iter().chain(std::iter::repeat(150));
+    Backoff::new(millis.map(Duration::from_millis))
 }
 
 /// Append requests on their way to one follower.
@@ -445,3 +460,15 @@ fn malformed<E: std::error::Error + 'static>(error: &E) -> RPCError<TypeConfig> 
 const WINDOW_REQUESTS_MAX: usize = 32;
 /// Unanswered bytes per follower.
 const WINDOW_BYTES_MAX: usize = 16 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replication_backs_off_to_150_ms_and_stays_there() {
+        let pauses: Vec<_> = backoff().take(1000).collect();
+        assert!(pauses.is_sorted() && pauses.len() == 1000);
+        assert_eq!(pauses.last(), Some(&Duration::from_millis(150)));
+    }
+}

@@ -39,6 +39,8 @@ pub(crate) struct Shared {
     stands: AtomicBool,
     /// Members that were in an applied membership and no longer are.
     removed: Mutex<HashSet<u64>>,
+    /// Notified when `removed` may have grown.
+    pub(crate) removals: watch::Sender<()>,
     /// Members that are refused although no applied membership lacks them yet.
     refused: HashSet<u64>,
 }
@@ -64,6 +66,7 @@ impl Shared {
             left: watch::channel(removed.contains(&member_id)).0,
             stands: AtomicBool::new(stands),
             removed: Mutex::new(removed.into_iter().collect()),
+            removals: watch::channel(()).0,
             refused,
         }
     }
@@ -102,6 +105,7 @@ impl Shared {
             self.left.send_replace(true);
         }
         drop(removed);
+        self.removals.send_replace(());
         *self.applied_membership.write() = Arc::new(after.clone());
     }
 
@@ -111,6 +115,7 @@ impl Shared {
             self.left.send_replace(true);
         }
         self.removed.lock().extend(members);
+        self.removals.send_replace(());
     }
 
     pub(crate) fn is_removed(&self, member: u64) -> bool {

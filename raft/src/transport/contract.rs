@@ -104,9 +104,9 @@ async fn tcp_fulfils_the_contract() {
     nobody_listening_is_an_error(tcp()).await;
 }
 
-const CLUSTER: u64 = 7;
+pub(super) const CLUSTER: u64 = 7;
 
-fn peers(transport: Arc<dyn Transport>, cluster_id: u64, member_id: u64) -> Peers {
+pub(super) fn peers(transport: Arc<dyn Transport>, cluster_id: u64, member_id: u64) -> Peers {
     let metrics = Metrics::shared();
     let own = Identity {
         cluster_id,
@@ -126,6 +126,7 @@ fn peers(transport: Arc<dyn Transport>, cluster_id: u64, member_id: u64) -> Peer
         metrics,
         on_removed: Box::new(|| {}),
         is_removed: Box::new(|member| member == 13),
+        removals: tokio::sync::watch::channel(()).1,
         roster: Box::new(move || Roster::new(own, Vec::new(), vec![13])),
     })
 }

@@ -7,23 +7,28 @@
 //! a dead peer never holds a request longer than `Timing::dead_after`. While a
 //! long frame is on its way, the side that receives it gives signs of life.
 //!
+//! A live connection is dialled anew too, with a warning, when frames were lost on it
+//! (`meter`) or a request misses its deadline (`pending`). After a missed deadline the
+//! next connection waits twice as long, so that a peer with a very slow disk still advances.
+//!
 //! Bounds: the queue waits when full; unanswered requests above the limit are
 //! refused as not sent. What was handed to a connection that then broke is
 //! reported as lost, because the peer may have acted on it.
 
-use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::type_config::TypeConfigExt;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-use super::frame::{Frame, FrameReader, HEADER_BYTES, Kind, OutFrame};
+use super::frame::{Frame, FrameReader, Kind, OutFrame};
 use super::handshake::{HandshakeError, Hello, Reason, greet};
+use super::meter::{Meter, ignores_loss};
 use super::peers::Shared;
+use super::pending::{Outgoing, Pending, Waiter};
 use super::silence::{Silence, Verdict};
 use super::vectored::FrameWriter;
 use super::{Class, Connection};
@@ -46,7 +51,8 @@ pub(crate) struct Link {
     queue: mpsc::Sender<Outgoing>,
     next_id: Arc<AtomicU64>,
     urls: Arc<Mutex<Vec<String>>>,
-    is_connected: Arc<AtomicBool>,
+    is_connected: watch::Receiver<bool>,
+    expired: Arc<Notify>,
 }
 
 impl Link {
@@ -54,17 +60,20 @@ impl Link {
     pub(super) fn spawn(shared: Arc<Shared>, peer: u64, class: Class, urls: Vec<String>) -> Self {
         let (queue, incoming) = mpsc::channel(QUEUE_FRAMES_MAX);
         let urls = Arc::new(Mutex::new(urls));
-        let is_connected = Arc::new(AtomicBool::new(false));
+        let (connected, is_connected) = watch::channel(false);
+        let expired = Arc::new(Notify::new());
         let task = Task {
             shared,
             peer,
             class,
             urls: Arc::clone(&urls),
             incoming,
-            pending: Mutex::new(HashMap::new()),
+            pending: Mutex::default(),
+            patience_factor: 1,
             failures: 0,
             refusal: Mutex::new(None),
-            is_connected: Arc::clone(&is_connected),
+            connected,
+            expired: Arc::clone(&expired),
         };
         tokio::spawn(task.run());
         Self {
@@ -72,12 +81,24 @@ impl Link {
             next_id: Arc::new(AtomicU64::new(1)),
             urls,
             is_connected,
+            expired,
         }
     }
 
     /// The peer has taken this connection, and it has not broken since.
     pub(crate) fn is_connected(&self) -> bool {
-        self.is_connected.load(Ordering::Relaxed)
+        *self.is_connected.borrow()
+    }
+
+    /// Resolves when there is no connection.
+    pub(crate) async fn disconnected(&self) {
+        let _ = self.is_connected.clone().wait_for(|is| !is).await;
+    }
+
+    /// Waits for a sign of life from the peer, connecting if need be.
+    pub(crate) async fn ping(&self) -> Result<(), LinkError> {
+        let pong = self.call(Kind::Ping, Bytes::new(), Vec::new());
+        pong.await.map(drop)
     }
 
     /// Replaces the addresses; used at the next connect.
@@ -100,7 +121,7 @@ impl Link {
         let frame = OutFrame::new(kind, id, head).with_body(body);
         self.push(Outgoing {
             frame,
-            waiter: Some(Waiter::Once(sender)),
+            waiter: Waiter::Once(sender),
         })
         .await?;
         answer
@@ -148,11 +169,13 @@ impl Stream {
         body: Vec<Bytes>,
     ) -> Result<(), LinkError> {
         let frame = OutFrame::new(kind, self.id, head).with_body(body);
-        let waiter = Some(match self.opener.take() {
-            Some(answers) => Waiter::Stream(answers),
-            None => Waiter::Open,
-        });
+        let waiter = self.opener.take().map_or(Waiter::Open, Waiter::Stream);
         self.link.push(Outgoing { frame, waiter }).await
+    }
+
+    /// An answer has missed a deadline of the caller's own: closes the connection.
+    pub(crate) fn expire(&self) {
+        self.link.expired.notify_waiters();
     }
 }
 
@@ -164,46 +187,19 @@ impl Drop for Stream {
             let frame = OutFrame::new(Kind::StreamEnd, self.id, Bytes::new());
             let _ = self.link.queue.try_send(Outgoing {
                 frame,
-                waiter: Some(Waiter::Close),
+                waiter: Waiter::Close,
             });
         }
     }
 }
 
-#[derive(Debug)]
-struct Outgoing {
-    frame: OutFrame,
-    waiter: Option<Waiter>,
-}
-
-#[derive(Debug)]
-enum Waiter {
-    /// One answer.
-    Once(oneshot::Sender<Answer>),
-    /// Opens a stream.
-    Stream(mpsc::Sender<Answer>),
-    /// Goes on with an open stream.
-    Open,
-    /// Ends a stream.
-    Close,
-}
-
-impl Waiter {
-    fn fail(self, error: LinkError) {
-        match self {
-            Self::Once(sender) => drop(sender.send(Err(error))),
-            Self::Stream(sender) => drop(sender.try_send(Err(error))),
-            Self::Open | Self::Close => {}
-        }
-    }
-
-    fn is_gone(&self) -> bool {
-        match self {
-            Self::Once(sender) => sender.is_closed(),
-            Self::Stream(sender) => sender.is_closed(),
-            Self::Open | Self::Close => true,
-        }
-    }
+/// Why a connection ended.
+enum End {
+    /// Every handle is gone.
+    Unused,
+    Broken(String),
+    /// A request missed its deadline.
+    Expired(String),
 }
 
 struct Task {
@@ -212,12 +208,16 @@ struct Task {
     class: Class,
     urls: Arc<Mutex<Vec<String>>>,
     incoming: mpsc::Receiver<Outgoing>,
-    pending: Mutex<HashMap<u64, Waiter>>,
+    pending: Mutex<Pending>,
+    /// Multiplies `Timing::patience`.
+    patience_factor: u32,
     failures: u32,
     /// The refusal that was logged last since the peer took a connection.
     refusal: Mutex<Option<String>>,
     /// Set while a connection is served.
-    is_connected: Arc<AtomicBool>,
+    connected: watch::Sender<bool>,
+    /// See [`Stream::expire`].
+    expired: Arc<Notify>,
 }
 
 impl Task {
@@ -227,7 +227,7 @@ impl Task {
             if let Some((until, reason)) = &down
                 && TypeConfig::now() < *until
             {
-                refuse(first, reason);
+                self.refuse(first, reason);
                 continue;
             }
             match self.connect().await {
@@ -235,23 +235,47 @@ impl Task {
                     self.failures = 0;
                     down = None;
                     *self.refusal.get_mut() = None;
-                    self.is_connected.store(true, Ordering::Relaxed);
-                    let reason = self.serve(reader, writer, first).await;
-                    self.is_connected.store(false, Ordering::Relaxed);
-                    self.shared.metrics.peer_failures.add(1);
-                    let class = self.class;
-                    tracing::debug!(peer = self.peer, ?class, reason, "peer link broke");
-                    for (_, waiter) in self.pending.get_mut().drain() {
-                        waiter.fail(LinkError::Lost(reason.clone()));
-                    }
+                    self.connected.send_replace(true);
+                    let end = self.serve(reader, writer, first).await;
+                    self.connected.send_replace(false);
+                    self.close(end);
                 }
                 Err(reason) => {
                     self.shared.metrics.peer_failures.add(1);
-                    refuse(first, &reason);
+                    self.refuse(first, &reason);
                     down = Some((TypeConfig::now() + self.backoff(), reason));
                 }
             }
         }
+    }
+
+    fn refuse(&self, outgoing: Outgoing, reason: &str) {
+        self.count_failures(1);
+        outgoing.waiter.fail(LinkError::NotSent(reason.to_owned()));
+    }
+
+    fn count_failures(&self, count: u64) {
+        let metrics = &self.shared.metrics;
+        metrics.with_peer(self.peer, |peer| peer.send_failures.add(count));
+    }
+
+    /// Reports the end of a connection and fails what was unanswered on it.
+    fn close(&mut self, end: End) {
+        let (error, factor) = match end {
+            End::Unused => return,
+            End::Broken(error) => (error, 1),
+            End::Expired(error) => (error, self.patience_factor * 2),
+        };
+        self.patience_factor = factor.min(PATIENCE_FACTOR_MAX);
+        self.shared.metrics.peer_failures.add(1);
+        tracing::warn!(
+            "remote-peer-id" = format!("{:x}", self.peer),
+            "stream-type" = self.class.name(),
+            error,
+            "lost TCP streaming connection with remote peer"
+        );
+        let lost_count = self.pending.get_mut().fail_all(&error);
+        self.count_failures(lost_count);
     }
 
     fn backoff(&mut self) -> Duration {
@@ -296,7 +320,8 @@ impl Task {
             Err(HandshakeError::Refused(refusal)) => {
                 let before = self.refusal.lock().replace(refusal.text.clone());
                 if before.as_ref() != Some(&refusal.text) {
-                    tracing::error!(peer = self.peer, reason = %refusal, "peer refused us");
+                    let peer = format!("{:x}", self.peer);
+                    tracing::error!("remote-peer-id" = peer, reason = %refusal, "peer refused us");
                 }
                 if refusal.reason == Reason::Removed {
                     (self.shared.on_removed)();
@@ -307,19 +332,18 @@ impl Task {
     }
 
     /// Works the connection until it breaks; returns why.
-    async fn serve(&mut self, mut reader: Reader, mut writer: Writer, first: Outgoing) -> String {
+    async fn serve(&mut self, mut reader: Reader, mut writer: Writer, first: Outgoing) -> End {
         let heard = reader.received();
         let ping = Notify::new();
-        let Self {
-            shared,
-            pending,
-            incoming,
-            ..
-        } = self;
+        let (shared, pending) = (&*self.shared, &self.pending);
+        let patience = shared.timing.patience() * self.patience_factor;
+        let meter = || Meter::new(&shared.metrics, self.peer);
+        let incoming = &mut self.incoming;
         tokio::select! {
-            reason = write_loop(incoming, &mut writer, pending, &ping, first) => reason,
-            reason = read_loop(shared, &mut reader, pending) => reason,
-            reason = watch_loop(shared, pending, &heard, &ping) => reason,
+            end = write_loop(incoming, &mut writer, meter(), pending, &ping, first) => end,
+            reason = read_loop(&mut reader, meter(), pending) => End::Broken(reason),
+            end = watch_loop(shared, patience, pending, &heard, &ping) => end,
+            () = self.expired.notified() => End::Expired(missed(Kind::SnapshotChunk)),
         }
     }
 }
@@ -327,120 +351,89 @@ impl Task {
 async fn write_loop(
     incoming: &mut mpsc::Receiver<Outgoing>,
     writer: &mut Writer,
-    pending: &Mutex<HashMap<u64, Waiter>>,
+    mut meter: Meter<'_>,
+    pending: &Mutex<Pending>,
     ping: &Notify,
     first: Outgoing,
-) -> String {
+) -> End {
     let mut batch = vec![first];
     let mut frames = Vec::new();
     loop {
         {
             let mut pending = pending.lock();
-            for outgoing in batch.drain(..) {
-                frames.extend(admit(&mut pending, outgoing));
-            }
+            frames.extend(batch.drain(..).filter_map(|next| pending.admit(next)));
         }
+        meter.send(&mut frames);
         if let Err(error) = writer.write(&frames).await {
-            return error.to_string();
+            return End::Broken(error.to_string());
         }
         frames.clear();
         tokio::select! {
             biased;
+            () = ping.notified() => frames.push(OutFrame::new(Kind::Ping, 0, Bytes::new())),
             count = incoming.recv_many(&mut batch, WRITE_FRAMES_MAX) => {
                 if count == 0 {
-                    return "no longer needed".into();
+                    return End::Unused;
                 }
             }
-            () = ping.notified() => frames.push(OutFrame::new(Kind::Ping, 0, Bytes::new())),
         }
     }
 }
 
-/// Registers who waits for the answer; `None` when the frame must not go out.
-fn admit(pending: &mut HashMap<u64, Waiter>, outgoing: Outgoing) -> Option<OutFrame> {
-    let Outgoing { frame, waiter } = outgoing;
-    match waiter {
-        Some(Waiter::Open) if !pending.contains_key(&frame.id) => return None,
-        Some(Waiter::Close) => {
-            // Sent even if nobody waits any more: the peer keeps the stream
-            // open until it is told.
-            pending.remove(&frame.id);
-        }
-        None | Some(Waiter::Open) => {}
-        Some(waiter) if waiter.is_gone() => return None,
-        Some(waiter) if pending.len() >= PENDING_MAX => {
-            waiter.fail(LinkError::NotSent("too many unanswered requests".into()));
-            return None;
-        }
-        Some(waiter) => {
-            pending.insert(frame.id, waiter);
-        }
-    }
-    Some(frame)
-}
-
-async fn read_loop(
-    shared: &Shared,
-    reader: &mut Reader,
-    pending: &Mutex<HashMap<u64, Waiter>>,
-) -> String {
+async fn read_loop(reader: &mut Reader, mut meter: Meter<'_>, pending: &Mutex<Pending>) -> String {
     loop {
         let frame = match reader.next().await {
             Ok(frame) => frame,
             Err(error) => return error.to_string(),
         };
-        shared.metrics.peer_received_frames.add(1);
-        shared
-            .metrics
-            .peer_received_bytes
-            .add((HEADER_BYTES + frame.payload.len()) as u64);
-        if frame.kind == Kind::Pong {
-            continue;
+        if let Err(reason) = meter.receive(&frame) {
+            return reason;
         }
-        let mut pending = pending.lock();
-        match pending.remove(&frame.id) {
-            Some(Waiter::Once(sender)) => drop(sender.send(Ok(frame))),
-            Some(Waiter::Stream(sender)) => {
-                let (id, last) = (frame.id, frame.kind == Kind::StreamEnd);
-                if sender.try_send(Ok(frame)).is_ok() && !last {
-                    pending.insert(id, Waiter::Stream(sender));
-                }
-            }
-            Some(Waiter::Open | Waiter::Close) | None => {}
-        }
+        pending.lock().answer(frame);
     }
 }
 
-/// Pings when answers are due and nothing is heard; gives up after a while.
+/// Pings while answers are due; ends when the peer is silent or a request expires.
 async fn watch_loop(
     shared: &Shared,
-    pending: &Mutex<HashMap<u64, Waiter>>,
+    patience: Duration,
+    pending: &Mutex<Pending>,
     heard: &AtomicU64,
     ping: &Notify,
-) -> String {
+) -> End {
     let timing = &shared.timing;
     let (mut last, mut silence) = (heard.load(Ordering::Relaxed), Silence::default());
     loop {
         TypeConfig::sleep(timing.ping_interval).await;
         let now = heard.load(Ordering::Relaxed);
-        let is_due = {
-            let mut pending = pending.lock();
-            pending.retain(|_, waiter| !waiter.is_gone());
-            !pending.is_empty()
-        };
-        match silence.look(timing, now != last, is_due) {
-            Verdict::Fine => {}
-            Verdict::Ping => ping.notify_one(),
-            Verdict::Dead(silent) => return format!("nothing heard for {silent:?}"),
+        let mut pending = pending.lock();
+        if let Some(kind) = pending.tick(timing.ping_interval, patience)
+            && !ignores_loss()
+        {
+            return End::Expired(missed(kind));
+        }
+        match silence.look(timing, now != last, !pending.is_empty()) {
+            Verdict::Dead(silent) => return End::Broken(format!("nothing heard for {silent:?}")),
+            Verdict::Fine if !pending.awaits_answer() => {}
+            // Also while other answers come: the ping shows whether a frame was lost.
+            Verdict::Fine | Verdict::Ping => ping.notify_one(),
         }
         last = now;
     }
 }
 
-fn refuse(outgoing: Outgoing, reason: &str) {
-    if let Some(waiter) = outgoing.waiter {
-        waiter.fail(LinkError::NotSent(reason.to_owned()));
-    }
+/// Says that a request of this kind missed its deadline.
+fn missed(kind: Kind) -> String {
+    let request = match kind {
+        Kind::Append => "log entries",
+        Kind::Heartbeat => "a heartbeat",
+        Kind::Vote | Kind::PreVote => "a vote request",
+        Kind::Propose => "a forwarded proposal",
+        Kind::ReadIndex => "a read index request",
+        Kind::SnapshotBegin | Kind::SnapshotChunk => "a part of a snapshot",
+        _ => "a request",
+    };
+    format!("the peer did not answer {request} in time")
 }
 
 type Reader = FrameReader<Box<dyn tokio::io::AsyncRead + Send + Unpin>>;
@@ -451,8 +444,8 @@ const QUEUE_FRAMES_MAX: usize = 1024;
 /// Frames per write: keeps one write below the slices Linux takes at once in
 /// the usual case.
 const WRITE_FRAMES_MAX: usize = 128;
-/// Unanswered requests per connection; more are refused as not sent.
-const PENDING_MAX: usize = 16 << 10;
+/// Deadlines grow to at most this many times `Timing::patience`.
+const PATIENCE_FACTOR_MAX: u32 = 16;
 /// First wait after a failed connect.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 /// Longest wait between two attempts: below the longest pause of replication, so

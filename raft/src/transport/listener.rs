@@ -17,12 +17,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use openraft::type_config::TypeConfigExt;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::admission::{Ticket, accept_each};
-use super::frame::{Frame, FrameReader, HEADER_BYTES, Kind, OutFrame};
+use super::frame::{Frame, FrameError, FrameReader, HEADER_BYTES, Kind, OutFrame};
 use super::handshake::{HandshakeError, welcome};
-use super::peers::{Shared, Timing};
+use super::meter::Meter;
+use super::peers::{Shared, Timing, transfer_time};
 use super::vectored::FrameWriter;
 use super::{Accepted, Connection};
 use crate::types::TypeConfig;
@@ -91,10 +92,12 @@ async fn serve<S: Service>(
         return "too many peer connections".into();
     };
     let (outbox, mut answers) = mpsc::channel::<OutFrame>(OUTBOX_FRAMES_MAX);
-    let session = service.session(hello.from.member_id, outbox.clone());
+    let peer = hello.from.member_id;
+    let session = service.session(peer, outbox.clone());
     let write = async {
-        let mut frames = Vec::new();
+        let (mut frames, mut meter) = (Vec::new(), Meter::new(&shared.metrics, peer));
         while answers.recv_many(&mut frames, WRITE_FRAMES_MAX).await > 0 {
+            meter.send(&mut frames);
             if let Err(error) = writer.write(&frames).await {
                 return error.to_string();
             }
@@ -102,56 +105,74 @@ async fn serve<S: Service>(
         }
         "closed".to_owned()
     };
+    let mut removals = shared.removals.clone();
     tokio::select! {
-        reason = read(shared, reader, session, outbox) => reason,
+        biased;
+        // The peer dials again at once, and is refused with the reason.
+        Ok(()) = removed(shared, &mut removals, peer) => "the peer was removed".into(),
         reason = write => reason,
+        ended = read(shared, peer, reader, session, outbox) => {
+            let Err(error) = ended else {
+                return "closed".into();
+            };
+            shared.metrics.with_peer(peer, |peer| peer.receive_failures.add(1));
+            tracing::warn!(
+                "remote-peer-id" = format!("{peer:x}"),
+                "stream-type" = hello.class.name(),
+                error,
+                "closed TCP streaming connection from remote peer"
+            );
+            error
+        }
     }
 }
 
+/// Resolves once this member knows that `peer` was removed from the cluster.
+async fn removed(
+    shared: &Shared,
+    removals: &mut watch::Receiver<()>,
+    peer: u64,
+) -> Result<(), watch::error::RecvError> {
+    loop {
+        removals.changed().await?;
+        if (shared.is_removed)(peer) {
+            return Ok(());
+        }
+    }
+}
+
+/// Hands frames to the session until the peer closes the connection.
 async fn read<R>(
     shared: &Shared,
+    peer: u64,
     mut reader: FrameReader<R>,
     mut session: impl Session,
     outbox: Outbox,
-) -> String
+) -> Result<(), String>
 where
     R: tokio::io::AsyncRead + Send + Unpin,
 {
-    let received = reader.received();
-    loop {
-        let frame = match receive(&mut reader, &received, &shared.timing, &outbox).await {
-            Ok(frame) => frame,
-            Err(reason) => return reason,
-        };
-        shared.metrics.peer_received_frames.add(1);
-        shared
-            .metrics
-            .peer_received_bytes
-            .add((HEADER_BYTES + frame.payload.len()) as u64);
+    let (received, mut meter) = (reader.received(), Meter::new(&shared.metrics, peer));
+    while let Some(frame) = receive(&mut reader, &received, &shared.timing, &outbox).await? {
+        meter.receive(&frame)?;
         if frame.kind == Kind::Ping {
-            if outbox
-                .send(OutFrame::new(Kind::Pong, 0, Bytes::new()))
-                .await
-                .is_err()
-            {
-                return "closed".into();
-            }
-            continue;
-        }
-        if let Err(reason) = session.handle(frame).await {
-            return reason;
+            let pong = OutFrame::new(Kind::Pong, 0, Bytes::new());
+            outbox.send(pong).await.map_err(|_| "closed")?;
+        } else {
+            session.handle(frame).await?;
         }
     }
+    Ok(())
 }
 
-/// The next frame. While its payload arrives, a pong is sent after each interval
-/// that brought some of it, for as long as the slowest supported link needs.
+/// The next frame, or `None` at the end. While its payload arrives, a pong is sent after each
+/// interval that brought some of it, for as long as the slowest supported link needs.
 async fn receive<R>(
     reader: &mut FrameReader<R>,
     received: &AtomicU64,
     timing: &Timing,
     outbox: &Outbox,
-) -> Result<Frame, String>
+) -> Result<Option<Frame>, String>
 where
     R: tokio::io::AsyncRead + Send + Unpin,
 {
@@ -159,29 +180,30 @@ where
     let silence_max = timing.keepalive * 3 + timing.dead_after;
     let header = match TypeConfig::timeout(silence_max, reader.header()).await {
         Ok(Ok(header)) => header,
+        Ok(Err(FrameError::Closed)) => return Ok(None),
         Ok(Err(error)) => return Err(error.to_string()),
         Err(_) => return Err(format!("nothing heard for {silence_max:?}")),
     };
-    let length = header.length as u64;
+    let slowest = transfer_time(header.length);
     let mut before = received.load(Ordering::Relaxed);
     let mut payload = pin!(reader.payload(header));
     // Most payloads are in the read buffer already and need no timer.
     if let Some(frame) = payload.as_mut().now_or_never() {
-        return frame.map_err(|error| error.to_string());
+        return frame.map(Some).map_err(|error| error.to_string());
     }
-    let slowest = Duration::from_millis(length / BYTES_PER_MILLISECOND_MIN);
     let (mut waited, mut silence) = (Duration::ZERO, Duration::ZERO);
     loop {
         tokio::select! {
             biased;
-            frame = &mut payload => return frame.map_err(|error| error.to_string()),
+            frame = &mut payload => return frame.map(Some).map_err(|error| error.to_string()),
             () = TypeConfig::sleep(timing.ping_interval) => {}
         }
         waited += timing.ping_interval;
         silence += timing.ping_interval;
         let now = received.load(Ordering::Relaxed);
-        if now != before {
-            (before, silence) = (now, Duration::ZERO);
+        // After a part of the payload was discarded on the way, pings are taken for the rest.
+        if now - std::mem::replace(&mut before, now) > PINGS_BYTES_MAX {
+            silence = Duration::ZERO;
             if waited <= slowest {
                 // When the outbox is full, answers are on their way anyway.
                 let _ = outbox.try_send(OutFrame::new(Kind::Pong, 0, Bytes::new()));
@@ -192,9 +214,8 @@ where
     }
 }
 
-/// The slowest supported link: 256 kbit/s, at which a chunk of a snapshot takes 8 of
-/// the 10 seconds that its sender waits. A frame that comes more slowly is given up.
-const BYTES_PER_MILLISECOND_MIN: u64 = 32;
+/// The most that pings alone bring in one interval.
+const PINGS_BYTES_MAX: u64 = 3 * HEADER_BYTES as u64;
 /// Greeted connections at once: three per member and restarts, with room.
 const CONNECTIONS_MAX: usize = 256;
 /// Answers queued per connection; sessions wait above it.

@@ -13,7 +13,9 @@ mod handshake;
 mod link;
 mod listener;
 pub mod memory;
+mod meter;
 mod peers;
+mod pending;
 mod resolver;
 mod roster;
 mod silence;
@@ -101,6 +103,15 @@ pub(crate) enum Class {
 }
 
 impl Class {
+    /// Its name in logs.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Control => "control",
+            Self::Bulk => "bulk",
+            Self::Snapshot => "snapshot",
+        }
+    }
+
     pub(crate) fn from_byte(byte: u8) -> Option<Self> {
         match byte {
             1 => Some(Self::Control),
@@ -119,3 +130,5 @@ pub fn address_of(url: &str) -> &str {
 
 #[cfg(test)]
 mod contract;
+#[cfg(test)]
+mod loss_tests;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::{Class, Identity, Link, Roster, Transport};
 use crate::log_store::entry_pool::EntryPool;
@@ -25,6 +26,12 @@ pub(crate) struct Timing {
 }
 
 impl Timing {
+    /// How long a live peer may take to answer a request that has reached it: ten election
+    /// timeouts, as the answer may wait for a slow disk.
+    pub(crate) fn patience(&self) -> Duration {
+        self.dead_after * 5
+    }
+
     /// Derives the limits from the timing of the cluster.
     pub(crate) fn new(election_timeout: Duration) -> Self {
         // Twice: a member that applies something large is silent for a
@@ -40,6 +47,14 @@ impl Timing {
     }
 }
 
+/// How long the slowest supported link takes for so many bytes.
+pub(super) fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_millis(bytes as u64 / BYTES_PER_MILLISECOND_MIN)
+}
+
+/// The slowest supported link: 256 kbit/s, at which a chunk of a snapshot takes 8 of
+/// the 10 seconds that its sender waits. A frame that comes more slowly is given up.
+const BYTES_PER_MILLISECOND_MIN: u64 = 32;
 /// How often silence is looked at before a connection is dropped.
 const LOOKS_UNTIL_DEAD: u32 = 5;
 
@@ -115,6 +130,8 @@ pub(crate) struct Shared {
     pub(crate) on_removed: Box<dyn Fn() + Send + Sync>,
     /// Tells whether a peer is known to be removed.
     pub(crate) is_removed: Box<dyn Fn(u64) -> bool + Send + Sync>,
+    /// Changes whenever `is_removed` may have become true for a peer.
+    pub(crate) removals: watch::Receiver<()>,
     /// Tells who the members are.
     pub(crate) roster: Box<dyn Fn() -> Roster + Send + Sync>,
 }

@@ -21,6 +21,10 @@ pub const PLANTS: &[Listed] = &[
         "a follower whose question to the leader was lost proposes once more",
     ),
     plant(
+        "raft-lost-frames-unnoticed",
+        "requests to peers have no deadline, and pings do not show that frames were lost",
+    ),
+    plant(
         "raft-read-without-quorum",
         "a leader answers reads without asking whether it still leads",
     ),

@@ -1,0 +1,132 @@
+//! Pings every other member once per election timeout, whatever the role of this one.
+//!
+//! The answers say whether a peer is active, for the log and the metrics, and give its
+//! round-trip time. Consensus does not use them.
+//!
+//! A probe also redials as soon as its connection breaks. That is how a removed member learns
+//! of its removal: each peer that applies it closes the connection and refuses the next one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::Instant as _;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::type_config::TypeConfigExt;
+use tokio::task::JoinHandle;
+
+use crate::core::Core;
+use crate::metrics::Metrics;
+use crate::state_machine::StateMachine;
+use crate::transport::{Class, Link, LinkError};
+use crate::types::TypeConfig;
+
+/// Keeps one probe per peer of the newest membership. Runs as long as the member.
+pub(crate) async fn run<S: StateMachine>(core: Arc<Core<S>>) {
+    let own = core.shared.member_id;
+    let mut server = core.raft.server_metrics();
+    let mut probes = BTreeMap::<u64, JoinHandle<()>>::new();
+    loop {
+        let stored = Arc::clone(&server.borrow_and_update().membership_config);
+        let membership = stored.membership();
+        // A membership without this member is from before it joined, and its addresses may
+        // be reused by now; or it is the removal, which the running probes are to confirm.
+        if membership.get_node(&own).is_some() {
+            for (_, probe) in probes.extract_if(.., |id, _| membership.get_node(id).is_none()) {
+                probe.abort();
+            }
+            let peers = || membership.nodes().filter(|(id, _)| **id != own);
+            core.metrics().track_peers(peers().map(|(id, _)| *id));
+            for (id, node) in peers() {
+                let urls = Arc::clone(&node.peer_urls);
+                let start = || tokio::spawn(probe(Arc::clone(&core), *id, urls));
+                probes.entry(*id).or_insert_with(start);
+            }
+        }
+        if server.changed().await.is_err() {
+            return probes.values().for_each(JoinHandle::abort);
+        }
+    }
+}
+
+async fn probe<S: StateMachine>(core: Arc<Core<S>>, peer: u64, urls: Arc<[String]>) {
+    let mut health = Health::default();
+    loop {
+        let link = core.peers.link(peer, Class::Control, &urls);
+        let result = match round_trip(&link).await {
+            // A broken connection does not mean that the peer is down.
+            Err(LinkError::Lost(_)) => round_trip(&link).await,
+            result => result,
+        };
+        health.note(peer, &result, core.metrics());
+        let pause = core.config.election_timeout;
+        if result.is_ok() {
+            TypeConfig::sleep(PAUSE_MIN).await;
+            let _ = TypeConfig::timeout(pause, link.disconnected()).await;
+        } else {
+            TypeConfig::sleep(pause).await;
+        }
+    }
+}
+
+async fn round_trip(link: &Link) -> Result<Duration, LinkError> {
+    if !link.is_connected() {
+        // Dialling is not part of the round trip.
+        link.ping().await?;
+    }
+    let sent = TypeConfig::now();
+    link.ping().await?;
+    Ok(sent.elapsed())
+}
+
+/// The results of the probes of one peer. Source of the messages: etcd 3.7.
+#[derive(Default)]
+struct Health {
+    is_active: bool,
+    /// Probes that failed since the last answer.
+    failures_count: u64,
+}
+
+impl Health {
+    fn note(&mut self, peer: u64, result: &Result<Duration, LinkError>, metrics: &Metrics) {
+        let was_active = std::mem::replace(&mut self.is_active, result.is_ok());
+        metrics.with_peer(peer, |counters| {
+            counters.active.set(result.is_ok().into());
+            match result {
+                Ok(took) => counters.note_round_trip(*took),
+                Err(_) => counters.disconnects.add(was_active.into()),
+            }
+        });
+        let id = format!("{peer:x}");
+        let Err(LinkError::NotSent(error) | LinkError::Lost(error)) = result else {
+            self.failures_count = 0;
+            if !was_active {
+                tracing::info!("peer-id" = id, "peer became active");
+            }
+            return;
+        };
+        self.failures_count += 1;
+        if was_active {
+            tracing::warn!(
+                summed = false,
+                "peer-id" = id,
+                error,
+                "peer became inactive (message send to peer failed)"
+            );
+        } else if self.failures_count % REMINDER_EVERY == REMINDER_FIRST {
+            tracing::warn!(
+                "remote-peer-id" = id,
+                "failed-probes" = self.failures_count,
+                error,
+                "prober detected unhealthy status"
+            );
+        }
+    }
+}
+
+/// Shortest time between two probes, for a peer that keeps closing the connection.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// Failed probes before the first reminder: members of a new cluster do not start at once.
+const REMINDER_FIRST: u64 = 10;
+/// Failed probes between two reminders.
+const REMINDER_EVERY: u64 = 60;
