@@ -339,6 +339,10 @@ impl Image {
 }
 
 impl Storage for FaultyStorage {
+    fn available_bytes(&self, _directory: &Path) -> Option<u64> {
+        Some(self.free_bytes())
+    }
+
     fn create_directory(&self, _directory: &Path) -> io::Result<()> {
         self.begin().map(drop)
     }

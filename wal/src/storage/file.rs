@@ -25,6 +25,11 @@ struct OpenFile(File);
 struct FileLock(#[expect(dead_code, reason = "held for its lock, never read")] File);
 
 impl Storage for FileStorage {
+    fn available_bytes(&self, directory: &Path) -> Option<u64> {
+        let stat = rustix::fs::statvfs(directory).ok()?;
+        (stat.f_blocks > 0).then(|| stat.f_bavail.saturating_mul(stat.f_frsize))
+    }
+
     fn create_directory(&self, directory: &Path) -> io::Result<()> {
         create_directory(directory, DIRECTORY_MODE)
     }

@@ -75,6 +75,11 @@ pub trait Storage: Send + Sync + Debug {
     /// # Errors
     /// Whatever the file system reports.
     fn sync_directory(&self, directory: &Path) -> io::Result<()>;
+
+    /// Free bytes on the volume of `directory`; `None` if the volume does not tell.
+    fn available_bytes(&self, _directory: &Path) -> Option<u64> {
+        None
+    }
 }
 
 /// An open file.
