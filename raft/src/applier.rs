@@ -39,12 +39,10 @@ use crate::types::{
 
 /// The data of a snapshot, by where it is.
 pub(crate) enum SnapshotData {
-    /// A checkpoint: only its position matters.
+    /// A state that is durable here already: only its position matters.
     Checkpoint,
     /// On its way out.
     Outgoing(Arc<Pinned>),
-    /// Received completely.
-    Incoming(Box<dyn SnapshotSink>),
 }
 
 /// openraft's state machine around the server's.
@@ -116,8 +114,7 @@ impl<S: StateMachine> Applier<S> {
         core: &Core<S>,
         leader: u64,
     ) -> Result<u64, ReplaceError> {
-        let before = self.machine.lock().applied();
-        let before = before.log_id.as_ref().and_then(hidden);
+        let before = self.applied_id();
         let sink = self.receive().await.map_err(ReplaceError::Transfer)?;
         let (meta, sink) = repair::fetch(core, leader, before, sink).await?;
         let upto = meta.last_log_id.filter(|upto| Some(*upto) >= before);
@@ -125,16 +122,77 @@ impl<S: StateMachine> Applier<S> {
             ReplaceError::Transfer("the snapshot is older than the state here".into())
         })?;
         repair::wait_for_log(core, upto).await?;
-        let data = SnapshotData::Incoming(sink);
-        // Should this fail or be given up, the member stops; openraft hands over what has
-        // waited all the same. It is neither for half a state nor once more for the new one.
-        self.installed = Some(u64::MAX);
-        if let Err(error) = self.install_snapshot(&meta, data).await {
+        if let Err(error) = self.install_ahead(&meta, sink).await {
             core.stop(StopReason::Fatal(error.to_string()));
             return Err(ReplaceError::Stopped);
         }
-        self.installed = (Some(upto) > before).then_some(upto.index);
         Ok(shown(&upto).index)
+    }
+
+    /// Installs a state without openraft's knowledge. Entries that the state holds are
+    /// skipped when openraft hands them over. The caller stops the member on an error.
+    pub(crate) async fn install_ahead(
+        &mut self,
+        meta: &SnapshotMeta,
+        sink: Box<dyn SnapshotSink>,
+    ) -> io::Result<()> {
+        let is_ahead = meta.last_log_id > self.applied_id();
+        // Should this fail or be given up, the member stops; openraft hands over what has
+        // waited all the same. It is neither for half a state nor once more for the new one.
+        let skipped = self.installed.replace(u64::MAX);
+        self.install(meta, move |_| Ok(sink)).await?;
+        let upto = meta.last_log_id.map(|id| id.index);
+        self.installed = if is_ahead { upto } else { skipped };
+        Ok(())
+    }
+
+    /// Switches to the state in the sink that `fill` returns.
+    async fn install(
+        &mut self,
+        meta: &SnapshotMeta,
+        fill: impl FnOnce(&mut S) -> Result<Box<dyn SnapshotSink>, StateMachineError> + Send + 'static,
+    ) -> io::Result<()> {
+        failpoint!("raft-snapshot-before-install", |text| Err(
+            io::Error::other(text)
+        ));
+        let applied = applied_of(meta);
+        let machine = Arc::clone(&self.machine);
+        let installed = applied.clone();
+        // May write a lot: not on the raft thread. The worker waits, so calls
+        // to the state machine stay serial.
+        let install = move || {
+            let mut machine = machine.lock();
+            let sink = fill(&mut machine)?;
+            machine.install(installed, sink)
+        };
+        self.shared.metrics.snapshots_installing.set(1);
+        let result = self.blocking.run(install).await;
+        self.shared.metrics.snapshots_installing.set(0);
+        result
+            .map_err(io::Error::other)?
+            .map_err(io::Error::other)?;
+        failpoint!("raft-snapshot-after-install");
+        self.pins.forget();
+        let membership = meta.last_membership.membership().clone();
+        self.shared.note_members(&self.membership, &membership);
+        self.shared
+            .note_removed(self.machine.lock().removed_members());
+        self.membership = Arc::new(membership);
+        self.shared
+            .note_applied(applied.log_id.map_or(0, |id| id.index));
+        *self.durable.lock() = applied;
+        (self.applied_since, self.applied_bytes_since) = (0, 0);
+        self.shared.metrics.snapshots_received.add(1);
+        Ok(())
+    }
+
+    fn applied_id(&self) -> Option<LogId> {
+        self.machine
+            .lock()
+            .applied()
+            .log_id
+            .as_ref()
+            .and_then(hidden)
     }
 
     /// The state as it is now, on its way out.
@@ -319,8 +377,10 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Applier<S> {
 
     async fn get_snapshot_builder(&mut self) -> Checkpoint {
         failpoint!("raft-checkpoint-before-begin");
+        let mut machine = self.machine.lock();
         Checkpoint {
-            work: Some(SyncFuture::new(self.machine.lock().checkpoint())),
+            begun: machine.applied(),
+            work: Some(SyncFuture::new(machine.checkpoint())),
             durable: Arc::clone(&self.durable),
             shared: Arc::clone(&self.shared),
         }
@@ -331,46 +391,19 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Applier<S> {
         meta: &SnapshotMeta,
         data: SnapshotData,
     ) -> io::Result<()> {
-        failpoint!("raft-snapshot-before-install", |text| Err(
-            io::Error::other(text)
-        ));
-        let applied = applied_of(meta);
-        let machine = Arc::clone(&self.machine);
-        let installed = applied.clone();
-        // May write a lot: not on the raft thread. The worker waits, so calls
-        // to the state machine stay serial.
-        let install = move || {
-            let mut machine = machine.lock();
-            let sink = match data {
-                SnapshotData::Incoming(sink) => sink,
-                SnapshotData::Outgoing(pinned) => copy(pinned.reader(), machine.receive()?)?,
-                SnapshotData::Checkpoint => {
-                    return Err(StateMachineError::new(
-                        "a checkpoint has no data to install",
-                    ));
-                }
-            };
-            machine.install(installed, sink)
-        };
-        self.blocking
-            .run(install)
-            .await
-            .map_err(io::Error::other)?
-            .map_err(io::Error::other)?;
-        failpoint!("raft-snapshot-after-install");
-        self.pins.forget();
-        let membership = meta.last_membership.membership().clone();
-        self.shared.note_members(&self.membership, &membership);
-        self.shared
-            .note_removed(self.machine.lock().removed_members());
-        self.membership = Arc::new(membership);
-        self.shared
-            .note_applied(applied.log_id.map_or(0, |id| id.index));
-        *self.durable.lock() = applied;
-        (self.applied_since, self.applied_bytes_since) = (0, 0);
-        // openraft goes on behind it.
-        self.installed = None;
-        self.shared.metrics.snapshots_received.add(1);
+        match data {
+            SnapshotData::Outgoing(pinned) => {
+                let fill = move |machine: &mut S| copy(pinned.reader(), machine.receive()?);
+                self.install(meta, fill).await?;
+            }
+            SnapshotData::Checkpoint if self.applied_id() >= meta.last_log_id => {}
+            SnapshotData::Checkpoint => {
+                return Err(io::Error::other("a checkpoint has no data to install"));
+            }
+        }
+        // openraft goes on behind the snapshot.
+        let last = meta.last_log_id.map(|id| id.index);
+        self.installed = self.installed.filter(|upto| Some(*upto) > last);
         Ok(())
     }
 
@@ -412,6 +445,8 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Applier<S> {
 
 /// A checkpoint in progress.
 pub(crate) struct Checkpoint {
+    /// What was applied when it began.
+    begun: Applied,
     work: Option<SyncFuture>,
     durable: Arc<Mutex<Applied>>,
     shared: Arc<Shared>,
@@ -431,7 +466,10 @@ impl RaftSnapshotBuilder<TypeConfig> for Checkpoint {
         failpoint!("raft-checkpoint-after-write", |text| Err(io::Error::other(
             text
         )));
-        let meta = meta_of(&applied)?;
+        // A state that was installed meanwhile is ahead of what openraft has applied, and
+        // openraft must not purge up to it.
+        let is_ahead = applied.log_id > self.begun.log_id;
+        let meta = meta_of(if is_ahead { &self.begun } else { &applied })?;
         *self.durable.lock() = applied;
         self.shared.metrics.checkpoints.add(1);
         Ok(Snapshot {

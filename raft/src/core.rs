@@ -37,7 +37,7 @@ use crate::probes;
 use crate::read_index::ReadRequest;
 use crate::repair::Repair;
 use crate::shared::{Shared, is_learner};
-use crate::snapshot::{Pins, Stages, Transfers};
+use crate::snapshot::{Pins, Stages, Transfers, purge_loop};
 use crate::standing;
 use crate::state_machine::{SnapshotSink, StateMachine};
 use crate::transport::{self, Class, Identity, Link, Peers, Transport};
@@ -57,7 +57,7 @@ pub(crate) struct Core<S: StateMachine> {
     /// The snapshot that is being received.
     pub(crate) stages: Stages,
     pub(crate) transfers: Arc<Transfers>,
-    pins: Arc<Pins>,
+    pub(crate) pins: Arc<Pins>,
     /// A replacement of the state under way.
     pub(crate) repair: Repair,
 }
@@ -204,6 +204,7 @@ async fn start_raft<S: StateMachine>(
     applier: Applier<S>,
     applied: Option<LogId>,
 ) -> Result<Raft<TypeConfig, Applier<S>>, Error> {
+    log_store.check_reaches(applied)?;
     if let Some(applied) = applied {
         log_store.agree_with(applied)?;
     }
@@ -284,7 +285,12 @@ impl<S: StateMachine> Core<S> {
             match self.raft.initialize(members).await {
                 // A peer was faster: its vote is in our log already.
                 Err(error) if error.api_error().is_some_and(is_not_allowed) => {}
-                result => result.map_err(|error| fatal(&error))?,
+                Err(error) => return Err(fatal(&error)),
+                // openraft answers before the entry is durable.
+                Ok(()) => {
+                    let durable = self.log_store.durable();
+                    durable.reached(1, &self.config.blocking).await?;
+                }
             }
         }
         let voters = self.voters().await?;
@@ -387,6 +393,7 @@ fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         allow_log_reversion: Some(true),
         quorum_loss_probe_interval: Some(election.saturating_mul(2)),
         state_machine_channel_size: Some(APPLY_QUEUE_MAX),
+        notification_channel_size: Some(NOTIFICATIONS_MAX),
         ..Default::default()
     };
     settings
@@ -486,51 +493,6 @@ async fn checkpoint_loop<S: StateMachine>(core: Arc<Core<S>>, control: Arc<Appli
     }
 }
 
-/// After each checkpoint purges what is kept neither for slow followers nor for
-/// the receivers of a snapshot.
-async fn purge_loop<S: StateMachine>(core: Arc<Core<S>>) {
-    let mut data = core.raft.data_metrics();
-    let mut last = None;
-    loop {
-        let changed = data.wait_until(|data| data.snapshot != last).await;
-        let Ok(snapshot) = changed.map(|data| data.snapshot) else {
-            return;
-        };
-        last = snapshot;
-        let Some(snapshot) = snapshot else {
-            continue;
-        };
-        let by_count = snapshot.index.checked_sub(core.config.kept_entries_count);
-        let sent = core.pins.oldest_index().unwrap_or(u64::MAX);
-        let by_bytes = core.log_store.purge_below(core.config.kept_bytes_max);
-        let wanted = by_count.map(|index| index.min(sent)).max(by_bytes);
-        let Some(upto) = wanted.map(|index| index.min(snapshot.index)) else {
-            continue;
-        };
-        core.pins.leave_behind(upto);
-        if core.raft.trigger().purge_log(upto).await.is_err() {
-            return;
-        }
-        purged(&core, &mut data, upto).await;
-    }
-}
-
-/// Waits until the log is purged up to `index`, or openraft has ended. It purges all that it
-/// was asked for at once, when none of it is on its way to a follower. Asked for more after
-/// each checkpoint, it would never do so beside one that keeps pace but stays behind.
-async fn purged<S: StateMachine>(core: &Core<S>, data: &mut DataMetrics, index: u64) {
-    let bytes_max = core.config.kept_bytes_max.saturating_mul(2);
-    while core.log_store.first_index() <= index {
-        // Who takes entries slowly may catch up while they are on their way, but not for ever.
-        if let Some(floor) = core.log_store.purge_below(bytes_max) {
-            core.followers.leave_behind(floor.min(index) + 1);
-        }
-        if data.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
 /// Lets go of what is kept of broken transfers of snapshots.
 async fn expire_loop<S: StateMachine>(core: Arc<Core<S>>) {
     loop {
@@ -545,6 +507,9 @@ async fn expire_loop<S: StateMachine>(core: Arc<Core<S>>) {
 /// 1024 its core would then wait too, and neither append nor vote. What does not wait
 /// takes no memory.
 const APPLY_QUEUE_MAX: u64 = 1 << 20;
+/// openraft's core sends to its own queue of notifications, and deadlocks if that is full.
+/// While a vote waits for a disk that hangs, ticks fill this one in about a day.
+const NOTIFICATIONS_MAX: u64 = 1 << 20;
 /// The log is at most about this part of its bound longer than it.
 const CHECKPOINTS_PER_KEPT_BYTES: u64 = 4;
 /// A checkpoint for less costs more than the log it frees.

@@ -7,25 +7,22 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream;
-use openraft::Snapshot;
 use openraft::type_config::TypeConfigExt;
 use quoin_failpoint::failpoint;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::applier::SnapshotData;
 use crate::core::Core;
 use crate::repair;
 use crate::rpc::{self, AppendRequest, Forwarded, SnapshotBegin, SnapshotReply};
-use crate::snapshot::{Receiver, WINDOW_CHUNKS_MAX};
+use crate::snapshot::{Receiver, WINDOW_CHUNKS_MAX, install};
 use crate::state_machine::StateMachine;
 use crate::transport::frame::{Frame, Kind, OutFrame};
 use crate::transport::{Outbox, Service, Session};
-use crate::types::{SnapshotMeta, TypeConfig, Vote, shown};
+use crate::types::{TypeConfig, Vote};
 
 /// Makes sessions.
 pub(crate) struct Incoming<S: StateMachine> {
@@ -216,13 +213,16 @@ fn check_sender<S: StateMachine>(
 }
 
 async fn append_stream<S: StateMachine>(
-    core: &Core<S>,
+    core: &Arc<Core<S>>,
     id: u64,
     requests: mpsc::Receiver<AppendRequest>,
     outbox: Outbox,
 ) {
-    let input = stream::unfold(requests, |mut requests| async move {
-        requests.recv().await.map(|request| (request, requests))
+    let feed = (Arc::clone(core), requests);
+    let input = stream::unfold(feed, |(core, mut requests)| async move {
+        let request = requests.recv().await?;
+        core.stages.appends_allowed().await;
+        Some((request, (core, requests)))
     });
     // Polling openraft's stream after its end panics.
     let mut results = Box::pin(core.raft.stream_append(input).fuse());
@@ -344,7 +344,13 @@ async fn receive<S: StateMachine>(
         return own_vote(core).await.map(SnapshotReply::Done);
     }
     let mut attempt = core.stages.attempt().await;
-    if let Some(vote) = vote_if_applied(core, &meta).await? {
+    let unneeded = tokio::select! {
+        biased;
+        unneeded = install::answer_if_unneeded(core, vote, &meta) => unneeded?,
+        // The answer may wait for a disk that hangs, and attempts must not pile up behind it.
+        () = attempt.superseded() => return Err("the sender began again".into()),
+    };
+    if let Some(vote) = unneeded {
         return Ok(SnapshotReply::Done(vote));
     }
     let mut receiver = match attempt.take(peer, id) {
@@ -375,50 +381,17 @@ async fn receive<S: StateMachine>(
             }
             Kind::SnapshotEnd => {
                 let (vote, meta, sink) = receiver.finish(frame.payload)?;
-                check_history(core, &meta).await?;
-                let snapshot = Snapshot {
-                    meta,
-                    snapshot: SnapshotData::Incoming(sink),
-                };
-                let installed = core.raft.install_full_snapshot(vote, snapshot).await;
-                let response = installed.map_err(|error| error.to_string())?;
-                return Ok(SnapshotReply::Done(response.vote));
+                let vote = install::install(core, vote, meta, sink).await?;
+                return Ok(SnapshotReply::Done(vote));
             }
             other => return Err(format!("unexpected {other:?}")),
         }
     }
 }
 
-/// The vote of this member if it has applied what the snapshot holds: the answer
-/// of an earlier attempt was lost.
-async fn vote_if_applied<S: StateMachine>(
-    core: &Core<S>,
-    meta: &SnapshotMeta,
-) -> Result<Option<Vote>, String> {
-    let last = meta.last_log_id.as_ref().map_or(0, |id| shown(id).index);
-    match core.shared.applied.load(Ordering::Acquire) < last {
-        true => Ok(None),
-        false => own_vote(core).await.map(Some),
-    }
-}
-
 async fn own_vote<S: StateMachine>(core: &Core<S>) -> Result<Vote, String> {
     let vote = core.raft.with_raft_state(|state| *state.vote_ref()).await;
     vote.map_err(|error| error.to_string())
-}
-
-/// A snapshot that contradicts what is committed here is refused; openraft would panic.
-async fn check_history<S: StateMachine>(core: &Core<S>, meta: &SnapshotMeta) -> Result<(), String> {
-    let committed = core
-        .raft
-        .with_raft_state(|state| state.local_committed().copied());
-    let committed = committed.await.map_err(|error| error.to_string())?;
-    match (meta.last_log_id, committed) {
-        (Some(last), Some(committed)) if last > committed && last.index <= committed.index => Err(
-            format!("the snapshot contradicts entry {} here", committed.index),
-        ),
-        _ => Ok(()),
-    }
 }
 
 /// Append requests of a stream between reading and openraft.

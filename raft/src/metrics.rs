@@ -102,6 +102,11 @@ pub struct Metrics {
     pub snapshots_received: Counter,
     /// Incoming snapshots that were refused or broken off.
     pub snapshots_receive_failed: Counter,
+    /// Gauge: 1 while a received snapshot is installed, else 0.
+    pub snapshots_installing: Counter,
+    /// Receivers of snapshots that lost entries they needed to a purge; each counts once
+    /// until it has caught up.
+    pub snapshots_outrun: Counter,
     /// Checkpoints of the state machine.
     pub checkpoints: Counter,
     /// Writes of the log that took the disk longer than an election timeout.

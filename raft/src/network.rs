@@ -392,7 +392,8 @@ where
     }
 
     async fn send(&mut self, request: &AppendRequest) -> Result<(), LinkError> {
-        if !rpc::is_whole(request) {
+        let is_purged = Asked::of(request).needed_index() < *self.kept_from.borrow();
+        if is_purged || !rpc::is_whole(request) {
             let reason = "entries that it needs have left the log";
             return Err(LinkError::NotSent(reason.into()));
         }

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
-use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
+use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
-use openraft::{LogState, RaftLogReader, StorageError};
+use openraft::{LogState, RaftLogReader, RaftSnapshotBuilder, StorageError};
 use quoin_wal::storage::MemoryStorage;
 use tempfile::TempDir;
 
@@ -18,7 +18,7 @@ use crate::applier::{Applier, ApplierControl, CheckpointPace};
 use crate::shared::Shared;
 use crate::snapshot::Pins;
 use crate::tests::register::{Disk, Register};
-use crate::types::{Entry, EntryBody, LogId, Tag, TypeConfig, log_id};
+use crate::types::{Entry, EntryBody, LogId, SnapshotMeta, Tag, TypeConfig, log_id};
 use crate::{Blocking, Config, WalConfig};
 
 struct Builder {
@@ -75,6 +75,21 @@ fn passes_the_suite_of_openraft_from_the_log_files() {
             .await
             .unwrap()
     });
+}
+
+#[tokio::test]
+async fn a_checkpoint_does_not_report_a_state_that_was_installed_behind_openraft() {
+    let (_directory, _log, mut applier) = Builder { cache_bytes_max: 0 }.build().await.unwrap();
+    let mut checkpoint = applier.get_snapshot_builder().await;
+    let meta = SnapshotMeta {
+        last_log_id: Some(log_id(2, 50)),
+        ..SnapshotMeta::default()
+    };
+    let sink = applier.receive().await.unwrap();
+    applier.install_ahead(&meta, sink).await.unwrap();
+    let built = checkpoint.build_snapshot().await.unwrap();
+    assert_eq!(built.meta.last_log_id, None);
+    assert!(applier.try_create_snapshot_builder(false).await.is_none());
 }
 
 fn entry(term: u64, index: u64, length: usize) -> Entry {

@@ -21,6 +21,7 @@ mod storage;
 mod weights;
 
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -63,8 +64,8 @@ impl LogStore {
     /// # Errors
     /// As [`LogStore::open`].
     pub fn open_on(storage: Arc<dyn Storage>, config: &Config) -> Result<Self, Error> {
-        let (wal, recovery) = Log::open(storage, wal_config(config))?;
-        Self::over(wal, recovery, config)
+        let (wal, recovery) = Log::open(Arc::clone(&storage), wal_config(config))?;
+        Self::over(storage, wal, recovery, config)
     }
 
     /// The same without threads, for simulations: nothing is written before the
@@ -77,11 +78,17 @@ impl LogStore {
         config: &Config,
         wake: impl Fn() + Send + Sync + 'static,
     ) -> Result<(Self, Pump), Error> {
-        let (wal, recovery, pump) = Log::open_pumped(storage, wal_config(config), wake)?;
-        Ok((Self::over(wal, recovery, config)?, pump))
+        let (wal, recovery, pump) =
+            Log::open_pumped(Arc::clone(&storage), wal_config(config), wake)?;
+        Ok((Self::over(storage, wal, recovery, config)?, pump))
     }
 
-    fn over(wal: Log, recovery: Recovery, config: &Config) -> Result<Self, Error> {
+    fn over(
+        storage: Arc<dyn Storage>,
+        wal: Log,
+        recovery: Recovery,
+        config: &Config,
+    ) -> Result<Self, Error> {
         let is_new =
             recovery.last.is_none() && recovery.purged.is_none() && recovery.vote.is_none();
         let position = |at: quoin_wal::Position| log_id(at.term, at.index);
@@ -111,6 +118,7 @@ impl LogStore {
         Ok(Self {
             shared: Arc::new(Shared {
                 wal,
+                storage,
                 state: Mutex::new(state),
                 pool,
                 metrics,
@@ -169,10 +177,7 @@ impl LogStore {
             let end = state.last.map_or(0, |last| last.index + 1);
             index.saturating_sub(1).max(state.first)..end
         };
-        if range.is_empty() {
-            return Ok(Vec::new());
-        }
-        let entries = self.shared.wal.read(range, usize::MAX)?;
+        let entries = self.shared.read_held(range, usize::MAX)?;
         let shown_entry = |entry: quoin_wal::Entry| {
             let id = shown(&log_id(entry.term, entry.index));
             (id, entry.payload)
@@ -183,6 +188,24 @@ impl LogStore {
     /// See [`Weights::purge_below`].
     pub(crate) fn purge_below(&self, bytes_max: u64) -> Option<u64> {
         self.shared.state.lock().weights.purge_below(bytes_max)
+    }
+
+    /// See [`Weights::bytes_after`].
+    pub(crate) fn bytes_after(&self, index: u64) -> u64 {
+        self.shared.state.lock().weights.bytes_after(index)
+    }
+
+    /// See [`Storage::available_bytes`]. May block.
+    pub(crate) fn available_bytes(&self, directory: &Path) -> Option<u64> {
+        self.shared.storage.available_bytes(directory)
+    }
+
+    /// Notes that an installed snapshot holds the entries up to `last`. They count as
+    /// durable from now on, although the log is purged up to them only later.
+    pub(crate) fn note_covered(&self, last: Option<LogId>) {
+        if let Some(last) = last {
+            self.shared.note_purged(last.index);
+        }
     }
 
     /// The first entry that is there, or will be.
@@ -216,6 +239,7 @@ impl fmt::Debug for LogStore {
 
 pub(crate) struct Shared {
     pub(crate) wal: Log,
+    storage: Arc<dyn Storage>,
     pub(crate) state: Mutex<State>,
     pub(crate) pool: EntryPool,
     pub(crate) metrics: Arc<Metrics>,
@@ -274,3 +298,5 @@ fn stored<T>(
 
 #[cfg(test)]
 mod contract;
+#[cfg(test)]
+mod reader_tests;

@@ -3,6 +3,9 @@
 //! A read that the cache cannot serve goes to the log's files on a blocking
 //! thread. Requests for replication are bounded by bytes, ranges for apply
 //! are streamed in chunks: neither ever holds a whole backlog in memory.
+//!
+//! The log can be truncated or purged while a read waits for its thread. The
+//! read then returns what is left of its range, taken from one state of the log.
 
 use std::fmt::Debug;
 use std::io;
@@ -21,14 +24,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
-        let mut range = self.present(&range);
-        let mut entries = Vec::new();
-        while !range.is_empty() {
-            let mut more = self.read(range.clone(), CHUNK_BYTES_MAX).await?;
-            range.start += more.len() as u64;
-            entries.append(&mut more);
-        }
-        Ok(entries)
+        self.read(self.present(bounded(&range)), usize::MAX).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -36,11 +32,13 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let range = self.present(&(start..end));
-        if range.is_empty() {
-            return Ok(Vec::new());
+        let range = self.present(start..end);
+        let mut entries = self.read(range, REQUEST_BYTES_MAX).await?;
+        // openraft would send later entries as if they followed the purged `start - 1`.
+        if !begins_at(&entries, start) {
+            entries.clear();
         }
-        self.read(range, REQUEST_BYTES_MAX).await
+        Ok(entries)
     }
 
     async fn entries_stream<RB>(
@@ -50,9 +48,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
+        let asked = bounded(&range);
         let feed = Feed {
             store: self.clone(),
-            range: self.present(&range),
+            range: asked.start..self.present(asked).end,
             chunk: Vec::new().into_iter(),
         };
         Box::pin(stream::try_unfold(feed, Feed::next))
@@ -61,24 +60,17 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
 impl LogStore {
     /// The part of `range` that the log holds.
-    fn present(&self, range: &impl RangeBounds<u64>) -> Range<u64> {
-        let start = match range.start_bound() {
-            Bound::Included(start) => *start,
-            Bound::Excluded(before) => before.saturating_add(1),
-            Bound::Unbounded => 0,
-        };
-        let end = match range.end_bound() {
-            Bound::Included(last) => last.saturating_add(1),
-            Bound::Excluded(end) => *end,
-            Bound::Unbounded => u64::MAX,
-        };
+    fn present(&self, range: Range<u64>) -> Range<u64> {
         let state = self.shared.state.lock();
         let next = state.last.map_or(0, |id| id.index + 1);
-        start.max(state.first)..end.min(next)
+        range.start.max(state.first)..range.end.min(next)
     }
 
-    /// Entries of a non-empty range that the log holds, at least one.
+    /// The first entries of `range` that the log holds; none only if it holds none.
     async fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        if range.is_empty() {
+            return Ok(Vec::new());
+        }
         let cached = self
             .shared
             .state
@@ -121,6 +113,11 @@ impl Feed {
                 .store
                 .read(self.range.start..end, CHUNK_BYTES_MAX)
                 .await?;
+            if !begins_at(&chunk, self.range.start) {
+                let index = self.range.start + 1;
+                let text = format!("entry {index} left the log before it was applied");
+                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
+            }
             self.range.start += chunk.len() as u64;
             self.chunk = chunk.into_iter();
             let mut state = self.store.shared.state.lock();
@@ -129,15 +126,51 @@ impl Feed {
     }
 }
 
+impl Shared {
+    /// Reads the first entries of `range` that the write-ahead log holds at this moment. May
+    /// block, on any thread.
+    pub(super) fn read_held(
+        &self,
+        mut range: Range<u64>,
+        bytes_max: usize,
+    ) -> Result<Vec<quoin_wal::Entry>, quoin_wal::Error> {
+        loop {
+            match self.wal.read(range.clone(), bytes_max) {
+                // Each round narrows the range, and an empty range is never refused.
+                Err(quoin_wal::Error::OutOfRange { first, next, .. })
+                    if range.start < first || range.end > next =>
+                {
+                    range = range.start.max(first)..range.end.min(next);
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+fn bounded(range: &impl RangeBounds<u64>) -> Range<u64> {
+    let start = match range.start_bound() {
+        Bound::Included(start) => *start,
+        Bound::Excluded(before) => before.saturating_add(1),
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(last) => last.saturating_add(1),
+        Bound::Excluded(end) => *end,
+        Bound::Unbounded => u64::MAX,
+    };
+    start..end
+}
+
+fn begins_at(entries: &[Entry], index: u64) -> bool {
+    let first = entries.first();
+    first.is_some_and(|entry| entry.log_id.index == index)
+}
+
 fn read_files(shared: &Shared, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
     let entries = shared
-        .wal
-        .read(range.clone(), bytes_max)
+        .read_held(range, bytes_max)
         .map_err(io::Error::other)?;
-    if entries.is_empty() {
-        let text = format!("the log returned nothing for entries {range:?}");
-        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
-    }
     let decoded = entries.into_iter().map(entry_codec::from_wal);
     decoded
         .collect::<Result<_, _>>()

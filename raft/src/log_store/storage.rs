@@ -172,6 +172,23 @@ impl LogStore {
         Ok(())
     }
 
+    /// Refuses a state that lacks entries which the log has purged. openraft would start
+    /// on it, serve it, and panic at the next entry.
+    pub(crate) fn check_reaches(&self, applied: Option<LogId>) -> Result<(), Error> {
+        let count = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
+        let (applied, purged) = (count(applied), count(self.shared.state.lock().purged));
+        if applied >= purged {
+            return Ok(());
+        }
+        Err(Error::Corrupt {
+            what: "state",
+            reason: format!(
+                "it ends at entry {applied}, but the log begins after entry {purged}; put back \
+                 the backend directory that belongs to this log, or replace the member"
+            ),
+        })
+    }
+
     pub(super) fn purge_to(&self, upto: LogId) {
         {
             let mut state = self.shared.state.lock();

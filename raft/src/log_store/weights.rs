@@ -44,6 +44,13 @@ impl Weights {
         }
     }
 
+    /// Bytes of the entries above `index`, from the next sample on.
+    pub(crate) fn bytes_after(&self, index: u64) -> u64 {
+        let at = self.marks.partition_point(|(first, _)| *first <= index);
+        let before = self.marks.get(at).map_or(self.total, |(_, before)| *before);
+        self.total.saturating_sub(before)
+    }
+
     /// The highest sampled index such that purging below it still keeps the
     /// newest `bytes_max`; `None` when everything fits.
     pub(crate) fn purge_below(&self, bytes_max: u64) -> Option<u64> {

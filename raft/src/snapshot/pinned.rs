@@ -3,7 +3,8 @@
 //! A pinned state is taken once and read by every transfer that can use it, so
 //! that several members that join together cost the memory of one. It lives as
 //! long as a transfer holds it; the log after it is kept meanwhile, within the
-//! bound on bytes, because its receivers go on from there.
+//! bound on bytes, because its receivers go on from there. [`super::retention`] keeps
+//! more for those that make progress.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -37,7 +38,7 @@ impl Pinned {
         self.source.lock().again()
     }
 
-    fn index(&self) -> u64 {
+    pub(super) fn index(&self) -> u64 {
         self.meta.last_log_id.as_ref().map_or(0, |id| id.index)
     }
 }

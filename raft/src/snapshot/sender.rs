@@ -12,7 +12,8 @@ use crate::transport::frame::{Frame, Kind};
 use crate::transport::{Link, LinkError, Stream};
 use crate::types::{TypeConfig, Vote};
 
-/// Sends what the receiver does not have yet; resolves with its vote.
+/// Sends what the receiver does not have yet; resolves with its vote. Calls
+/// `on_written` for each chunk that the receiver has written.
 ///
 /// # Errors
 /// Why the transfer was broken off. `cursor` can go on if the error says so.
@@ -21,6 +22,7 @@ pub(super) async fn send(
     vote: Vote,
     cursor: &mut Cursor,
     metrics: &Metrics,
+    on_written: impl Fn(&Cursor),
 ) -> Result<Vote, SendError> {
     failpoint!("raft-snapshot-before-begin", |text| Err(SendError::Failed(
         text
@@ -58,6 +60,7 @@ pub(super) async fn send(
             if let Some(vote) = settle(cursor, reply)? {
                 return Ok(vote);
             }
+            on_written(cursor);
         }
         let Some(chunk) = cursor.next().await? else {
             break;
@@ -75,6 +78,7 @@ pub(super) async fn send(
         if let Some(vote) = settle(cursor, reply)? {
             return Ok(vote);
         }
+        on_written(cursor);
     }
 }
 

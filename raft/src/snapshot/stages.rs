@@ -23,6 +23,8 @@ pub(crate) struct Stages {
     left: Mutex<Option<Stage>>,
     /// Number of the newest attempt.
     attempts: watch::Sender<u64>,
+    /// True while a snapshot is installed; see [`super::install`].
+    are_appends_paused: watch::Sender<bool>,
     kept: Duration,
     blocking: Blocking,
 }
@@ -42,11 +44,21 @@ pub(crate) struct Attempt<'a> {
     blocking: &'a Blocking,
 }
 
+/// Keeps append streams waiting until it is dropped.
+pub(super) struct Pause<'a>(&'a watch::Sender<bool>);
+
+impl Drop for Pause<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(false);
+    }
+}
+
 impl Stages {
     pub(crate) fn new(kept: Duration, blocking: Blocking) -> Self {
         Self {
             left: Mutex::default(),
             attempts: watch::channel(0).0,
+            are_appends_paused: watch::channel(false).0,
             kept,
             blocking,
         }
@@ -64,6 +76,21 @@ impl Stages {
             newest: self.attempts.subscribe(),
             left: self.left.lock().await,
             blocking: &self.blocking,
+        }
+    }
+
+    /// Only the holder of the attempt calls this, so pauses do not overlap.
+    pub(super) fn pause_appends(&self) -> Pause<'_> {
+        self.are_appends_paused.send_replace(true);
+        Pause(&self.are_appends_paused)
+    }
+
+    /// Resolves at once unless a snapshot is being installed. Cancel safe.
+    pub(crate) async fn appends_allowed(&self) {
+        if *self.are_appends_paused.borrow() {
+            let mut paused = self.are_appends_paused.subscribe();
+            // The sender lives as long as `self`.
+            let _ = paused.wait_for(|is_paused| !*is_paused).await;
         }
     }
 

@@ -16,6 +16,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::cursor::Cursor;
 use super::pinned::Pinned;
+use super::retention::Retention;
 use super::sender::{SendError, send};
 use crate::blocking::Blocking;
 use crate::metrics::{Counter, Metrics};
@@ -26,6 +27,7 @@ type Instant = openraft::alias::InstantOf<TypeConfig>;
 
 /// Everything that is sent or waits to be.
 pub(crate) struct Transfers {
+    pub(super) retention: Retention,
     slots: Semaphore,
     kept: Duration,
     metrics: Arc<Metrics>,
@@ -49,6 +51,7 @@ impl Transfers {
         blocking: Blocking,
     ) -> Self {
         Self {
+            retention: Retention::default(),
             slots: Semaphore::new(at_once.max(1)),
             kept,
             metrics,
@@ -85,7 +88,11 @@ impl Transfers {
             snapshot = cursor.pinned.id,
             "sending a snapshot"
         );
-        let sent = send(link, vote, cursor, &self.metrics).await;
+        let on_written = |cursor: &Cursor| {
+            self.retention
+                .note_progress(target, &cursor.pinned, cursor.bytes());
+        };
+        let sent = send(link, vote, cursor, &self.metrics, on_written).await;
         let bytes = cursor.bytes().saturating_sub(before);
         match &sent {
             Ok(_) => {

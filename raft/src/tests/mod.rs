@@ -3,12 +3,14 @@
 
 mod cluster;
 mod disk;
+mod durability;
 mod entry_codec;
 mod examination;
 mod faults;
 mod frame;
 mod full;
 pub(crate) mod harness;
+mod installs;
 mod membership;
 pub(crate) mod register;
 mod repair;

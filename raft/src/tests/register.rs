@@ -36,6 +36,8 @@ pub(crate) struct Disk {
     pub(crate) sources: Arc<AtomicUsize>,
     /// Snapshots that arrive wait at the gate.
     pub(crate) holds_snapshots: Arc<AtomicBool>,
+    /// Installs wait at the gate.
+    pub(crate) holds_installs: Arc<AtomicBool>,
     /// Snapshots that arrived cannot be installed.
     pub(crate) fails_installs: Arc<AtomicBool>,
     /// The next snapshot that is read has a flipped bit.
@@ -142,9 +144,10 @@ impl StateMachine for Register {
     }
 
     fn checkpoint(&mut self) -> BoxFuture<'static, Result<Applied, StateMachineError>> {
-        let image = self.disk.live.lock().clone();
         let (disk, durable) = (self.disk.clone(), self.durable.clone());
         async move {
+            // As the server's, it may hold more than was applied when it was asked for.
+            let image = disk.live.lock().clone();
             let index = image.applied.log_id.map_or(0, |id| id.index);
             let wait = move || durable.map_or(Ok(()), |durable| durable.wait_for(index));
             tokio::task::spawn_blocking(wait)
@@ -179,6 +182,9 @@ impl StateMachine for Register {
             .into_any()
             .downcast::<Sink>()
             .map_err(|_| StateMachineError::new("sink"))?;
+        if self.disk.holds_installs.load(Ordering::Acquire) {
+            self.disk.gate.pass();
+        }
         if self.disk.fails_installs.load(Ordering::Acquire) {
             return Err(StateMachineError::new("the disk is gone"));
         }

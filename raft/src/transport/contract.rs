@@ -107,6 +107,26 @@ async fn tcp_fulfils_the_contract() {
 pub(super) const CLUSTER: u64 = 7;
 
 pub(super) fn peers(transport: Arc<dyn Transport>, cluster_id: u64, member_id: u64) -> Peers {
+    let timing = Timing {
+        connect_timeout: Duration::from_secs(5),
+        ping_interval: Duration::from_millis(20),
+        dead_after: Duration::from_millis(300),
+        keepalive: Duration::from_millis(400),
+    };
+    timed_peers(transport, cluster_id, member_id, timing)
+}
+
+/// Member 1, which does not give up on a slow peer.
+pub(crate) fn patient_peers(transport: Arc<dyn Transport>) -> Peers {
+    timed_peers(transport, CLUSTER, 1, Timing::new(Duration::from_secs(30)))
+}
+
+fn timed_peers(
+    transport: Arc<dyn Transport>,
+    cluster_id: u64,
+    member_id: u64,
+    timing: Timing,
+) -> Peers {
     let metrics = Metrics::shared();
     let own = Identity {
         cluster_id,
@@ -116,12 +136,7 @@ pub(super) fn peers(transport: Arc<dyn Transport>, cluster_id: u64, member_id: u
         own,
         origin: crate::Origin::default(),
         transport,
-        timing: Timing {
-            connect_timeout: Duration::from_secs(5),
-            ping_interval: Duration::from_millis(20),
-            dead_after: Duration::from_millis(300),
-            keepalive: Duration::from_millis(400),
-        },
+        timing,
         pool: EntryPool::new(Arc::clone(&metrics)),
         metrics,
         on_removed: Box::new(|| {}),

@@ -129,6 +129,6 @@ pub fn address_of(url: &str) -> &str {
 }
 
 #[cfg(test)]
-mod contract;
+pub(crate) mod contract;
 #[cfg(test)]
 mod loss_tests;
