@@ -6,7 +6,7 @@
 
 use std::{
     sync::Arc,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, SystemTime},
 };
 
 use quoin_raft::{Node, ProposeError, ReadIndexError};
@@ -172,7 +172,11 @@ impl Plan {
             quarantine: stores.quarantine.clone(),
             proposer,
             gate: ReadGate::new(
-                read_index_fn(node.clone(), Arc::clone(&self.parts.metrics)),
+                read_index_fn(
+                    node.clone(),
+                    Arc::clone(&self.parts.metrics),
+                    limits.timeout,
+                ),
                 self.parts.applied.clone(),
             ),
             node: node.clone(),
@@ -211,21 +215,28 @@ fn propose_fn(node: Node, backend: crate::backend::Backend) -> crate::proposal::
 /// the leader again.
 const SLOW_READ_INDEX: Duration = Duration::from_millis(500);
 
-fn read_index_fn(node: Node, metrics: Arc<Metrics>) -> crate::proposal::ReadIndexFn {
+/// A round without a quorum does not end, so it counts as slow while it waits: once at the
+/// threshold, and again after each `request_timeout`.
+fn read_index_fn(
+    node: Node,
+    metrics: Arc<Metrics>,
+    request_timeout: Duration,
+) -> crate::proposal::ReadIndexFn {
     Arc::new(move |readers_count| {
         let (node, metrics) = (node.clone(), Arc::clone(&metrics));
         Box::pin(async move {
-            let started = Instant::now();
-            let result = node.read_index(readers_count).await;
-            if started.elapsed() > SLOW_READ_INDEX {
-                metrics.server.slow_read_indexes_total.inc();
-            }
-            result.map_err(|error| {
-                metrics.server.read_indexes_failed_total.inc();
-                match error {
-                    ReadIndexError::Stopped => ReadError::Stopped,
-                    _ => ReadError::LeaderChanged,
+            let mut round = std::pin::pin!(node.read_index(readers_count));
+            let mut slow_after = SLOW_READ_INDEX;
+            let result = loop {
+                match tokio::time::timeout(slow_after, &mut round).await {
+                    Ok(result) => break result,
+                    Err(_elapsed) => metrics.server.slow_read_indexes_total.inc(),
                 }
+                slow_after = request_timeout;
+            };
+            result.map_err(|error| match error {
+                ReadIndexError::Stopped => ReadError::Stopped,
+                _ => ReadError::LeaderChanged,
             })
         })
     })

@@ -3,9 +3,12 @@
 //! Gauges are set when a scrape comes; counters that other crates keep as
 //! plain atomics are read then. Nothing here is on a hot path.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use quoin_raft::{Histogram, Metrics as RaftMetrics, Node};
+use parking_lot::Mutex;
+use prometheus::{IntCounter, IntCounterVec};
+use quoin_proto::etcdserverpb::AlarmType;
+use quoin_raft::{Counter, Histogram, Metrics as RaftMetrics, Node};
 
 use crate::{
     base::version,
@@ -26,6 +29,69 @@ pub(super) fn connect(metrics: &Arc<Metrics>, context: &Context, registry: &Regi
     snapshot_sources(metrics, &context.node);
     stage_sources(metrics, &context.node, registry);
     digest_gauges(metrics, context);
+    alarm_gauges(metrics, context);
+    peer_counters(metrics, context);
+}
+
+/// Raises an exported counter to the total that its owner keeps. Scrape hooks run one at a time.
+fn advance(exported: &IntCounter, total: u64) {
+    exported.inc_by(total.saturating_sub(exported.get()));
+}
+
+/// An alarm that was disarmed stays as a series of 0. Source: etcd 3.7.
+fn alarm_gauges(metrics: &Metrics, context: &Context) {
+    let (alarms, shown) = (context.alarms.clone(), Mutex::new(BTreeSet::new()));
+    metrics.on_scrape(move |metrics| {
+        let active = alarms.list(AlarmType::None as i32).into_iter();
+        let active: BTreeSet<_> = active.map(|one| (one.member_id, one.alarm())).collect();
+        let mut shown = shown.lock();
+        shown.extend(active.iter().copied());
+        for alarm @ (member_id, kind) in shown.iter() {
+            let labels = [&*format!("{member_id:x}"), kind.as_str_name()];
+            let gauge = metrics.server.alarms.with_label_values(&labels);
+            gauge.set(i64::from(active.contains(alarm)));
+        }
+    });
+}
+
+/// Every series of a peer exists from the start, so that `rate` sees its first failure.
+fn peer_counters(metrics: &Metrics, context: &Context) {
+    let raft = Arc::clone(context.node.metrics());
+    let local = format!("{:x}", context.header.member_id);
+    metrics.on_scrape(move |metrics| {
+        let network = &metrics.network;
+        network.active_peers.reset();
+        for (id, peer) in raft.peers() {
+            let remote = format!("{id:x}");
+            let pair = [&local, &remote];
+            let active = network.active_peers.with_label_values(&pair);
+            active.set(signed(peer.active.value()));
+            let disconnects = network.disconnected_peers_total.with_label_values(&pair);
+            advance(&disconnects, peer.disconnects.value());
+            let copy = |family: &IntCounterVec, counter: &Counter| {
+                advance(&family.with_label_values(&[&remote]), counter.value());
+            };
+            copy(&network.peer_sent_bytes_total, &peer.sent_bytes);
+            copy(&network.peer_received_bytes_total, &peer.received_bytes);
+            copy(&network.peer_sent_failures_total, &peer.send_failures);
+            copy(
+                &network.peer_received_failures_total,
+                &peer.receive_failures,
+            );
+            copy(&network.snapshot_send_success, &peer.snapshots_sent);
+            copy(&network.snapshot_send_failures, &peer.snapshots_send_failed);
+            copy(&network.snapshot_receive_success, &peer.snapshots_received);
+            copy(
+                &network.snapshot_receive_failures,
+                &peer.snapshots_receive_failed,
+            );
+            let round_trips = &network.peer_round_trip_time_seconds;
+            let round_trips = round_trips.with_label_values(&[&remote]);
+            for took in peer.take_round_trips() {
+                round_trips.observe(took.as_secs_f64());
+            }
+        }
+    });
 }
 
 fn digest_gauges(metrics: &Metrics, context: &Context) {
@@ -33,9 +99,7 @@ fn digest_gauges(metrics: &Metrics, context: &Context) {
     metrics.on_scrape(move |metrics| {
         let (digest, tally) = (&metrics.digest, agreement.tally());
         digest.equal_index.set(signed(tally.equal_index));
-        let counted = digest.differences_total.get();
-        let new = tally.differences_count.saturating_sub(counted);
-        digest.differences_total.inc_by(new);
+        advance(&digest.differences_total, tally.differences_count);
         digest.quarantined.set(i64::from(quarantine.is_active()));
     });
 }
@@ -61,17 +125,18 @@ fn raft_gauges(metrics: &Metrics, context: &Context, registry: &Registry) {
             .set(signed(context.header.applied.index()));
         server
             .proposals_pending
-            .set(i64::try_from(registry.pending_count()).unwrap_or(i64::MAX));
-        let changes = context.node.metrics().leader_changes.value();
-        let seen = server.leader_changes_total.get();
-        server
-            .leader_changes_total
-            .inc_by(changes.saturating_sub(seen));
-        let failures = context.node.metrics().heartbeat_failures.value();
-        let counted = server.heartbeat_send_failures_total.get();
-        server
-            .heartbeat_send_failures_total
-            .inc_by(failures.saturating_sub(counted));
+            .set(signed(registry.undecided_count()));
+        advance(&server.proposals_failed_total, registry.failed_count());
+        let raft = context.node.metrics();
+        advance(&server.leader_changes_total, raft.leader_changes.value());
+        advance(
+            &server.heartbeat_send_failures_total,
+            raft.heartbeat_failures.value(),
+        );
+        advance(
+            &server.read_indexes_failed_total,
+            raft.read_index_failures.value(),
+        );
         server.auth_revision.set(signed(context.auth.revision()));
         known_peers(metrics, &context);
         if let Some(version) = context.cluster.version() {
@@ -105,9 +170,7 @@ fn store_gauges(metrics: &Metrics, context: &Context, hub: &Hub) {
         mvcc.watch_stream_total.set(watch.streams_count);
         mvcc.slow_watcher_total.set(watch.slow_watchers_count);
         mvcc.pending_events_total.set(watch.pending_events_count);
-        let sent = mvcc.events_total.get();
-        mvcc.events_total
-            .inc_by(watch.events_sent_total.saturating_sub(sent));
+        advance(&mvcc.events_total, watch.events_sent_total);
     });
 }
 

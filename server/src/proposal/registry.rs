@@ -59,6 +59,35 @@ struct Shared {
     /// Age of an entry from which all its requests are told its times.
     slow_from: Duration,
     stages: StageMetrics,
+    /// Requests that wait for a leader, for a place in an entry, or for their outcome.
+    undecided: AtomicU64,
+    /// Requests that stopped waiting without an outcome.
+    failed: AtomicU64,
+}
+
+/// Counts a request as undecided while it lives, and as failed if it is dropped without
+/// [`Self::decided`]: at a timeout, at the client's deadline, or because the client left.
+/// Source: etcd 3.7.
+#[derive(Debug)]
+pub(super) struct Undecided<'a> {
+    shared: &'a Shared,
+    is_decided: bool,
+}
+
+impl Undecided<'_> {
+    /// The request has its outcome.
+    pub(super) fn decided(mut self) {
+        self.is_decided = true;
+    }
+}
+
+impl Drop for Undecided<'_> {
+    fn drop(&mut self) {
+        self.shared.undecided.fetch_sub(1, Ordering::Relaxed);
+        if !self.is_decided {
+            self.shared.failed.fetch_add(1, Ordering::Relaxed);
+        }
+    }
 }
 
 /// An entry under way.
@@ -93,6 +122,8 @@ impl Registry {
             wake: Notify::new(),
             slow_from,
             stages: StageMetrics::default(),
+            undecided: AtomicU64::new(0),
+            failed: AtomicU64::new(0),
         };
         Self {
             shared: Arc::new(shared),
@@ -111,6 +142,25 @@ impl Registry {
     /// How long entries of this member take at each stage.
     pub(crate) fn stages(&self) -> &StageMetrics {
         &self.shared.stages
+    }
+
+    /// Counts a request that begins to wait for its outcome.
+    pub(super) fn begin_request(&self) -> Undecided<'_> {
+        self.shared.undecided.fetch_add(1, Ordering::Relaxed);
+        Undecided {
+            shared: &self.shared,
+            is_decided: false,
+        }
+    }
+
+    /// Requests that wait for their outcome, in a batch or not yet.
+    pub(crate) fn undecided_count(&self) -> u64 {
+        self.shared.undecided.load(Ordering::Relaxed)
+    }
+
+    /// Requests that stopped waiting without an outcome, since the start.
+    pub(crate) fn failed_count(&self) -> u64 {
+        self.shared.failed.load(Ordering::Relaxed)
     }
 
     /// Notes who waits, and since when the first does. Must happen before the

@@ -1,9 +1,11 @@
-//! Counts each call once, with the status that it ends with, and ends a stream at its deadline.
+//! Counts each call once, with its status, its duration and its messages, and ends a stream at
+//! its deadline.
 //!
 //! A call can end without a reply: the transport drops its future when the client resets the
 //! stream or disconnects. The count therefore happens in a drop guard.
 
 use std::{
+    error::Error,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -11,43 +13,84 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName, Request, Response};
 use http_body::{Body, Frame};
+use http_body_util::BodyExt;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tonic::{Code, Status};
 
-use super::{reply::ReplyBody, status, streaming::trailers_of};
+use super::{reply::ReplyBody, status, streaming::trailers_of, unary::PREFIX_BYTES};
 use crate::telemetry::metrics::MethodMetrics;
 
 /// A client starts its timer before the request reaches the server, so its reset can arrive just
 /// ahead of the server's deadline. A reset this close to the deadline counts as a timeout.
 const DEADLINE_SLACK: Duration = Duration::from_millis(20);
 
+/// The header in which etcd's clients name their version.
+static API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
+
 /// A call in progress; dropping it counts the call as handled.
 #[derive(Debug)]
 pub(super) struct CallGuard {
-    counters: Option<Arc<MethodMetrics>>,
+    counters: Arc<MethodMetrics>,
+    /// `None` where handling time is not exported.
+    started: Option<Instant>,
     deadline: Option<Instant>,
     /// The status that was sent; `None` if the client left before one was.
     code: Option<Code>,
 }
 
 impl CallGuard {
-    /// Counts the call as started.
-    pub(super) fn new(counters: Option<Arc<MethodMetrics>>, deadline: Option<Instant>) -> Self {
-        if let Some(counters) = &counters {
-            counters.started();
-        }
+    /// Counts the call with these request headers as started.
+    pub(super) fn new(
+        counters: &Arc<MethodMetrics>,
+        headers: &HeaderMap,
+        deadline: Option<Instant>,
+    ) -> Self {
+        counters.started(headers.get(&API_VERSION).map(AsRef::as_ref));
         Self {
-            counters,
+            counters: Arc::clone(counters),
+            started: counters.is_timed().then(Instant::now),
             deadline,
             code: None,
         }
     }
 
-    /// Records the status that the client is sent.
-    pub(super) fn finish(&mut self, code: Code) {
-        self.code = Some(code);
+    /// Counts the messages of the request as they are read.
+    pub(super) fn metered<B: Body<Data = Bytes>>(
+        &self,
+        request: Request<B>,
+    ) -> Request<impl Body<Data = Bytes, Error = B::Error> + use<B>> {
+        request.map(|body| count_messages(body, &self.counters, MethodMetrics::received))
+    }
+
+    /// Ends the call with a refusal or a reply that is at hand; a stream takes the guard along
+    /// until it ends.
+    pub(super) fn finish(
+        mut self,
+        response: Response<ReplyBody>,
+        is_streaming: bool,
+    ) -> Response<ReplyBody> {
+        if let Some(bytes) = response.body().message_bytes() {
+            self.counters.sent(bytes);
+            self.code = Some(Code::Ok);
+            return response;
+        }
+        // Only a refusal has its status in the headers.
+        self.code = code_in(response.headers());
+        if self.code.is_some() {
+            return response;
+        }
+        if is_streaming {
+            return response
+                .map(|body| ReplyBody::Guarded(Box::new(GuardedStream::new(body, self))));
+        }
+        // The call has succeeded, but tonic encodes the message only when it is sent.
+        self.code = Some(Code::Ok);
+        response.map(|body| {
+            let body = count_messages(body, &self.counters, MethodMetrics::sent);
+            ReplyBody::Streamed(tonic::body::Body::new(body))
+        })
     }
 }
 
@@ -57,14 +100,68 @@ impl Drop for CallGuard {
             Some(deadline) if Instant::now() + DEADLINE_SLACK >= deadline => Code::DeadlineExceeded,
             _ => Code::Cancelled,
         });
-        if let Some(counters) = &self.counters {
-            counters.handled(code as usize);
+        if let Some(started) = self.started {
+            self.counters.observe(started.elapsed());
+        }
+        self.counters.handled(code as usize);
+    }
+}
+
+/// The same body, calling `count` with the length of each message that has passed.
+fn count_messages<B: Body<Data = Bytes>>(
+    body: B,
+    counters: &Arc<MethodMetrics>,
+    count: fn(&MethodMetrics, usize),
+) -> impl Body<Data = Bytes, Error = B::Error> + use<B> {
+    let (counters, mut scanner) = (Arc::clone(counters), MessageScanner::default());
+    body.map_frame(move |frame| {
+        if let Some(data) = frame.data_ref() {
+            scanner.scan(data, |bytes| count(&counters, bytes));
+        }
+        frame
+    })
+}
+
+/// Finds the ends of messages in frames that are cut anywhere.
+#[derive(Debug, Default)]
+struct MessageScanner {
+    /// Compression flag and length of the current message, as far as they have passed.
+    prefix: [u8; PREFIX_BYTES],
+    /// Bytes of the current message that have passed, its prefix included.
+    seen_bytes: usize,
+}
+
+impl MessageScanner {
+    /// Calls `found` with the length of each message that ends in `frame`.
+    fn scan(&mut self, mut frame: &[u8], mut found: impl FnMut(usize)) {
+        loop {
+            while let Some(slot) = self.prefix.get_mut(self.seen_bytes) {
+                let Some((byte, rest)) = frame.split_first() else {
+                    return;
+                };
+                (*slot, frame) = (*byte, rest);
+                self.seen_bytes += 1;
+            }
+            let [_flag, length @ ..] = self.prefix;
+            let length = u32::from_be_bytes(length) as usize;
+            let Some(rest) = frame.get(length - (self.seen_bytes - PREFIX_BYTES)..) else {
+                self.seen_bytes += frame.len();
+                return;
+            };
+            found(length);
+            (self.seen_bytes, frame) = (0, rest);
         }
     }
 }
 
+/// Whether a request stream failed on its content. A client that leaves is no failure: the
+/// transport's error is the source of that status. Source: etcd 3.7.
+pub(super) fn is_unreadable(error: &Status) -> bool {
+    error.source().is_none() && error.code() != Code::Cancelled
+}
+
 /// The status in the headers of a refusal, or in trailers.
-pub(super) fn code_in(headers: &HeaderMap) -> Option<Code> {
+fn code_in(headers: &HeaderMap) -> Option<Code> {
     let code = headers.get(Status::GRPC_STATUS)?;
     Some(Code::from_bytes(code.as_bytes()))
 }
@@ -74,13 +171,19 @@ pub(super) fn code_in(headers: &HeaderMap) -> Option<Code> {
 pub(crate) struct GuardedStream {
     body: ReplyBody,
     timer: Option<Pin<Box<Sleep>>>,
+    scanner: MessageScanner,
     guard: CallGuard,
 }
 
 impl GuardedStream {
-    pub(super) fn new(body: ReplyBody, guard: CallGuard) -> Self {
+    fn new(body: ReplyBody, guard: CallGuard) -> Self {
         let timer = guard.deadline.map(|at| Box::pin(sleep_until(at)));
-        Self { body, timer, guard }
+        Self {
+            body,
+            timer,
+            scanner: MessageScanner::default(),
+            guard,
+        }
     }
 
     /// The next frame of the body, or the trailers that report the deadline.
@@ -98,6 +201,12 @@ impl GuardedStream {
         } else {
             ready!(Pin::new(&mut self.body).poll_frame(context))
         };
+        if let Some(Ok(frame)) = &frame
+            && let Some(data) = frame.data_ref()
+        {
+            let counters = &self.guard.counters;
+            self.scanner.scan(data, |bytes| counters.sent(bytes));
+        }
         self.guard.code = match &frame {
             Some(Ok(frame)) => frame.trailers_ref().and_then(code_in),
             Some(Err(status)) => Some(status.code()),
@@ -109,5 +218,22 @@ impl GuardedStream {
     /// The status was sent.
     pub(super) fn is_finished(&self) -> bool {
         self.guard.code.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_found_wherever_the_frames_are_cut() {
+        let bytes = b"\0\0\0\0\x01a\0\0\0\0\0\0\0\0\0\x03\0\0\0\0\xff\0\0\0unfinished";
+        for frame_bytes in 1..=bytes.len() {
+            let (mut scanner, mut lengths) = (MessageScanner::default(), Vec::new());
+            for frame in bytes.chunks(frame_bytes) {
+                scanner.scan(frame, |length| lengths.push(length));
+            }
+            assert_eq!(lengths, [1, 0, 3], "frames of {frame_bytes} bytes");
+        }
     }
 }

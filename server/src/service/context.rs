@@ -116,14 +116,8 @@ impl Context {
         result.map_err(|error| self.not_proposed(&error))
     }
 
-    /// Counts a proposal that failed, and makes its status.
+    /// The status of a proposal that failed.
     pub(super) fn not_proposed(&self, error: &ProposalError) -> Status {
-        if matches!(
-            error,
-            ProposalError::NoLeader | ProposalError::TimedOut { .. }
-        ) {
-            self.metrics.server.proposals_failed_total.inc();
-        }
         status::proposal(error)
     }
 
@@ -140,6 +134,7 @@ impl Context {
         durations: &OutcomeDurations,
     ) -> Result<Outcome, Status> {
         let (started, brief) = (std::time::Instant::now(), Brief::of(&request));
+        let timer = durations.timer(started);
         let answer = self.proposer.propose_as(identity, request).await;
         let (result, times) = match answer {
             Ok((reply, times)) => (reply.map_err(ProposalError::Apply), times),
@@ -148,7 +143,7 @@ impl Context {
         let result = result.map_err(|error| self.not_proposed(&error));
         let unanswered =
             |status: &Status| matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded);
-        durations.observe(!result.as_ref().is_err_and(unanswered), started.elapsed());
+        timer.finish(!result.as_ref().is_err_and(unanswered));
         self.slow.command(&brief, started, result.as_ref(), &times);
         result
     }

@@ -30,12 +30,13 @@ use tokio::{
 
 use super::{
     Reconfigurer,
-    reconfigure_call::{ReconfigureCall, encode_answer},
+    reconfigure_call::{ReconfigureCall, Reconfigured, encode_answer},
+    status,
 };
 use crate::{
     agreement::{Agreement, Quarantine},
     alarm::Alarms,
-    cluster::Cluster,
+    cluster::{Cluster, Reconfiguration},
     lease::{Lessor, RenewError},
     proposal::{Proposer, ReadError, ReadGate},
     telemetry::metrics::Metrics,
@@ -304,9 +305,27 @@ impl LeaderCalls {
                 hash.unwrap_or_default().into()
             }
             LeaderCall::Reconfigure(call) => {
-                encode_answer(turn.ok_or(NOT_PRIMARY)?.reconfigure(call).await?)
+                let is_promotion = matches!(call.change, Reconfiguration::Promote(_));
+                let answer = turn.ok_or(NOT_PRIMARY)?.reconfigure(call).await?;
+                if is_promotion {
+                    self.count_promotion(&answer);
+                }
+                encode_answer(answer)
             }
         })
+    }
+
+    /// The leader counts promotions, a refused one by the text of its error. Source: etcd 3.7.
+    fn count_promotion(&self, answer: &Reconfigured) {
+        let server = &self.metrics.server;
+        match answer {
+            Ok(_) => server.learner_promote_successes.inc(),
+            Err(refusal) => {
+                let status = status::reconfiguration(*refusal);
+                let failures = &server.learner_promote_failures;
+                failures.with_label_values(&[status.message()]).inc();
+            }
+        }
     }
 
     /// TTL 0 tells that the lease does not exist. One that ran out and is not

@@ -4,6 +4,8 @@
 //! [`super::Router`], which enforces these rows. A method without a row cannot be called.
 //! Source: etcd 3.7 for learners and permissions.
 
+use crate::telemetry::metrics::CallType;
+
 /// One RPC.
 #[derive(Debug)]
 pub struct Method {
@@ -79,6 +81,15 @@ const fn tonic(path: &'static str, service: ServiceName, permission: Permission)
 }
 
 impl Method {
+    /// The `grpc_type` of its metrics.
+    pub(super) fn call_type(&self) -> CallType {
+        match self.handler {
+            Handler::Watch | Handler::KeepAlive => CallType::BidiStream,
+            _ if self.is_streaming => CallType::ServerStream,
+            _ => CallType::Unary,
+        }
+    }
+
     const fn streaming(mut self) -> Self {
         self.is_streaming = true;
         self

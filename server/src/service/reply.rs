@@ -13,7 +13,7 @@ use prost::Message;
 use quoin_proto::raw::RangeResponse;
 use tonic::Status;
 
-use super::{accounting::GuardedStream, streaming::Messages};
+use super::{accounting::GuardedStream, streaming::Messages, unary::PREFIX_BYTES};
 
 /// Bytes of pairs encoded at once: several frames, and small beside what a
 /// member holds anyway.
@@ -46,6 +46,17 @@ impl ReplyBody {
             message: None,
             trailers: None,
         }
+    }
+
+    /// The length of the message of a reply that has its one message at hand, before it is sent.
+    pub(super) fn message_bytes(&self) -> Option<usize> {
+        let start: &[u8] = match self {
+            Self::Whole { message, .. } => message.as_ref()?,
+            Self::Pairs(pairs) => &pairs.head,
+            Self::Messages(_) | Self::Streamed(_) | Self::Guarded(_) => return None,
+        };
+        let [_flag, length @ ..] = *start.first_chunk::<PREFIX_BYTES>()?;
+        Some(u32::from_be_bytes(length) as usize)
     }
 }
 

@@ -23,7 +23,7 @@ use quoin_proto::server::{
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
 };
-use tonic::{Code, Status, Streaming, body::Body, codec::Codec};
+use tonic::{Status, Streaming, body::Body, codec::Codec};
 use tonic_prost::ProstCodec;
 use tower_service::Service;
 
@@ -37,7 +37,7 @@ use crate::{
 
 use super::{
     Call, Context,
-    accounting::{CallGuard, GuardedStream, code_in},
+    accounting::{CallGuard, is_unreadable},
     auth::AuthService,
     cluster::ClusterService,
     compression,
@@ -69,7 +69,7 @@ pub(crate) struct Router {
 #[derive(Debug)]
 struct Services {
     /// The method table by path, each row with its counters.
-    routes: HashMap<&'static str, (&'static Method, Option<Arc<MethodMetrics>>)>,
+    routes: HashMap<&'static str, (&'static Method, Arc<MethodMetrics>)>,
     kv: Arc<KvService>,
     watch: WatchService,
     lease: Arc<LeaseService>,
@@ -90,8 +90,8 @@ impl Router {
     /// Services over `context`; their background work runs in `tasks`.
     pub(crate) fn new(config: &ServerConfig, context: Context, hub: &Hub, tasks: &TaskSet) -> Self {
         let route = |method: &'static Method| {
-            let counters = context.metrics.grpc.method(method.path).cloned();
-            (method.path, (method, counters))
+            let counters = context.metrics.grpc.method(method.path, method.call_type());
+            (method.path, (method, Arc::new(counters)))
         };
         let services = Services {
             routes: METHODS.iter().map(route).collect(),
@@ -119,7 +119,7 @@ impl Router {
     /// Answers one request that arrived on `connection`.
     pub(crate) async fn answer<B>(
         self,
-        mut request: Request<B>,
+        request: Request<B>,
         connection: Arc<ConnectionInfo>,
     ) -> Response<ReplyBody>
     where
@@ -138,7 +138,8 @@ impl Router {
         let trusts_certificates = self.services.trusts_certificates;
         let call = Call::new(request.headers(), connection, trusts_certificates);
         let deadline = call.as_ref().ok().and_then(|call| call.deadline);
-        let mut guard = CallGuard::new(counters.clone(), deadline);
+        let guard = CallGuard::new(counters, request.headers(), deadline);
+        let mut request = guard.metered(request);
         let result = match (call, compression::take_gzip(request.headers_mut())) {
             (Ok(call), Ok(is_gzip)) => {
                 let served = std::pin::pin!(match is_gzip {
@@ -149,17 +150,7 @@ impl Router {
             }
             (Err(status), _) | (_, Err(status)) => Err(status),
         };
-        let response = result.unwrap_or_else(unary::refusal);
-        // Only a refusal has its status in the headers.
-        match code_in(response.headers()) {
-            None if method.is_streaming => {
-                response.map(|body| ReplyBody::Guarded(Box::new(GuardedStream::new(body, guard))))
-            }
-            code => {
-                guard.finish(code.unwrap_or(Code::Ok));
-                response
-            }
-        }
+        guard.finish(result.unwrap_or_else(unary::refusal), method.is_streaming)
     }
 
     /// Answers a call made inside the process. It is admitted like any other, and not counted.
@@ -235,13 +226,13 @@ impl Router {
             }
             Handler::Watch => {
                 services.admit(method, &mut call).await?;
-                let requests = services.receive_stream(request);
+                let requests = services.receive_stream(request, "watch");
                 Ok(streaming::reply(services.watch.open(call, requests)))
             }
             Handler::KeepAlive => {
                 services.admit(method, &mut call).await?;
                 let requires_leader = call.requires_leader;
-                let requests = services.receive_stream(request);
+                let requests = services.receive_stream(request, "lease-keepalive");
                 let replies = services.lease.keep_alive(call, requests);
                 Ok(match requires_leader {
                     true => streaming::reply(services.watch.leader_loss.ending(replies)),
@@ -342,10 +333,11 @@ impl Services {
         Ok(message)
     }
 
-    /// The messages of a call as they come.
+    /// The messages of a call as they come. `api` labels its failures.
     fn receive_stream<B, M>(
         &self,
         request: Request<B>,
+        api: &'static str,
     ) -> impl Stream<Item = Result<M, Status>> + Send + Unpin + use<B, M>
     where
         B: HttpBody + Send + 'static,
@@ -356,7 +348,14 @@ impl Services {
         let decoder = ProstCodec::<M, M>::default().decoder();
         let limit = self.message_bytes_max;
         let requests = Streaming::new_request(decoder, body, None, Some(limit));
-        requests.map_err(encoding_error)
+        let metrics = Arc::clone(&self.context.metrics);
+        requests.map_err(move |error| {
+            if is_unreadable(&error) {
+                let failures = &metrics.network.server_stream_failures_total;
+                failures.with_label_values(&["receive", api]).inc();
+            }
+            encoding_error(error)
+        })
     }
 }
 

@@ -219,6 +219,7 @@ impl Proposer {
         let started = std::time::Instant::now();
         let deadline = Instant::now() + self.limits.timeout;
         let place = self.queue.try_reserve().map_err(refused)?;
+        let undecided = self.registry.begin_request();
         self.led(deadline).await?;
         let (waiter, reply) = oneshot::channel();
         place.send(Pending {
@@ -229,6 +230,7 @@ impl Proposer {
         });
         match tokio::time::timeout_at(deadline, reply).await {
             Ok(Ok(answer)) => {
+                undecided.decided();
                 if let (true, Some(times)) = (answer.is_last, &answer.times) {
                     let stages = self.registry.stages();
                     stages.reply.observe(times.applied.elapsed());

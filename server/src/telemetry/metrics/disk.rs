@@ -6,7 +6,7 @@ use prometheus::{Error, Histogram, IntGauge};
 use super::registrar::{Registrar, disk_buckets, doubling};
 
 /// Metrics named `etcd_disk_*` and `etcd_snap_*`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct DiskMetrics {
     /// Checkpoints of the backend.
     pub backend_commit_duration_seconds: Histogram,
@@ -55,7 +55,7 @@ impl DiskMetrics {
             )?,
             snap_fsync_duration_seconds: make.histogram(
                 "etcd_snap_fsync_duration_seconds",
-                "Time to sync a snapshot's marker.",
+                "Time to make a received snapshot the current state on disk.",
                 disk_buckets(),
             )?,
         })

@@ -1,100 +1,151 @@
 //! Calls by gRPC method, every method and code present from the start.
 //!
-//! Handles of a method are resolved once and kept by whoever counts: a call
+//! The router asks once for the handles of each row of its method table: a call
 //! then costs plain atomic additions, no label lookup.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use prometheus::{Error, Histogram, IntCounter};
+use prometheus::{Error, Histogram, HistogramVec, IntCounter, IntCounterVec};
 
+use super::api_versions::ApiVersions;
 use super::registrar::Registrar;
 
-/// Metrics named `grpc_server_*`.
+/// Metrics named `grpc_server_*`, and etcd's own about gRPC calls.
 #[derive(Debug)]
 pub struct GrpcMetrics {
-    methods: HashMap<String, Arc<MethodMetrics>>,
+    started: IntCounterVec,
+    handled: IntCounterVec,
+    received: IntCounterVec,
+    sent: IntCounterVec,
+    /// Only with `--metrics=extensive`.
+    handling: Option<HistogramVec>,
+    received_bytes: IntCounter,
+    sent_bytes: IntCounter,
+    unary_versions: Arc<ApiVersions>,
+    stream_versions: Arc<ApiVersions>,
+}
+
+/// Which sides of a call send a stream of messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallType {
+    /// Neither.
+    Unary,
+    /// The server.
+    ServerStream,
+    /// Both.
+    BidiStream,
 }
 
 /// The counters of one method.
 #[derive(Clone, Debug)]
 pub struct MethodMetrics {
-    /// Calls begun.
-    pub started_total: IntCounter,
-    /// Messages from clients.
-    pub msg_received_total: IntCounter,
-    /// Messages to clients.
-    pub msg_sent_total: IntCounter,
-    unary: bool,
+    started: IntCounter,
+    /// By status code.
     handled: Vec<IntCounter>,
+    received: IntCounter,
+    sent: IntCounter,
     handling: Option<Histogram>,
+    /// Shared by all methods, as are the two that follow.
+    received_bytes: IntCounter,
+    sent_bytes: IntCounter,
+    versions: Arc<ApiVersions>,
 }
 
 impl GrpcMetrics {
     pub(super) fn register(make: &Registrar<'_>, extensive: bool) -> Result<Self, Error> {
         let labels = ["grpc_type", "grpc_service", "grpc_method"];
         let with_code = ["grpc_type", "grpc_service", "grpc_method", "grpc_code"];
-        let started = make.counter_vec("grpc_server_started_total", "Calls begun.", &labels)?;
-        let handled = make.counter_vec("grpc_server_handled_total", "Calls ended.", &with_code)?;
-        let received = make.counter_vec(
-            "grpc_server_msg_received_total",
-            "Messages received.",
-            &labels,
-        )?;
-        let sent = make.counter_vec("grpc_server_msg_sent_total", "Messages sent.", &labels)?;
-        let handling = match extensive {
-            true => Some(make.histogram_vec(
+        let handling = extensive.then(|| {
+            make.histogram_vec(
                 "grpc_server_handling_seconds",
                 "Time to answer a call.",
                 prometheus::DEFAULT_BUCKETS.to_vec(),
                 &labels,
-            )?),
-            false => None,
-        };
-        let mut methods = HashMap::new();
-        for (service, names) in SERVICES {
-            for name in *names {
-                let kind = kind_of(service, name);
-                let values = [kind, service, name];
-                let of_code = |code: &&str| handled.with_label_values(&[kind, service, name, code]);
-                let metrics = MethodMetrics {
-                    started_total: started.with_label_values(&values),
-                    msg_received_total: received.with_label_values(&values),
-                    msg_sent_total: sent.with_label_values(&values),
-                    unary: kind == "unary",
-                    handled: CODES.iter().map(of_code).collect(),
-                    handling: handling.as_ref().map(|vec| vec.with_label_values(&values)),
-                };
-                methods.insert(format!("/{service}/{name}"), Arc::new(metrics));
-            }
-        }
-        Ok(Self { methods })
+            )
+        });
+        let requests = make.counter_vec(
+            "etcd_server_client_requests_total",
+            "Requests by the API version their client names.",
+            &["type", "client_api_version"],
+        )?;
+        Ok(Self {
+            started: make.counter_vec("grpc_server_started_total", "Calls begun.", &labels)?,
+            handled: make.counter_vec("grpc_server_handled_total", "Calls ended.", &with_code)?,
+            received: make.counter_vec(
+                "grpc_server_msg_received_total",
+                "Messages received.",
+                &labels,
+            )?,
+            sent: make.counter_vec("grpc_server_msg_sent_total", "Messages sent.", &labels)?,
+            handling: handling.transpose()?,
+            received_bytes: make.counter(
+                "etcd_network_client_grpc_received_bytes_total",
+                "Message bytes from clients, before decompression.",
+            )?,
+            sent_bytes: make.counter(
+                "etcd_network_client_grpc_sent_bytes_total",
+                "Message bytes to clients, after compression.",
+            )?,
+            unary_versions: Arc::new(ApiVersions::new(&requests, "unary")),
+            stream_versions: Arc::new(ApiVersions::new(&requests, "stream")),
+        })
     }
 
-    /// The counters of a method by its full path (`/package.Service/Method`).
-    pub fn method(&self, path: &str) -> Option<&Arc<MethodMetrics>> {
-        self.methods.get(path)
+    /// Creates the series of the method at `path` (`/package.Service/Method`), all zero.
+    pub fn method(&self, path: &str, call_type: CallType) -> MethodMetrics {
+        let path = path.trim_start_matches('/');
+        let (service, name) = path.split_once('/').unwrap_or((path, ""));
+        let (kind, versions) = match call_type {
+            CallType::Unary => ("unary", &self.unary_versions),
+            CallType::ServerStream => ("server_stream", &self.stream_versions),
+            CallType::BidiStream => ("bidi_stream", &self.stream_versions),
+        };
+        let labels = [kind, service, name];
+        let of_code = |code: &&str| self.handled.with_label_values(&[kind, service, name, code]);
+        let handling = self.handling.as_ref();
+        MethodMetrics {
+            started: self.started.with_label_values(&labels),
+            handled: CODES.iter().map(of_code).collect(),
+            received: self.received.with_label_values(&labels),
+            sent: self.sent.with_label_values(&labels),
+            handling: handling.map(|family| family.with_label_values(&labels)),
+            received_bytes: self.received_bytes.clone(),
+            sent_bytes: self.sent_bytes.clone(),
+            versions: Arc::clone(versions),
+        }
     }
 }
 
 impl MethodMetrics {
-    /// Counts a call that begins.
-    pub fn started(&self) {
-        self.started_total.inc();
-        if self.unary {
-            self.msg_received_total.inc();
-        }
+    /// Counts a call that begins, by its `client-api-version` header.
+    pub fn started(&self, api_version: Option<&[u8]>) {
+        self.started.inc();
+        self.versions.count(api_version);
+    }
+
+    /// Counts a message from the client; `bytes` is its length without the prefix.
+    pub fn received(&self, bytes: usize) {
+        self.received.inc();
+        self.received_bytes.inc_by(bytes as u64);
+    }
+
+    /// Counts a message to the client, likewise.
+    pub fn sent(&self, bytes: usize) {
+        self.sent.inc();
+        self.sent_bytes.inc_by(bytes as u64);
     }
 
     /// Counts a call that ended with this status code.
     pub fn handled(&self, code: usize) {
-        if self.unary && code == 0 {
-            self.msg_sent_total.inc();
-        }
         if let Some(counter) = self.handled.get(code) {
             counter.inc();
         }
+    }
+
+    /// Whether handling time is exported; a call reads the clock for it only then.
+    pub fn is_timed(&self) -> bool {
+        self.handling.is_some()
     }
 
     /// Records how long a call took, if that is exported.
@@ -102,17 +153,6 @@ impl MethodMetrics {
         if let Some(histogram) = &self.handling {
             histogram.observe(took.as_secs_f64());
         }
-    }
-}
-
-fn kind_of(service: &str, method: &str) -> &'static str {
-    match (service, method) {
-        ("etcdserverpb.Watch", "Watch") | ("etcdserverpb.Lease", "LeaseKeepAlive") => "bidi_stream",
-        ("etcdserverpb.KV", "RangeStream")
-        | ("etcdserverpb.Maintenance", "Snapshot")
-        | ("grpc.health.v1.Health", "Watch")
-        | ("v3electionpb.Election", "Observe") => "server_stream",
-        _ => "unary",
     }
 }
 
@@ -138,81 +178,4 @@ const CODES: [&str; 17] = [
     "Unavailable",
     "DataLoss",
     "Unauthenticated",
-];
-
-/// All methods by service.
-const SERVICES: &[(&str, &[&str])] = &[
-    (
-        "etcdserverpb.KV",
-        &[
-            "Range",
-            "RangeStream",
-            "Put",
-            "DeleteRange",
-            "Txn",
-            "Compact",
-        ],
-    ),
-    ("etcdserverpb.Watch", &["Watch"]),
-    (
-        "etcdserverpb.Lease",
-        &[
-            "LeaseGrant",
-            "LeaseRevoke",
-            "LeaseKeepAlive",
-            "LeaseTimeToLive",
-            "LeaseLeases",
-        ],
-    ),
-    (
-        "etcdserverpb.Cluster",
-        &[
-            "MemberAdd",
-            "MemberRemove",
-            "MemberUpdate",
-            "MemberList",
-            "MemberPromote",
-        ],
-    ),
-    (
-        "etcdserverpb.Maintenance",
-        &[
-            "Alarm",
-            "Status",
-            "Defragment",
-            "Hash",
-            "HashKV",
-            "Snapshot",
-            "MoveLeader",
-            "Downgrade",
-        ],
-    ),
-    (
-        "etcdserverpb.Auth",
-        &[
-            "AuthEnable",
-            "AuthDisable",
-            "AuthStatus",
-            "Authenticate",
-            "UserAdd",
-            "UserGet",
-            "UserList",
-            "UserDelete",
-            "UserChangePassword",
-            "UserGrantRole",
-            "UserRevokeRole",
-            "RoleAdd",
-            "RoleGet",
-            "RoleList",
-            "RoleDelete",
-            "RoleGrantPermission",
-            "RoleRevokePermission",
-        ],
-    ),
-    ("grpc.health.v1.Health", &["Check", "List", "Watch"]),
-    ("v3lockpb.Lock", &["Lock", "Unlock"]),
-    (
-        "v3electionpb.Election",
-        &["Campaign", "Leader", "Observe", "Proclaim", "Resign"],
-    ),
 ];

@@ -7,6 +7,7 @@
 //! of etcd 3.7, because dashboards and alerts are written against them. Go's
 //! runtime metrics do not exist here and are not imitated.
 
+mod api_versions;
 mod digest;
 mod disk;
 mod grpc;
@@ -23,10 +24,10 @@ use prometheus::{Registry, TextEncoder};
 
 pub use self::digest::DigestMetrics;
 pub use self::disk::DiskMetrics;
-pub use self::grpc::{GRPC_CODES_COUNT, GrpcMetrics, MethodMetrics};
+pub use self::grpc::{CallType, GRPC_CODES_COUNT, GrpcMetrics, MethodMetrics};
 pub use self::mvcc::{LeaseMetrics, MvccMetrics};
 pub use self::network::NetworkMetrics;
-pub use self::outcome::{ApplyDurations, OutcomeDurations, RequestDurations};
+pub use self::outcome::{ApplyDurations, OutcomeDurations, OutcomeTimer, RequestDurations};
 pub use self::server::ServerMetrics;
 pub use self::source::{HistogramReading, SourceKind};
 
@@ -39,13 +40,14 @@ type ScrapeHook = Box<dyn Fn(&Metrics) + Send + Sync>;
 /// Every metric of the process.
 pub struct Metrics {
     registry: Registry,
+    declared_names: Vec<String>,
     hooks: Mutex<Vec<ScrapeHook>>,
     sources: Mutex<Vec<Source>>,
     /// The member as a server: leadership, proposals, requests.
     pub server: ServerMetrics,
     /// Disk work.
     pub disk: DiskMetrics,
-    /// Bytes to and from clients and peers.
+    /// Traffic with peers.
     pub network: NetworkMetrics,
     /// The store and its watchers.
     pub mvcc: MvccMetrics,
@@ -76,6 +78,7 @@ impl Metrics {
             digest: DigestMetrics::register(&registrar)?,
             hooks: Mutex::default(),
             sources: Mutex::default(),
+            declared_names: registrar.into_names(),
             registry,
         })
     }
@@ -83,6 +86,12 @@ impl Metrics {
     /// The registry, for collectors of other shapes.
     pub fn registry(&self) -> &Registry {
         &self.registry
+    }
+
+    /// The families that have handles here. One with labels is missing from a scrape until
+    /// its first series exists.
+    pub fn declared_names(&self) -> &[String] {
+        &self.declared_names
     }
 
     /// Calls `hook` before every scrape, to set gauges. It must not block.
@@ -143,7 +152,7 @@ impl std::fmt::Debug for Metrics {
 
 #[cfg(test)]
 mod tests {
-    use super::{HistogramReading, Metrics, SourceKind};
+    use super::{CallType, HistogramReading, Metrics, SourceKind};
 
     #[test]
     fn numbers_reach_the_text_by_all_three_ways() {
@@ -181,6 +190,8 @@ mod tests {
         metrics.add_histogram_source("quoin_y", "Y.", &[("stage", "a")], reading);
         metrics.server.set_identity(0x8e9e, "3.7.1");
         metrics.server.set_cluster_version("3.7");
+        let watch = "/etcdserverpb.Watch/Watch";
+        assert!(!metrics.grpc.method(watch, CallType::BidiStream).is_timed());
         let text = metrics.render().unwrap();
         for line in [
             "etcd_mvcc_put_total 2",
@@ -209,11 +220,10 @@ mod tests {
     #[test]
     fn extensive_metrics_add_latency_per_method() {
         let metrics = Metrics::new(true).unwrap();
-        let put = metrics.grpc.method("/etcdserverpb.KV/Put").unwrap();
+        let put = metrics.grpc.method("/etcdserverpb.KV/Put", CallType::Unary);
         put.observe(std::time::Duration::from_millis(2));
         put.handled(0);
         let text = metrics.render().unwrap();
         assert!(text.contains("grpc_server_handling_seconds_count{grpc_method=\"Put\""));
-        assert!(metrics.grpc.method("/etcdserverpb.KV/Nope").is_none());
     }
 }

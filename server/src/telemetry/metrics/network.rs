@@ -1,16 +1,12 @@
-//! Bytes and failures between this member, its clients and its peers.
+//! Bytes and failures between this member and its peers, and broken streams of clients.
 
-use prometheus::{Error, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec};
+use prometheus::{Error, HistogramVec, IntCounterVec, IntGaugeVec};
 
 use super::registrar::{Registrar, doubling};
 
 /// Metrics named `etcd_network_*`; ids in labels are hexadecimal.
 #[derive(Debug)]
 pub struct NetworkMetrics {
-    /// Message bytes from clients.
-    pub client_received_bytes_total: IntCounter,
-    /// Message bytes to clients.
-    pub client_sent_bytes_total: IntCounter,
     /// Streams broken by `Type` and `API`.
     pub server_stream_failures_total: IntCounterVec,
     /// Peers with a live connection by `Local` and `Remote`.
@@ -25,6 +21,8 @@ pub struct NetworkMetrics {
     pub peer_received_bytes_total: IntCounterVec,
     /// Sends that failed by `To`.
     pub peer_sent_failures_total: IntCounterVec,
+    /// Connections from peers that broke by `From`.
+    pub peer_received_failures_total: IntCounterVec,
     /// Round trips by `To`.
     pub peer_round_trip_time_seconds: HistogramVec,
     /// Snapshots sent by `To`.
@@ -41,17 +39,9 @@ impl NetworkMetrics {
     pub(super) fn register(make: &Registrar<'_>) -> Result<Self, Error> {
         let pair = ["Local", "Remote"];
         Ok(Self {
-            client_received_bytes_total: make.counter(
-                "etcd_network_client_grpc_received_bytes_total",
-                "Message bytes from clients.",
-            )?,
-            client_sent_bytes_total: make.counter(
-                "etcd_network_client_grpc_sent_bytes_total",
-                "Message bytes to clients.",
-            )?,
             server_stream_failures_total: make.counter_vec(
                 "etcd_network_server_stream_failures_total",
-                "Streams broken.",
+                "Watch and keep-alive streams that ended on an unreadable message.",
                 &["Type", "API"],
             )?,
             active_peers: make.gauge_vec(
@@ -79,6 +69,11 @@ impl NetworkMetrics {
                 "etcd_network_peer_sent_failures_total",
                 "Sends to peers that failed.",
                 &["To"],
+            )?,
+            peer_received_failures_total: make.counter_vec(
+                "etcd_network_peer_received_failures_total",
+                "Connections from peers that broke.",
+                &["From"],
             )?,
             peer_round_trip_time_seconds: make.histogram_vec(
                 "etcd_network_peer_round_trip_time_seconds",

@@ -5,7 +5,7 @@
 //! use and kept; a series exists only from then on, as in etcd.
 
 use std::sync::OnceLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use prometheus::{Histogram, HistogramVec};
 
@@ -29,6 +29,15 @@ impl OutcomeDurations {
         }
     }
 
+    /// Times a request from `started` on.
+    pub fn timer(&self, started: Instant) -> OutcomeTimer<'_> {
+        OutcomeTimer {
+            durations: self,
+            started,
+            success: false,
+        }
+    }
+
     /// Records one that took `took`.
     pub fn observe(&self, success: bool, took: Duration) {
         let (slot, last) = match success {
@@ -41,6 +50,28 @@ impl OutcomeDurations {
             self.vec.with_label_values(&values)
         };
         slot.get_or_init(resolve).observe(took.as_secs_f64());
+    }
+}
+
+/// Records a duration when it is dropped: as a failure, unless [`Self::finish`] says otherwise.
+/// A request is dropped unfinished at its deadline and when its client leaves.
+#[derive(Debug)]
+pub struct OutcomeTimer<'a> {
+    durations: &'a OutcomeDurations,
+    started: Instant,
+    success: bool,
+}
+
+impl OutcomeTimer<'_> {
+    /// Ends the request with this outcome.
+    pub fn finish(mut self, success: bool) {
+        self.success = success;
+    }
+}
+
+impl Drop for OutcomeTimer<'_> {
+    fn drop(&mut self) {
+        self.durations.observe(self.success, self.started.elapsed());
     }
 }
 

@@ -1,5 +1,7 @@
 //! Making and registering metrics in one step, and the bucket ladders.
 
+use std::cell::RefCell;
+
 use prometheus::core::Collector;
 use prometheus::{
     Error, Gauge, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge,
@@ -10,11 +12,18 @@ use prometheus::{
 #[derive(Debug)]
 pub(super) struct Registrar<'a> {
     registry: &'a Registry,
+    names: RefCell<Vec<String>>,
 }
 
 impl<'a> Registrar<'a> {
     pub(super) fn new(registry: &'a Registry) -> Self {
-        Self { registry }
+        let names = RefCell::default();
+        Self { registry, names }
+    }
+
+    /// The names of all that was made.
+    pub(super) fn into_names(self) -> Vec<String> {
+        self.names.into_inner()
     }
 
     pub(super) fn counter(&self, name: &str, help: &str) -> Result<IntCounter, Error> {
@@ -73,6 +82,11 @@ impl<'a> Registrar<'a> {
 
     fn register<C: Collector + Clone + 'static>(&self, collector: C) -> Result<C, Error> {
         self.registry.register(Box::new(collector.clone()))?;
+        let names = collector
+            .desc()
+            .into_iter()
+            .map(|desc| desc.fq_name.clone());
+        self.names.borrow_mut().extend(names);
         Ok(collector)
     }
 }

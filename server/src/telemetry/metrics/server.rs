@@ -41,8 +41,6 @@ pub struct ServerMetrics {
     pub range_duration: OutcomeDurations,
     /// Duration of requests by `type` and `success`.
     pub request_durations: RequestDurations,
-    /// Requests by `type` and `client_api_version`.
-    pub client_requests_total: IntCounterVec,
     /// `/health` answers that were good.
     pub health_success_total: IntCounter,
     /// `/health` answers that were bad.
@@ -135,11 +133,6 @@ impl ServerMetrics {
                 disk_buckets(),
                 &["type", "success"],
             )?),
-            client_requests_total: make.counter_vec(
-                "etcd_server_client_requests_total",
-                "Requests by the API version their client names.",
-                &["type", "client_api_version"],
-            )?,
             health_success_total: make
                 .counter("etcd_server_health_success", "Good answers of /health.")?,
             health_failures_total: make
