@@ -1,6 +1,6 @@
 //! Runs clients of other languages, and etcdctl, against a cluster of three, and
 //! carries a store from etcd to Quoin and back. Runs kubeadm's control plane, Patroni and
-//! etcd's gRPC proxy on top of the server.
+//! etcd's gRPC proxy on top of the server, and lets Prometheus evaluate its alerts.
 //!
 //! Prints a table and exits non-zero where something failed. Needs the tools
 //! of the languages and their registries; see docs/TESTING.md.
@@ -16,7 +16,9 @@ use clap::{Parser, ValueEnum};
 use quoin_tests::{
     Error, Result,
     cluster::{Cluster, Options},
-    interop::{care, ctl, etcd_files, grpc_proxy, kubeadm, languages::Language, patroni},
+    interop::{
+        care, ctl, etcd_files, grpc_proxy, kubeadm, languages::Language, patroni, prometheus,
+    },
 };
 
 /// Runs clients of other languages against a cluster of three.
@@ -47,7 +49,12 @@ const NEED_REFERENCE: [&str; 5] = ["etcdctl", "care", "etcd-files", "grpc-proxy"
 
 fn case_names() -> Vec<&'static str> {
     let languages = Language::ALL.map(Language::name);
-    [&languages[..], &NEED_REFERENCE, &["patroni", "kubeadm"]].concat()
+    [
+        &languages[..],
+        &NEED_REFERENCE,
+        &["patroni", "kubeadm", "prometheus"],
+    ]
+    .concat()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -170,6 +177,9 @@ async fn main() -> Result<ExitCode> {
     }
     if wanted("kubeadm") {
         rows.push(Row::of("kubeadm", kubeadm::run(target.binary.clone(), &tell)).await);
+    }
+    if wanted("prometheus") {
+        rows.push(Row::of("prometheus", prometheus::run(target.clone(), &tell)).await);
     }
     for (name, secured_by) in [("patroni", None), ("patroni-tls", Some(etcdctl.as_path()))] {
         if wanted(name) {

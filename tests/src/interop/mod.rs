@@ -5,7 +5,8 @@
 //! from `tests/interop/`. `etcdctl` is compared line by line with what it
 //! prints against the reference server, reading and writing (`ctl`) and taking care
 //! of the cluster (`care`). `etcd_files` carries a store from the reference server to
-//! Quoin and back. `kubeadm`, `patroni` and `grpc_proxy` run whole programs on top of it.
+//! Quoin and back. `kubeadm`, `patroni` and `grpc_proxy` run whole programs on top of it, and
+//! `prometheus` evaluates alerts on its metrics.
 
 pub mod care;
 pub mod ctl;
@@ -16,3 +17,4 @@ pub mod languages;
 pub mod normalise;
 pub mod patroni;
 pub mod programs;
+pub mod prometheus;

@@ -1,0 +1,162 @@
+# Prometheus alerting rules for Quoin; name this file under `rule_files`.
+#
+# They expect one scrape job per cluster, with "etcd" in its name. The group `etcd` has the alert
+# names, metrics and thresholds of etcd's monitoring mixin (contrib/mixin), so it also fits an etcd.
+groups:
+  - name: etcd
+    rules:
+      # The second half finds a member that Prometheus reaches but its peers do not.
+      - alert: etcdMembersDown
+        expr: >
+          max without (endpoint) (
+            sum without (instance) (up{job=~".*etcd.*"} == bool 0) > 0
+            or count without (To) (
+              sum without (instance) (rate(etcd_network_peer_sent_failures_total{job=~".*etcd.*"}[2m])) > 0.01
+            )
+          ) > 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $value }} member(s) cannot be reached."
+
+      - alert: etcdInsufficientMembers
+        expr: >
+          sum without (instance) (up{job=~".*etcd.*"} == bool 1)
+          < (count without (instance) (up{job=~".*etcd.*"}) + 1) / 2
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: only {{ $value }} member(s) answer, which is no quorum."
+
+      - alert: etcdNoLeader
+        expr: etcd_server_has_leader{job=~".*etcd.*"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader, so it cannot write."
+
+      - alert: etcdHighNumberOfLeaderChanges
+        expr: >
+          increase((
+            max without (instance) (etcd_server_leader_changes_seen_total{job=~".*etcd.*"})
+            or 0 * absent(etcd_server_leader_changes_seen_total{job=~".*etcd.*"})
+          )[15m:1m]) >= 4
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} keeps electing leaders. Check disks, network and CPU."
+
+      - alert: etcdHighNumberOfFailedGRPCRequests
+        expr: >
+          100 * sum without (grpc_type, grpc_code) (rate(grpc_server_handled_total{job=~".*etcd.*",
+            grpc_code=~"Unknown|FailedPrecondition|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"}[5m]))
+          / sum without (grpc_type, grpc_code) (rate(grpc_server_handled_total{job=~".*etcd.*"}[5m])) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} fails over 1% of its {{ $labels.grpc_method }} calls."
+
+      - alert: etcdHighNumberOfFailedGRPCRequests
+        expr: >
+          100 * sum without (grpc_type, grpc_code) (rate(grpc_server_handled_total{job=~".*etcd.*",
+            grpc_code=~"Unknown|FailedPrecondition|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"}[5m]))
+          / sum without (grpc_type, grpc_code) (rate(grpc_server_handled_total{job=~".*etcd.*"}[5m])) > 5
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} fails over 5% of its {{ $labels.grpc_method }} calls."
+
+      # Members export this histogram only with --metrics=extensive.
+      - alert: etcdGRPCRequestsSlow
+        expr: >
+          histogram_quantile(0.99, sum without (grpc_type) (rate(
+            grpc_server_handling_seconds_bucket{job=~".*etcd.*", grpc_type="unary", grpc_method!="Defragment"}[5m]
+          ))) > 0.15
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: one {{ $labels.grpc_method }} in 100 takes {{ $value | humanizeDuration }}."
+
+      - alert: etcdMemberCommunicationSlow
+        expr: histogram_quantile(0.99, rate(etcd_network_peer_round_trip_time_seconds_bucket{job=~".*etcd.*"}[5m])) > 0.15
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: round trips to {{ $labels.To }} take up to {{ $value | humanizeDuration }}."
+
+      - alert: etcdHighNumberOfFailedProposals
+        expr: rate(etcd_server_proposals_failed_total{job=~".*etcd.*"}[15m]) > 5
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: {{ $value | humanize }} writes a second end without an outcome."
+
+      - alert: etcdHighFsyncDurations
+        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".*etcd.*"}[5m])) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: one sync of the log in 100 takes over half a second."
+
+      - alert: etcdHighFsyncDurations
+        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".*etcd.*"}[5m])) > 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: one sync of the log in 100 takes over a second."
+
+      - alert: etcdHighCommitDurations
+        expr: histogram_quantile(0.99, rate(etcd_disk_backend_commit_duration_seconds_bucket{job=~".*etcd.*"}[5m])) > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: commits of the backend take up to {{ $value | humanizeDuration }}."
+
+      - alert: etcdDatabaseQuotaLowSpace
+        expr: >
+          100 * last_over_time(etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"}[5m])
+          / last_over_time(etcd_server_quota_backend_bytes{job=~".*etcd.*"}[5m]) > 95
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is about to refuse writes. Compact, or raise --quota-backend-bytes."
+
+      # Drop this rule if the quota is disabled: the metric is -1 then.
+      - alert: etcdExcessiveDatabaseGrowth
+        expr: >
+          predict_linear(etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"}[4h], 4 * 3600)
+          > etcd_server_quota_backend_bytes{job=~".*etcd.*"}
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} will reach its quota within four hours at this rate."
+
+      - alert: etcdDatabaseHighFragmentationRatio
+        expr: >
+          last_over_time(etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*etcd.*"}[5m])
+          / last_over_time(etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"}[5m]) < 0.5
+          and etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*etcd.*"} > 100 * 1024 * 1024
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses less than half of its files. Run `quoinctl defrag`."
+
+  - name: quoin
+    rules:
+      - alert: quoinMemberQuarantined
+        expr: quoin_state_digest_quarantined == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a wrong state and serves nothing. Run `quoinctl member repair`."
+
+      - alert: quoinDiskStalls
+        expr: increase(quoin_raft_disk_stalls_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a write of the log took longer than the election timeout."
+
+      - alert: quoinCertificateExpiresSoon
+        expr: quoin_tls_certificate_expiry_days < 30
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a {{ $labels.side }} certificate expires in {{ $value | humanize }} days."
