@@ -44,8 +44,9 @@ pub enum StartError {
     /// The log was removed under a state that it had brought about: the votes
     /// given and the entries acknowledged in it are gone.
     #[error(
-        "{path} is empty, but the backend beside it holds a state; put the log back, or remove \
-         the whole data directory"
+        "{path} is empty, but the backend beside it holds a state; put the log back, or move \
+         the data directory aside and add the member anew. Keep it: `quoinctl export` and \
+         `quoinctl recover` can still read its state"
     )]
     LogMissing {
         /// The directory of the log.
@@ -54,7 +55,7 @@ pub enum StartError {
     /// The directory was being made from a state, and that has not come to its end.
     #[error(
         "{path} says that quoinctl has not finished making this member; run the same command \
-         again, or empty the directory that it is in"
+         again, or move the directory that it is in aside"
     )]
     Unfinished {
         /// What tells it.
