@@ -136,6 +136,9 @@ impl<S: StateMachine> PeerSession<S> {
                     Ok(reply) => reply,
                     Err(reason) => {
                         core.metrics().snapshots_receive_failed.add(1);
+                        core.metrics()
+                            .with_peer(peer, |peer| peer.snapshots_receive_failed.add(1));
+                        let peer = format!("{peer:x}");
                         tracing::warn!(peer, reason, "gave up receiving a snapshot");
                         SnapshotReply::Rejected(reason)
                     }
@@ -341,6 +344,8 @@ async fn receive<S: StateMachine>(
         let blocking = core.config.blocking.clone();
         let receiver = Receiver::new(vote, meta, place.sink, blocking);
         repair::receive(receiver, place.arrived, stream, frames, outbox).await?;
+        core.metrics()
+            .with_peer(peer, |peer| peer.snapshots_received.add(1));
         return own_vote(core).await.map(SnapshotReply::Done);
     }
     let mut attempt = core.stages.attempt().await;
@@ -382,6 +387,8 @@ async fn receive<S: StateMachine>(
             Kind::SnapshotEnd => {
                 let (vote, meta, sink) = receiver.finish(frame.payload)?;
                 let vote = install::install(core, vote, meta, sink).await?;
+                core.metrics()
+                    .with_peer(peer, |peer| peer.snapshots_received.add(1));
                 return Ok(SnapshotReply::Done(vote));
             }
             other => return Err(format!("unexpected {other:?}")),

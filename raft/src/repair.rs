@@ -237,10 +237,14 @@ async fn send<S: StateMachine>(core: &Core<S>, peer: u64, at_least: u64) -> Resu
     match core.transfers.send(peer, &link, vote, pinned).await {
         Ok(_vote) => {
             core.metrics().snapshots_sent.add(1);
+            core.metrics()
+                .with_peer(peer, |peer| peer.snapshots_sent.add(1));
             Ok(())
         }
         Err(error) => {
             core.metrics().snapshots_send_failed.add(1);
+            core.metrics()
+                .with_peer(peer, |peer| peer.snapshots_send_failed.add(1));
             Err(error.to_string())
         }
     }

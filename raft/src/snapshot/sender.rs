@@ -136,6 +136,7 @@ impl Transfer<'_> {
     async fn answer(&mut self, deadline: std::time::Duration) -> Result<SnapshotReply, SendError> {
         let next = TypeConfig::timeout(deadline, self.answers.recv()).await;
         let frame = next
+            .inspect_err(|_| self.stream.expire())
             .map_err(|_| SendError::Silent(deadline))?
             .ok_or_else(|| LinkError::Lost("the link closed the stream".into()))??;
         match frame.kind {

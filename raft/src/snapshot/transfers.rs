@@ -83,11 +83,8 @@ impl Transfers {
             return Err(SendError::Failed("no cursor".into()));
         };
         let (began, before) = (TypeConfig::now(), cursor.bytes());
-        tracing::info!(
-            peer = target,
-            snapshot = cursor.pinned.id,
-            "sending a snapshot"
-        );
+        let (peer, snapshot) = (format!("{target:x}"), format!("{:x}", cursor.pinned.id));
+        tracing::info!(summed = true, peer, snapshot, "sending a snapshot");
         let on_written = |cursor: &Cursor| {
             self.retention
                 .note_progress(target, &cursor.pinned, cursor.bytes());
@@ -96,11 +93,11 @@ impl Transfers {
         let bytes = cursor.bytes().saturating_sub(before);
         match &sent {
             Ok(_) => {
-                tracing::info!(peer = target, bytes, took = ?began.elapsed(), "sent a snapshot")
+                tracing::info!(peer, bytes, took = ?began.elapsed(), "sent a snapshot")
             }
             Err(error) => {
                 let can_resume = error.can_resume();
-                tracing::warn!(peer = target, bytes, can_resume, %error, "cannot send a snapshot");
+                tracing::warn!(peer, bytes, can_resume, %error, "cannot send a snapshot");
             }
         }
         if sent
@@ -117,7 +114,8 @@ impl Transfers {
             return Ok(slot);
         }
         let _waiting = Gauge::raise(&self.metrics.snapshots_waiting);
-        tracing::info!(peer = target, "a snapshot waits until others are sent");
+        let peer = format!("{target:x}");
+        tracing::info!(peer, "a snapshot waits until others are sent");
         let slot = self.slots.acquire().await;
         slot.map_err(|error| SendError::Failed(error.to_string()))
     }

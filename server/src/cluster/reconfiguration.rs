@@ -8,7 +8,7 @@
 //! count as active; here it must have answered within the election timeout. And a
 //! learner must be active to be promoted.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt};
 
 /// A member as far as these rules need it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,6 +68,26 @@ pub(crate) enum Reconfiguration {
     },
     /// A learner gets a vote.
     Promote(u64),
+}
+
+impl fmt::Display for Reconfiguration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Add {
+                id,
+                peer_urls,
+                is_learner,
+            } => {
+                let role = if *is_learner { "learner" } else { "member" };
+                write!(f, "add {role} {id:x} at {}", peer_urls.join(","))
+            }
+            Self::Remove(id) => write!(f, "remove member {id:x}"),
+            Self::Update { id, peer_urls } => {
+                write!(f, "move member {id:x} to {}", peer_urls.join(","))
+            }
+            Self::Promote(id) => write!(f, "promote learner {id:x}"),
+        }
+    }
 }
 
 /// Why a change is refused.

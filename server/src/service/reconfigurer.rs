@@ -86,7 +86,7 @@ impl Reconfigurer {
         }
         let checked = once_heard(|| self.check(&call.change, &self.view())).await;
         if let Err(refused) = checked {
-            tracing::warn!(change = ?call.change, reason = %refused, "refused a member change");
+            tracing::warn!(change = %call.change, reason = %refused, "refused a member change");
             return Ok(Err(refused));
         }
         if call.change == Reconfiguration::Remove(self.node.status().member_id) {
@@ -98,7 +98,7 @@ impl Reconfigurer {
             .await;
         match result {
             Ok(()) => {
-                tracing::info!(change = ?call.change, "changed the members");
+                tracing::info!(change = %call.change, "changed the members");
                 Ok(Ok(self.members()))
             }
             Err(error) => refusal(&error, call.is_repeated).map(Err),
