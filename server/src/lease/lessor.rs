@@ -297,7 +297,10 @@ impl Lessor {
         let left = lease
             .deadline
             .map(|deadline| deadline.saturating_duration_since(now));
-        let seconds = left.unwrap_or_default().as_secs();
+        // The lessor starts a new lease at the first look, which may be this one. The grant came
+        // earlier, so less than the whole TTL is left: 89 s of 90, as in etcd.
+        let left = left.unwrap_or_default();
+        let seconds = left.saturating_sub(Duration::from_nanos(1)).as_secs();
         Ok(Remaining {
             ttl: lease.ttl,
             seconds: i64::try_from(seconds).unwrap_or(i64::MAX),

@@ -235,7 +235,7 @@ fn a_renewal_starts_the_time_afresh_but_comes_too_late_after_it() {
         lessor.remaining(1, now),
         Ok(Remaining {
             ttl: 10,
-            seconds: 10
+            seconds: 9
         })
     );
     let half = Duration::from_millis(8500);
@@ -282,8 +282,8 @@ fn a_new_leader_extends_every_lease() {
     lessor.checkpoint(2, 30).unwrap();
     let now = Instant::now();
     lessor.promote(1, now, EXTEND);
-    assert_eq!(lessor.remaining(1, now).unwrap().seconds, 11);
-    assert_eq!(lessor.remaining(2, now).unwrap().seconds, 31);
+    assert_eq!(lessor.remaining(1, now).unwrap().seconds, 10);
+    assert_eq!(lessor.remaining(2, now).unwrap().seconds, 30);
     assert_eq!(lessor.ids(), [1, 2]);
     lessor.demote();
     assert!(lessor.expired(now + seconds(9999), 500).is_empty());
@@ -423,7 +423,7 @@ fn a_renewal_that_is_applied_after_an_election_counts() {
     lessor.checkpoint(1, 100).unwrap();
     let now = Instant::now();
     lessor.promote(2, now, EXTEND);
-    assert_eq!(lessor.remaining(1, now).unwrap().seconds, 101);
+    assert_eq!(lessor.remaining(1, now).unwrap().seconds, 100);
     lessor.checkpoint(1, 0).unwrap();
-    assert_eq!(lessor.remaining(1, now).unwrap().seconds, 1000);
+    assert_eq!(lessor.remaining(1, now).unwrap().seconds, 999);
 }
