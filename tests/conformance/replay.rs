@@ -4,7 +4,7 @@ use quoin_tests::conformance::suite::{self, Difference};
 
 /// Differences that are wanted: area, a part of the action, and why. An entry
 /// that no longer differs fails the test.
-const ACCEPTED: [(&str, &str, &str); 3] = [
+const ACCEPTED: &[(&str, &str, &str)] = &[
     (
         "kv_compact",
         r#""Maintenance.HashKV","request":{"revision":5}"#,
@@ -15,6 +15,12 @@ const ACCEPTED: [(&str, &str, &str); 3] = [
         r#""Maintenance.HashKV","request":{"revision":109}"#,
         "the same",
     ),
+    (
+        "kv_range",
+        r#""request":{"key":"l","keys_only":true}"#,
+        "etcd 3.7 drops the lease of a keys-only read, unlike 3.6 (etcd#22209)",
+    ),
+    ("lease_expiry", r#""keys_only":true"#, "the same"),
     (
         "maintenance",
         r#""Maintenance.Downgrade","request":{"action":"VALIDATE","version":"3.6.0"}"#,

@@ -1,6 +1,6 @@
 //! The range pipeline: which pairs a query returns, and in which order.
 //!
-//! The index answers everything but values: liveness, count, filters, and all
+//! The index answers everything but values and lease ids: liveness, count, filters, and all
 //! sort targets except VALUE. So records are read last, and only those that are
 //! returned. The order of the steps is part of the API and shows through in
 //! replies: count, early cut, filters, sort, limit.
@@ -18,6 +18,7 @@ use crate::base::{key_range::KeyRange, revision::Revision};
 
 use super::Error;
 use super::generation::Change;
+use super::read_transaction::RECORDS_PER_READ;
 use super::record::{Fields, Record};
 use super::tree_index::{TreeIndex, for_each_alive};
 
@@ -183,12 +184,7 @@ pub(super) fn run(
     sort(&mut found.hits, query);
     let more = cut(&mut found.hits, query.limit);
     let kvs = if built_from_index {
-        let keys = found.keys.freeze();
-        found
-            .hits
-            .iter()
-            .map(|hit| keys.slice(hit.key_pair.0..hit.key_pair.1))
-            .collect()
+        keys_only_pairs(source, found.keys.freeze(), &found.hits)?
     } else {
         source.records(
             &found
@@ -294,6 +290,30 @@ fn keys_only_fields(key: &[u8], change: Change) -> Fields<'_> {
         value: &[],
         lease: 0,
     }
+}
+
+/// The pairs of a keys-only read. The index knows whether a key has a lease but not which,
+/// so only the records of leased keys are read.
+fn keys_only_pairs(
+    source: &impl RecordSource,
+    keys: Bytes,
+    hits: &[Hit],
+) -> Result<Vec<Bytes>, Error> {
+    let from_index = |hit: &Hit| keys.slice(hit.key_pair.0..hit.key_pair.1);
+    let mut pairs: Vec<Bytes> = hits.iter().map(from_index).collect();
+    let leased: Vec<usize> = (0..hits.len())
+        .filter(|place| hits[*place].change.is_leased())
+        .collect();
+    for places in leased.chunks(RECORDS_PER_READ) {
+        let revisions: Vec<_> = places
+            .iter()
+            .map(|at| hits[*at].change.revision())
+            .collect();
+        for (place, record) in places.iter().zip(source.records(&revisions)?) {
+            pairs[*place] = Record::decode(record)?.encode_without_value();
+        }
+    }
+    Ok(pairs)
 }
 
 /// Sorting by value needs every record before the limit.

@@ -173,9 +173,6 @@ impl Model {
         if query.keys_only {
             for pair in &mut pairs {
                 pair.value.clear();
-                if query.sort_target != SortTarget::Value {
-                    pair.lease = 0;
-                }
             }
         }
         Ok((pairs, more, count))

@@ -192,7 +192,7 @@ fn without_an_order_the_limit_cuts_before_the_sort() {
 }
 
 #[test]
-fn keys_only_comes_without_value_and_mostly_without_lease() {
+fn keys_only_comes_without_value_but_with_lease() {
     let mut harness = Harness::new();
     harness.put_leased("a", "value", 77);
     let view = harness.store.read();
@@ -208,8 +208,8 @@ fn keys_only_comes_without_value_and_mostly_without_lease() {
         kv.lease
     };
     assert_eq!(lease(false, SortTarget::Key), 77);
-    assert_eq!(lease(true, SortTarget::Key), 0);
-    assert_eq!(lease(true, SortTarget::Version), 0);
+    assert_eq!(lease(true, SortTarget::Key), 77);
+    assert_eq!(lease(true, SortTarget::Version), 77);
     assert_eq!(lease(true, SortTarget::Value), 77);
 }
 
