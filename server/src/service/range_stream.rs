@@ -28,6 +28,9 @@ const FIRST_CHUNK_KEYS: i64 = 10;
 /// Keys from which a chunk is read beside the thread of its connection.
 const LONG_CHUNK_KEYS: i64 = 4096;
 
+/// gRPC's default limit for a received message, less room for the header.
+const CHUNK_BYTES_MAX: usize = (4 << 20) - 128;
+
 /// What remains to be sent.
 struct Cursor {
     context: Context,
@@ -73,7 +76,7 @@ impl Cursor {
     async fn next_chunk(&mut self) -> Result<(raw::RangeResponse, bool), Status> {
         self.context.check_sound()?;
         let mut query = range_query(&self.request);
-        let keys = self
+        let mut keys = self
             .wanted
             .map_or(self.chunk_keys, |wanted| wanted.min(self.chunk_keys));
         // A negative limit means all at once, as in etcd.
@@ -91,7 +94,14 @@ impl Cursor {
             // The first chunk pins the revision that all chunks are read at.
             self.context.authorize_read(&self.call, &self.request)?;
         }
-        let result = result.map_err(|error| status::mvcc(&error))?;
+        let mut result = result.map_err(|error| status::mvcc(&error))?;
+        let fitting = fitting_count(&result.kvs);
+        if !whole && fitting < result.kvs.len() {
+            result.kvs.truncate(fitting);
+            result.more = true;
+            keys = i64::try_from(fitting).unwrap_or(i64::MAX);
+            self.chunk_keys = keys;
+        }
         if self.request.revision <= 0 {
             self.request.revision = result.revision;
         }
@@ -128,10 +138,33 @@ impl Cursor {
     }
 }
 
+/// How many of `pairs` fit into one message for a client with gRPC's default limit; at least one.
+fn fitting_count(pairs: &[Bytes]) -> usize {
+    let mut bytes = 0;
+    let fitting = pairs.iter().take_while(|pair| {
+        bytes += 1 + prost::length_delimiter_len(pair.len()) + pair.len();
+        bytes <= CHUNK_BYTES_MAX
+    });
+    fitting.count().max(1)
+}
+
 /// The least key above `key`.
 fn successor(key: &[u8]) -> Bytes {
     let mut next = BytesMut::with_capacity(key.len() + 1);
     next.put_slice(key);
     next.put_u8(0);
     next.freeze()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chunk_stays_below_the_default_limit_of_clients() {
+        let pairs = |count, bytes| vec![Bytes::from(vec![0; bytes]); count];
+        assert_eq!(fitting_count(&pairs(10, 1000)), 10);
+        assert_eq!(fitting_count(&pairs(10, 1 << 20)), 3);
+        assert_eq!(fitting_count(&pairs(2, 5 << 20)), 1);
+    }
 }

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use crate::base::key_range::KeyRangeUnion;
 
 use super::event::RevisionEvents;
+use super::fragment::encoded_bytes;
 use super::history::{ChangesLimits, History, HistoryError};
 use super::watcher::Watcher;
 
@@ -35,12 +36,18 @@ pub(super) struct Findings {
     pub(super) from: i64,
     /// Revision of the store at the time of the read.
     pub(super) revision: i64,
-    /// Everything below this revision was read.
-    pub(super) next: i64,
     /// Each watcher with the events it wants; none for those the read did not
     /// reach.
-    pub(super) portions: Vec<(Arc<Watcher>, Vec<Bytes>)>,
+    pub(super) portions: Vec<(Arc<Watcher>, Portion)>,
     pub(super) outcome: Result<(), HistoryError>,
+}
+
+/// One response of a watcher that catches up.
+#[derive(Debug)]
+pub(super) struct Portion {
+    pub(super) events: Vec<Bytes>,
+    /// The watcher has every event below this revision once it has `events`.
+    pub(super) next: i64,
 }
 
 impl Job {
@@ -55,18 +62,18 @@ impl Job {
             Ok((next, revisions)) => (next, revisions, Ok(())),
             Err(error) => (self.from, Vec::new(), Err(error)),
         };
+        let bytes_max = self.limits.bytes_max;
         let portions = self
             .watchers
             .into_iter()
             .map(|watcher| {
-                let events = portion(&watcher, &revisions, history);
-                (watcher, events)
+                let portion = portion(&watcher, &revisions, next, bytes_max, history);
+                (watcher, portion)
             })
             .collect();
         Findings {
             from: self.from,
             revision,
-            next,
             portions,
             outcome,
         }
@@ -108,24 +115,36 @@ impl Job {
     }
 }
 
-/// What `watcher` wants of `revisions`.
+/// What `watcher` wants of `revisions`, which end before `end`: as many whole revisions as fit
+/// into `bytes_max` with their previous pairs, and at least one.
 fn portion(
     watcher: &Watcher,
     revisions: &[Arc<RevisionEvents>],
+    end: i64,
+    bytes_max: usize,
     history: &dyn History,
-) -> Vec<Bytes> {
+) -> Portion {
     let next = watcher.next();
     let first = revisions.partition_point(|events| events.revision < next);
-    let mut portion = Vec::new();
-    for events in &revisions[first..] {
-        for (index, event) in events.events().iter().enumerate() {
-            if watcher.wants(event) {
-                portion.push(match watcher.wish.previous {
-                    true => events.resolve_previous(index, history),
-                    false => events.plain(index),
-                });
+    let (mut events, mut bytes) = (Vec::new(), 0);
+    for revision in &revisions[first..] {
+        let whole = events.len();
+        for (index, event) in revision.events().iter().enumerate() {
+            if !watcher.wants(event) {
+                continue;
             }
+            let encoding = match watcher.wish.previous {
+                true => revision.resolve_previous(index, history),
+                false => revision.plain(index),
+            };
+            bytes += encoded_bytes(&encoding);
+            if bytes > bytes_max && whole > 0 {
+                events.truncate(whole);
+                let next = revision.revision;
+                return Portion { events, next };
+            }
+            events.push(encoding);
         }
     }
-    portion
+    Portion { events, next: end }
 }

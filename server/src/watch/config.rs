@@ -14,8 +14,8 @@ pub struct Config {
     pub stream_bytes_max: usize,
     /// Distinct revisions in one response of a watcher that catches up.
     pub catch_up_revisions_max: usize,
-    /// Event bytes read for one step of catching up; a single revision larger
-    /// than this still passes.
+    /// Event bytes read for one step of catching up, and the size of its response with
+    /// previous pairs: half of gRPC's default limit. A larger revision passes alone.
     pub catch_up_bytes_max: usize,
     /// Watchers served by one read of the store.
     pub catch_up_watchers_max: usize,

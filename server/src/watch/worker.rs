@@ -19,6 +19,7 @@ use quoin_failpoint::planted;
 use super::catch_up::{Findings, Job};
 use super::event::RevisionEvents;
 use super::event_ring::EventRing;
+use super::fragment::encoded_bytes;
 use super::history::{ChangesLimits, History, HistoryError};
 use super::hub::Shared;
 use super::queue::Offered;
@@ -192,9 +193,9 @@ impl Worker {
             self.finish_failed_job(&findings, error);
             return;
         }
-        for (watcher, events) in findings.portions {
-            if watcher.next() < findings.next {
-                self.offer_missed(watcher, findings.revision, events, findings.next);
+        for (watcher, portion) in findings.portions {
+            if watcher.next() < portion.next {
+                self.offer_missed(watcher, findings.revision, portion.events, portion.next);
             } else {
                 self.has_passed_over = true;
                 self.backlog.push_back(watcher);
@@ -317,7 +318,11 @@ impl Worker {
                     missed.truncate(whole);
                     return (next > watcher.next()).then_some((missed, next));
                 };
-                bytes += encoding.len();
+                bytes += encoded_bytes(&encoding);
+                if bytes > config.catch_up_bytes_max && whole > 0 {
+                    missed.truncate(whole);
+                    return Some((missed, next));
+                }
                 missed.push(encoding);
             }
             revisions_left -= usize::from(missed.len() > whole);

@@ -74,6 +74,36 @@ fn a_batch_is_bounded_by_bytes_but_never_splits_a_revision() {
 }
 
 #[test]
+fn a_batch_with_previous_pairs_stays_within_its_bytes_from_ring_and_store() {
+    for ring_revisions_max in [1, 1000] {
+        let config = Config {
+            catch_up_bytes_max: 2500,
+            ring_revisions_max,
+            ..Config::default()
+        };
+        let mut bench = Bench::with(config);
+        let with_previous = |start| Create {
+            previous: true,
+            ..from("k", "", start)
+        };
+        // A live watcher makes the ring hold the previous pairs.
+        let mut live = bench.hub.stream();
+        live.create(with_previous(0));
+        for _ in 0..10 {
+            bench.put("k", &"x".repeat(1000));
+            bench.delete("k");
+            bench.drain(&mut live);
+        }
+        let mut stream = bench.hub.stream();
+        stream.create(with_previous(2));
+        let told = revisions(&bench.drain(&mut stream));
+        // Every event carries 1000 bytes, as its value or as its previous one.
+        let pairs: Vec<_> = (1..=10).map(|n| (21, vec![2 * n, 2 * n + 1])).collect();
+        assert_eq!(told, pairs, "ring of {ring_revisions_max}");
+    }
+}
+
+#[test]
 fn watchers_near_each_other_share_one_read() {
     let mut bench = Bench::new();
     for _ in 0..50 {
