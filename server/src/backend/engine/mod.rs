@@ -195,8 +195,7 @@ pub(super) trait OpenEngine: Debug + Send + Sync {
 
     /// Bytes that the volume of `root` has free for us.
     fn available_bytes(&self, root: &Path) -> io::Result<u64> {
-        let stat = rustix::fs::statvfs(root)?;
-        Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+        super::free_space::volume_available_bytes(root)
     }
 }
 
