@@ -174,8 +174,10 @@ impl Shared {
 impl Checkpointer {
     /// Serves orders on this thread until it is stopped or fails.
     pub(super) fn run_on_thread(self) {
-        // Best effort: on Linux this is the priority of this thread alone.
-        let _ = rustix::process::nice(NICE_INCREMENT);
+        // Best effort. Only Linux keeps a nice value per thread.
+        if cfg!(target_os = "linux") {
+            let _ = rustix::process::nice(NICE_INCREMENT);
+        }
         let shared = Arc::clone(&self.shared);
         let ended = self.run().now_or_never();
         debug_assert!(ended.is_some(), "without a pump every wait is a sleep");

@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, getppid, kill_process, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, getppid, kill_process};
 use tokio::process::{Child, Command};
 
 use super::settings::MemberPlan;
@@ -29,7 +29,7 @@ pub fn prepare_member(arguments: &[String]) -> Result<Vec<String>, String> {
     let (parent, flags) = arguments
         .split_first()
         .ok_or("the parent's process id is missing\n")?;
-    set_parent_process_death_signal(Some(Signal::TERM)).map_err(|error| format!("{error}\n"))?;
+    terminate_with_parent().map_err(|error| format!("{error}\n"))?;
     // It may have gone before the request was made.
     let alive = getppid().is_some_and(|pid| pid.as_raw_nonzero().to_string() == *parent);
     if alive {
@@ -37,6 +37,26 @@ pub fn prepare_member(arguments: &[String]) -> Result<Vec<String>, String> {
     } else {
         Err("the parent process is gone\n".to_owned())
     }
+}
+
+#[cfg(target_os = "linux")]
+fn terminate_with_parent() -> io::Result<()> {
+    let requested = rustix::process::set_parent_process_death_signal(Some(Signal::TERM));
+    Ok(requested?)
+}
+
+/// Other systems send no signal when the parent ends, so a thread watches for a new parent.
+#[cfg(not(target_os = "linux"))]
+fn terminate_with_parent() -> io::Result<()> {
+    let parent = getppid();
+    let thread = std::thread::Builder::new().name("parent-watch".to_owned());
+    thread.spawn(move || {
+        while getppid() == parent {
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        let _ = kill_process(rustix::process::getpid(), Signal::TERM);
+    })?;
+    Ok(())
 }
 
 impl Member {

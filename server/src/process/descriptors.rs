@@ -18,8 +18,13 @@ pub struct DescriptorsError {
 /// Even that is too little.
 pub fn raise_limit() -> Result<(), DescriptorsError> {
     let limit = getrlimit(Resource::Nofile);
+    // macOS has no hard limit by default, and refuses a soft one above OPEN_MAX.
+    let current = match limit.maximum {
+        None if cfg!(target_os = "macos") => limit.current.map(|soft| soft.max(MACOS_OPEN_MAX)),
+        hard => hard,
+    };
     let raised = Rlimit {
-        current: limit.maximum,
+        current,
         maximum: limit.maximum,
     };
     // Refused in some sandboxes; the limit then stays what it is.
@@ -29,6 +34,8 @@ pub fn raise_limit() -> Result<(), DescriptorsError> {
         _ => Ok(()),
     }
 }
+
+const MACOS_OPEN_MAX: u64 = 10_240;
 
 /// Needed for segments, blocks and peers before the first client.
 const RESERVED: u64 = 150;
