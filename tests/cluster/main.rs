@@ -25,6 +25,7 @@ mod leaks;
 mod locks;
 mod membership;
 mod metrics;
+mod nested;
 mod offline;
 mod partition;
 mod peer_transport;

@@ -28,6 +28,7 @@ pub mod interop;
 pub mod interpose;
 pub mod members;
 pub mod mutual_tls;
+pub mod nested;
 pub mod noise;
 mod options;
 pub mod planted;

@@ -10,13 +10,17 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use prost::Message;
 use quoin_proto::{
     etcdserverpb::{RangeRequest, RequestOp, TxnRequest, request_op},
-    quoinpb::{Command, command::Request},
+    quoinpb::command::Request,
 };
 
-use crate::{base::key_range::KeyRange, lease::Lessor, mvcc::Store, proposal::frame::FrameReader};
+use crate::{
+    base::key_range::KeyRange,
+    lease::Lessor,
+    mvcc::Store,
+    proposal::{frame::FrameReader, nesting::decode_command},
+};
 
 /// Whether the commands of this frame together walk over [`LONG_KEYS_COUNT`] keys
 /// or more.
@@ -88,7 +92,7 @@ impl<'a> Judge<'a> {
         if !may_be {
             return false;
         }
-        match Command::decode(encoded.clone()).map(|command| command.request) {
+        match decode_command(encoded.clone()).map(|command| command.request) {
             Ok(Some(Request::DeleteRange(delete))) => self.range(&delete.key, &delete.range_end),
             Ok(Some(Request::Txn(txn))) => self.txn(&txn),
             Ok(Some(Request::LeaseRevoke(revoke))) => self.lease(revoke.id),
@@ -141,6 +145,8 @@ const LONG_TAGS: [u8; 4] = [2 << 3 | 2, 3 << 3 | 2, 6 << 3 | 2, 11 << 3 | 2];
 
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+    use quoin_proto::quoinpb::Command;
     use quoin_proto::{
         etcdserverpb::{DeleteRangeRequest, LeaseRevokeRequest},
         quoinpb::LeaseExpiry,

@@ -1,4 +1,4 @@
-//! Tracks which members run a release that has authentication.
+//! Tracks which features the release of each member can apply.
 //!
 //! Older releases must store the same bytes as newer ones while a cluster is upgraded, or the
 //! members' digests would differ. So a member announces its support through a command that all
@@ -10,22 +10,70 @@ use quoin_proto::{etcdserverpb::Member, quoinpb::MemberAttributes};
 
 use super::Cluster;
 
-/// The name in the announcement of a release that has authentication.
-const AUTHENTICATION: &str = "features:auth";
+/// A kind of command that stops a member of an older release.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Feature {
+    /// Changes of users and roles.
+    Auth,
+    /// Transactions nested more than 48 deep.
+    DeepTxn,
+}
 
-/// The attributes by which a member announces that it runs this release or a later one.
+impl Feature {
+    /// The feature's word in an announcement.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Auth => "auth",
+            Self::DeepTxn => "deep-txn",
+        }
+    }
+
+    /// What a client is told that it cannot use yet.
+    pub(crate) fn description(self) -> &'static str {
+        match self {
+            Self::Auth => "users, roles and authentication",
+            Self::DeepTxn => "transactions nested more than 48 deep",
+        }
+    }
+}
+
+/// The attributes by which a member announces the features of this release.
 pub(crate) fn announcement(member_id: u64) -> MemberAttributes {
+    let names = [Feature::Auth, Feature::DeepTxn].map(Feature::name);
     MemberAttributes {
         member_id: !member_id,
-        name: AUTHENTICATION.to_owned(),
+        name: format!("{PREFIX}{}", names.join(",")),
         client_urls: Vec::new(),
     }
 }
 
 impl Cluster {
-    /// Whether `member` has joined the cluster on a release without authentication, and has not
-    /// been upgraded since. A member that has never started is not outdated.
-    pub(crate) fn is_outdated(&self, member: &Member) -> bool {
-        self.published_name(member.id).is_some() && self.published_name(!member.id).is_none()
+    /// Whether `member` has joined the cluster on a release without `feature`, and has not been
+    /// upgraded since. A member that has never started lacks nothing.
+    pub(crate) fn lacks(&self, member: &Member, feature: Feature) -> bool {
+        let announced = self.published_name(!member.id).unwrap_or_default();
+        self.published_name(member.id).is_some() && !lists(&announced, feature)
+    }
+}
+
+fn lists(announced: &str, feature: Feature) -> bool {
+    let names = announced.strip_prefix(PREFIX).unwrap_or_default();
+    names.split(',').any(|name| name == feature.name())
+}
+
+const PREFIX: &str = "features:";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_release_has_the_features_that_it_announces() {
+        let of = |announced| [Feature::Auth, Feature::DeepTxn].map(|it| lists(announced, it));
+        let current = announcement(1).name;
+        assert_eq!(of(""), [false, false]);
+        assert_eq!(of("features:auth"), [true, false]);
+        assert_eq!(of(&current), [true, true]);
+        assert_eq!(of("features:auth,deep-txn,later"), [true, true]);
     }
 }

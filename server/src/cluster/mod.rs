@@ -21,7 +21,7 @@ use quoin_proto::{
     quoinpb::{MemberAttributes, MemberRecord},
 };
 
-pub(crate) use features::announcement;
+pub(crate) use features::{Feature, announcement};
 pub(crate) use reconfiguration::{Candidate, Reconfiguration, ReconfigurationError, Rules, View};
 
 /// Row of [`crate::backend::Table::Cluster`] that holds the feature level.

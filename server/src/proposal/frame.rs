@@ -8,9 +8,10 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
+use quoin_proto::quoinpb::command::Request;
 use quoin_raft::{EntryBuffer, EntryPool};
 
-use super::Envelope;
+use super::{Envelope, nesting};
 
 /// The version of a frame without auth commands.
 const VERSION: u8 = 1;
@@ -52,6 +53,9 @@ pub(crate) enum FrameError {
     /// A command is not a protobuf message.
     #[error("command in a batch frame cannot be decoded")]
     Command(#[from] prost::DecodeError),
+    /// No release proposes this: the frame is damaged, or of a newer build.
+    #[error("transaction in a batch frame is nested too deeply")]
+    TooDeep,
 }
 
 /// Collects encoded commands into one frame.
@@ -169,7 +173,13 @@ pub(crate) fn has_auth_command(frame: &[u8]) -> bool {
 }
 
 fn next_command(rest: &mut Bytes) -> Result<Envelope, FrameError> {
-    Ok(Envelope::decode(next_encoded(rest)?)?)
+    let command = nesting::decode_command(next_encoded(rest)?)?;
+    match &command.request {
+        Some(Request::Txn(txn)) if nesting::depth(txn) > nesting::DEPTH_MAX => {
+            Err(FrameError::TooDeep)
+        }
+        _ => Ok(command),
+    }
 }
 
 fn next_encoded(rest: &mut Bytes) -> Result<Bytes, FrameError> {
@@ -192,7 +202,7 @@ fn need(rest: &Bytes, needed: usize) -> Result<(), FrameError> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use quoin_proto::{etcdserverpb::PutRequest, quoinpb::command::Request};
+    use quoin_proto::etcdserverpb::PutRequest;
 
     use super::*;
 

@@ -13,6 +13,7 @@ pub(crate) mod applied;
 mod coalescing;
 mod envelope;
 pub(crate) mod frame;
+pub(crate) mod nesting;
 pub(crate) mod outcome;
 pub(crate) mod proposer;
 pub(crate) mod read_gate;

@@ -21,8 +21,9 @@ use super::{
 };
 use crate::{
     apply::{self, Tally},
+    cluster::Feature,
     mvcc::{self, RangeResult, ReadTransaction},
-    proposal::{ApplyError, Outcome},
+    proposal::{ApplyError, Outcome, nesting},
     telemetry::metrics::RequestDurations,
 };
 
@@ -205,6 +206,9 @@ impl KvService {
             return result;
         }
         let user = self.context.require_user(call).await?;
+        if nesting::depth(&request) > nesting::PORTABLE_DEPTH_MAX {
+            self.context.require_feature(Feature::DeepTxn).await?;
+        }
         self.context.check_quota(quota::txn_cost(&request)).await?;
         let request = CommandRequest::Txn(request);
         match self

@@ -16,6 +16,7 @@ mod concurrency;
 mod context;
 pub(crate) mod deadline;
 mod downgrade;
+mod features;
 mod header;
 mod health;
 mod inline_time;

@@ -31,6 +31,7 @@ use crate::{
     auth::Identity,
     base::{connection::ConnectionInfo, task_set::TaskSet},
     config::ServerConfig,
+    proposal::nesting::DeepTxn,
     telemetry::metrics::MethodMetrics,
     watch::Hub,
 };
@@ -217,7 +218,7 @@ impl Router {
                 Ok(unary::reply(&kv.delete_range(&call, message).await?))
             }
             Handler::Txn => {
-                let message = services.receive(method, &mut call, request).await?;
+                let DeepTxn(message) = services.receive(method, &mut call, request).await?;
                 Ok(unary::reply(&kv.txn(&call, message).await?))
             }
             Handler::Grant => {

@@ -296,14 +296,17 @@ pub(crate) fn auth(error: &auth::Error) -> Status {
     Status::new(code, format!("{source}: {error}"))
 }
 
-/// An auth change would stop these members, which run a release without authentication.
-pub(crate) fn members_outdated(members: &[quoin_proto::etcdserverpb::Member]) -> Status {
+/// The request would stop these members, which run a release without `feature`.
+pub(crate) fn members_outdated(
+    feature: crate::cluster::Feature,
+    members: &[quoin_proto::etcdserverpb::Member],
+) -> Status {
     let names = members
         .iter()
         .map(|it| format!("{} ({:x})", it.name, it.id));
     Status::failed_precondition(format!(
-        "quoin: users, roles and authentication need this release on every member; upgrade or \
-         remove first: {}",
+        "quoin: {} need this release on every member; upgrade or remove first: {}",
+        feature.description(),
         names.collect::<Vec<_>>().join(", ")
     ))
 }

@@ -9,11 +9,13 @@ use std::path::{Path, PathBuf};
 
 use clap::{Parser, Subcommand};
 use quoin_proto::etcdserverpb::{
-    AlarmRequest, AuthStatusRequest, auth_client::AuthClient, maintenance_client::MaintenanceClient,
+    AlarmRequest, AuthStatusRequest, TxnRequest, auth_client::AuthClient,
+    maintenance_client::MaintenanceClient,
 };
 use quoin_tests::{
     Error, Result,
     cluster::{Cluster, Options, refused},
+    nested,
     upgrade::{self, users},
     wait,
     workload::{self, Load},
@@ -102,6 +104,9 @@ async fn rolling(from: &Path, to: &Path, engine: &str) -> Result<()> {
         if position > 0 && !had_auth {
             check_refused(&cluster, position).await?;
         }
+        if position > 0 {
+            send_deep_txn(&cluster).await?;
+        }
         cluster.terminate(position).await?;
         cluster.start_member(position)?;
         cluster.wait_member_ready(position).await?;
@@ -127,6 +132,23 @@ async fn rolling(from: &Path, to: &Path, engine: &str) -> Result<()> {
     if !had_auth {
         check_no_way_back(&mut cluster, from).await?;
         println!("{engine}: the older server refuses the directories");
+    }
+    Ok(())
+}
+
+/// An upgraded member refuses a transaction that an older one cannot decode. Were it proposed,
+/// the older member would stop, and the upgrade with it.
+async fn send_deep_txn(cluster: &Cluster) -> Result<()> {
+    let request = TxnRequest {
+        success: vec![nested::unreached(100)],
+        ..TxnRequest::default()
+    };
+    match cluster.kv(0)?.txn(request).await {
+        Ok(_) => println!("all members apply deeply nested transactions"),
+        Err(status) if status.code() == tonic::Code::FailedPrecondition => {
+            println!("refused: {}", status.message());
+        }
+        Err(status) => return Err(refused("a deeply nested transaction")(status)),
     }
     Ok(())
 }

@@ -178,12 +178,19 @@ impl Asker {
         if self.random.chance(200) {
             asked.changes.clear();
         }
-        let request = wire::transaction(&asked);
+        let mut request = wire::transaction(&asked);
+        let is_deep = !asked.changes.is_empty() && self.random.chance(20);
+        if is_deep {
+            request.success.push(crate::nested::unreached(100));
+        }
         let (id, begun) = (host.id, self.begin(&host));
         let ended = host.call("/etcdserverpb.KV/Txn", request).await;
         let reads = asked.clone();
         let answered = |reply: raw::TxnResponse| {
-            let reply = TxnResponse::decode(reply.encode_to_vec().as_slice()).ok()?;
+            let mut reply = TxnResponse::decode(reply.encode_to_vec().as_slice()).ok()?;
+            if is_deep && reply.succeeded {
+                reply.responses.pop()?;
+            }
             wire::answer(&reads, &reply)
         };
         self.note("txn", id, begun, asked, ended, answered);

@@ -17,6 +17,7 @@ use tonic::{Request, Response, Status};
 use super::{Call, Context, status};
 use crate::{
     auth::{Action, Caller, Error, Identity, Password, State},
+    cluster::Feature,
     proposal::{Envelope, Outcome, Reply},
     telemetry::logs::LineBudget,
 };
@@ -95,13 +96,11 @@ impl AuthService {
         if context.auth.state().is_in_use() {
             return Ok(());
         }
-        context.linearize().await?;
-        let mut outdated = context.members();
-        outdated.retain(|member| context.cluster.is_outdated(member));
-        if outdated.is_empty() || context.auth.state().is_in_use() {
-            return Ok(());
+        match context.require_feature(Feature::Auth).await {
+            // The read barrier may have revealed the first auth change.
+            Err(_) if context.auth.state().is_in_use() => Ok(()),
+            checked => checked,
         }
-        Err(status::members_outdated(&outdated))
     }
 
     /// Answers a query from a state that has every acknowledged change.

@@ -17,6 +17,7 @@ use super::status;
 use crate::{
     base::key_range::{KeyRange, KeyRangeUnion},
     config::Url,
+    proposal::nesting,
 };
 
 /// Checks a Range request.
@@ -127,7 +128,7 @@ pub(crate) fn txn(request: &TxnRequest, operations_max: usize) -> Result<(), Sta
 /// Counts and checks operations; a nested transaction gets what its parent
 /// left of the budget.
 fn operations(request: &TxnRequest, budget: usize, depth: usize) -> Result<(), Status> {
-    if depth > NESTED_MAX {
+    if depth > nesting::DEPTH_MAX {
         return Err(status::too_many_operations());
     }
     let lengths = [
@@ -243,10 +244,6 @@ pub(crate) fn is_serializable(request: &TxnRequest) -> bool {
     all.all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
 }
 
-/// Transactions within each other below the outermost. What is committed is decoded by every
-/// member, through at most 100 messages within each other (prost): the command, two for each
-/// nested transaction, and two for its innermost operation.
-const NESTED_MAX: usize = 48;
 /// Peer URLs of one member; etcd has no limit.
 const PEER_URLS_COUNT_MAX: usize = 64;
 /// Bytes of all of them.

@@ -3,10 +3,11 @@
 use prost::Message;
 use quoin_proto::{
     etcdserverpb::{Compare, RequestOp},
-    quoinpb::{Command, command::Request as CommandRequest},
+    quoinpb::command::Request as CommandRequest,
 };
 
 use super::*;
+use crate::proposal::Envelope;
 
 fn op(request: Request) -> RequestOp {
     RequestOp {
@@ -132,17 +133,16 @@ fn whatever_is_accepted_can_be_decoded_by_every_member() {
         let innermost = vec![put_op("a")];
         (0..depth).fold(innermost, |inner, _| vec![txn_op(inner, vec![])])
     };
-    assert_eq!(check(nested(NESTED_MAX)), Ok(()));
-    let refused = check(nested(NESTED_MAX + 1)).unwrap_err();
-    assert_eq!(refused, "etcdserver: too many operations in txn request");
-    let request = TxnRequest {
-        success: nested(NESTED_MAX),
+    let request = |depth| TxnRequest {
+        success: nested(depth),
         ..Default::default()
     };
-    let command = Command {
-        request: Some(CommandRequest::Txn(request)),
-    };
-    let decoded = Command::decode(command.encode_to_vec().as_slice());
+    let refused = txn(&request(nesting::DEPTH_MAX + 1), usize::MAX).unwrap_err();
+    assert_eq!(refused.message(), status::too_many_operations().message());
+    let deepest = request(nesting::DEPTH_MAX);
+    txn(&deepest, usize::MAX).unwrap();
+    let command = Envelope::client(None, CommandRequest::Txn(deepest));
+    let decoded = nesting::decode_command(command.encode_to_vec().into());
     assert_eq!(decoded, Ok(command));
 }
 
