@@ -166,6 +166,12 @@ impl LogStore {
         self.shared.state.lock().last.as_ref().map(shown)
     }
 
+    /// Index of the last entry that was purged, counted from 1; 0 if none was.
+    pub fn purged_index(&self) -> u64 {
+        let state = self.shared.state.lock();
+        state.purged.as_ref().map_or(0, |id| shown(id).index)
+    }
+
     /// Entries from `index` on, counted from 1, that are held: where each stands and
     /// its bytes as they were proposed. For tools that compare logs. May block.
     ///

@@ -15,7 +15,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use quoin_failpoint::{failpoint, planted};
 
-use super::block::Block;
+use super::block::{Block, BlockEntry, Shape};
 use super::block_writer::BlockWriter;
 use super::cold::{ColdStore, delete_blob};
 use super::collect::{Effort, Outcome, Plan, Victim};
@@ -23,10 +23,12 @@ use super::defragment::Defragmentation;
 use super::engine::EngineTable;
 use super::error::Error;
 use super::handle::{Recovered, Shared};
+use super::inventory::Inventory;
 use super::meta::Meta;
 use super::page::PageMap;
 use super::read_view::{Tables, View};
 use super::recycle::{RETRY_PAUSE, Recycling};
+use super::scrub::Scrub;
 use super::state_directory::Current;
 use super::table::Table;
 use crate::base::revision::Revision;
@@ -51,6 +53,7 @@ pub(super) struct Checkpointer {
     pub(super) recycle_not_before: Option<Instant>,
     /// Set when there was no room to collect in.
     pub(super) collect_not_before: Option<Instant>,
+    pub(super) scrub: Scrub,
 }
 
 /// What one checkpoint is about.
@@ -124,7 +127,8 @@ impl Checkpointer {
         let added = writer.added;
         let added_bytes = added.iter().map(|(entry, _)| u64::from(entry.block_bytes));
         self.note_checkpointed(added_bytes.sum());
-        self.commit(cold, job, checkpointed).await?;
+        let inventory = self.inventory(&job.plan, &added);
+        self.commit(cold, job, checkpointed, inventory).await?;
         failpoint!("backend-checkpoint-before-publish");
         self.publish(cold, &job.plan, added, checkpointed);
         let position = job.view.position();
@@ -186,11 +190,25 @@ impl Checkpointer {
         self.shared.check_space(available_bytes, needed_bytes)
     }
 
+    /// What the state consists of once `plan` is carried out and these blocks are added.
+    fn inventory(&self, plan: &Plan, added: &[(BlockEntry, Shape)]) -> Inventory {
+        let mut blocks = self.shared.collector.lock().tally();
+        for victim in plan.runs.iter().flatten() {
+            blocks.remove_block(&victim.entry);
+        }
+        for (entry, _) in added {
+            blocks.add_block(entry);
+        }
+        let pages = self.pages.tally();
+        Inventory { blocks, pages }
+    }
+
     async fn commit(
         &mut self,
         cold: &Arc<ColdStore>,
         job: &Job,
         checkpointed: Revision,
+        inventory: Inventory,
     ) -> Result<(), Error> {
         let meta = Meta {
             identity: self.shared.config.identity,
@@ -200,6 +218,7 @@ impl Checkpointer {
             graves: self.shared.collector.lock().graves_after(&job.plan),
             is_partial: false,
             has_auth: job.view.tables.has_auth(),
+            has_inventory: true,
         };
         if let Some(applied) = job.view.applied {
             self.shared.wait_durable(applied.index).await?;
@@ -208,7 +227,7 @@ impl Checkpointer {
             Error::failpoint(text)
         ));
         let started = Instant::now();
-        cold.engine()?.commit(&meta.encode())?;
+        inventory.commit(cold.engine()?, &meta)?;
         failpoint!("backend-checkpoint-after-commit");
         if let Some(durations) = &self.shared.config.commit_durations {
             durations.observe(started.elapsed().as_secs_f64());
@@ -239,7 +258,7 @@ impl Checkpointer {
         &self,
         cold: &Arc<ColdStore>,
         plan: &Plan,
-        added: Vec<(super::block::BlockEntry, super::block::Shape)>,
+        added: Vec<(BlockEntry, Shape)>,
         checkpointed: Revision,
     ) {
         let removed: HashSet<u64> = plan

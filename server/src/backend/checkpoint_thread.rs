@@ -58,6 +58,8 @@ enum Task {
     Recycle,
     /// The pause before another move is over.
     EndPause,
+    /// A step of the scrub.
+    Scrub,
     Stop(Stop),
 }
 
@@ -212,7 +214,11 @@ impl Checkpointer {
         let directory = self.shared.state.root().to_owned();
         let explained = |error: Error| error.explained(&directory);
         loop {
-            match self.next_task(last, &mut looked) {
+            let task = self.next_task(last, &mut looked);
+            if !matches!(task, Task::Wait(_) | Task::Scrub) {
+                self.scrub.reader = None;
+            }
+            match task {
                 Task::Wait(until) => {
                     self.shared.wait_for_order(until).await;
                     continue;
@@ -240,12 +246,16 @@ impl Checkpointer {
                     let _ = waiter.send(result.clone());
                     result?;
                     // A state that has just been written has nothing to give back.
-                    self.end_defragmentation(&Ok(()));
+                    self.note_rewritten();
                 }
                 Task::Recycle => {
                     let step = self.recycle_step().await;
                     step.and_then(|step| self.note_moved(step))
                         .map_err(explained)?;
+                    continue;
+                }
+                Task::Scrub => {
+                    self.scrub_step().map_err(explained)?;
                     continue;
                 }
                 Task::EndPause => self.recycle_not_before = None,
@@ -315,7 +325,11 @@ impl Checkpointer {
                 shared.has_garbage.store(has_graves, Ordering::SeqCst);
                 continue;
             }
+            if self.scrub.due.is_some_and(|due| due <= now) {
+                return Task::Scrub;
+            }
             let wakes = [
+                self.scrub.due,
                 is_dirty.then_some(due),
                 has_garbage.then_some(look),
                 step,

@@ -60,6 +60,20 @@ impl ColdStore {
         self
     }
 
+    /// A store that reads the last commit from disk; for use until the next write.
+    ///
+    /// # Errors
+    ///
+    /// The files cannot be opened, or are damaged.
+    pub(super) fn uncached(self: &Arc<Self>) -> Result<Arc<Self>, Error> {
+        let Some(engine) = self.opener.open_uncached(&self.path)? else {
+            return Ok(Arc::clone(self));
+        };
+        let (opener, path) = (Arc::clone(&self.opener), self.path.clone());
+        let store = Self::new(engine, opener, path, self.generation, 0);
+        Ok(Arc::new(store))
+    }
+
     /// The engine itself.
     ///
     /// # Errors
@@ -146,7 +160,13 @@ impl ColdStore {
         f: &mut dyn FnMut(u64, Bytes) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let mut current: Option<(u64, BytesMut)> = None;
+        let mut next_part = 0;
         self.engine()?.scan(table, &mut |key, part| {
+            let is_continued = current.as_ref().is_some_and(|(id, _)| *id == key.id);
+            if key.part != if is_continued { next_part } else { 0 } {
+                return Err(self.corrupt(table, key.id, "a part is missing"));
+            }
+            next_part = key.part + 1;
             match &mut current {
                 Some((id, blob)) if *id == key.id => blob.extend_from_slice(part),
                 _ => {
@@ -172,12 +192,17 @@ impl ColdStore {
     }
 
     /// Remembers that something cannot be read.
-    fn unreadable(&self, error: Error) -> Error {
+    pub(super) fn unreadable(&self, error: Error) -> Error {
         self.damage.get_or_init(|| error.clone());
         error
     }
 
-    fn blob(&self, table: EngineTable, id: u64, bytes: u32) -> Result<Bytes, Error> {
+    /// The blob of this length, not verified.
+    ///
+    /// # Errors
+    ///
+    /// A part is missing or cannot be read.
+    pub(super) fn blob(&self, table: EngineTable, id: u64, bytes: u32) -> Result<Bytes, Error> {
         let engine = self.engine()?;
         let part = |part| {
             engine

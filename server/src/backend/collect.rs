@@ -17,6 +17,7 @@ use bytes::Bytes;
 use super::block::{BLOCK_BYTES_MAX, BlockEntry, Shape};
 use super::dead_marks::{DeadMarks, block_key};
 use super::directory::Directory;
+use super::inventory::Tally;
 use super::meta::Grave;
 use super::row_table::RowTable;
 use super::table::Table;
@@ -42,6 +43,8 @@ pub(super) struct Collector {
     /// Bytes of all blocks, and the part of them that is dead.
     total_bytes: u64,
     dead_bytes: u64,
+    /// Count and checksum of `blocks`.
+    tally: Tally,
     /// The marks as rows; up to date but for `changed_blocks`.
     marks: DeadMarks,
     /// First revisions of blocks whose row is out of date.
@@ -340,6 +343,11 @@ impl Collector {
         self.total_bytes
     }
 
+    /// Count and checksum of all blocks.
+    pub(super) fn tally(&self) -> Tally {
+        self.tally
+    }
+
     /// Whether so much is dead that blocks which are half full do not pay.
     pub(super) fn is_littered(&self) -> bool {
         self.dead_bytes * 4 > self.total_bytes && self.dead_bytes > LITTER_BYTES_MIN
@@ -364,6 +372,7 @@ impl Collector {
             dead: DeadSet::default(),
         };
         self.total_bytes += life.bytes();
+        self.tally.add_block(&entry);
         self.next_id = self.next_id.max(entry.id + 1);
         if life.is_small() {
             self.candidates.insert(entry.first);
@@ -376,6 +385,7 @@ impl Collector {
         self.candidates.remove(&first);
         self.changed_blocks.insert(first);
         self.total_bytes -= life.bytes();
+        self.tally.remove_block(&life.entry);
         self.dead_bytes -= life.dead_bytes();
         Some(life)
     }

@@ -40,6 +40,15 @@ pub struct Config {
     pub collect_interval: Duration,
     /// Bytes copied per second to make the files shrink; 0: only when asked to.
     pub space_bytes_per_second: u64,
+    /// Pause between two passes of the scrub; zero: there is no scrub.
+    pub scrub_interval: Duration,
+    /// Bytes that the scrub reads per second at most; 0: there is no scrub.
+    pub scrub_bytes_per_second: u64,
+    /// Whether the engine verifies its whole files when it is opened, which takes long but
+    /// turns damage into an error where the engine might panic.
+    pub verifies_files: bool,
+    /// Last entry that the log has purged, or 0. A state that ends before it is refused.
+    pub purged_index: u64,
     /// Where the time of each engine commit is noted, if anywhere.
     pub commit_durations: Option<prometheus::Histogram>,
 }
@@ -58,6 +67,10 @@ impl Config {
             checkpoint_interval: CHECKPOINT_INTERVAL,
             collect_interval: COLLECT_INTERVAL,
             space_bytes_per_second: SPACE_BYTES_PER_SECOND,
+            scrub_interval: Duration::ZERO,
+            scrub_bytes_per_second: 0,
+            verifies_files: false,
+            purged_index: 0,
             commit_durations: None,
         }
     }

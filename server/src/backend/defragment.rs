@@ -6,6 +6,7 @@
 //! move, a stop ends it. The move ends however much is written beside it, because
 //! after each checkpoint twice of what that added is copied before the next.
 
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use tokio::sync::oneshot;
@@ -24,6 +25,8 @@ pub(super) type Waiter = oneshot::Sender<Result<(), Error>>;
 pub(super) struct Defragmentation {
     waiters: Vec<Waiter>,
     phase: Phase,
+    /// The allocated size when it began, which the size at its end does not exceed.
+    began_bytes: u64,
 }
 
 /// How far it is.
@@ -42,10 +45,24 @@ impl Checkpointer {
     pub(super) fn begin_defragmentation(&mut self, waiters: Vec<Waiter>) {
         self.defragmentation = Some(Defragmentation {
             waiters,
+            began_bytes: self.shared.space.sizes(self.hot_bytes()).allocated_bytes,
             phase: Phase::Collect {
                 before_bytes: u64::MAX,
             },
         });
+    }
+
+    fn hot_bytes(&self) -> u64 {
+        self.shared.unwritten_bytes.load(Ordering::Acquire) as u64
+    }
+
+    /// The files were replaced or shrunk: ends the defragmentation, if there is one.
+    pub(super) fn note_rewritten(&mut self) {
+        let running = self.defragmentation.as_ref();
+        let bytes_max = running.map_or(u64::MAX, |running| running.began_bytes);
+        let space = &self.shared.space;
+        space.note_rewritten(self.hot_bytes(), bytes_max);
+        self.end_defragmentation(&Ok(()));
     }
 
     /// Tells who waits, if anybody does.
@@ -110,7 +127,7 @@ impl Checkpointer {
         match step {
             Step::Going => Ok(()),
             Step::Moved => {
-                self.end_defragmentation(&Ok(()));
+                self.note_rewritten();
                 Ok(())
             }
             Step::GivenUp if self.defragmentation.is_some() => self.shrink_in_place(),
@@ -124,7 +141,7 @@ impl Checkpointer {
             cold.engine()?.reclaim()?;
             self.shared.space.note_disk(cold.disk_bytes());
         }
-        self.end_defragmentation(&Ok(()));
+        self.note_rewritten();
         Ok(())
     }
 }

@@ -49,6 +49,14 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
+    /// A start has met damage; says what the operator can do.
+    #[error("the state in {} is damaged; {REPLACE}", path.display())]
+    Damaged {
+        /// The directory.
+        path: PathBuf,
+        /// What was found.
+        source: Arc<Self>,
+    },
     /// The directory belongs to another member or cluster.
     #[error("{} belongs to {found:?}, not to {expected:?}", path.display())]
     WrongDirectory {
@@ -161,6 +169,30 @@ impl Error {
         self
     }
 
+    /// Whether the files hold something else than what was written, as opposed to a
+    /// refusal of the system.
+    pub fn is_damage(&self) -> bool {
+        use std::io::ErrorKind::{InvalidData, UnexpectedEof};
+        match self {
+            Self::Corrupt { .. } | Self::Damaged { .. } => true,
+            Self::Engine { source, .. } => source
+                .downcast_ref::<std::io::Error>()
+                .is_none_or(|error| matches!(error.kind(), InvalidData | UnexpectedEof)),
+            _ => false,
+        }
+    }
+
+    /// A failure of a member's start: damage gets the directory and the way to repair it.
+    pub(crate) fn with_advice(self, directory: &Path) -> Self {
+        if !self.is_damage() {
+            return self;
+        }
+        Self::Damaged {
+            path: directory.to_owned(),
+            source: Arc::new(self),
+        }
+    }
+
     /// What a failpoint is to answer.
     #[cfg(debug_assertions)]
     pub(super) fn failpoint(text: String) -> Self {
@@ -182,3 +214,7 @@ impl Error {
 
 /// The way out of a full disk.
 const MAKE_ROOM: &str = "make room on this volume and start again, nothing acknowledged is lost";
+/// The way out of damage that keeps a member from starting.
+const REPLACE: &str = "keep these files and check the disk; while the other members have a quorum, \
+                       remove this one and add it anew with another data directory, otherwise \
+                       run `quoinctl recover --plan` on all that are left, or restore a backup";

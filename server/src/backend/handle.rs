@@ -35,6 +35,7 @@ use super::read_transaction::ReadTransaction;
 use super::read_view::View;
 use super::record::RecordInfo;
 use super::recovery;
+use super::scrub::{Scrub, ScrubCounters};
 use super::segment::{Arena, SEGMENT_BYTES, Segment};
 use super::space::{Sizes, Space};
 use super::stage::Staging;
@@ -356,6 +357,7 @@ pub(super) struct Shared {
     /// What the last commit of the engine made durable.
     pub(super) durable: Mutex<Recovered>,
     pub(super) space: Space,
+    pub(super) scrubbed: Arc<ScrubCounters>,
 }
 
 /// The log's durability; opaque to `Debug`.
@@ -418,6 +420,7 @@ impl Shared {
             below_hot_limit: Notify::new(),
             durable: Mutex::default(),
             space: Space::default(),
+            scrubbed: Arc::default(),
         }
     }
 
@@ -434,12 +437,14 @@ impl Shared {
             recycled_percent: 0,
             recycle_not_before: None,
             collect_not_before: None,
+            scrub: Scrub::new(&self.config),
         };
         if self.opener.is_volatile() {
             return Ok(checkpointer);
         }
         self.state.create()?;
         let Some(current) = self.state.read_current()? else {
+            recovery::check_meets_log(&self.config, None)?;
             self.state.remove_all(&*self.opener)?;
             return Ok(checkpointer);
         };
@@ -454,6 +459,7 @@ impl Shared {
                 found,
             });
         }
+        recovery::check_meets_log(&self.config, loaded.meta.position.applied)?;
         // Not before it is known that the state is whole.
         self.state
             .remove_others(current.generation, &*self.opener)?;
@@ -478,7 +484,14 @@ impl Shared {
         failpoint!("backend-engine-before-open", |text| Err(Error::failpoint(
             text
         )));
-        let engine = self.opener.open(&path)?;
+        if !self.config.verifies_files {
+            let cold = self.cold_store(self.opener.open(&path)?, path.clone(), current.generation);
+            if recovery::read_meta(&cold)?.0.has_inventory {
+                return Ok(cold);
+            }
+            // An older release wrote it: only the engine can prove that no row is lost.
+        }
+        let engine = self.opener.open_verified(&path)?;
         Ok(self.cold_store(engine, path, current.generation))
     }
 

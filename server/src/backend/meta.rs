@@ -28,6 +28,8 @@ pub(super) struct Meta {
     pub(super) is_partial: bool,
     /// The state uses authentication, which older releases would not enforce.
     pub(super) has_auth: bool,
+    /// The same commit wrote an inventory. Older releases ignore this flag and never set it.
+    pub(super) has_inventory: bool,
 }
 
 /// A block whose rows are to be removed.
@@ -51,6 +53,7 @@ impl Meta {
         let flags = (u8::from(applied.is_some()) * FLAG_APPLIED)
             | (u8::from(membership.is_some()) * FLAG_MEMBERSHIP)
             | (u8::from(self.is_partial) * FLAG_PARTIAL)
+            | (u8::from(self.has_inventory) * FLAG_INVENTORY)
             | (u8::from(self.position.digest.base.is_some()) * FLAG_DIGEST);
         out.put_u8(flags);
         out.put_u64_le(applied.map_or(0, |applied| applied.index));
@@ -132,6 +135,7 @@ impl Meta {
             graves,
             is_partial,
             has_auth: version == VERSION_AUTH,
+            has_inventory: flags & FLAG_INVENTORY != 0,
         })
     }
 }
@@ -161,6 +165,7 @@ const FLAG_APPLIED: u8 = 1;
 const FLAG_MEMBERSHIP: u8 = 2;
 const FLAG_PARTIAL: u8 = 4;
 const FLAG_DIGEST: u8 = 8;
+const FLAG_INVENTORY: u8 = 16;
 /// Everything before the digest and the membership.
 const HEADER_BYTES: usize = 81;
 const GRAVE_BYTES: usize = 16;
@@ -194,6 +199,7 @@ mod tests {
             }],
             is_partial: true,
             has_auth: true,
+            has_inventory: true,
         };
         let bytes = meta.encode();
         assert_eq!(bytes.len(), HEADER_BYTES + DIGEST_BYTES + 7 + GRAVE_BYTES);

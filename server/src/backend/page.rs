@@ -12,8 +12,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
 use super::block::{open, seal};
-use super::cold::{delete_blob, put_blob};
+use super::cold::{ColdStore, delete_blob, put_blob};
 use super::engine::{Change, EngineTable};
+use super::error::Error;
+use super::inventory::Tally;
 use super::read_view::Tables;
 use super::table::Table;
 
@@ -27,10 +29,38 @@ pub(super) struct PageMap {
 /// Rows of one table in key order.
 type Rows = Vec<(Bytes, Bytes)>;
 
-#[derive(Debug, Clone, Copy)]
-struct Page {
+/// Identifies one page on disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Page {
     id: u64,
     bytes: u32,
+    /// The checksum with which its bytes begin.
+    checksum: u32,
+}
+
+impl Page {
+    fn of(id: u64, blob: &[u8]) -> Self {
+        Self {
+            id,
+            bytes: blob.len() as u32,
+            checksum: blob.first_chunk().map_or(0, |sum| u32::from_le_bytes(*sum)),
+        }
+    }
+
+    /// Reads the page from `cold` and verifies it; returns its length.
+    ///
+    /// # Errors
+    ///
+    /// It cannot be read, or is not what was written.
+    pub(super) fn check(self, cold: &ColdStore) -> Result<u64, Error> {
+        let corrupt = |reason| cold.corrupt(EngineTable::Page, self.id, reason);
+        let blob = cold.blob(EngineTable::Page, self.id, self.bytes)?;
+        open(&blob, HEADER_BYTES).map_err(corrupt)?;
+        if Self::of(self.id, &blob) != self {
+            return Err(corrupt("another page is in its place"));
+        }
+        Ok(self.bytes.into())
+    }
 }
 
 impl PageMap {
@@ -47,10 +77,7 @@ impl PageMap {
     ) -> Result<(), &'static str> {
         let (table, rows) = decode_page(bytes)?;
         let first = rows.first().ok_or("page has no row")?.0.clone();
-        let page = Page {
-            id,
-            bytes: bytes.len() as u32,
-        };
+        let page = Page::of(id, bytes);
         if self.pages.insert((table, first), page).is_some() {
             return Err("two pages begin with the same row");
         }
@@ -65,6 +92,25 @@ impl PageMap {
     /// Bytes of all pages.
     pub(super) fn bytes(&self) -> u64 {
         self.pages.values().map(|page| u64::from(page.bytes)).sum()
+    }
+
+    /// Count and checksum of all pages.
+    pub(super) fn tally(&self) -> Tally {
+        let mut tally = Tally::default();
+        for page in self.pages.values() {
+            tally.add_page(page.id, page.bytes, page.checksum);
+        }
+        tally
+    }
+
+    /// The page that follows `after`, or the first one, with its table and first key.
+    pub(super) fn page_after(
+        &self,
+        after: Option<&(Table, Bytes)>,
+    ) -> Option<((Table, Bytes), Page)> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let (key, page) = self.pages.range((from, Bound::Unbounded)).next()?;
+        Some((key.clone(), *page))
     }
 
     /// Rewrites the pages that hold `changed_rows`, as `tables` has them now.
@@ -152,10 +198,7 @@ impl PageMap {
             });
             let (page_rows, others) = rest.split_at(fits.count().max(1));
             let blob = encode_page(table, page_rows);
-            let page = Page {
-                id: *next_id,
-                bytes: blob.len() as u32,
-            };
+            let page = Page::of(*next_id, &blob);
             *next_id += 1;
             put_blob(EngineTable::Page, page.id, &blob, out);
             self.pages.insert((table, first.clone()), page);

@@ -26,12 +26,24 @@ pub struct ReadTransaction {
     view: Arc<View>,
     /// Fail rather than wait for the disk.
     in_memory: bool,
+    /// Whether scans put the blocks they read into the cache.
+    fills_cache: bool,
 }
 
 impl ReadTransaction {
     pub(super) fn new(view: Arc<View>) -> Self {
-        let in_memory = false;
-        Self { view, in_memory }
+        Self {
+            view,
+            in_memory: false,
+            fills_cache: true,
+        }
+    }
+
+    /// The same version, but scans do not evict what other readers have cached.
+    #[must_use]
+    pub fn without_caching(mut self) -> Self {
+        self.fills_cache = false;
+        self
     }
 
     /// The same version, but reads of records fail with [`Error::NotInMemory`]
@@ -157,7 +169,12 @@ impl ReadTransaction {
             if is_past(entry.first) {
                 break;
             }
-            for (revision, record) in cold.block(entry)?.records() {
+            let block = match cold.cached_block(entry) {
+                Some(block) => block,
+                None if self.fills_cache => cold.block(entry)?,
+                None => cold.block_uncached(entry)?,
+            };
+            for (revision, record) in block.records() {
                 if is_past(revision) {
                     return Ok(ControlFlow::Continue(()));
                 }

@@ -3,16 +3,22 @@
 //! Key rows give the directory and the shapes of the blocks, pages give the small
 //! tables; block contents are not read. What the meta row lists as graves is left
 //! out. Every check that can be made without reading values is made here, so that
-//! a damaged state is refused at start and not at some later read.
+//! a damaged state is refused at start and not at some later read; the inventory
+//! proves that no row was missed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::block::{BlockEntry, KeyRow, Shape};
 use super::cold::ColdStore;
+use super::config::Config;
 use super::dead_marks;
 use super::engine::EngineTable;
 use super::error::Error;
+use super::handle::Applied;
+use super::inventory::{Inventory, Tally};
 use super::meta::{self, Meta, MetaError};
 use super::page::PageMap;
 use super::read_view::Tables;
@@ -37,27 +43,7 @@ pub(super) struct Loaded {
 ///
 /// The engine failed, or what it holds is not a complete state.
 pub(super) fn load(cold: &Arc<ColdStore>) -> Result<Loaded, Error> {
-    let corrupt_meta = |reason: &str| Error::Corrupt {
-        path: cold.path().clone(),
-        table: "meta",
-        key: "meta".to_owned(),
-        reason: reason.to_owned(),
-    };
-    let bytes = cold
-        .engine()?
-        .meta()?
-        .ok_or_else(|| corrupt_meta("there is none"))?;
-    let meta = Meta::decode(&bytes).map_err(|error| match error {
-        MetaError::Damaged(reason) => corrupt_meta(reason),
-        MetaError::Version(found) => Error::UnsupportedFormat {
-            path: cold.path().clone(),
-            found,
-            supported: meta::VERSION_AUTH,
-        },
-    })?;
-    if meta.is_partial {
-        return Err(corrupt_meta("the state is an unfinished snapshot"));
-    }
+    let (meta, meta_bytes) = read_meta(cold)?;
     let blocks = load_blocks(cold, &meta)?;
     let mut tables = Tables::default();
     let mut pages = PageMap::default();
@@ -66,6 +52,16 @@ pub(super) fn load(cold: &Arc<ColdStore>) -> Result<Loaded, Error> {
             .recover(id, &bytes, &mut tables)
             .map_err(|reason| cold.corrupt(EngineTable::Page, id, reason))
     })?;
+    if meta.has_inventory {
+        let mut found = Inventory {
+            blocks: Tally::default(),
+            pages: pages.tally(),
+        };
+        for (entry, _) in &blocks {
+            found.blocks.add_block(entry);
+        }
+        found.check(cold, &meta_bytes)?;
+    }
     let mut dead = Vec::new();
     for (_, marks) in tables.table(Table::Dead).rows() {
         let revisions = dead_marks::decode(&marks)
@@ -79,6 +75,60 @@ pub(super) fn load(cold: &Arc<ColdStore>) -> Result<Loaded, Error> {
         tables,
         pages,
     })
+}
+
+/// The meta row of a complete state, decoded and as stored.
+///
+/// # Errors
+///
+/// The engine failed, or the row is missing, damaged or of an unfinished state.
+pub(super) fn read_meta(cold: &ColdStore) -> Result<(Meta, Bytes), Error> {
+    let bytes = cold.engine()?.meta()?;
+    let bytes = bytes.ok_or_else(|| corrupt_meta(cold, "there is none"))?;
+    let meta = Meta::decode(&bytes).map_err(|error| match error {
+        MetaError::Damaged(reason) => corrupt_meta(cold, reason),
+        MetaError::Version(found) => Error::UnsupportedFormat {
+            path: cold.path().clone(),
+            found,
+            supported: meta::VERSION_AUTH,
+        },
+    })?;
+    if meta.is_partial {
+        return Err(corrupt_meta(cold, "the state is an unfinished snapshot"));
+    }
+    Ok((meta, bytes))
+}
+
+/// Refuses a state from which the log cannot go on: the engine has fallen back to an
+/// earlier commit, or `CURRENT` is lost.
+///
+/// # Errors
+///
+/// The log has purged entries that were not `applied`.
+pub(super) fn check_meets_log(config: &Config, applied: Option<Applied>) -> Result<(), Error> {
+    let (applied, purged) = (applied.map_or(0, |at| at.index), config.purged_index);
+    if applied >= purged {
+        return Ok(());
+    }
+    Err(Error::Corrupt {
+        path: config.directory.clone(),
+        table: "meta",
+        key: "meta".to_owned(),
+        reason: format!(
+            "the last checkpoint is missing: the state ends at log index {applied}, and the \
+             log begins behind {purged}"
+        ),
+    })
+}
+
+/// The error for a meta row that is not what was written.
+pub(super) fn corrupt_meta(cold: &ColdStore, reason: &str) -> Error {
+    Error::Corrupt {
+        path: cold.path().clone(),
+        table: "meta",
+        key: "meta".to_owned(),
+        reason: reason.to_owned(),
+    }
 }
 
 fn load_blocks(cold: &Arc<ColdStore>, meta: &Meta) -> Result<Vec<(BlockEntry, Shape)>, Error> {

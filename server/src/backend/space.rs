@@ -4,6 +4,10 @@
 //! must not wait for anything: each figure is an atomic, written by whoever
 //! changes what it counts. The figures are not of one moment; a quota needs
 //! no better.
+//!
+//! The engines' own structures take up to a megabyte whatever they hold, more
+//! than a small quota. A fixed amount is reported in their place, so that the
+//! figures follow the data and a defragmentation always brings them down.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -28,6 +32,11 @@ pub(super) struct Space {
     pages_bytes: AtomicU64,
     /// Bytes of live records in blocks; what the collector counts.
     live_bytes: AtomicU64,
+    /// Bytes of all blocks, dead records included.
+    block_bytes: AtomicU64,
+    /// Engine overhead that a defragmentation added by writing out what was in memory. Not
+    /// counted, until the files are replaced or reopened.
+    excused_bytes: AtomicU64,
 }
 
 impl Space {
@@ -47,21 +56,49 @@ impl Space {
     pub(super) fn note_collector(&self, collector: &Collector) {
         self.live_bytes
             .store(collector.live_bytes(), Ordering::Relaxed);
+        self.block_bytes
+            .store(collector.total_bytes(), Ordering::Relaxed);
+    }
+
+    /// The files were just rewritten or shrunk: reports them as `bytes_max` at most.
+    pub(super) fn note_rewritten(&self, hot_bytes: u64, bytes_max: u64) {
+        let excused_bytes = self.taken_bytes(hot_bytes).saturating_sub(bytes_max);
+        self.excused_bytes.store(excused_bytes, Ordering::Relaxed);
     }
 
     /// The sizes, with `hot_bytes` in memory that no checkpoint has written.
     pub(super) fn sizes(&self, hot_bytes: u64) -> Sizes {
         let pages_bytes = self.pages_bytes.load(Ordering::Relaxed);
-        let in_use_bytes = self.live_bytes() + pages_bytes + hot_bytes;
-        let on_disk = self.disk_bytes.load(Ordering::Relaxed);
-        // Compression may make the files smaller than what they hold.
+        let in_use_bytes = BASE_BYTES + self.live_bytes() + pages_bytes + packed(hot_bytes);
+        let excused_bytes = self.excused_bytes.load(Ordering::Relaxed);
+        let taken_bytes = self.taken_bytes(hot_bytes).saturating_sub(excused_bytes);
         Sizes {
-            allocated_bytes: (on_disk + hot_bytes).max(in_use_bytes),
+            allocated_bytes: taken_bytes.max(in_use_bytes),
             in_use_bytes,
         }
+    }
+
+    fn taken_bytes(&self, hot_bytes: u64) -> u64 {
+        let pages_bytes = self.pages_bytes.load(Ordering::Relaxed);
+        let held_bytes = self.block_bytes.load(Ordering::Relaxed) + pages_bytes;
+        let files_bytes = self.disk_bytes().saturating_sub(ENGINE_OVERHEAD_BYTES);
+        // Compression may make the files smaller than what they hold.
+        BASE_BYTES + BASE_FREE_BYTES + files_bytes.max(held_bytes) + packed(hot_bytes)
     }
 
     pub(super) fn live_bytes(&self) -> u64 {
         self.live_bytes.load(Ordering::Relaxed)
     }
 }
+
+/// What records in memory take at most as blocks: the headers come on top.
+fn packed(hot_bytes: u64) -> u64 {
+    hot_bytes + hot_bytes / 256
+}
+
+/// In use in an empty store. Source: etcd 3.7, whose fresh file has four such pages.
+const BASE_BYTES: u64 = 16 << 10;
+/// Allocated beyond that. Source: etcd 3.7, whose fresh file has one free page.
+const BASE_FREE_BYTES: u64 = 4 << 10;
+/// Not counted of the files: allocator state, tree roots and their previous versions.
+const ENGINE_OVERHEAD_BYTES: u64 = 1 << 20;

@@ -25,6 +25,7 @@ use super::export::{
     Totals, frame_checksum,
 };
 use super::handle::{Applied, Recovered, Shared};
+use super::inventory::{Inventory, Tally};
 use super::meta::Meta;
 use super::page::{PageMap, decode_page};
 use super::read_view::{Tables, View};
@@ -49,6 +50,8 @@ pub struct Staging {
     last_record: Revision,
     next_id: u64,
     totals: Totals,
+    /// The blocks written so far.
+    blocks: Tally,
     tables: Tables,
     rows: BTreeSet<(Table, Bytes)>,
     uncommitted_bytes: usize,
@@ -77,6 +80,7 @@ impl Staging {
             last_record: Revision::ZERO,
             next_id: 0,
             totals: Totals::default(),
+            blocks: Tally::default(),
             tables: Tables::default(),
             rows: BTreeSet::new(),
             uncommitted_bytes: 0,
@@ -101,7 +105,7 @@ impl Staging {
             self.offset += bytes as u64;
             self.uncommitted_bytes += bytes;
             if self.uncommitted_bytes >= COMMIT_BYTES {
-                self.commit(true)?;
+                self.commit(None)?;
             }
         }
         Ok(())
@@ -147,7 +151,8 @@ impl Staging {
         self.check_space(pages.bytes() as usize)?;
         self.is_committable = false;
         cold.engine()?.write(changes)?;
-        self.commit(false)?;
+        let (blocks, pages) = (self.blocks, pages.tally());
+        self.commit(Some(Inventory { blocks, pages }))?;
         failpoint!("backend-stage-before-load", |text| Err(Error::failpoint(
             text
         )));
@@ -158,22 +163,27 @@ impl Staging {
         Ok(Staged { cold, loaded })
     }
 
-    fn commit(&mut self, is_partial: bool) -> Result<(), Error> {
+    /// Commits the complete state with its inventory, or a part of it without one.
+    fn commit(&mut self, inventory: Option<Inventory>) -> Result<(), Error> {
         let meta = Meta {
             identity: self.shared.config.identity,
             position: self.position.clone(),
             checkpointed: self.last_record,
             next_id: self.next_id,
             graves: Vec::new(),
-            is_partial,
+            is_partial: inventory.is_none(),
             has_auth: self.tables.has_auth(),
+            has_inventory: inventory.is_some(),
         };
         failpoint!("backend-stage-before-commit", |text| Err(Error::failpoint(
             text
         )));
         let engine = self.cold.engine()?;
         self.is_committable = false;
-        engine.commit(&meta.encode())?;
+        match inventory {
+            Some(inventory) => inventory.commit(engine, &meta)?,
+            None => engine.commit(&meta.encode())?,
+        }
         self.uncommitted_bytes = 0;
         engine.maintain()
     }
@@ -329,6 +339,9 @@ impl Staging {
         let mut writer = BlockWriter::new(self.cold.engine()?, self.next_id);
         f(&mut writer)?;
         writer.flush()?;
+        for (entry, _) in &writer.added {
+            self.blocks.add_block(entry);
+        }
         self.next_id = writer.next_id.max(self.next_id);
         self.is_committable = true;
         Ok(())
@@ -347,7 +360,7 @@ impl Drop for Staging {
         // An engine with uncommitted changes cannot be closed: it would keep its
         // files, deleted as they are, and its memory.
         if self.is_committable
-            && let Err(error) = self.commit(true)
+            && let Err(error) = self.commit(None)
         {
             let path = self.cold.path().display();
             tracing::warn!(%path, %error, "cannot close a state that was received in part");

@@ -7,6 +7,7 @@
 //! leader and a quorum.
 
 mod agreement;
+mod backend_upkeep;
 mod core;
 mod discovery;
 mod forced;

@@ -56,6 +56,8 @@ pub struct Server {
     hub: Hub,
     /// Comes before serving, where it was asked for.
     initial_check: Option<InitialCheck>,
+    /// Unused bytes from which the backend is defragmented before serving; 0 for never.
+    defrag_bytes_min: u64,
     /// A background duty failed in a way that must stop the process.
     failure: watch::Receiver<Option<String>>,
 }
@@ -93,7 +95,7 @@ pub async fn start(config: Arc<ServerConfig>, metrics: Arc<Metrics>) -> Result<S
     let stores = stores::open(
         &config,
         &identity,
-        log_store.durable(),
+        &log_store,
         metrics.disk.backend_commit_duration_seconds.clone(),
     )?;
     if log_store.is_new() && stores.backend.recovered().applied.is_some() {
@@ -191,6 +193,7 @@ fn assemble(
         tasks: vec![tasks.clone(), serving.tasks().clone()],
     };
     super::metrics::connect(metrics, &context, &registry, &hub);
+    super::backend_upkeep::export_scrub(metrics, &context.backend);
     let probe: Arc<dyn ops::Probe> = Arc::new(probe);
     let router = Router::new(config, context.clone(), &hub, &tasks);
     let gateway = Gateway::if_enabled(config, &router, &context, serving.tasks());
@@ -219,6 +222,7 @@ fn assemble(
         metrics_http: Arc::new(metrics_http),
         hub,
         initial_check,
+        defrag_bytes_min: config.backend.bootstrap_defrag_bytes_min,
         failure,
     }
 }
@@ -250,11 +254,12 @@ impl Server {
     /// Publishes this member through the log and starts serving clients.
     ///
     /// # Errors
-    /// A client listener cannot be served.
+    /// A client listener cannot be served, or the backend failed.
     pub async fn ready(&mut self) -> Result<(), StartError> {
         let (context, attributes) = (&self.context, self.attributes.clone());
         duties::publish_attributes(&context.proposer, &context.cluster, attributes).await;
         catch_up(context).await;
+        super::backend_upkeep::defragment_above(&context.backend, self.defrag_bytes_min).await?;
         if let Some(check) = self.initial_check.take() {
             check.run().await;
         }

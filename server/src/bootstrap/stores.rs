@@ -42,13 +42,23 @@ impl Durability for LogDurability {
 pub(super) fn open(
     config: &ServerConfig,
     identity: &Identity,
-    durable: quoin_raft::Durable,
+    log: &quoin_raft::LogStore,
     commit_durations: prometheus::Histogram,
 ) -> Result<Stores, StartError> {
     let mut settings = backend_config(config, identity)?;
     settings.commit_durations = Some(commit_durations);
-    let backend = Backend::open(settings, Arc::new(LogDurability(durable)))?;
-    stand_on(config, backend)
+    settings.scrub_interval = config.backend.scrub_interval;
+    settings.scrub_bytes_per_second = config.backend.scrub_bytes_per_second;
+    settings.purged_index = log.purged_index();
+    let directory = settings.directory.clone();
+    let backend = Backend::open(settings, Arc::new(LogDurability(log.durable())))
+        .map_err(|error| error.with_advice(&directory))?;
+    // Rebuilding the stores reads key rows, and the values of leased keys.
+    let stores = stand_on(config, backend.clone());
+    stores.map_err(|error| match backend.damage() {
+        Some(damage) => damage.with_advice(&directory).into(),
+        None => error,
+    })
 }
 
 /// How the backend of this member is opened.

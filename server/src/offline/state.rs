@@ -115,7 +115,9 @@ impl State {
     ) -> Result<Self, OfflineError> {
         let engine = backend::engine_in(directory)?;
         let kind = engine.unwrap_or_default();
-        let config = backend::Config::new(directory, kind, owner);
+        let mut config = backend::Config::new(directory, kind, owner);
+        // Everything is read anyway, and a panic of the engine would end the whole tool.
+        config.verifies_files = true;
         let backend = Backend::open(config, Arc::new(backend::Unlogged))?;
         verify(&backend, from, told)?;
         let store = Store::open(backend.clone()).map_err(OfflineError::state(from))?;

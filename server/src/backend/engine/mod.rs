@@ -10,6 +10,7 @@
 mod contract;
 mod memory;
 mod redb;
+mod redb_uncached;
 mod sled;
 mod sled_metadata;
 
@@ -80,6 +81,8 @@ pub(super) enum EngineTable {
     KeyRow = 2,
     /// Parts of pages of small tables.
     Page = 3,
+    /// The one row that counts the others; it is read, never scanned.
+    Inventory = 4,
 }
 
 impl EngineTable {
@@ -89,6 +92,7 @@ impl EngineTable {
             Self::Block => "block",
             Self::KeyRow => "key_row",
             Self::Page => "page",
+            Self::Inventory => "inventory",
         }
     }
 }
@@ -159,6 +163,12 @@ pub(super) trait Engine: Debug + Send + Sync {
 
     /// Gives free space back to the system; may stall reads.
     fn reclaim(&self) -> Result<(), Error>;
+
+    /// Makes the next reads go to the disk, for engines without `OpenEngine::open_uncached`.
+    /// Called by the writing thread between two commits; may stall reads.
+    fn drop_caches(&self) -> Result<(), Error> {
+        Ok(())
+    }
 }
 
 /// How engines of one kind come to be.
@@ -176,6 +186,18 @@ pub(super) trait OpenEngine: Debug + Send + Sync {
 
     /// Opens the engine that `create` made.
     fn open(&self, directory: &Path) -> Result<Arc<dyn Engine>, Error>;
+
+    /// As `open`, and has the engine verify all of its files, if its reads do not verify
+    /// what they meet. Takes as long as reading them.
+    fn open_verified(&self, directory: &Path) -> Result<Arc<dyn Engine>, Error> {
+        self.open(directory)
+    }
+
+    /// A second handle of an open engine, which reads its last commit from the disk and must
+    /// be dropped before the next write; `None` if the engine has none to give.
+    fn open_uncached(&self, _directory: &Path) -> Result<Option<Arc<dyn Engine>>, Error> {
+        Ok(None)
+    }
 
     /// The directories of engines below `root`, whatever became of them.
     fn list(&self, root: &Path) -> io::Result<Vec<PathBuf>> {

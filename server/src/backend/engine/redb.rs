@@ -14,10 +14,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use redb::{
-    CompactionMode, Database, Durability, ReadableDatabase, ReadableTable, TableDefinition,
-    WriteTransaction,
+    CompactionMode, Database, DatabaseError, Durability, ReadableDatabase, ReadableTable,
+    TableDefinition, WriteTransaction,
 };
 
+use super::redb_uncached::UncachedFile;
 use super::{Change, Engine, EngineTable, OpenEngine, RowKey, RowVisitor};
 use crate::backend::error::Error;
 use crate::backend::state_directory::sync_directory;
@@ -48,8 +49,37 @@ impl OpenEngine for RedbOpener {
     }
 
     fn open(&self, directory: &Path) -> Result<Arc<dyn Engine>, Error> {
+        self.open_file(directory, false)
+    }
+
+    fn open_verified(&self, directory: &Path) -> Result<Arc<dyn Engine>, Error> {
+        self.open_file(directory, true)
+    }
+
+    fn open_uncached(&self, directory: &Path) -> Result<Option<Arc<dyn Engine>>, Error> {
+        let path = directory.join(FILE_NAME);
+        let file = UncachedFile::open(&path).map_err(Error::io("open", path))?;
+        let opened = Database::builder()
+            .set_cache_size(UNCACHED_CACHE_BYTES)
+            .set_repair_callback(redb::RepairSession::abort)
+            .create_with_backend(file);
+        match opened {
+            // After `compact` or a verified open, redb has no allocator state on disk until
+            // the next commit; rebuilding it would read the whole file at once.
+            Err(DatabaseError::RepairAborted) => Ok(None),
+            opened => {
+                let database = opened.map_err(failed("open"))?;
+                Ok(Some(Arc::new(RedbEngine::new(database))))
+            }
+        }
+    }
+}
+
+impl RedbOpener {
+    fn open_file(&self, directory: &Path, verifies: bool) -> Result<Arc<dyn Engine>, Error> {
         let database = Database::builder()
             .set_cache_size(self.cache_bytes_max)
+            .set_check_integrity_on_open(verifies)
             .open(directory.join(FILE_NAME))
             .map_err(failed("open"))?;
         Ok(Arc::new(RedbEngine::new(database)))
@@ -163,6 +193,7 @@ impl Engine for RedbEngine {
             let mut blocks = transaction.open_table(BLOCKS).map_err(failed("write"))?;
             let mut key_rows = transaction.open_table(KEY_ROWS).map_err(failed("write"))?;
             let mut pages = transaction.open_table(PAGES).map_err(failed("write"))?;
+            let mut meta = transaction.open_table(META).map_err(failed("write"))?;
             for change in changes {
                 let (table, key, value) = match &change {
                     Change::Put(table, key, value) => (table, key, Some(value)),
@@ -172,6 +203,7 @@ impl Engine for RedbEngine {
                     EngineTable::Block => &mut blocks,
                     EngineTable::KeyRow => &mut key_rows,
                     EngineTable::Page => &mut pages,
+                    EngineTable::Inventory => &mut meta,
                 };
                 let key = key.to_bytes();
                 match value {
@@ -245,6 +277,8 @@ fn rows_of(table: EngineTable) -> Rows {
         EngineTable::Block => BLOCKS,
         EngineTable::KeyRow => KEY_ROWS,
         EngineTable::Page => PAGES,
+        // Files of older releases have no other table for it.
+        EngineTable::Inventory => META,
     }
 }
 
@@ -259,6 +293,8 @@ fn failed<E: Into<redb::Error>>(operation: &'static str) -> impl FnOnce(E) -> Er
 
 const NAME: &str = "redb";
 const FILE_NAME: &str = "state.redb";
+/// Holds the upper levels of the trees for the scrub; it starts empty.
+const UNCACHED_CACHE_BYTES: usize = 1 << 20;
 const BLOCKS: Rows = TableDefinition::new("block");
 const KEY_ROWS: Rows = TableDefinition::new("key_row");
 const PAGES: Rows = TableDefinition::new("page");

@@ -296,6 +296,22 @@ impl Engine for SledEngine {
         self.with_writer("flush", |database| database.flush().map(drop))?;
         self.recycle()
     }
+
+    fn drop_caches(&self) -> Result<(), Error> {
+        self.recycle()?;
+        #[cfg(target_os = "linux")]
+        evict_files(&self.directory.join("slabs"));
+        Ok(())
+    }
+}
+
+/// Drops the files of a directory from the system's page cache, as far as it agrees.
+#[cfg(target_os = "linux")]
+fn evict_files(directory: &Path) {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    for file in entries.flat_map(|entry| File::open(entry.path())) {
+        let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+    }
 }
 
 /// All tables share sled's default tree, because a batch cannot span trees.

@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::space::{RECORDS_PER_ENTRY, commit, value};
 use super::{Place, wait};
-use crate::backend::EngineKind;
+use crate::backend::{EngineKind, Error, Table};
 use crate::base::revision::Revision;
 
 const ENTRIES_COUNT: u64 = 6;
@@ -52,46 +52,95 @@ fn damage(mut files: Vec<PathBuf>, seed: u64) {
     fs::write(path, bytes).unwrap();
 }
 
-/// Whatever can be read is what was written.
+/// The state is refused as damaged, or is exactly that of one of its checkpoints: a
+/// start replays the log from there, or refuses if the log no longer reaches back.
 fn read_all(place: &Place) {
-    let Ok(backend) = place.try_open(place.config()) else {
-        return;
+    let backend = match place.try_open(place.config()) {
+        Ok(backend) => backend,
+        Err(error) => {
+            let is_explained = matches!(error, Error::UnsupportedFormat { .. });
+            assert!(error.is_damage() || is_explained, "wrong data: {error:?}");
+            return;
+        }
     };
     let index = backend.recovered().applied.map_or(0, |at| at.index);
-    for main in 2..index as i64 * RECORDS_PER_ENTRY + 2 {
-        if let Ok(found) = backend.read().record(Revision::new(main, 0)) {
-            assert_eq!(
-                found.as_deref(),
-                Some(&value(main)[..]),
-                "wrong data at {main}"
-            );
+    let row = backend.read().row(Table::Lease, b"entry");
+    assert_eq!(row, Some(index.to_string().into()), "wrong data in a row");
+    let (records_count, mut keys_count) = (index as i64 * RECORDS_PER_ENTRY, 0);
+    if backend
+        .for_each_record_info(&mut |_| keys_count += 1)
+        .is_ok()
+    {
+        assert_eq!(keys_count, records_count, "wrong data: keys are lost");
+    }
+    for main in (2..records_count + 2).step_by(10) {
+        match backend.read().record(Revision::new(main, 0)) {
+            Ok(found) => assert_eq!(found, Some(value(main).into()), "wrong data at {main}"),
+            Err(_) => assert!(backend.damage().is_some(), "wrong data: {main} unnoted"),
         }
     }
+}
+
+fn written(kind: EngineKind, entries_count: u64) -> Place {
+    let whole = Place::new(kind);
+    let backend = whole.open();
+    for index in 1..=entries_count {
+        commit(&backend, index);
+        wait(backend.checkpoint()).unwrap();
+    }
+    whole
+}
+
+/// Damages a copy of `whole` and reads it; returns what was wrong.
+fn try_damaged(whole: &Place, damage: impl FnOnce(Vec<PathBuf>)) -> Option<String> {
+    let (place, mut files) = (Place::new(whole.kind), Vec::new());
+    copy(whole.directory.path(), place.directory.path(), &mut files);
+    damage(files);
+    let (told, hear) = mpsc::channel();
+    // An engine may panic, which ends a member, and may not spin.
+    std::thread::spawn(move || {
+        let read = catch_unwind(AssertUnwindSafe(|| read_all(&place)));
+        let text = read.err().and_then(|panic| panic.downcast::<String>().ok());
+        let _ = told.send(text.filter(|text| text.contains("wrong data")));
+    });
+    hear.recv_timeout(LIMIT).unwrap().map(|text| *text)
 }
 
 #[test]
 fn flipped_bits_give_no_wrong_data_and_hold_nothing_up() {
     for kind in [EngineKind::Sled, EngineKind::Redb] {
-        let whole = Place::new(kind);
-        let backend = whole.open();
-        for index in 1..=ENTRIES_COUNT {
-            commit(&backend, index);
-            wait(backend.checkpoint()).unwrap();
-        }
-        drop(backend);
+        let whole = written(kind, ENTRIES_COUNT);
         for seed in 0..COPIES_COUNT {
-            let (place, mut files) = (Place::new(kind), Vec::new());
-            copy(whole.directory.path(), place.directory.path(), &mut files);
-            damage(files, seed);
-            let (told, hear) = mpsc::channel();
-            // An engine may panic, which ends a member, and may not spin.
-            std::thread::spawn(move || {
-                let read = catch_unwind(AssertUnwindSafe(|| read_all(&place)));
-                let text = read.err().and_then(|panic| panic.downcast::<String>().ok());
-                let _ = told.send(text.filter(|text| text.contains("wrong data")));
-            });
-            let found = hear.recv_timeout(LIMIT);
-            assert_eq!(found, Ok(None), "{kind:?}, seed {seed}");
+            let found = try_damaged(&whole, |files| damage(files, seed));
+            assert_eq!(found, None, "{kind:?}, seed {seed}");
         }
+    }
+}
+
+/// Random flips nearly always hit values. These hit what redb navigates by and does not
+/// verify: the choice of the commit, and the row counts and offsets of its small tree nodes.
+#[test]
+fn flipped_bits_in_the_structure_of_redb_lose_no_row() {
+    let whole = written(EngineKind::Redb, 2);
+    let bytes = fs::read(whole.directory.path().join("state-1/state.redb")).unwrap();
+    let has = |page: &[u8], text: &[u8]| page.windows(text.len()).any(|part| part == text);
+    let mut flips = vec![(9, 1), (9, 2), (9, 4)];
+    for (number, page) in bytes.chunks(4096).enumerate() {
+        let is_leaf = page[..2] == [1, 0] && (has(page, b"key-") || has(page, b"entry"));
+        if is_leaf || page[..2] == [2, 0] {
+            // The lowest bit that is set in the count, and one of the first offset.
+            let count_bit = page[2] & page[2].wrapping_neg();
+            flips.extend([(number * 4096 + 2, count_bit), (number * 4096 + 4, 1)]);
+        }
+    }
+    assert!(flips.len() > 20, "the layout has changed");
+    for (place, bit) in flips {
+        let found = try_damaged(&whole, |files| {
+            let file = files.iter().find(|file| file.ends_with("state.redb"));
+            let mut bytes = bytes.clone();
+            bytes[place] ^= bit;
+            fs::write(file.unwrap(), bytes).unwrap();
+        });
+        assert_eq!(found, None, "byte {place}, bit {bit}");
     }
 }

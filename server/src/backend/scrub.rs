@@ -1,0 +1,228 @@
+//! The scrub: reads the whole state back from disk, slowly, to find rot early.
+//!
+//! A pass checks `CURRENT`, the meta row and the inventory, then every page, then
+//! every block with its key row. It runs on the checkpoint thread in short steps,
+//! after all other work, so the files hold exactly the last commit during a step
+//! and no view has to be pinned. Reads bypass the block cache, and the caches
+//! below it where possible (`Engine::drop_caches`, `OpenEngine::open_uncached`).
+//!
+//! The first damage is recorded in the cold store, as by a failed read, and ends
+//! the scrub until another state replaces this one. Nothing is repaired here.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::checkpoint::Checkpointer;
+use super::cold::ColdStore;
+use super::config::Config;
+use super::error::Error;
+use super::handle::Backend;
+use super::inventory::Inventory;
+use super::recovery::{corrupt_meta, read_meta};
+use super::recycle::RETRY_PAUSE;
+use super::table::Table;
+use crate::base::error_chain::error_chain;
+use crate::base::revision::Revision;
+
+/// What the scrub has done since the backend was opened.
+#[derive(Debug, Default)]
+pub struct ScrubCounters {
+    /// Bytes that were read and found intact.
+    pub bytes: AtomicU64,
+    /// Passes that came to their end without finding damage.
+    pub passes: AtomicU64,
+}
+
+/// Schedule and progress of the scrub; owned by the checkpoint thread.
+#[derive(Debug, Default)]
+pub(super) struct Scrub {
+    /// When the next step is due; `None` if the scrub is disabled.
+    pub(super) due: Option<Instant>,
+    /// Uncached reader of the last commit; must be dropped before the engine is written to.
+    pub(super) reader: Option<Arc<ColdStore>>,
+    pass: Option<Pass>,
+}
+
+#[derive(Debug)]
+struct Pass {
+    next: Cursor,
+    /// Later records are left to the next pass, so that this one ends under any load.
+    last: Revision,
+    bytes: u64,
+    began: Instant,
+}
+
+/// What a pass checks next.
+#[derive(Debug)]
+enum Cursor {
+    Meta,
+    /// The first page behind this table and first key; `None` for the very first.
+    Page(Option<(Table, Bytes)>),
+    /// The first block that ends at or after this revision.
+    Block(Revision),
+    End,
+}
+
+impl Backend {
+    /// Progress of the background scrub.
+    pub fn scrub_counters(&self) -> Arc<ScrubCounters> {
+        Arc::clone(&self.shared().scrubbed)
+    }
+}
+
+impl Scrub {
+    /// Schedules the first pass soon: a member may be restarted more often than the interval.
+    pub(super) fn new(config: &Config) -> Self {
+        let is_enabled = !config.scrub_interval.is_zero() && config.scrub_bytes_per_second > 0;
+        Self {
+            due: is_enabled.then(|| Instant::now() + config.scrub_interval.min(FIRST_PAUSE)),
+            ..Self::default()
+        }
+    }
+
+    /// Ends the pass, if there is one; the next begins after `pause`.
+    fn rest(&mut self, pause: Duration) {
+        *self = Self {
+            due: Instant::now().checked_add(pause),
+            ..Self::default()
+        };
+    }
+}
+
+impl Checkpointer {
+    /// Does one step of the scrub and schedules the next.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed while it dropped its caches. Damage is not an error here.
+    pub(super) fn scrub_step(&mut self) -> Result<(), Error> {
+        let interval = self.shared.config.scrub_interval;
+        let is_on_disk = self.is_current && !self.shared.opener.is_volatile();
+        let cold = self.cold.clone().filter(|_| is_on_disk);
+        let Some(cold) = cold.filter(|cold| cold.damage().is_none()) else {
+            self.scrub.rest(interval.min(FIRST_PAUSE));
+            return Ok(());
+        };
+        let mut pass = match self.scrub.pass.take() {
+            Some(pass) => pass,
+            None => {
+                cold.engine()?.drop_caches()?;
+                Pass {
+                    next: Cursor::Meta,
+                    last: self.shared.view.load().checkpointed,
+                    bytes: 0,
+                    began: Instant::now(),
+                }
+            }
+        };
+        match self.check_some(&cold, &mut pass) {
+            Ok(_) if matches!(pass.next, Cursor::End) => {
+                self.shared.scrubbed.passes.fetch_add(1, Ordering::Relaxed);
+                let took = pass.began.elapsed();
+                tracing::info!(bytes = pass.bytes, ?took, "finished scrub: no damage found");
+                self.scrub.rest(interval);
+            }
+            Ok(pause) => {
+                self.scrub.due = Some(Instant::now() + pause);
+                self.scrub.pass = Some(pass);
+            }
+            // A file could not be opened, for example for want of descriptors.
+            Err(ref error @ Error::Io { ref source, .. })
+                if source.kind() != ErrorKind::NotFound =>
+            {
+                tracing::warn!(error = error_chain(error), "scrub postponed");
+                self.scrub.rest(RETRY_PAUSE);
+                self.scrub.pass = Some(pass);
+            }
+            Err(error) => {
+                let path = cold.path().display();
+                tracing::error!(%path, error = error_chain(&error), "scrub found damaged data");
+                self.scrub.rest(interval.min(FIRST_PAUSE));
+                // After a checksum error sled refuses every call until it is reopened.
+                cold.engine()?.drop_caches()?;
+                cold.unreadable(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks one step's worth of blobs; returns the pause that keeps to the rate.
+    fn check_some(&mut self, cold: &Arc<ColdStore>, pass: &mut Pass) -> Result<Duration, Error> {
+        let began = Instant::now();
+        let reader = match self.scrub.reader.take() {
+            Some(reader) => reader,
+            None => cold.uncached()?,
+        };
+        let rate = self.shared.config.scrub_bytes_per_second;
+        let mut bytes = 0;
+        while bytes < rate.min(STEP_BYTES) && !matches!(pass.next, Cursor::End) {
+            bytes += self.check_next(&reader, pass)?;
+        }
+        self.scrub.reader = Some(reader);
+        pass.bytes += bytes;
+        let counter = &self.shared.scrubbed.bytes;
+        counter.fetch_add(bytes, Ordering::Relaxed);
+        let at_rate = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / rate);
+        Ok(at_rate.max(began.elapsed() * IDLE_PARTS))
+    }
+
+    /// Checks what the cursor points at and advances it; returns the bytes read.
+    fn check_next(&self, reader: &ColdStore, pass: &mut Pass) -> Result<u64, Error> {
+        let (next, bytes) = match &pass.next {
+            Cursor::Meta => (Cursor::Page(None), self.check_meta(reader)?),
+            Cursor::Page(after) => match self.pages.page_after(after.as_ref()) {
+                Some((key, page)) => (Cursor::Page(Some(key)), page.check(reader)?),
+                None => (Cursor::Block(Revision::ZERO), 0),
+            },
+            Cursor::Block(from) => {
+                let view = self.shared.view.load();
+                let entry = view.directory.blocks_from(*from).next().copied();
+                drop(view);
+                match entry.filter(|entry| entry.first <= pass.last) {
+                    Some(entry) => {
+                        reader.block_uncached(&entry)?;
+                        reader.key_row(&entry)?;
+                        let next = Revision::new(entry.last.main, entry.last.sub + 1);
+                        let bytes = u64::from(entry.block_bytes) + u64::from(entry.key_row_bytes);
+                        (Cursor::Block(next), bytes)
+                    }
+                    None => (Cursor::End, 0),
+                }
+            }
+            Cursor::End => (Cursor::End, 0),
+        };
+        pass.next = next;
+        Ok(bytes)
+    }
+
+    /// Checks that a start would arrive at the last commit.
+    fn check_meta(&self, reader: &ColdStore) -> Result<u64, Error> {
+        let current = self.shared.state.read_current()?;
+        if current.is_none_or(|current| current.generation != reader.generation) {
+            return Err(corrupt_meta(reader, "CURRENT does not name this state"));
+        }
+        let (meta, bytes) = read_meta(reader)?;
+        if meta.position != *self.shared.durable.lock() {
+            return Err(corrupt_meta(reader, "it is not of the last checkpoint"));
+        }
+        if meta.has_inventory {
+            let expected = Inventory {
+                blocks: self.shared.collector.lock().tally(),
+                pages: self.pages.tally(),
+            };
+            expected.check(reader, &bytes)?;
+        }
+        Ok(bytes.len() as u64)
+    }
+}
+
+/// Longest wait for the first pass, and for a state that can be scrubbed.
+const FIRST_PAUSE: Duration = Duration::from_secs(60);
+/// Read per step: what a checkpoint may have to wait for.
+const STEP_BYTES: u64 = 1 << 20;
+/// On a slow disk, a step is followed by three times its own duration without one.
+const IDLE_PARTS: u32 = 3;

@@ -1,0 +1,134 @@
+//! The scrub finds rot that no read has met, and none where there is none.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use super::space::{check_kept, commit, discard_most, value};
+use super::{Place, wait};
+use crate::backend::{Backend, Config, EngineKind, Table};
+use crate::base::revision::Revision;
+
+const ON_DISK: [EngineKind; 2] = [EngineKind::Redb, EngineKind::Sled];
+
+fn scrubbing(place: &Place) -> Config {
+    let mut config = place.config();
+    config.scrub_interval = Duration::from_millis(20);
+    config.scrub_bytes_per_second = 1 << 30;
+    config
+}
+
+fn until(what: &str, is_done: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !is_done() {
+        assert!(Instant::now() < deadline, "waited in vain for {what}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+fn passes(backend: &Backend) -> u64 {
+    backend.scrub_counters().passes.load(Ordering::Relaxed)
+}
+
+/// Waits for the end of a pass, which must find nothing.
+fn pass(backend: &Backend) {
+    let before = passes(backend);
+    until("a pass", || {
+        passes(backend) > before || backend.damage().is_some()
+    });
+    assert!(backend.damage().is_none(), "{:?}", backend.damage());
+}
+
+/// Flips a bit of every copy of `content` below `directory`, in place; returns how many.
+fn rot(directory: &Path, content: &[u8]) -> usize {
+    let mut count = 0;
+    for path in fs::read_dir(directory).unwrap() {
+        let path = path.unwrap().path();
+        if path.is_dir() {
+            count += rot(&path, content);
+            continue;
+        }
+        // sled replaces files of its metadata whenever it is reopened.
+        let bytes = fs::read(&path).unwrap_or_default();
+        for (at, window) in bytes.windows(content.len()).enumerate() {
+            if window == content {
+                let file = File::options().write(true).open(&path).unwrap();
+                file.write_all_at(&[window[0] ^ 1], at as u64).unwrap();
+                count += 1;
+            }
+        }
+    }
+    count
+}
+
+#[test]
+fn rot_is_found_on_disk_while_every_cache_has_the_good_bytes() {
+    let (record, row) = (value(100), value(-1));
+    let cases = [
+        (EngineKind::Redb, &record[..16]),
+        (EngineKind::Redb, &b"key-377"[..]),
+        (EngineKind::Redb, &row[..16]),
+        (EngineKind::Redb, &b"crc32 "[..]),
+        (EngineKind::Sled, &record[..16]),
+    ];
+    for (kind, content) in cases {
+        let place = Place::new(kind);
+        let backend = place.try_open(scrubbing(&place)).unwrap();
+        commit(&backend, 1);
+        let mut batch = backend.batch();
+        batch.put_row(Table::AuthUsers, b"user", &row);
+        batch.commit((2, 1), 501);
+        wait(backend.checkpoint()).unwrap();
+        pass(&backend);
+        let read = || backend.read().record(Revision::new(100, 0)).unwrap();
+        assert_eq!(read().unwrap(), record);
+
+        assert!(rot(place.directory.path(), content) > 0, "{kind:?}");
+        until("the damage to be found", || backend.damage().is_some());
+        // The member must live to hand over and to be repaired.
+        backend.batch().commit((3, 1), 501);
+        wait(backend.checkpoint()).unwrap();
+    }
+}
+
+#[test]
+fn checkpoints_collection_and_moves_beside_it_are_no_damage() {
+    for kind in ON_DISK {
+        let place = Place::new(kind);
+        let backend = place.try_open(scrubbing(&place)).unwrap();
+        for index in 1..=5 {
+            commit(&backend, index);
+            wait(backend.checkpoint()).unwrap();
+        }
+        pass(&backend);
+        discard_most(&backend, 2502);
+        wait(backend.defragment()).unwrap();
+        pass(&backend);
+        backend.close().unwrap();
+        drop(backend);
+        let mut config = scrubbing(&place);
+        config.verifies_files = true;
+        let backend = place.try_open(config).unwrap();
+        pass(&backend);
+        check_kept(&backend, 5);
+    }
+}
+
+#[test]
+fn a_pass_reads_everything_and_no_faster_than_its_rate() {
+    let place = Place::new(EngineKind::Memory);
+    let backend = place.open();
+    (1..=7).for_each(|index| commit(&backend, index));
+    backend.close().unwrap();
+    drop(backend);
+    let mut config = scrubbing(&place);
+    config.scrub_bytes_per_second = 10 << 20;
+    let began = Instant::now();
+    let backend = place.try_open(config).unwrap();
+    pass(&backend);
+    // Three steps of a megabyte, each with its pause, and a last one.
+    assert!(began.elapsed() >= Duration::from_millis(300));
+    assert!(backend.scrub_counters().bytes.load(Ordering::Relaxed) > 3_500_000);
+}

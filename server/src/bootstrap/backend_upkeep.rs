@@ -1,0 +1,60 @@
+//! Upkeep of the backend that a start sets going: `--bootstrap-defrag-threshold-megabytes`
+//! and the metrics of the scrub.
+
+use std::sync::atomic::Ordering;
+
+use crate::{
+    backend::{self, Backend},
+    telemetry::metrics::{Metrics, SourceKind},
+};
+
+/// Defragments if at least `threshold_bytes` are allocated and not in use; 0 disables it.
+///
+/// Source: etcd 3.7, whose tools wait for the line about skipping it.
+pub(super) async fn defragment_above(
+    backend: &Backend,
+    threshold_bytes: u64,
+) -> Result<(), backend::Error> {
+    if threshold_bytes == 0 {
+        return Ok(());
+    }
+    let before = backend.sizes();
+    let is_skipped = before.allocated_bytes - before.in_use_bytes < threshold_bytes;
+    if is_skipped {
+        tracing::info!(
+            current_db_size_bytes = before.allocated_bytes,
+            current_db_size_in_use_bytes = before.in_use_bytes,
+            bootstrap_defrag_threshold_bytes = threshold_bytes,
+            "Skipping defragmentation"
+        );
+        return Ok(());
+    }
+    backend.defragment().await?;
+    tracing::info!(
+        previous_db_size_bytes = before.allocated_bytes,
+        current_db_size_bytes = backend.sizes().allocated_bytes,
+        "finished defragmenting directory"
+    );
+    Ok(())
+}
+
+/// Exports the counters of the scrub.
+#[expect(clippy::cast_precision_loss, reason = "Prometheus numbers are floats")]
+pub(super) fn export_scrub(metrics: &Metrics, backend: &Backend) {
+    let counters = backend.scrub_counters();
+    metrics.add_source(
+        SourceKind::Counter,
+        "quoin_backend_scrub_bytes_total",
+        "Bytes that the background scrub has read from disk and found intact.",
+        &[],
+        move || counters.bytes.load(Ordering::Relaxed) as f64,
+    );
+    let counters = backend.scrub_counters();
+    metrics.add_source(
+        SourceKind::Counter,
+        "quoin_backend_scrub_passes_total",
+        "Passes of the background scrub over all stored data that found no damage.",
+        &[],
+        move || counters.passes.load(Ordering::Relaxed) as f64,
+    );
+}
