@@ -9,7 +9,8 @@
 //!
 //! A later compaction does not interrupt the one under way, else the end of the
 //! key space would never be reached; it runs next, at the newest revision asked
-//! for by then. No step runs while a view below its revision exists.
+//! for by then. No step runs while a view below its revision exists. The first
+//! steps remove nothing and hash the records (see `compaction_hash`).
 
 use std::sync::atomic::Ordering;
 use std::task::Poll;
@@ -20,8 +21,9 @@ use quoin_failpoint::failpoint;
 use crate::base::revision::Revision;
 
 use super::Error;
+use super::compaction_hash::{CompactionHasher, HASHES_KEPT};
 use super::index_key::IndexKey;
-use super::store::{NEVER_COMPACTED, Shared};
+use super::store::{NEVER_COMPACTED, Published, Shared};
 use super::tree_index::CHUNK_KEYS;
 
 /// What a step did and whether another one is due.
@@ -47,9 +49,21 @@ pub enum CompactionProgress {
 }
 
 /// The compaction under way.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Compactor {
     active: Option<Active>,
+    /// Newest compaction that may have removed records, here or before a restart.
+    begun_revision: i64,
+}
+
+impl Compactor {
+    /// For a state that was recovered with this compact revision.
+    pub(super) fn new(compact_revision: i64) -> Self {
+        Self {
+            active: None,
+            begun_revision: compact_revision,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -57,6 +71,30 @@ struct Active {
     compact_revision: i64,
     /// Last key looked at.
     cursor: Option<IndexKey>,
+    /// `None` once the hash is taken, and for a compaction that is repeated after a restart.
+    hasher: Option<CompactionHasher>,
+}
+
+impl Active {
+    /// Does a piece of the hash; true if there is more to do.
+    fn hash_some(&mut self, shared: &Shared, published: &Published) -> bool {
+        let Some(hasher) = &mut self.hasher else {
+            return false;
+        };
+        let records = shared.backend.read().without_caching();
+        match hasher.step(&records, &published.index) {
+            Ok(None) => return true,
+            Ok(Some(hash)) => {
+                let mut hashes = shared.compaction_hashes.lock();
+                hashes.truncate(HASHES_KEPT - 1);
+                hashes.push_front(hash);
+            }
+            // The backend has noted the damage. Removal needs no values and goes on.
+            Err(error) => tracing::warn!(%error, "cannot hash the records of a compaction"),
+        }
+        self.hasher = None;
+        false
+    }
 }
 
 /// Does one bounded piece.
@@ -71,12 +109,23 @@ pub(super) fn step(shared: &Shared, keys_max: usize) -> CompactionProgress {
     if compactor.active.is_none() && scheduled <= finished {
         return CompactionProgress::Idle;
     }
-    let active = compactor.active.get_or_insert(Active {
-        compact_revision: scheduled,
-        cursor: None,
+    let Compactor {
+        active,
+        begun_revision,
+    } = &mut *compactor;
+    let active = active.get_or_insert_with(|| {
+        let previous = std::mem::replace(begun_revision, scheduled);
+        Active {
+            compact_revision: scheduled,
+            cursor: None,
+            hasher: (previous < scheduled).then(|| CompactionHasher::new(previous, scheduled)),
+        }
     });
     if shared.epochs.has_view_below(active.compact_revision) {
         return CompactionProgress::Waiting;
+    }
+    if active.hash_some(shared, &published) {
+        return CompactionProgress::Working { removed_count: 0 };
     }
     let mut removed_count = 0;
     let mut keys_left = keys_max.max(1);

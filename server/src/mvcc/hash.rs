@@ -34,7 +34,7 @@ pub(super) fn run(view: &ReadTransaction, revision: i64) -> Result<HashKv, Error
         // through is what was alive at the compact revision.
         kept = live_revisions(view, compact_revision, compact_revision);
     }
-    let mut hash = crc32c::crc32c(b"key");
+    let mut hash = empty();
     view.records.scan(0..=revision, &mut |revision, encoded| {
         let is_tombstone = record::is_tombstone(encoded);
         let is_skipped = if revision.main > compact_revision {
@@ -81,8 +81,13 @@ pub(super) fn of_everything(view: &ReadTransaction) -> Result<u32, Error> {
     Ok(hash)
 }
 
+/// The hash of no records.
+pub(super) fn empty() -> u32 {
+    crc32c::crc32c(b"key")
+}
+
 /// Adds one record in etcd's byte form.
-fn append(hash: u32, revision: Revision, encoded: &[u8], is_tombstone: bool) -> u32 {
+pub(super) fn append(hash: u32, revision: Revision, encoded: &[u8], is_tombstone: bool) -> u32 {
     let hash = crc32c::crc32c_append(hash, &revision.to_key());
     if is_tombstone {
         let hash = crc32c::crc32c_append(hash, b"t");

@@ -20,6 +20,7 @@ mod tree_index;
 
 mod changes;
 mod compaction;
+mod compaction_hash;
 mod epoch;
 mod hash;
 mod kept;

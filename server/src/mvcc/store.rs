@@ -13,6 +13,7 @@
 //! One writer at a time (the apply thread); readers and the compaction task run
 //! beside it. Lock order: `compactor`, then the index or the epochs.
 
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -47,9 +48,10 @@ impl Store {
         Ok(Self {
             shared: Arc::new(Shared {
                 backend,
+                compactor: Mutex::new(Compactor::new(published.compact_revision)),
                 published: ArcSwap::from_pointee(published),
                 epochs,
-                compactor: Mutex::default(),
+                compaction_hashes: Mutex::default(),
                 finished_compact_revision: AtomicI64::new(NEVER_COMPACTED),
             }),
         })
@@ -83,7 +85,8 @@ impl Store {
         // Takes long, and holds nobody up: no step begins since `hold_readers`.
         let published = Published::recover(&self.shared.backend, epochs.begin())?;
         let mut compactor = self.shared.compactor.lock();
-        *compactor = Compactor::default();
+        *compactor = Compactor::new(published.compact_revision);
+        self.shared.compaction_hashes.lock().clear();
         self.shared
             .finished_compact_revision
             .store(NEVER_COMPACTED, Ordering::Release);
@@ -143,6 +146,14 @@ impl Store {
         self.read().hash_kv(revision)
     }
 
+    /// The hash that a compaction at `revision` took, if it is one of the last ten since the
+    /// store was opened or reloaded. Revision 0 means the newest, and has none.
+    pub fn compaction_hash(&self, revision: i64) -> Option<HashKv> {
+        let hashes = self.shared.compaction_hashes.lock();
+        let found = hashes.iter().find(|hash| hash.hash_revision == revision);
+        found.copied().filter(|_| revision > 0)
+    }
+
     /// Does a bounded piece of a scheduled compaction: looks at up to
     /// `keys_max` keys. The caller paces the pieces; writes are never held up
     /// for longer than a few microseconds.
@@ -195,6 +206,8 @@ pub(super) struct Shared {
     pub(super) epochs: Epochs,
     /// The compaction under way; held for one step.
     pub(super) compactor: Mutex<Compactor>,
+    /// Hashes of the last compactions, newest first.
+    pub(super) compaction_hashes: Mutex<VecDeque<HashKv>>,
     pub(super) finished_compact_revision: AtomicI64,
 }
 

@@ -52,15 +52,13 @@ impl MaintenanceService {
         StatusResponse {
             header: Some(context.current_header()),
             version: version::ETCD.to_owned(),
-            // Not zero before the first checkpoint: etcdctl divides by it.
-            db_size: signed(sizes.allocated_bytes.max(1)),
+            db_size: signed(sizes.allocated_bytes),
             leader: raft.leader.unwrap_or(0),
             raft_index: raft.committed_index,
             raft_term: context.header.applied.term(),
             raft_applied_index: context.header.applied.index(),
             errors,
-            // Not zero either: JSON omits a zero, and etcd's reply always has this field.
-            db_size_in_use: signed(sizes.in_use_bytes.max(1)),
+            db_size_in_use: signed(sizes.in_use_bytes),
             is_learner: raft.is_learner,
             storage_version: version::STORAGE.to_owned(),
             db_size_quota: context
@@ -136,8 +134,11 @@ impl Maintenance for MaintenanceService {
         request: Request<HashKvRequest>,
     ) -> Result<Response<HashKvResponse>, Status> {
         let (store, revision) = (self.context.store.clone(), request.get_ref().revision);
-        // Reads every record.
-        let hashed = beside::run(Lane::Hash, move || store.hash_kv(revision)).await?;
+        let hashed = match store.compaction_hash(revision) {
+            Some(kept) => Ok(kept),
+            // Reads every record.
+            None => beside::run(Lane::Hash, move || store.hash_kv(revision)).await?,
+        };
         let hashed = hashed.map_err(|error| status::mvcc(&error))?;
         Ok(Response::new(HashKvResponse {
             header: Some(self.context.current_header()),

@@ -91,3 +91,60 @@ fn wrong_revisions_are_refused() {
         Err(Error::FutureRevision { .. })
     ));
 }
+
+#[test]
+fn the_last_ten_compactions_keep_their_hashes_as_in_etcd() {
+    let mut harness = Harness::new();
+    harness.put("k", "v");
+    harness.delete("k", "");
+    for (key, value) in [("k", "w"), ("a", "1"), ("b", "2"), ("a", "3")] {
+        harness.put(key, value);
+    }
+    assert_eq!(harness.delete("\0", "\0").revision, 8);
+    for number in 1..=9 {
+        harness.put("z", &number.to_string());
+    }
+    let kept = |harness: &Harness, revision| {
+        let hash = harness.store.compaction_hash(revision)?;
+        Some((hash.hash, hash.compact_revision))
+    };
+    let expected = [
+        (3, (1_405_952_939, -1)),
+        (6, (3_867_175_934, 3)),
+        (8, (430_151_478, 6)),
+        (9, (3_419_164_979, 8)),
+    ];
+    for (revision, hash) in expected {
+        harness.compact_fully(revision);
+        assert_eq!(kept(&harness, revision), Some(hash), "at {revision}");
+    }
+    (10..=16).for_each(|revision| harness.compact_fully(revision));
+    assert_eq!((kept(&harness, 3), kept(&harness, 4)), (None, None));
+    assert_eq!(kept(&harness, 6), Some((3_867_175_934, 3)));
+    assert_eq!(kept(&harness, 16), Some((3_005_493_274, 15)));
+
+    // The compaction that a restart repeats has lost records, and takes no hash.
+    harness.restart();
+    while harness.store.compaction_step(1) != crate::mvcc::CompactionProgress::Idle {}
+    assert_eq!(kept(&harness, 16), None);
+    let before = harness.store.hash_kv(17).unwrap();
+    harness.compact_fully(17);
+    assert_eq!(harness.store.compaction_hash(17), Some(before));
+}
+
+#[test]
+fn the_hash_of_a_compaction_is_taken_in_steps() {
+    let mut harness = Harness::new();
+    let value = "v".repeat(1 << 20);
+    for _ in 0..3 {
+        let txn = ["a", "b", "c", "d", "e"].map(|key| put(key, &value, 0));
+        harness.apply(vec![Request::Write(txn.into())]);
+    }
+    let before = harness.store.hash_kv(4).unwrap();
+    harness.compact(4);
+    harness.store.compaction_step(1000);
+    assert_eq!(harness.store.compaction_hash(4), None);
+    harness.checkpoint();
+    harness.store.compaction_step(1000);
+    assert_eq!(harness.store.compaction_hash(4), Some(before));
+}
