@@ -92,6 +92,9 @@ impl AgreementDuty {
             }
             let is_alone = self.node.voters().len() <= 1 && self.node.membership().len() <= 1;
             let status = self.node.status();
+            if is_alone {
+                hashing.check_alone();
+            }
             if is_alone || status.leader.is_none() {
                 continue;
             }
@@ -116,7 +119,9 @@ impl AgreementDuty {
         }
         if let Some((index, value)) = hashing.take_hashed() {
             let own = Vote::of_hash(self.member_id, index, value);
-            self.propose(own.to_request(Subject::Hash)).await;
+            if self.propose(own.to_request(Subject::Hash)).await {
+                hashing.note_compared();
+            }
         }
     }
 

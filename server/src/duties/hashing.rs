@@ -30,6 +30,8 @@ pub(super) struct Hashing {
     checked: Instant,
     compaction_checked: Instant,
     compact_revision: Option<i64>,
+    /// The next hash is the one that a compaction check has asked for.
+    is_checking_compaction: bool,
     under_way: Option<oneshot::Receiver<(u64, u128)>>,
     /// By index; what became of the last one.
     hashed: Option<(u64, u128)>,
@@ -43,6 +45,7 @@ impl Hashing {
             checked: now,
             compaction_checked: now,
             compact_revision: None,
+            is_checking_compaction: false,
             under_way: None,
             hashed: None,
         }
@@ -51,24 +54,40 @@ impl Hashing {
     /// Whether all members should hash what they store, as of now. Not while this one does:
     /// views would take each other's place, and members hash different ones.
     pub(super) fn is_due(&mut self, compact_revision: i64) -> bool {
-        let is_over = |interval: Option<Duration>, since: Instant| {
-            interval.is_some_and(|i| since.elapsed() >= i)
-        };
-        let is_time = is_over(self.checks.interval, self.checked);
         let before = *self.compact_revision.get_or_insert(compact_revision);
         if self.under_way.is_some() {
             return false;
         }
-        let is_compacted = compact_revision != before
-            && is_over(self.checks.compaction_interval, self.compaction_checked);
-        if is_time {
-            self.checked = Instant::now();
+        let is_time = restart_if_over(self.checks.interval, &mut self.checked);
+        if !self.begin_compaction_check() {
+            return is_time;
         }
-        if is_compacted {
-            self.compaction_checked = Instant::now();
-            self.compact_revision = Some(compact_revision);
+        if compact_revision == before {
+            log_compaction_check(0);
+            return is_time;
         }
-        is_time || is_compacted
+        self.compact_revision = Some(compact_revision);
+        self.is_checking_compaction = true;
+        true
+    }
+
+    /// The leader's hash is in the log, where every member compares its own with it.
+    pub(super) fn note_compared(&mut self) {
+        if std::mem::take(&mut self.is_checking_compaction) {
+            log_compaction_check(1);
+        }
+    }
+
+    /// For a leader without peers: a compaction check that is due has nothing to compare.
+    pub(super) fn check_alone(&mut self) {
+        if self.begin_compaction_check() {
+            log_compaction_check(0);
+        }
+    }
+
+    fn begin_compaction_check(&mut self) -> bool {
+        let interval = self.checks.compaction_interval;
+        restart_if_over(interval, &mut self.compaction_checked)
     }
 
     /// Begins to hash the view that waits, if none is being hashed.
@@ -114,6 +133,20 @@ impl Hashing {
         }
         self.under_way = None;
     }
+}
+
+/// Whether `interval` has passed `since`; if so, the next one begins now.
+fn restart_if_over(interval: Option<Duration>, since: &mut Instant) -> bool {
+    let is_over = interval.is_some_and(|interval| since.elapsed() >= interval);
+    if is_over {
+        *since = Instant::now();
+    }
+    is_over
+}
+
+/// Source: etcd 3.7, whose leader writes this line at every interval; tools wait for it.
+fn log_compaction_check(number_of_hashes_checked: u64) {
+    tracing::info!(number_of_hashes_checked, "finished compaction hash check");
 }
 
 #[cfg(test)]
