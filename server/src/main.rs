@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quoin_server::base::error_chain::error_chain;
 use quoin_server::bootstrap::{self, MemberEnd, Server, StartError};
-use quoin_server::config::{self, LoadError, Loaded, Notice, ServerConfig};
+use quoin_server::config::{self, LoadError, Loaded, LogOutput, Notice, ServerConfig};
 use quoin_server::process::{self, Signals, TerminationSignal};
 use quoin_server::proxy;
 use quoin_server::telemetry::logs;
@@ -47,7 +47,10 @@ fn main() -> ExitCode {
 }
 
 fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode {
-    let Loaded { config, notices } = match config::load(arguments, environment) {
+    let Loaded {
+        config,
+        mut notices,
+    } = match config::load(arguments, environment) {
         Ok(loaded) => loaded,
         Err(error) => return refuse(error),
     };
@@ -57,6 +60,7 @@ fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode {
     }
     logs::exit_on_panic();
     log_command_line();
+    apply_system_settings(&config, &mut notices);
     notices.iter().for_each(logs::write_notice);
     #[cfg(debug_assertions)]
     if let Err(error) = arm_failpoints(environment) {
@@ -78,6 +82,21 @@ fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode {
             tracing::error!(severity = "fatal", error, "discovery failed");
             ExitCode::FAILURE
         }
+    }
+}
+
+/// Applies the settings that depend on the system, and names those that it does not allow.
+fn apply_system_settings(config: &ServerConfig, notices: &mut Vec<Notice>) {
+    if config.memory_mlock
+        && let Err(reason) = process::lock_memory()
+    {
+        config::note_no_effect(notices, "memory-mlock", &reason);
+    }
+    let wants_local_time =
+        |output: &LogOutput| matches!(output, LogOutput::RotatedFile(_, rules) if rules.local_time);
+    if config.logs.outputs.iter().any(wants_local_time) && logs::utc_offset_seconds().is_none() {
+        let setting = "log-rotation-config-json.localtime";
+        config::note_no_effect(notices, setting, "needs the program `date`");
     }
 }
 

@@ -283,3 +283,64 @@ fn a_member_that_cannot_join_says_why() {
     let text = "peers of --initial-cluster belong to different clusters: ";
     assert!(strangers.starts_with(text), "{strangers}");
 }
+
+#[test]
+fn settings_without_effect_are_named_once_and_memory_is_locked_or_named() {
+    let directory = tempfile::tempdir().unwrap();
+    let environment = [
+        ("ETCD_FEATURE_GATES", "AllAlpha=true"),
+        ("ETCD_PRE_VOTE", "false"),
+        ("ETCD_ENABLE_DISTRIBUTED_TRACING", "true"),
+        ("ETCD_MEMORY_MLOCK", "true"),
+    ];
+    let member = Member::start(&directory.path().join("d"), &environment);
+    let mut lines = member.lines_until("\"msg\":\"ready to serve client requests\"");
+    assert!(lines.iter().any(|line| line.contains("\"pre-vote\":true")));
+    lines.retain(|line| line.contains("no effect"));
+    assert_eq!(lines.len(), 1, "{lines:?}");
+    let warning: serde_json::Value = serde_json::from_str(&lines[0]).unwrap();
+    assert_eq!(warning["level"], "warn");
+    let status = fs::read_to_string(format!("/proc/{}/status", member.child.id()));
+    let status = status.unwrap_or_default();
+    let locked = status.lines().find_map(|line| line.strip_prefix("VmLck:"));
+    let is_locked = locked.is_some_and(|size| size.trim() != "0 kB");
+    let named = "enable-distributed-tracing,pre-vote,LeaseCheckpointPersist,PriorityRequest,\
+                 SetMemberLocalAddr,StopGRPCServiceOnDefrag";
+    let unless_locked = if is_locked { "" } else { ",memory-mlock" };
+    assert_eq!(warning["settings"], format!("{named}{unless_locked}"));
+}
+
+#[test]
+fn a_full_log_file_becomes_a_compressed_backup_named_in_local_time() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = directory.path().join("m.log");
+    fs::write(&log, vec![b'\n'; 1 << 20]).unwrap();
+    let outputs = format!("stderr,file://{}", log.display());
+    let rules = r#"{"maxsize": 1, "compress": true, "localtime": true}"#;
+    let environment = [
+        ("ETCD_LOG_OUTPUTS", outputs.as_str()),
+        ("ETCD_ENABLE_LOG_ROTATION", "true"),
+        ("ETCD_LOG_ROTATION_CONFIG_JSON", rules),
+        ("TZ", "WEST+09:30"),
+    ];
+    let local_name = || {
+        let time = std::time::SystemTime::now() - Duration::from_secs(9 * 3600 + 1800);
+        let text = quoin_server::telemetry::logs::utc(time).replace(':', "-");
+        format!("m-{}.log.gz", &text[..23])
+    };
+    let earliest = local_name();
+    let member = Member::start(&directory.path().join("d"), &environment);
+    member.lines_until("\"msg\":\"ready to serve client requests\"");
+    assert!(fs::read_to_string(&log).unwrap().starts_with("{\"level\""));
+    let deadline = std::time::Instant::now() + DEADLINE;
+    let backup = loop {
+        let entries = fs::read_dir(directory.path()).unwrap();
+        let mut names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        if let Some(name) = names.find(|name| name.ends_with(".gz")) {
+            break name;
+        }
+        assert!(std::time::Instant::now() < deadline, "no backup");
+        std::thread::sleep(Duration::from_millis(10));
+    };
+    assert!((earliest..=local_name()).contains(&backup), "{backup}");
+}

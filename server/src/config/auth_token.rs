@@ -37,7 +37,11 @@ pub(super) fn parse(text: &str, notices: &mut Vec<Notice>) -> Result<AuthToken, 
     let mut words = text.split(',');
     let kind = words.next().unwrap_or_default();
     match kind {
-        "" => return Ok(AuthToken::Disabled),
+        "" => {
+            let text = "auth-token is empty: as in etcd, no login with a password succeeds";
+            notices.push(Notice::warn(text, &[]));
+            return Ok(AuthToken::Disabled);
+        }
         "simple" => return Ok(AuthToken::Simple),
         "jwt" => {}
         _ => return Err(invalid(format!("{kind:?} is neither simple nor jwt"))),
@@ -52,8 +56,8 @@ pub(super) fn parse(text: &str, notices: &mut Vec<Notice>) -> Result<AuthToken, 
     }
     let mut take = |name| options.remove(name).filter(|value| !value.is_empty());
     let ttl = match take("ttl").map(|text| (text, parse_duration(text))) {
-        None => JWT_TTL,
-        Some((_, Some((false, ttl)))) if !ttl.is_zero() => ttl,
+        None | Some((_, Some((_, Duration::ZERO)))) => JWT_TTL,
+        Some((_, Some((false, ttl)))) => ttl,
         Some((text, _)) => {
             let reason = format!("ttl={text:?} is not a positive duration such as 10m");
             return Err(invalid(reason));

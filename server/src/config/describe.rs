@@ -87,7 +87,7 @@ pub fn start_line(config: &ServerConfig, initialized: bool, threads_count: usize
         "max-concurrent-streams",
         json!(config.max_concurrent_streams),
     );
-    add("pre-vote", json!(config.pre_vote));
+    add("pre-vote", json!(true));
     add("feature-gates", json!(config.feature_gates.to_string()));
     let (mode, retention) = auto_compaction(config.auto_compaction);
     add("auto-compaction-mode", json!(mode));

@@ -1,7 +1,7 @@
 //! `--feature-gates`: named switches with a stage and a default.
 //!
 //! All of etcd's names are known. Those whose feature exists here act; the
-//! others may be named with their default but not switched.
+//! others are accepted and named as having no effect.
 
 use std::fmt::Write as _;
 
@@ -91,10 +91,17 @@ impl FeatureGate {
         self.stage() == Stage::Beta
     }
 
-    /// Whether switching it from its default has the meaning it has in etcd,
-    /// or no meaning an operator could miss.
-    pub fn is_supported(self) -> bool {
-        !matches!(self, Self::SetMemberLocalAddr)
+    /// Why switching the gate changes nothing here; `None` for a gate that acts.
+    pub(super) fn why_ineffective(self) -> Option<&'static str> {
+        match self {
+            Self::CompactHashCheck | Self::InitialCorruptCheck | Self::LeaseCheckpoint => None,
+            Self::StopGrpcServiceOnDefrag => Some("quoin serves while it defragments"),
+            Self::FastLeaseKeepAlive => Some("quoin renews leases the same way with either value"),
+            Self::LeaseCheckpointPersist => Some("quoin always persists lease checkpoints"),
+            Self::PriorityRequest => Some("quoin admits all kinds of requests alike"),
+            Self::SetMemberLocalAddr => Some("the system picks the address that dials peers"),
+            Self::TxnModeWriteWithSharedBuffer => Some("tunes bbolt, which quoin does not use"),
+        }
     }
 
     fn position(self) -> usize {
@@ -146,13 +153,6 @@ impl FeatureGates {
         self.explicit(gate)
             .or(of_stage)
             .unwrap_or_else(|| gate.default())
-    }
-
-    /// The first gate switched to a value whose feature does not exist here.
-    pub fn unsupported(&self) -> Option<FeatureGate> {
-        FeatureGate::ALL
-            .into_iter()
-            .find(|gate| !gate.is_supported() && self.is_enabled(*gate) != gate.default())
     }
 
     fn explicit(&self, gate: FeatureGate) -> Option<bool> {
@@ -224,12 +224,5 @@ mod tests {
         ] {
             assert_eq!(FeatureGates::parse(text).unwrap_err(), expected);
         }
-    }
-
-    #[test]
-    fn a_gate_without_its_feature_is_named() {
-        let gates = FeatureGates::parse("SetMemberLocalAddr=true").unwrap();
-        assert_eq!(gates.unsupported(), Some(FeatureGate::SetMemberLocalAddr));
-        assert_eq!(FeatureGates::default().unsupported(), None);
     }
 }

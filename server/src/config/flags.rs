@@ -17,6 +17,8 @@ use super::url::Url;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Values {
     set: BTreeMap<&'static str, String>,
+    /// The elements of values that a file gave as lists; an element may hold a comma.
+    lists: BTreeMap<&'static str, Vec<String>>,
 }
 
 /// Why the command line cannot be used.
@@ -62,7 +64,12 @@ pub(crate) fn parse(arguments: &[String]) -> Result<(Values, Option<String>), Fl
                 .next()
                 .ok_or_else(|| FlagError::Refused(format!("flag needs an argument: -{name}")))?,
         };
-        values.set(flag, value).map_err(|reason| {
+        // Repeats of `--feature-gates` add up.
+        let whole = match flag.kind {
+            Kind::Gates if values.is_set(name) => format!("{},{value}", values.text(name)),
+            _ => value.to_owned(),
+        };
+        values.set(flag, &whole).map_err(|reason| {
             let what = if flag.kind == Kind::Bool {
                 "boolean value"
             } else {
@@ -87,7 +94,24 @@ impl Values {
             _ => value,
         };
         self.set.insert(flag.name, value.to_owned());
+        self.lists.remove(flag.name);
         Ok(())
+    }
+
+    /// Records the elements of the value that was just set.
+    pub(crate) fn set_list(&mut self, flag: &'static Flag, elements: Vec<String>) {
+        self.lists.insert(flag.name, elements);
+    }
+
+    /// The trimmed, non-empty elements of a comma-separated flag or of a file's list.
+    pub(crate) fn list(&self, name: &str) -> Vec<String> {
+        let elements: Vec<&str> = match self.lists.get(name) {
+            Some(list) => list.iter().map(String::as_str).collect(),
+            None => self.text(name).split(',').collect(),
+        };
+        let elements = elements.into_iter().map(str::trim);
+        let elements = elements.filter(|element| !element.is_empty());
+        elements.map(str::to_owned).collect()
     }
 
     /// Whether the flag was given.
@@ -170,9 +194,9 @@ fn check(kind: Kind, value: &str) -> Result<(), String> {
         Kind::Origins => check_origins(value),
         Kind::Word(words) if words.contains(&value) => Ok(()),
         Kind::Word(_) => Err("invalid value".to_owned()),
-        Kind::QuotedWord(words) if words.contains(&value) => Ok(()),
+        Kind::QuotedWord(words) if value.split(',').all(|word| words.contains(&word)) => Ok(()),
         Kind::QuotedWord(_) => Err(format!("invalid value \"{value}\"")),
-        Kind::Level if value.is_empty() || is_level(value) => Ok(()),
+        Kind::Level if super::logs::level(value).is_some() => Ok(()),
         Kind::Level => Err(format!("unrecognized level: \"{value}\"")),
         Kind::Gates => FeatureGates::parse(value).map(drop),
     }
@@ -206,13 +230,6 @@ fn check_unsigned32(value: &str) -> Result<(), String> {
     };
     Err(format!("strconv.ParseUint: parsing \"{value}\": {reason}"))
 }
-
-fn is_level(value: &str) -> bool {
-    LEVELS.iter().any(|level| level.eq_ignore_ascii_case(value))
-}
-
-/// The words of `--log-level`, in any case; nothing is `info`. Source: zap.
-const LEVELS: [&str; 7] = ["debug", "info", "warn", "error", "dpanic", "panic", "fatal"];
 
 #[cfg(test)]
 mod tests {

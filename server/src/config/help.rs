@@ -40,9 +40,8 @@ pub fn help_text() -> String {
         let _ = write!(text, "\n{}:\n", section.title);
         for flag in section.flags {
             let note = match flag.support {
-                Support::Absent => " (not supported by quoin yet)",
                 Support::Ineffective => " (accepted without effect)",
-                Support::Honoured | Support::Silent => "",
+                Support::Honoured => "",
             };
             let (name, default, help) = (flag.name, flag.default, flag.help);
             let _ = write!(text, "  --{name} '{default}'\n    {help}{note}\n");

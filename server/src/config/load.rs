@@ -1,15 +1,17 @@
 //! From arguments and environment to a configuration, or to a way to exit.
 //!
 //! Pure: arguments, environment and the reader of the one file come in; the
-//! machine is asked for its address only if that is to be advertised. What
+//! machine is asked for its address only if that is to be advertised, and
+//! `earlier_builds` looks for data that a file no longer selects. What
 //! should be logged on the way is collected, because where log lines go is
 //! itself configuration.
 
 use super::default_host::{self, FindHost};
 use super::environment::{self, EnvironmentError};
 use super::flags::{self, FlagError};
+use super::no_effect::note_no_effect;
 use super::resolved::ServerConfig;
-use super::{file, resolve};
+use super::{earlier_builds, file, resolve};
 
 /// A configuration and what to log about how it came about.
 #[derive(Debug)]
@@ -116,21 +118,23 @@ pub(super) fn load_on(
     if values.bool("version") {
         return Err(LoadError::VersionWanted);
     }
-    let from_file = config_file(&values, environment);
-    if let Some(path) = &from_file {
-        values = match file::read(path) {
-            Ok(values) => values,
+    let mut file = None;
+    if let Some(path) = config_file(&values, environment) {
+        match from_file(&path, &values, environment, &mut notices) {
+            Ok((read, bytes)) => (values, file) = (read, Some(bytes)),
             Err(error) => return Err(LoadError::Refused { error, notices }),
-        };
-        notices.push(Notice::info(
-            "loaded server configuration, other configuration command line flags and environment \
-             variables will be ignored if provided",
-            &[("path", path)],
-        ));
+        }
     } else if let Err(error) = environment::apply(environment, &mut values, &mut notices) {
         return Err(environment_error(error, notices));
     }
-    match resolve::resolve(&values, from_file.is_some(), find_host, &mut notices) {
+    let resolved = resolve::resolve(&values, file.is_some(), find_host, &mut notices);
+    let checked = resolved.and_then(|config| {
+        if let Some(bytes) = &file {
+            earlier_builds::check_directories(bytes, &config)?;
+        }
+        Ok(config)
+    });
+    match checked {
         Ok(config) => Ok(Loaded { config, notices }),
         Err(resolve::Refusal::Verify(error)) => Err(LoadError::Refused { error, notices }),
         Err(resolve::Refusal::Fatal(error)) => {
@@ -138,6 +142,34 @@ pub(super) fn load_on(
             Err(LoadError::Fatal { notice, notices })
         }
     }
+}
+
+/// The values and the bytes of the file, which replaces `flags` and `environment`.
+fn from_file(
+    path: &str,
+    flags: &flags::Values,
+    environment: &[(String, String)],
+    notices: &mut Vec<Notice>,
+) -> Result<(flags::Values, Vec<u8>), String> {
+    let bytes = file::read(path)?;
+    let values = file::parse(&bytes, notices)?;
+    notices.push(Notice::info(
+        "loaded server configuration, other configuration command line flags and environment \
+         variables will be ignored if provided",
+        &[("path", path)],
+    ));
+    let reason = "ignored beside a configuration file";
+    for flag in super::table::all().filter(|flag| flag.name != "config-file") {
+        if flags.is_set(flag.name) {
+            note_no_effect(notices, &format!("--{}", flag.name), reason);
+        }
+        let variable = environment::variable_name(flag.name);
+        let is_set = |(name, value): &(String, String)| *name == variable && !value.is_empty();
+        if environment.iter().any(is_set) {
+            note_no_effect(notices, &variable, reason);
+        }
+    }
+    Ok((values, bytes))
 }
 
 fn config_file(values: &flags::Values, environment: &[(String, String)]) -> Option<String> {

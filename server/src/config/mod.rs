@@ -3,12 +3,12 @@
 //! Command line (Go flag syntax, etcd's names), `ETCD_*` environment or one
 //! YAML file become a [`ServerConfig`] of plain values without `Option`; the
 //! rest of the server receives it as an argument and reads no environment.
-//! A flag whose feature Quoin does not have is known by name and refused when
-//! it asks for anything, never silently ignored.
+//! A setting either acts or is named in the one warning of `no_effect`.
 
 mod auth_token;
 mod default_host;
 mod describe;
+mod earlier_builds;
 mod environment;
 mod feature_gates;
 mod file;
@@ -18,6 +18,8 @@ mod go_values;
 mod help;
 mod identity;
 mod load;
+mod logs;
+mod no_effect;
 mod registry;
 mod resolve;
 mod resolved;
@@ -25,6 +27,7 @@ mod table;
 mod tls;
 mod url;
 mod verify;
+mod yaml;
 
 pub use auth_token::{AuthToken, JwtOptions};
 pub use describe::start_line;
@@ -35,10 +38,11 @@ pub(crate) use go_values::parse_duration;
 pub use help::{help_text, usage_text, version_text};
 pub use identity::{cluster_id, member_id};
 pub use load::{LoadError, Loaded, Notice, NoticeLevel, load};
+pub use no_effect::note_no_effect;
 pub use registry::{RegistryConfig, RegistryLogin, shown_arguments};
 pub use resolved::{
     AutoCompaction, BackendConfig, ClusterState, CorsOrigins, Engine, InitialMember, Keepalive,
-    LogFormat, LogLevel, LogOutput, LogsConfig, Quota, ServerConfig,
+    LogFormat, LogLevel, LogOutput, LogRotation, LogsConfig, Quota, ServerConfig,
 };
 pub use tls::{TlsConfig, TlsEndpoint};
 pub use url::{Scheme, Url, UrlError};

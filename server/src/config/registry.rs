@@ -7,8 +7,6 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde_json::Value;
-
 use super::flags::Values;
 use super::table::{self, Flag, Kind, Support};
 use super::url::Url;
@@ -136,16 +134,15 @@ fn login(values: &Values) -> Result<Option<RegistryLogin>, String> {
     }
 }
 
-/// The values in the section `discovery-config` of a file, each with its flag.
-pub(super) fn file_settings(section: &Value) -> impl Iterator<Item = (&'static Flag, &Value)> {
-    let flags = FILE_KEYS.iter();
-    let flags = flags.filter_map(|(pointer, name)| Some((*pointer, table::find(name)?)));
-    let others = [
-        ("/client/secure/server-name", &SERVER_NAME),
-        ("/client/auth/token", &AUTH_TOKEN),
-    ];
-    let all = flags.chain(others);
-    all.filter_map(|(pointer, flag)| Some((flag, section.pointer(pointer)?)))
+/// The flag that a key below `discovery-config` of a file sets; `path` has all its sections.
+pub(super) fn file_key(path: &str) -> Option<&'static Flag> {
+    let inner = path.strip_prefix("discovery-config.")?;
+    match FILE_KEYS.iter().find(|(key, _)| *key == inner) {
+        Some((_, name)) => table::find(name),
+        None => [&SERVER_NAME, &AUTH_TOKEN]
+            .into_iter()
+            .find(|flag| flag.name == path),
+    }
 }
 
 /// A flag's value as the log may show it.
@@ -179,27 +176,27 @@ pub fn shown_arguments(arguments: &[String]) -> Vec<String> {
 const REDACTED: &str = "[redacted]";
 const SECRET_FLAGS: [&str; 2] = ["discovery-user", "discovery-password"];
 
-/// JSON pointers into `discovery-config`, and the flags that they set.
+/// Keys below `discovery-config`, and the flags that they set.
 const FILE_KEYS: [(&str, &str); 13] = [
-    ("/token", "discovery-token"),
-    ("/client/endpoints", "discovery-endpoints"),
-    ("/client/dial-timeout", "discovery-dial-timeout"),
-    ("/client/request-timeout", "discovery-request-timeout"),
-    ("/client/keepalive-time", "discovery-keepalive-time"),
-    ("/client/keepalive-timeout", "discovery-keepalive-timeout"),
-    ("/client/secure/cert", "discovery-cert"),
-    ("/client/secure/key", "discovery-key"),
-    ("/client/secure/cacert", "discovery-cacert"),
+    ("token", "discovery-token"),
+    ("client.endpoints", "discovery-endpoints"),
+    ("client.dial-timeout", "discovery-dial-timeout"),
+    ("client.request-timeout", "discovery-request-timeout"),
+    ("client.keepalive-time", "discovery-keepalive-time"),
+    ("client.keepalive-timeout", "discovery-keepalive-timeout"),
+    ("client.secure.cert", "discovery-cert"),
+    ("client.secure.key", "discovery-key"),
+    ("client.secure.cacert", "discovery-cacert"),
     (
-        "/client/secure/insecure-transport",
+        "client.secure.insecure-transport",
         "discovery-insecure-transport",
     ),
     (
-        "/client/secure/insecure-skip-tls-verify",
+        "client.secure.insecure-skip-tls-verify",
         "discovery-insecure-skip-tls-verify",
     ),
-    ("/client/auth/username", "discovery-user"),
-    ("/client/auth/password", "discovery-password"),
+    ("client.auth.username", "discovery-user"),
+    ("client.auth.password", "discovery-password"),
 ];
 
 /// Settings that only a file can hold: etcd has no flags for them.

@@ -1,7 +1,7 @@
 //! From flag texts to checked values: cross-flag rules and their refusals.
 //!
 //! Texts and order of the checks are etcd's, so that tools which look for them
-//! find them. Flags of absent features are refused here.
+//! find them.
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
@@ -13,12 +13,13 @@ use super::feature_gates::{FeatureGate, FeatureGates};
 use super::flags::Values;
 use super::go_values::parse_duration;
 use super::load::Notice;
+use super::no_effect::{note_flags, note_no_effect};
 use super::resolved::{
     AutoCompaction, BackendConfig, ClusterState, CorsOrigins, Engine, InitialMember, Keepalive,
-    LogFormat, LogLevel, LogOutput, LogsConfig, Quota, ServerConfig,
+    LogLevel, Quota, ServerConfig,
 };
 use super::url::Url;
-use super::verify::{check_support, check_urls};
+use super::verify::{check_deprecated, check_urls};
 
 /// Why values that parse are refused.
 #[derive(Debug, PartialEq, Eq)]
@@ -43,16 +44,17 @@ pub(super) fn resolve(
     find_host: FindHost,
     notices: &mut Vec<Notice>,
 ) -> Result<ServerConfig, Refusal> {
-    let logs = logs(values)?;
-    check_support(values, from_file, notices)?;
+    let logs = super::logs::resolve(values, notices)?;
+    check_deprecated(values, from_file, notices)?;
     check_urls(values, from_file)?;
     let values = &default_host::advertise(values.clone(), find_host, notices)?;
     let (heartbeat_interval, election_timeout) = timing(values)?;
     let feature_gates = gates(values)?;
+    note_flags(values, &feature_gates, notices);
     let compact_hash_check_interval = feature_gates
         .is_enabled(FeatureGate::CompactHashCheck)
         .then(|| values.duration("compact-hash-check-time"));
-    let auto_compaction = auto_compaction(values)?;
+    let auto_compaction = auto_compaction(values, notices)?;
     let initial_cluster = initial_cluster(values)?;
     let registry = super::registry::resolve(values)?;
     let token = registry.as_ref().map(|registry| registry.token.as_str());
@@ -105,14 +107,13 @@ pub(super) fn resolve(
             COMPACTION_SLEEP_INTERVAL,
         ),
         max_txn_ops: count(values.unsigned("max-txn-ops"), 0),
-        max_request_bytes: max_request_bytes(values, notices)?,
+        max_request_bytes: max_request_bytes(values, notices),
         max_concurrent_streams: match values.unsigned("max-concurrent-streams") {
             // As many as the client wants. Source: grpc-go.
             0 => u32::MAX,
             count => u32::try_from(count).unwrap_or(u32::MAX),
         },
         keepalive: Keepalive {
-            client_interval_min: values.duration("grpc-keepalive-min-time"),
             interval: values.duration("grpc-keepalive-interval"),
             timeout: values.duration("grpc-keepalive-timeout"),
         },
@@ -126,17 +127,17 @@ pub(super) fn resolve(
             WARNING_UNARY_REQUEST_DURATION,
         ),
         strict_reconfig_check: values.bool("strict-reconfig-check"),
-        pre_vote: values.bool("pre-vote"),
         max_learners_count: usize::try_from(values.signed("max-learners")).unwrap_or(0),
         auth_token: super::auth_token::parse(values.text("auth-token"), notices)?,
-        auth_token_ttl: Duration::from_secs(values.unsigned("auth-token-ttl")),
+        auth_token_ttl: Duration::from_secs(values.unsigned("auth-token-ttl")).min(TOKEN_TTL_MAX),
         bcrypt_cost: bcrypt_cost(values.unsigned("bcrypt-cost"), notices),
-        cors: cors(values.text("cors")),
-        host_whitelist: host_whitelist(values.text("host-whitelist")),
+        cors: cors(values.list("cors")),
+        host_whitelist: host_whitelist(values.list("host-whitelist")),
         enable_grpc_gateway: values.bool("enable-grpc-gateway"),
         metrics_extensive: values.text("metrics") == "extensive",
         enable_pprof: values.bool("enable-pprof") || logs.level == LogLevel::Debug,
         fsync: !values.bool("unsafe-no-fsync"),
+        memory_mlock: values.bool("memory-mlock"),
         force_new_cluster: values.bool("force-new-cluster"),
         feature_gates,
         logs,
@@ -148,66 +149,6 @@ pub(super) fn resolve(
         compact_hash_check_interval,
         state_digest_interval: values.duration("state-digest-interval"),
         rpc_threads_count: rpc_threads_count(values.text("rpc-threads"))?,
-    })
-}
-
-fn logs(values: &Values) -> Result<LogsConfig, Refusal> {
-    match values.text("logger") {
-        "zap" => {}
-        "capnslog" => return Err("--logger=capnslog is removed in v3.5".to_owned().into()),
-        other => return Err(format!("unknown logger option \"{other}\"").into()),
-    }
-    let format = match values.text("log-format") {
-        "json" => LogFormat::Json,
-        "console" => LogFormat::Console,
-        other => {
-            let text = format!("unknown log format: {other}, supported values json, console");
-            return Err(text.into());
-        }
-    };
-    let mut words: Vec<&str> = values
-        .text("log-outputs")
-        .split(',')
-        .map(str::trim)
-        .collect();
-    words.sort_unstable();
-    words.dedup();
-    if words.len() > 1 && words.contains(&"default") {
-        return Err("multi logoutput for \"default\" is not supported yet"
-            .to_owned()
-            .into());
-    }
-    let mut outputs = Vec::new();
-    for word in words {
-        match word {
-            "default" | "stderr" => outputs.push(LogOutput::Stderr),
-            "stdout" => outputs.push(LogOutput::Stdout),
-            "systemd/journal" => {
-                return Err(
-                    "--log-outputs=systemd/journal is not supported by quoin yet"
-                        .to_owned()
-                        .into(),
-                );
-            }
-            "" => return Err("--log-outputs is empty".to_owned().into()),
-            path => outputs.push(LogOutput::File(PathBuf::from(path))),
-        }
-    }
-    if outputs.contains(&LogOutput::File(PathBuf::from("/dev/null"))) {
-        outputs.clear();
-    }
-    let level = match &*values.text("log-level").to_ascii_lowercase() {
-        "debug" => LogLevel::Debug,
-        "warn" => LogLevel::Warn,
-        "error" => LogLevel::Error,
-        "dpanic" | "panic" => LogLevel::Panic,
-        "fatal" => LogLevel::Fatal,
-        _ => LogLevel::Info,
-    };
-    Ok(LogsConfig {
-        level,
-        format,
-        outputs,
     })
 }
 
@@ -254,14 +195,10 @@ fn gates(values: &Values) -> Result<FeatureGates, Refusal> {
                 .into(),
         );
     }
-    if let Some(gate) = gates.unsupported() {
-        let (name, on) = (gate.name(), gates.is_enabled(gate));
-        return Err(format!("--feature-gates={name}={on} is not supported by quoin yet").into());
-    }
     Ok(gates)
 }
 
-fn auto_compaction(values: &Values) -> Result<AutoCompaction, Refusal> {
+fn auto_compaction(values: &Values, notices: &mut Vec<Notice>) -> Result<AutoCompaction, Refusal> {
     let mode = values.text("auto-compaction-mode");
     let periodic = match mode {
         "periodic" => true,
@@ -273,12 +210,17 @@ fn auto_compaction(values: &Values) -> Result<AutoCompaction, Refusal> {
         "" => "0",
         text => text,
     };
-    let retention = match text.parse::<u32>() {
-        Ok(number) if periodic => Duration::from_secs(u64::from(number) * 3600),
-        Ok(number) => Duration::from_nanos(u64::from(number)),
-        Err(_) => match parse_duration(text) {
+    let number = text.parse::<i64>().map(u64::try_from);
+    let retention = match number {
+        Ok(Ok(number)) if periodic => Duration::from_secs(number.saturating_mul(3600)),
+        Ok(Ok(number)) => Duration::from_nanos(number),
+        _ => match parse_duration(text) {
             Some((false, duration)) => duration,
-            _ => {
+            Some((true, _)) => {
+                note_no_effect(notices, "auto-compaction-retention", "it is negative");
+                Duration::ZERO
+            }
+            None => {
                 return Err(Refusal::Fatal(format!(
                     "error parsing CompactionRetention: time: invalid duration \"{text}\""
                 )));
@@ -304,21 +246,25 @@ const SEVERAL_SOURCES: &str = "multiple discovery or bootstrap flags are set. Ch
 fn initial_cluster(values: &Values) -> Result<Vec<InitialMember>, Refusal> {
     let name = values.text("name");
     let advertised = values.text("initial-advertise-peer-urls");
+    let default = format!("{DEFAULT_NAME}={DEFAULT_PEER_URL}");
+    // etcd takes its default text for "not given"; templates often spell it out.
+    let listed = values.text("initial-cluster");
+    let is_listed = values.is_set("initial-cluster") && listed != default;
     let is_given = |name: &&str| !values.text(name).is_empty();
     let sources = ["discovery-srv", "discovery-endpoints"]
         .into_iter()
         .filter(is_given)
         .count();
     if sources > 0 {
-        if sources > 1 || is_given(&"initial-cluster") {
+        if sources > 1 || (is_listed && !listed.is_empty()) {
             return Err(SEVERAL_SOURCES.to_owned().into());
         }
         return Ok(Vec::new());
     }
-    let text = if values.is_set("initial-cluster") {
-        values.text("initial-cluster").to_owned()
+    let text = if is_listed {
+        listed.to_owned()
     } else if name == DEFAULT_NAME {
-        format!("{DEFAULT_NAME}={DEFAULT_PEER_URL}")
+        default
     } else {
         let own = |url: &str| format!("{name}={url}");
         advertised.split(',').map(own).collect::<Vec<_>>().join(",")
@@ -348,7 +294,11 @@ fn initial_cluster(values: &Values) -> Result<Vec<InitialMember>, Refusal> {
         .collect())
 }
 
-fn directories(values: &Values, name: &str, notices: &mut Vec<Notice>) -> (PathBuf, PathBuf) {
+pub(super) fn directories(
+    values: &Values,
+    name: &str,
+    notices: &mut Vec<Notice>,
+) -> (PathBuf, PathBuf) {
     let data = match values.text("data-dir") {
         "" => {
             let default = format!("{name}.etcd");
@@ -403,14 +353,11 @@ fn quota(bytes: i64, notices: &mut Vec<Notice>) -> Quota {
     }
 }
 
-fn max_request_bytes(values: &Values, notices: &mut Vec<Notice>) -> Result<usize, Refusal> {
+fn max_request_bytes(values: &Values, notices: &mut Vec<Notice>) -> usize {
     let bytes = values.unsigned("max-request-bytes");
     if bytes > REQUEST_BYTES_MAX {
-        let text = format!(
-            "--max-request-bytes={bytes} is not supported: members send each other at most \
-             {REQUEST_BYTES_MAX} bytes at once"
-        );
-        return Err(text.into());
+        let reason = format!("lowered to {REQUEST_BYTES_MAX}, the most that members replicate");
+        note_no_effect(notices, "max-request-bytes", &reason);
     }
     if bytes > REQUEST_RECOMMENDED_BYTES_MAX {
         let (given, most) = (bytes.to_string(), REQUEST_RECOMMENDED_BYTES_MAX.to_string());
@@ -422,7 +369,7 @@ fn max_request_bytes(values: &Values, notices: &mut Vec<Notice>) -> Result<usize
             ],
         ));
     }
-    Ok(count(bytes, 0))
+    count(bytes.min(REQUEST_BYTES_MAX), 0)
 }
 
 fn bcrypt_cost(cost: u64, notices: &mut Vec<Notice>) -> u32 {
@@ -438,16 +385,14 @@ fn bcrypt_cost(cost: u64, notices: &mut Vec<Notice>) -> u32 {
     }
 }
 
-fn cors(text: &str) -> CorsOrigins {
-    let origins: Vec<String> = split_words(text);
+fn cors(origins: Vec<String>) -> CorsOrigins {
     if origins.is_empty() || origins.iter().any(|origin| origin == "*") {
         return CorsOrigins::All;
     }
     CorsOrigins::Listed(origins)
 }
 
-fn host_whitelist(text: &str) -> Vec<String> {
-    let hosts = split_words(text);
+fn host_whitelist(hosts: Vec<String>) -> Vec<String> {
     if hosts.iter().any(|host| host == "*") {
         Vec::new()
     } else {
@@ -498,14 +443,6 @@ fn rpc_threads_on(processors: usize) -> usize {
     }
 }
 
-pub(super) fn split_words(text: &str) -> Vec<String> {
-    text.split(',')
-        .map(str::trim)
-        .filter(|word| !word.is_empty())
-        .map(str::to_owned)
-        .collect()
-}
-
 fn non_zero(value: u64, default: u64) -> u64 {
     if value == 0 { default } else { value }
 }
@@ -528,6 +465,8 @@ const COMPACTION_BATCH_LIMIT: usize = 1_000;
 const COMPACTION_SLEEP_INTERVAL: Duration = Duration::from_millis(10);
 const WATCH_PROGRESS_NOTIFY_INTERVAL: Duration = Duration::from_secs(600);
 const WARNING_UNARY_REQUEST_DURATION: Duration = Duration::from_millis(300);
+/// 136 years; a longer time could overflow the clock.
+const TOKEN_TTL_MAX: Duration = Duration::from_secs(1 << 32);
 const BCRYPT_COST: u32 = 10;
 const QUOTA_RECOMMENDED_BYTES_MAX: u64 = 8 * 1024 * 1024 * 1024;
 const REQUEST_RECOMMENDED_BYTES_MAX: u64 = 10 * 1024 * 1024;

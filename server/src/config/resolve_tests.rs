@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::super::{AutoCompaction, LoadError, Loaded, Quota, load};
+use super::super::{AutoCompaction, LoadError, Loaded, LogOutput, LogRotation, Quota, load};
 
 fn loaded(arguments: &[&str]) -> Result<Loaded, LoadError> {
     let arguments: Vec<String> = arguments.iter().map(|&text| text.to_owned()).collect();
@@ -124,18 +124,6 @@ fn refusals_have_etcds_texts() {
 }
 
 #[test]
-fn an_absent_feature_is_refused_by_name_but_its_default_is_not() {
-    for arguments in [
-        "--feature-gates=SetMemberLocalAddr=true",
-        "--log-outputs=systemd/journal",
-    ] {
-        let text = refusal(&[arguments]);
-        assert!(text.ends_with("is not supported by quoin yet"), "{text}");
-    }
-    assert!(loaded(&["--discovery-token="]).is_ok());
-}
-
-#[test]
 fn hashes_are_compared_when_asked_to() {
     let checks = |arguments: &[&str]| {
         let config = loaded(arguments).unwrap().config;
@@ -254,4 +242,60 @@ fn threads_are_counted_or_chosen() {
         refusal(&["--rpc-threads=many"]),
         "--rpc-threads must be 'auto' or a number from 0 to 1024, not \"many\""
     );
+}
+
+#[test]
+fn the_default_initial_cluster_follows_the_name() {
+    let flags = [
+        "--name=a",
+        "--initial-cluster=default=http://localhost:2380",
+    ];
+    let config = loaded(&flags).unwrap().config;
+    assert_eq!(config.initial_cluster_text(), "a=http://localhost:2380");
+    let flags = [flags[0], flags[1], "--data-dir=d"].map(str::to_owned);
+    let restore = crate::offline::Founder::from_flags(&flags).unwrap_err();
+    assert!(restore.to_string().contains("couldn't find local name"));
+}
+
+#[test]
+fn log_outputs_are_paths_or_file_urls() {
+    for (word, path) in [
+        ("a%20b.log", "a%20b.log"),
+        ("file:///var/a%20b.log", "/var/a b.log"),
+        ("FILE://localhost/a.log", "/a.log"),
+        ("file:/a.log", "/a.log"),
+    ] {
+        let config = loaded(&[&format!("--log-outputs={word}")]).unwrap().config;
+        assert_eq!(config.logs.outputs, [LogOutput::File(path.into())]);
+    }
+    for word in ["file://host/a.log", "file:///a?b", "file:///a%2"] {
+        let text = refusal(&[&format!("--log-outputs={word}")]);
+        assert!(text.contains("file:///absolute/path"), "{text}");
+    }
+}
+
+#[test]
+fn rotation_takes_one_file_and_lumberjacks_json() {
+    let on = "--enable-log-rotation";
+    let json = |text| format!("--log-rotation-config-json={text}");
+    let rules = json(r#"{"MaxSize": 2, "maxage": 7, "maxbackups": -1, "compress": true}"#);
+    let config = loaded(&[on, "--log-outputs=a", &rules]).unwrap().config;
+    let expected = LogRotation {
+        file_bytes_max: 2 << 20,
+        age_max: Some(Duration::from_secs(7 * 86_400)),
+        backups_max: None,
+        local_time: false,
+        compress: true,
+    };
+    let output = LogOutput::RotatedFile("a".into(), expected);
+    assert_eq!(config.logs.outputs, [output]);
+    for (flag, cause) in [
+        ("--log-outputs=stderr", "requires a single file path"),
+        ("--log-outputs=a,b", "requires a single file path"),
+        (&json("{"), "improperly formatted log rotation config"),
+        (&json(r#"{"maxsize": true}"#), "invalid log rotation config"),
+    ] {
+        let text = refusal(&[on, "--log-outputs=a", flag]);
+        assert!(text.contains(cause), "{text}");
+    }
 }

@@ -93,8 +93,6 @@ pub struct ServerConfig {
     pub warning_unary_request_duration: Duration,
     /// Refuse membership changes that would endanger the quorum.
     pub strict_reconfig_check: bool,
-    /// Ask for votes before raising the term.
-    pub pre_vote: bool,
     /// Learners allowed in the membership.
     pub max_learners_count: usize,
     /// The kind of auth token.
@@ -115,6 +113,8 @@ pub struct ServerConfig {
     pub enable_pprof: bool,
     /// Whether log and checkpoints are really synced; false loses data.
     pub fsync: bool,
+    /// Whether the pages of the process are locked in memory.
+    pub memory_mlock: bool,
     /// Whether this member is to be the only one of its cluster from now on.
     pub force_new_cluster: bool,
     /// Feature gates and whether each was set.
@@ -244,8 +244,6 @@ pub enum AutoCompaction {
 /// Ping policy of client connections; zero durations switch a part off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keepalive {
-    /// Clients that ping more often than this are sent away.
-    pub client_interval_min: Duration,
     /// The server pings a silent client this often.
     pub interval: Duration,
     /// A ping not answered for this long ends the connection.
@@ -307,6 +305,25 @@ pub enum LogOutput {
     Stdout,
     /// Appended to this file.
     File(PathBuf),
+    /// Appended to this file, which is renamed and replaced when it is full.
+    RotatedFile(PathBuf, LogRotation),
+    /// Sent to journald at this socket.
+    Journal(PathBuf),
+}
+
+/// `--log-rotation-config-json`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogRotation {
+    /// A line that would take the file beyond this length starts a new file.
+    pub file_bytes_max: u64,
+    /// Older backups are deleted.
+    pub age_max: Option<Duration>,
+    /// Only this many of the newest backups are kept.
+    pub backups_max: Option<u64>,
+    /// Whether the names of backups have local time instead of UTC.
+    pub local_time: bool,
+    /// Whether backups are compressed with gzip.
+    pub compress: bool,
 }
 
 /// Storage engine and its memory bounds.

@@ -8,7 +8,7 @@ use quoin_tls::{Identity, Settings, Source, SuiteSupport, Version, cipher_suite_
 
 use super::flags::Values;
 use super::load::Notice;
-use super::resolve::{Refusal, split_words};
+use super::resolve::Refusal;
 use super::url::Url;
 
 /// The TLS settings of a member.
@@ -113,7 +113,7 @@ fn protocol(values: &Values, notices: &mut Vec<Notice>) -> Result<Settings, Refu
     if max_version.is_some() && min_version > max_version {
         return Err(format!("min version ({min}) is greater than max version ({max})").into());
     }
-    let cipher_suites = split_words(values.text("cipher-suites"));
+    let cipher_suites = values.list("cipher-suites");
     if min_version == Some(Version::Tls13) && !cipher_suites.is_empty() {
         let text = "cipher suites cannot be configured when only TLS1.3 is enabled";
         return Err(text.to_owned().into());
@@ -163,8 +163,8 @@ fn endpoint(
         trusted_ca: file(values, &format!("{prefix}trusted-ca-file")),
         crl: file(values, &format!("{name}-crl-file")),
         client_cert_auth: values.bool(&format!("{prefix}client-cert-auth")),
-        allowed_common_names: split_words(values.text(&format!("{name}-cert-allowed-cn"))),
-        allowed_hostnames: split_words(values.text(&format!("{name}-cert-allowed-hostname"))),
+        allowed_common_names: values.list(&format!("{name}-cert-allowed-cn")),
+        allowed_hostnames: values.list(&format!("{name}-cert-allowed-hostname")),
         ..common.clone()
     };
     let (names, hosts) = (&settings.allowed_common_names, &settings.allowed_hostnames);

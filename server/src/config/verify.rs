@@ -1,17 +1,13 @@
-//! What is refused although it parses: absent features and unusable URLs.
+//! What is refused although it parses, and warnings of deprecated flags.
 //!
-//! A flag of an absent feature may be given with its default only; one that
-//! tunes what does not exist here is accepted and said to have no effect.
-//! Texts about URLs are etcd's.
+//! The texts are etcd's.
 
 use super::flags::Values;
-use super::go_values::parse_duration;
 use super::load::Notice;
 use super::resolve::Refusal;
-use super::table::{self, Support};
 
-/// Refuses what is absent, says what has no effect.
-pub(super) fn check_support(
+/// Refuses the v2 proxy and warns of deprecated flags.
+pub(super) fn check_deprecated(
     values: &Values,
     from_file: bool,
     notices: &mut Vec<Notice>,
@@ -34,35 +30,7 @@ pub(super) fn check_support(
             &[],
         ));
     }
-    for (name, value) in values.given() {
-        let Some(flag) = table::find(name) else {
-            continue;
-        };
-        if value == flag.default || equals_default(flag.kind, value, flag.default) {
-            continue;
-        }
-        match flag.support {
-            Support::Absent => {
-                return Err(format!("--{name}={value} is not supported by quoin yet").into());
-            }
-            Support::Ineffective => notices.push(Notice::info(
-                "accepted flag has no effect in quoin",
-                &[("flag", name), ("value", value)],
-            )),
-            Support::Honoured | Support::Silent => {}
-        }
-    }
     Ok(())
-}
-
-fn equals_default(kind: table::Kind, value: &str, default: &str) -> bool {
-    use super::go_values::{parse_bool, parse_signed};
-    match kind {
-        table::Kind::Bool => parse_bool(value) == parse_bool(default),
-        table::Kind::Duration => parse_duration(value) == parse_duration(default),
-        table::Kind::Unsigned | table::Kind::Signed => parse_signed(value) == parse_signed(default),
-        _ => false,
-    }
 }
 
 pub(super) fn check_urls(values: &Values, from_file: bool) -> Result<(), Refusal> {

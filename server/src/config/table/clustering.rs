@@ -40,11 +40,11 @@ pub(super) const CLUSTERING: &[Flag] = &[
         "true",
         "Refuse changes that endanger the quorum.",
     ),
-    honoured(
+    ineffective(
         "pre-vote",
         Bool,
         "true",
-        "Ask for votes before raising the term.",
+        "quoin always asks for pre-votes before it raises the term.",
     ),
     honoured(
         "max-learners",

@@ -1,7 +1,7 @@
 //! Flags of the member itself, its storage and its limits.
 
 use super::Kind::{Bool, Duration, Signed, Text, Unsigned, Unsigned32, Urls, Word};
-use super::{Flag, absent, honoured, ineffective};
+use super::{Flag, honoured, ineffective};
 
 pub(super) const MEMBER: &[Flag] = &[
     honoured(
@@ -56,7 +56,7 @@ pub(super) const MEMBER: &[Flag] = &[
         "initial-election-tick-advance",
         Bool,
         "true",
-        "Shorten the first election wait.",
+        "Shortens etcd's first election wait.",
     ),
     honoured(
         "snapshot-count",
@@ -173,11 +173,11 @@ pub(super) const STORAGE: &[Flag] = &[
         "0",
         "Tunes bbolt, which quoin does not use.",
     ),
-    absent(
+    honoured(
         "memory-mlock",
         Bool,
         "false",
-        "Lock the process into memory.",
+        "Keep the process out of swap; needs CAP_IPC_LOCK or no limit on locked memory.",
     ),
     honoured(
         "bootstrap-defrag-threshold-megabytes",

@@ -1,7 +1,7 @@
 //! Every flag by name: its grammar, default, whether it acts here, its help.
 //!
 //! The table is complete for etcd 3.7, so that a manifest written for etcd is
-//! either obeyed or refused by name, plus Quoin's own flags. Defaults are text,
+//! either obeyed or named in a warning, plus Quoin's own flags. Defaults are text,
 //! as an operator would type them; an empty default means "not set".
 
 mod clustering;
@@ -55,13 +55,8 @@ pub(crate) enum Kind {
 pub(crate) enum Support {
     /// It acts.
     Honoured,
-    /// Accepted and said in one log line to have no effect: it tunes a part of
-    /// etcd that has no counterpart.
+    /// Accepted and named in a warning; the help text is the reason given there.
     Ineffective,
-    /// The feature is absent: only the default is accepted.
-    Absent,
-    /// Etcd's ancient no-ops, silently accepted as etcd does.
-    Silent,
 }
 
 /// A heading of the help text and its flags.
@@ -143,10 +138,6 @@ const fn ineffective(
     help: &'static str,
 ) -> Flag {
     flag(Support::Ineffective, name, kind, default, help)
-}
-
-const fn absent(name: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Flag {
-    flag(Support::Absent, name, kind, default, help)
 }
 
 const fn flag(

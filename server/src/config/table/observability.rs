@@ -1,7 +1,7 @@
 //! Flags of logs, metrics, warnings, checks and the unsafe ones.
 
 use super::Kind::{Bool, Duration, Gates, Ignored, Level, Text, Urls};
-use super::{Flag, Support, absent, honoured, ineffective};
+use super::{Flag, honoured, ineffective};
 
 pub(super) const OBSERVABILITY: &[Flag] = &[
     honoured(
@@ -32,7 +32,7 @@ pub(super) const OBSERVABILITY: &[Flag] = &[
         "log-outputs",
         Text,
         "default",
-        "'stderr', 'stdout' or files, comma separated.",
+        "'stderr', 'stdout', 'systemd/journal', paths or file:// URLs, comma separated.",
     ),
     honoured(
         "log-level",
@@ -41,17 +41,17 @@ pub(super) const OBSERVABILITY: &[Flag] = &[
         "debug, info, warn, error, panic or fatal.",
     ),
     honoured("log-format", Text, "json", "'json' or 'console'."),
-    absent(
+    honoured(
         "enable-log-rotation",
         Bool,
         "false",
         "Rotate a single log file.",
     ),
-    ineffective(
+    honoured(
         "log-rotation-config-json",
         Text,
         "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}",
-        "Only with enable-log-rotation.",
+        "Limits of the rotation: maxsize in MiB, maxage in days; 0 keeps all backups.",
     ),
     honoured(
         "warning-unary-request-duration",
@@ -65,35 +65,35 @@ pub(super) const OBSERVABILITY: &[Flag] = &[
         "100ms",
         "Log an apply that takes longer.",
     ),
-    absent(
+    ineffective(
         "enable-distributed-tracing",
         Bool,
         "false",
-        "Export spans by OTLP.",
+        "quoin exports no traces.",
     ),
     ineffective(
         "distributed-tracing-address",
         Text,
         "localhost:4317",
-        "Only with tracing.",
+        "quoin exports no traces.",
     ),
     ineffective(
         "distributed-tracing-service-name",
         Text,
         "etcd",
-        "Only with tracing.",
+        "quoin exports no traces.",
     ),
     ineffective(
         "distributed-tracing-instance-id",
         Text,
         "",
-        "Only with tracing.",
+        "quoin exports no traces.",
     ),
     ineffective(
         "distributed-tracing-sampling-rate",
         super::Kind::Signed,
         "0",
-        "Only with tracing.",
+        "quoin exports no traces.",
     ),
 ];
 
@@ -126,7 +126,7 @@ pub(super) const FEATURES: &[Flag] = &[
         "downgrade-check-time",
         Duration,
         "5s",
-        "Period of checking a downgrade.",
+        "Period of a check that only etcd makes.",
     ),
 ];
 
@@ -147,29 +147,23 @@ pub(super) const UNSAFE: &[Flag] = &[
 
 /// No-ops that etcd still accepts and does not list.
 pub(super) const HIDDEN: &[Flag] = &[
-    silent("cluster-active-size"),
-    silent("cluster-remove-delay"),
-    silent("cluster-sync-interval"),
-    silent("config"),
-    silent("force"),
-    silent("max-result-buffer"),
-    silent("max-retry-attempts"),
-    silent("peer-heartbeat-interval"),
-    silent("peer-election-timeout"),
-    silent("retry-interval"),
-    silent("snapshot"),
-    silent("v"),
-    silent("vv"),
-    silent("test.coverprofile"),
-    silent("test.outputdir"),
+    obsolete("cluster-active-size"),
+    obsolete("cluster-remove-delay"),
+    obsolete("cluster-sync-interval"),
+    obsolete("config"),
+    obsolete("force"),
+    obsolete("max-result-buffer"),
+    obsolete("max-retry-attempts"),
+    obsolete("peer-heartbeat-interval"),
+    obsolete("peer-election-timeout"),
+    obsolete("retry-interval"),
+    obsolete("snapshot"),
+    obsolete("v"),
+    obsolete("vv"),
+    obsolete("test.coverprofile"),
+    obsolete("test.outputdir"),
 ];
 
-const fn silent(name: &'static str) -> Flag {
-    Flag {
-        name,
-        kind: Ignored,
-        default: "",
-        support: Support::Silent,
-        help: "",
-    }
+const fn obsolete(name: &'static str) -> Flag {
+    ineffective(name, Ignored, "", "etcd ignores it too.")
 }

@@ -9,10 +9,12 @@
 //! errors: what is an error for the server is said by the server.
 
 mod budget;
+mod journal;
 mod layer;
 mod line;
 mod output;
 mod panic;
+mod rotation;
 mod sampling;
 mod timestamp;
 mod value;
@@ -20,6 +22,7 @@ mod value;
 pub(crate) use budget::LineBudget;
 pub use layer::{LogLayer, init, init_default};
 pub use panic::exit_on_panic;
+pub use rotation::utc_offset_seconds;
 pub use timestamp::utc;
 pub use value::{Json, json};
 

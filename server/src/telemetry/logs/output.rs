@@ -5,9 +5,12 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
+use std::path::Path;
 
 use parking_lot::Mutex;
 
+use super::journal::Journal;
+use super::rotation::RotatingFile;
 use crate::config::LogOutput;
 
 /// All targets of log lines.
@@ -21,6 +24,8 @@ enum Target {
     Stderr,
     Stdout,
     File(Mutex<File>),
+    RotatedFile(Mutex<RotatingFile>),
+    Journal(Journal),
     #[cfg(test)]
     Memory(std::sync::Arc<Mutex<Vec<u8>>>),
 }
@@ -32,8 +37,15 @@ impl Outputs {
             LogOutput::Stderr => Ok(Target::Stderr),
             LogOutput::Stdout => Ok(Target::Stdout),
             LogOutput::File(path) => {
-                let file = OpenOptions::new().create(true).append(true).open(path)?;
-                Ok(Target::File(Mutex::new(file)))
+                let file = OpenOptions::new().create(true).append(true).open(path);
+                Ok(Target::File(Mutex::new(file.map_err(naming(path))?)))
+            }
+            LogOutput::RotatedFile(path, rules) => {
+                let file = RotatingFile::open(path, *rules).map_err(naming(path))?;
+                Ok(Target::RotatedFile(Mutex::new(file)))
+            }
+            LogOutput::Journal(path) => {
+                Ok(Target::Journal(Journal::open(path).map_err(naming(path))?))
             }
         };
         Ok(Self {
@@ -62,9 +74,19 @@ impl Outputs {
                     stdout.write_all(line).and_then(|()| stdout.flush())
                 }
                 Target::File(file) => file.lock().write_all(line),
+                Target::RotatedFile(file) => file.lock().write(line),
+                // systemd usually connects standard error to the journal too.
+                Target::Journal(journal) => journal
+                    .send(line)
+                    .or_else(|_| io::stderr().lock().write_all(line)),
                 #[cfg(test)]
                 Target::Memory(bytes) => bytes.lock().write_all(line),
             };
         }
     }
+}
+
+/// Puts the path into an error's text.
+fn naming(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
