@@ -59,6 +59,8 @@ fn connect_one(config: &Config, target: Target) -> Endpoint {
         .keep_alive_while_idle(false)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        // h2 counts late replies to cancelled calls, and would close the connection after 1,024.
+        .http2_max_local_error_reset_streams(None)
         .connect_with_connector_lazy(Dialer::new(target));
     Endpoint { name, channel }
 }

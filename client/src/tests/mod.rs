@@ -6,6 +6,7 @@
 mod calls;
 mod fake;
 mod fake_auth;
+mod late_replies;
 mod lease;
 mod lock;
 mod token;
