@@ -253,12 +253,20 @@ fn call(input: &[u8]) -> Verdict {
     let message = parts.rest();
     let (address, _) = member()?;
     let mut data = framed_message(switches & 1, message);
+    if switches & 16 != 0 {
+        let mut packed = Vec::new();
+        let _ = flate2::read::GzEncoder::new(message, flate2::Compression::fast()).read_to_end(&mut packed);
+        data = framed_message(1, &packed);
+    }
     if switches & 2 != 0 {
         data.extend(framed_message(0, message));
     }
     let mut metadata = vec![("grpc-timeout", "100m")];
     if switches & 4 != 0 {
         metadata.push(("hasleader", "true"));
+    }
+    if switches & (8 | 16) != 0 {
+        metadata.push(("grpc-encoding", "gzip"));
     }
     let mut bytes = opening();
     put_frame(

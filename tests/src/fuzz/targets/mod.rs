@@ -6,6 +6,7 @@
 
 mod configuration;
 mod files;
+mod frames;
 mod json;
 mod listener;
 mod log;
@@ -28,6 +29,7 @@ pub fn all() -> Vec<Target> {
         files::TARGETS,
         configuration::TARGETS,
         listener::TARGETS,
+        frames::TARGETS,
         json::TARGETS,
         tokens::TARGETS,
     ]
