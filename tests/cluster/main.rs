@@ -10,6 +10,7 @@ mod caller;
 mod catch_up;
 mod client_auth;
 mod client_tls;
+mod connections;
 mod corruption;
 mod crash;
 mod deadlines;
