@@ -229,9 +229,9 @@ impl Checkpointer {
         let started = Instant::now();
         inventory.commit(cold.engine()?, &meta)?;
         failpoint!("backend-checkpoint-after-commit");
-        if let Some(durations) = &self.shared.config.commit_durations {
-            durations.observe(started.elapsed().as_secs_f64());
-        }
+        self.shared
+            .config
+            .observe(|disk| &disk.backend_commit_duration_seconds, started);
         if !self.is_current {
             self.make_current(cold)?;
         }

@@ -4,9 +4,12 @@
 //! backend decides how much memory or time it may take.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+use prometheus::Histogram;
 
 use super::engine::EngineKind;
+use crate::telemetry::metrics::DiskMetrics;
 
 /// Whose data a directory holds. A directory of another member is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -49,8 +52,8 @@ pub struct Config {
     pub verifies_files: bool,
     /// Last entry that the log has purged, or 0. A state that ends before it is refused.
     pub purged_index: u64,
-    /// Where the time of each engine commit is noted, if anywhere.
-    pub commit_durations: Option<prometheus::Histogram>,
+    /// Where commits, defragmentations and received snapshots are timed, if anywhere.
+    pub metrics: Option<DiskMetrics>,
 }
 
 impl Config {
@@ -71,7 +74,14 @@ impl Config {
             scrub_bytes_per_second: 0,
             verifies_files: false,
             purged_index: 0,
-            commit_durations: None,
+            metrics: None,
+        }
+    }
+
+    /// Records the time since `started` in one of the histograms, if there are metrics.
+    pub(super) fn observe(&self, histogram: fn(&DiskMetrics) -> &Histogram, started: Instant) {
+        if let Some(metrics) = &self.metrics {
+            histogram(metrics).observe(started.elapsed().as_secs_f64());
         }
     }
 }

@@ -25,6 +25,7 @@ pub(super) type Waiter = oneshot::Sender<Result<(), Error>>;
 pub(super) struct Defragmentation {
     waiters: Vec<Waiter>,
     phase: Phase,
+    started: Instant,
     /// The allocated size when it began, which the size at its end does not exceed.
     began_bytes: u64,
 }
@@ -43,8 +44,10 @@ enum Phase {
 impl Checkpointer {
     /// Begins one, for these waiters.
     pub(super) fn begin_defragmentation(&mut self, waiters: Vec<Waiter>) {
+        self.show_defragmenting(true);
         self.defragmentation = Some(Defragmentation {
             waiters,
+            started: Instant::now(),
             began_bytes: self.shared.space.sizes(self.hot_bytes()).allocated_bytes,
             phase: Phase::Collect {
                 before_bytes: u64::MAX,
@@ -67,10 +70,25 @@ impl Checkpointer {
 
     /// Tells who waits, if anybody does.
     pub(super) fn end_defragmentation(&mut self, result: &Result<(), Error>) {
-        let waiters = self.defragmentation.take().map(|running| running.waiters);
-        for waiter in waiters.into_iter().flatten() {
+        let Some(Defragmentation {
+            waiters, started, ..
+        }) = self.defragmentation.take()
+        else {
+            return;
+        };
+        self.shared
+            .config
+            .observe(|disk| &disk.backend_defrag_duration_seconds, started);
+        self.show_defragmenting(false);
+        for waiter in waiters {
             // One that went away does not want to know.
             let _ = waiter.send(result.clone());
+        }
+    }
+
+    fn show_defragmenting(&self, is_running: bool) {
+        if let Some(metrics) = &self.shared.config.metrics {
+            metrics.defrag_inflight.set(i64::from(is_running));
         }
     }
 

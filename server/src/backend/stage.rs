@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::{Buf, Bytes, BytesMut};
 use quoin_failpoint::failpoint;
@@ -57,6 +58,7 @@ pub struct Staging {
     uncommitted_bytes: usize,
     /// Whether the engine has changes that a commit can still end: it did not fail.
     is_committable: bool,
+    started: Instant,
 }
 
 /// A received state, ready to be switched to.
@@ -85,6 +87,7 @@ impl Staging {
             rows: BTreeSet::new(),
             uncommitted_bytes: 0,
             is_committable: false,
+            started: Instant::now(),
         })
     }
 
@@ -152,7 +155,14 @@ impl Staging {
         self.is_committable = false;
         cold.engine()?.write(changes)?;
         let (blocks, pages) = (self.blocks, pages.tally());
+        let syncing = Instant::now();
         self.commit(Some(Inventory { blocks, pages }))?;
+        let config = &self.shared.config;
+        config.observe(|disk| &disk.snap_db_fsync_duration_seconds, syncing);
+        config.observe(
+            |disk| &disk.snap_db_save_total_duration_seconds,
+            self.started,
+        );
         failpoint!("backend-stage-before-load", |text| Err(Error::failpoint(
             text
         )));
@@ -376,7 +386,11 @@ impl Checkpointer {
         failpoint!("backend-install-before-switch", |text| Err(
             Error::failpoint(text)
         ));
+        let switching = Instant::now();
         self.make_current(&cold)?;
+        self.shared
+            .config
+            .observe(|disk| &disk.snap_fsync_duration_seconds, switching);
         failpoint!("backend-install-after-switch");
         if let Some(old) = self.cold.replace(Arc::clone(&cold)) {
             old.set_obsolete(true);

@@ -128,6 +128,9 @@ fn raft_gauges(metrics: &Metrics, context: &Context, registry: &Registry) {
             .set(signed(registry.undecided_count()));
         advance(&server.proposals_failed_total, registry.failed_count());
         let raft = context.node.metrics();
+        server
+            .snapshot_apply_in_progress
+            .set(signed(raft.snapshots_installing.value()));
         advance(&server.leader_changes_total, raft.leader_changes.value());
         advance(
             &server.heartbeat_send_failures_total,
@@ -171,6 +174,9 @@ fn store_gauges(metrics: &Metrics, context: &Context, hub: &Hub) {
         mvcc.slow_watcher_total.set(watch.slow_watchers_count);
         mvcc.pending_events_total.set(watch.pending_events_count);
         advance(&mvcc.events_total, watch.events_sent_total);
+        let readers_count = context.store.readers_count();
+        mvcc.db_open_read_transactions
+            .set(signed(readers_count as u64));
     });
 }
 

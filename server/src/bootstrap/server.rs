@@ -92,12 +92,7 @@ pub async fn start(config: Arc<ServerConfig>, metrics: Arc<Metrics>) -> Result<S
         identity.find_founders(&config).await?;
     }
     let mut raft_config = raft_config(&config, &identity);
-    let stores = stores::open(
-        &config,
-        &identity,
-        &log_store,
-        metrics.disk.backend_commit_duration_seconds.clone(),
-    )?;
+    let stores = stores::open(&config, &identity, &log_store, metrics.disk.clone())?;
     if log_store.is_new() && stores.backend.recovered().applied.is_some() {
         let path = config.wal_directory.display().to_string();
         return Err(StartError::LogMissing { path });

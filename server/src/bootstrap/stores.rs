@@ -10,6 +10,7 @@ use crate::{
     config::{Engine, FeatureGate, ServerConfig},
     lease,
     mvcc::Store,
+    telemetry::metrics::DiskMetrics,
 };
 
 use super::{identity::Identity, start_error::StartError};
@@ -43,10 +44,10 @@ pub(super) fn open(
     config: &ServerConfig,
     identity: &Identity,
     log: &quoin_raft::LogStore,
-    commit_durations: prometheus::Histogram,
+    metrics: DiskMetrics,
 ) -> Result<Stores, StartError> {
     let mut settings = backend_config(config, identity)?;
-    settings.commit_durations = Some(commit_durations);
+    settings.metrics = Some(metrics);
     settings.scrub_interval = config.backend.scrub_interval;
     settings.scrub_bytes_per_second = config.backend.scrub_bytes_per_second;
     settings.purged_index = log.purged_index();

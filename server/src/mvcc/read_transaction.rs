@@ -28,21 +28,28 @@ pub struct ReadTransaction {
     /// Pins the epoch, and with it everything readable at these revisions.
     published: Arc<Published>,
     pub(super) records: backend::ReadTransaction,
+    /// Counts this view as open.
+    _reader: Arc<()>,
 }
 
 impl ReadTransaction {
     pub(super) fn new(shared: &Shared) -> Self {
+        let view = |published, records| Self {
+            published,
+            records,
+            _reader: Arc::clone(&shared.readers),
+        };
         loop {
             // In this order: the backend then has every record of the revision.
             let published = shared.published.load_full();
             if let Some(records) = published.held.clone() {
-                return Self { published, records };
+                return view(published, records);
             }
             let records = shared.backend.read();
             // Unless the backend took over another state in between.
             let now = shared.published.load();
             if now.held.is_none() && Arc::ptr_eq(&now.index, &published.index) {
-                return Self { published, records };
+                return view(published, records);
             }
         }
     }

@@ -8,7 +8,7 @@
 //!
 //! Every compaction opens an [`Epoch`], and what it removes stays until all views
 //! of earlier epochs are gone. So a view is consistent for as long as it lives,
-//! and costs two references.
+//! and costs three references.
 //!
 //! One writer at a time (the apply thread); readers and the compaction task run
 //! beside it. Lock order: `compactor`, then the index or the epochs.
@@ -53,6 +53,7 @@ impl Store {
                 epochs,
                 compaction_hashes: Mutex::default(),
                 finished_compact_revision: AtomicI64::new(NEVER_COMPACTED),
+                readers: Arc::default(),
             }),
         })
     }
@@ -132,6 +133,11 @@ impl Store {
         ReadTransaction::new(&self.shared)
     }
 
+    /// Read transactions that are open now.
+    pub fn readers_count(&self) -> usize {
+        Arc::strong_count(&self.shared.readers) - 1
+    }
+
     /// The writer of one Raft entry; waits while another one is open.
     pub fn write(&self) -> WriteTransaction {
         WriteTransaction::new(Arc::clone(&self.shared))
@@ -209,6 +215,8 @@ pub(super) struct Shared {
     /// Hashes of the last compactions, newest first.
     pub(super) compaction_hashes: Mutex<VecDeque<HashKv>>,
     pub(super) finished_compact_revision: AtomicI64,
+    /// Every read transaction holds a reference, so that they can be counted.
+    pub(super) readers: Arc<()>,
 }
 
 impl Shared {

@@ -99,7 +99,7 @@ impl Context {
     /// See [`crate::proposal::ProposalError`].
     pub(crate) async fn propose(&self, request: CommandRequest) -> Result<Outcome, Status> {
         let result = self.proposer.propose(request).await;
-        result.map_err(|error| self.not_proposed(&error))
+        result.map_err(|error| status::proposal(&error))
     }
 
     /// Like [`Self::propose`], for a client's command, whose permissions apply checks.
@@ -113,12 +113,7 @@ impl Context {
     ) -> Result<Outcome, Status> {
         let answer = self.proposer.propose_as(identity, request).await;
         let result = answer.and_then(|(reply, _times)| Ok(reply?));
-        result.map_err(|error| self.not_proposed(&error))
-    }
-
-    /// The status of a proposal that failed.
-    pub(super) fn not_proposed(&self, error: &ProposalError) -> Status {
-        status::proposal(error)
+        result.map_err(|error| status::proposal(&error))
     }
 
     /// Sends a client's command through the log and notes how long its client waited,
@@ -140,7 +135,7 @@ impl Context {
             Ok((reply, times)) => (reply.map_err(ProposalError::Apply), times),
             Err(error) => (Err(error), None),
         };
-        let result = result.map_err(|error| self.not_proposed(&error));
+        let result = result.map_err(|error| status::proposal(&error));
         let unanswered =
             |status: &Status| matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded);
         timer.finish(!result.as_ref().is_err_and(unanswered));

@@ -130,9 +130,9 @@ impl KvService {
     ) -> Result<raw::RangeResponse, Status> {
         validate::range(&request)?;
         let started = Instant::now();
+        let timer = self.durations().range.timer(started);
         let result = self.read_range(call, &request, started).await;
-        let durations = &self.durations().range;
-        durations.observe(result.is_ok(), started.elapsed());
+        timer.finish(result.is_ok());
         let result = result?;
         Ok(raw::RangeResponse {
             header: Some(self.context.header.with_revision(result.revision)),
@@ -199,10 +199,9 @@ impl KvService {
     ) -> Result<raw::TxnResponse, Status> {
         validate::txn(&request, self.context.limits.txn_operations_max)?;
         if validate::is_read_only(&request) {
-            let started = Instant::now();
+            let timer = self.durations().read_only_txn.timer(Instant::now());
             let result = self.read_only_txn(call, request).await;
-            let durations = &self.durations().read_only_txn;
-            durations.observe(result.is_ok(), started.elapsed());
+            timer.finish(result.is_ok());
             return result;
         }
         let user = self.context.require_user(call).await?;

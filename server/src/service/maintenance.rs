@@ -122,7 +122,9 @@ impl Maintenance for MaintenanceService {
     /// is for tests.
     async fn hash(&self, _request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
         let store = self.context.store.clone();
-        let hashed = beside::run(Lane::Hash, move || store.read().hash_everything()).await?;
+        let durations = self.context.metrics.mvcc.hash_duration_seconds.clone();
+        let hash = move || durations.observe_closure_duration(|| store.read().hash_everything());
+        let hashed = beside::run(Lane::Hash, hash).await?;
         Ok(Response::new(HashResponse {
             header: Some(self.context.current_header()),
             hash: hashed.map_err(|error| status::mvcc(&error))?,
@@ -134,10 +136,14 @@ impl Maintenance for MaintenanceService {
         request: Request<HashKvRequest>,
     ) -> Result<Response<HashKvResponse>, Status> {
         let (store, revision) = (self.context.store.clone(), request.get_ref().revision);
+        let durations = self.context.metrics.mvcc.hash_rev_duration_seconds.clone();
         let hashed = match store.compaction_hash(revision) {
             Some(kept) => Ok(kept),
             // Reads every record.
-            None => beside::run(Lane::Hash, move || store.hash_kv(revision)).await?,
+            None => {
+                let hash = move || durations.observe_closure_duration(|| store.hash_kv(revision));
+                beside::run(Lane::Hash, hash).await?
+            }
         };
         let hashed = hashed.map_err(|error| status::mvcc(&error))?;
         Ok(Response::new(HashKvResponse {

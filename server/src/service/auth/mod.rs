@@ -86,7 +86,7 @@ impl AuthService {
             .submit(Envelope::auth(identity, action));
         match answer.await {
             Ok((reply, _times)) => Ok(reply),
-            Err(error) => Err(self.context.not_proposed(&error)),
+            Err(error) => Err(status::proposal(&error)),
         }
     }
 
