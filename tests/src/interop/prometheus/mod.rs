@@ -226,9 +226,9 @@ fn misleading(alerts: &Alerts, expected: &[&str]) -> Vec<&'static str> {
     EXACT.into_iter().filter(is_wrong).collect()
 }
 
-/// Sends 20 puts and 20 reads a second with a deadline of a second, whatever the answers are.
+/// Sends 10 puts and 10 reads a second with a deadline of a second, whatever the answers are.
 async fn send_load(kv: KvClient<Channel>) {
-    let mut ticks = tokio::time::interval(Duration::from_millis(50));
+    let mut ticks = tokio::time::interval(Duration::from_millis(100));
     loop {
         ticks.tick().await;
         let mut put = Request::new(PutRequest {

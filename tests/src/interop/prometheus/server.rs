@@ -20,11 +20,11 @@ const WINDOWS: [(&str, &str); 5] = [
     ("[2m]", "[10s]"),
     ("[5m]", "[10s]"),
     ("[15m]", "[10s]"),
-    ("[15m:1m]", "[20s:1s]"),
+    ("[15m:1m]", "[20s:2s]"),
     ("[4h], 4 * 3600", "[20s], 20"),
 ];
 
-/// Replaces each rule's `for`: three evaluations in a row.
+/// Replaces each rule's `for`: two evaluations in a row.
 const HOLD: &str = "for: 2s";
 
 /// The running Prometheus.
@@ -59,7 +59,7 @@ impl Prometheus {
             .into_iter()
             .map(|url| url.replace("http://", ""));
         let config = json!({
-            "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+            "global": {"scrape_interval": "2s", "evaluation_interval": "2s"},
             "rule_files": ["alerts.yml"],
             "scrape_configs": [
                 {"job_name": "etcd", "static_configs": [{"targets": Value::from_iter(targets)}]},
@@ -112,15 +112,17 @@ impl Prometheus {
         what: &str,
         mut accept: impl FnMut(&Alerts) -> bool,
     ) -> Result<Alerts> {
-        let port = self.port.port();
-        wait_for(what, &mut self.process, async || {
+        let (port, mut last) = (self.port.port(), String::new());
+        let waited = wait_for(what, &mut self.process, async || {
             let alerts = alerts(port).await?;
             if accept(&alerts) {
                 return Ok(alerts);
             }
-            Err(Error::malformed(what, format!("{alerts:?}")))
-        })
-        .await
+            last = format!("{alerts:?}");
+            Err(Error::malformed(what, "other alerts"))
+        });
+        let waited = waited.await;
+        waited.map_err(|error| Error::malformed(last, error.to_string()))
     }
 }
 
