@@ -125,9 +125,9 @@ fn inflate(mut message: Bytes, bytes_max: usize) -> Result<Bytes, Status> {
     let mut plain = vec![0; PREFIX_BYTES];
     let mut decoder = MultiGzDecoder::new(&message[..]).take(bytes_max as u64 + 1);
     match decoder.read_to_end(&mut plain) {
-        Ok(length) if length > bytes_max => Err(decompressed_too_large(bytes_max)),
+        Ok(length) if length > bytes_max => Err(status::decompressed_too_large(bytes_max)),
         Ok(_) => with_length(plain),
-        Err(cause) => Err(not_gzip(&cause)),
+        Err(cause) => Err(status::not_gzip(&cause)),
     }
 }
 
@@ -144,18 +144,6 @@ fn with_length(mut message: Vec<u8>) -> Result<Bytes, Status> {
     let length = length.map_err(|cause| status::internal(&cause))?;
     message[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
     Ok(message.into())
-}
-
-/// A message that exceeds the limit once it is decompressed, in grpc-go's words.
-pub(crate) fn decompressed_too_large(max_bytes: usize) -> Status {
-    Status::resource_exhausted(format!(
-        "grpc: received message after decompression larger than max {max_bytes}"
-    ))
-}
-
-/// A compressed message that cannot be decompressed.
-pub(crate) fn not_gzip(cause: &io::Error) -> Status {
-    Status::internal(format!("grpc: failed to decompress the message: {cause}"))
 }
 
 #[cfg(test)]

@@ -154,6 +154,18 @@ pub(crate) fn message_too_large(found_bytes: usize, max_bytes: usize) -> Status 
     ))
 }
 
+/// A message that exceeds the limit once it is decompressed, in grpc-go's words.
+pub(crate) fn decompressed_too_large(max_bytes: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: received message after decompression larger than max {max_bytes}"
+    ))
+}
+
+/// A compressed message that cannot be decompressed.
+pub(crate) fn not_gzip(cause: &std::io::Error) -> Status {
+    Status::internal(format!("grpc: failed to decompress the message: {cause}"))
+}
+
 /// A compressed message, or one with an unknown flag, in grpc-go's words.
 pub(crate) fn message_encoding(flag: u8, encoding: Option<&http::HeaderValue>) -> Status {
     let named = encoding.map(|name| String::from_utf8_lossy(name.as_bytes()));
