@@ -181,7 +181,10 @@ async fn every_kind_of_call_takes_gzip_and_answers_with_it() {
     let large = put_request("k", &"v".repeat(3 << 20));
     let large = kv.put(large).await.unwrap_err();
     let text = "grpc: received message after decompression larger than max 2097152";
-    assert_eq!((large.code(), large.message()), (Code::ResourceExhausted, text));
+    assert_eq!(
+        (large.code(), large.message()),
+        (Code::ResourceExhausted, text)
+    );
 
     let mut lease = gzip!(cluster.lease(0).unwrap());
     let grant = LeaseGrantRequest { ttl: 600, id: 7 };

@@ -255,7 +255,8 @@ fn call(input: &[u8]) -> Verdict {
     let mut data = framed_message(switches & 1, message);
     if switches & 16 != 0 {
         let mut packed = Vec::new();
-        let _ = flate2::read::GzEncoder::new(message, flate2::Compression::fast()).read_to_end(&mut packed);
+        let _ = flate2::read::GzEncoder::new(message, flate2::Compression::fast())
+            .read_to_end(&mut packed);
         data = framed_message(1, &packed);
     }
     if switches & 2 != 0 {
