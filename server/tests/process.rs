@@ -9,8 +9,8 @@
 )]
 
 use std::fs;
-use std::io::{BufRead as _, BufReader};
-use std::net::TcpListener;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc;
@@ -43,6 +43,7 @@ fn free_url() -> String {
 struct Member {
     child: Child,
     lines: mpsc::Receiver<String>,
+    client_url: String,
     peer_url: String,
 }
 
@@ -70,6 +71,7 @@ impl Member {
         Self {
             child,
             lines,
+            client_url: client,
             peer_url: peer,
         }
     }
@@ -305,7 +307,7 @@ fn settings_without_effect_are_named_once_and_memory_is_locked_or_named() {
     let locked = status.lines().find_map(|line| line.strip_prefix("VmLck:"));
     let is_locked = locked.is_some_and(|size| size.trim() != "0 kB");
     let named = "enable-distributed-tracing,pre-vote,LeaseCheckpointPersist,PriorityRequest,\
-                 SetMemberLocalAddr,StopGRPCServiceOnDefrag";
+                 SetMemberLocalAddr";
     let unless_locked = if is_locked { "" } else { ",memory-mlock" };
     assert_eq!(warning["settings"], format!("{named}{unless_locked}"));
 }
@@ -343,4 +345,18 @@ fn a_full_log_file_becomes_a_compressed_backup_named_in_local_time() {
         std::thread::sleep(Duration::from_millis(10));
     };
     assert!((earliest..=local_name()).contains(&backup), "{backup}");
+}
+
+#[test]
+fn the_gate_reports_not_serving_during_a_defragmentation() {
+    let directory = tempfile::tempdir().unwrap();
+    let environment = [("ETCD_FEATURE_GATES", "StopGRPCServiceOnDefrag=true")];
+    let member = Member::start(&directory.path().join("d"), &environment);
+    member.lines_until("\"msg\":\"ready to serve client requests\"");
+    let mut gateway = TcpStream::connect(&member.client_url["http://".len()..]).unwrap();
+    let request = "POST /v3/maintenance/defragment HTTP/1.1\r\nHost: localhost\r\n\
+                   Content-Length: 2\r\n\r\n{}";
+    gateway.write_all(request.as_bytes()).unwrap();
+    member.lines_until("\"status\":\"NOT_SERVING\"");
+    member.lines_until("\"status\":\"SERVING\"");
 }

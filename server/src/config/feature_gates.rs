@@ -94,8 +94,10 @@ impl FeatureGate {
     /// Why switching the gate changes nothing here; `None` for a gate that acts.
     pub(super) fn why_ineffective(self) -> Option<&'static str> {
         match self {
-            Self::CompactHashCheck | Self::InitialCorruptCheck | Self::LeaseCheckpoint => None,
-            Self::StopGrpcServiceOnDefrag => Some("quoin serves while it defragments"),
+            Self::CompactHashCheck
+            | Self::InitialCorruptCheck
+            | Self::LeaseCheckpoint
+            | Self::StopGrpcServiceOnDefrag => None,
             Self::FastLeaseKeepAlive => Some("quoin renews leases the same way with either value"),
             Self::LeaseCheckpointPersist => Some("quoin always persists lease checkpoints"),
             Self::PriorityRequest => Some("quoin admits all kinds of requests alike"),

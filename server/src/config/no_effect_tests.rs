@@ -187,7 +187,6 @@ fn every_gate_acts_or_is_named() {
         "LeaseCheckpointPersist",
         "PriorityRequest",
         "SetMemberLocalAddr",
-        "StopGRPCServiceOnDefrag",
     ];
     assert_eq!(named(&notices), inert);
 }

@@ -43,7 +43,7 @@ use super::{
     cluster::ClusterService,
     compression,
     concurrency::ConcurrencyService,
-    health::HealthService,
+    health::{DefragCalls, HealthService},
     kv::KvService,
     lease::LeaseService,
     maintenance::MaintenanceService,
@@ -78,6 +78,7 @@ struct Services {
     maintenance: Arc<MaintenanceService>,
     auth: Arc<AuthService>,
     health: Arc<HealthService>,
+    defrag_calls: DefragCalls,
     repair: Arc<RepairService>,
     context: Context,
     tasks: TaskSet,
@@ -94,6 +95,7 @@ impl Router {
             let counters = context.metrics.grpc.method(method.path, method.call_type());
             (method.path, (method, Arc::new(counters)))
         };
+        let defrag_calls = DefragCalls::new(&config.feature_gates);
         let services = Services {
             routes: METHODS.iter().map(route).collect(),
             kv: Arc::new(KvService::new(context.clone())),
@@ -105,7 +107,9 @@ impl Router {
             health: Arc::new(HealthService::new(
                 context.closing.clone(),
                 context.quarantine.clone(),
+                defrag_calls.clone(),
             )),
+            defrag_calls,
             repair: Arc::new(RepairService::new(context.clone())),
             tasks: tasks.clone(),
             message_bytes_max: context.limits.request_bytes_max + MESSAGE_OVERHEAD_BYTES,
@@ -244,6 +248,8 @@ impl Router {
                 let (mut head, body) = request.into_parts();
                 let message = unary::receive_framed(body, bytes_max).await?;
                 services.admit(method, &mut call).await?;
+                let is_defrag = method.path == "/etcdserverpb.Maintenance/Defragment";
+                let _out_of_service = is_defrag.then(|| services.defrag_calls.begin());
                 head.extensions.insert(call);
                 let request = Request::from_parts(head, Body::new(Full::new(message)));
                 let Ok(response) = self.call_generated(service, request).await;
