@@ -167,7 +167,10 @@ impl LogStore {
             self.shared.state.lock().last = purged;
         }
         failpoint!("raft-agree-before-purge");
-        tracing::info!(applied = applied.index + 1, "the log gives way to an installed snapshot");
+        tracing::info!(
+            applied = applied.index + 1,
+            "the log gives way to an installed snapshot"
+        );
         self.purge_to(applied);
         Ok(())
     }

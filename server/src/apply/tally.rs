@@ -79,7 +79,7 @@ impl SlowApplies {
     pub(super) fn new(above: Duration) -> Self {
         Self {
             above,
-            budget: LineBudget::new(),
+            budget: LineBudget::for_slower_than(above),
         }
     }
 

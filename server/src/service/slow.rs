@@ -93,10 +93,12 @@ macro_rules! request_stats {
 impl SlowLog {
     /// The configured thresholds.
     pub(crate) fn new(config: &ServerConfig) -> Self {
+        let apply_above = config.warning_apply_duration;
+        let unary_above = config.warning_unary_request_duration;
         Self {
-            apply_above: config.warning_apply_duration,
-            unary_above: config.warning_unary_request_duration,
-            budget: LineBudget::new(),
+            apply_above,
+            unary_above,
+            budget: LineBudget::for_slower_than(apply_above.min(unary_above)),
         }
     }
 

@@ -4,52 +4,69 @@
 //! cost, the writer asks here first. What is left out is counted, and the next
 //! line says how many.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-/// Lines of one kind that may be written in a second.
+use parking_lot::Mutex;
+
+/// A token bucket for lines of one kind.
 #[derive(Debug)]
 pub(crate) struct LineBudget {
-    began: Instant,
-    /// The second under way, counted from `began`, and the lines in it.
-    second: AtomicU64,
-    count: AtomicU64,
+    /// Time in which the budget gains one line.
+    interval: Duration,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// When the budget is whole again.
+    whole_at: Instant,
     /// Left out since the last line.
-    suppressed: AtomicU64,
+    suppressed: u64,
 }
 
 impl LineBudget {
-    /// A budget that is whole.
+    /// Twenty lines a second.
     pub(crate) fn new() -> Self {
+        Self::for_slower_than(Duration::ZERO)
+    }
+
+    /// For lines about requests slower than `threshold`: ten a minute at the default of 100 ms.
+    /// An operator who lowers the threshold to trace requests gets up to twenty a second.
+    pub(crate) fn for_slower_than(threshold: Duration) -> Self {
+        let state = State {
+            whole_at: Instant::now(),
+            suppressed: 0,
+        };
         Self {
-            began: Instant::now(),
-            second: AtomicU64::new(0),
-            count: AtomicU64::new(0),
-            suppressed: AtomicU64::new(0),
+            interval: threshold
+                .saturating_mul(60)
+                .clamp(INTERVAL_MIN, INTERVAL_MAX),
+            state: Mutex::new(state),
         }
     }
 
     /// How many lines were left out before the one that may be written now;
-    /// `None` if it may not. Two threads at the turn of a second may write a
-    /// few lines more than allowed.
+    /// `None` if it may not.
     pub(crate) fn take(&self) -> Option<u64> {
-        self.take_at(self.began.elapsed().as_secs())
+        self.take_at(Instant::now())
     }
 
-    fn take_at(&self, second: u64) -> Option<u64> {
-        if self.second.swap(second, Ordering::Relaxed) != second {
-            self.count.store(0, Ordering::Relaxed);
+    fn take_at(&self, now: Instant) -> Option<u64> {
+        let mut state = self.state.lock();
+        let whole_at = state.whole_at.max(now) + self.interval;
+        if whole_at > now + self.interval * BURST_COUNT {
+            state.suppressed += 1;
+            return None;
         }
-        if self.count.fetch_add(1, Ordering::Relaxed) < LINES_PER_SECOND_MAX {
-            return Some(self.suppressed.swap(0, Ordering::Relaxed));
-        }
-        self.suppressed.fetch_add(1, Ordering::Relaxed);
-        None
+        state.whole_at = whole_at;
+        Some(std::mem::take(&mut state.suppressed))
     }
 }
 
-/// Enough to see what is slow, little beside what a second of work costs.
-const LINES_PER_SECOND_MAX: u64 = 20;
+/// Lines that a whole budget allows at once: enough to see what is slow.
+const BURST_COUNT: u32 = 20;
+const INTERVAL_MIN: Duration = Duration::from_millis(50);
+const INTERVAL_MAX: Duration = Duration::from_secs(6);
 
 #[cfg(test)]
 mod tests {
@@ -57,10 +74,19 @@ mod tests {
 
     #[test]
     fn what_is_left_out_is_told_by_the_next_line() {
-        let budget = LineBudget::new();
-        let written = (0..50).filter(|_| budget.take_at(7).is_some()).count();
+        let (budget, now) = (LineBudget::new(), Instant::now());
+        let written = (0..50).filter(|_| budget.take_at(now).is_some()).count();
         assert_eq!(written, 20);
-        assert_eq!(budget.take_at(8), Some(30));
-        assert_eq!(budget.take_at(8), Some(0));
+        let later = now + Duration::from_secs(1);
+        assert_eq!(budget.take_at(later), Some(30));
+        assert_eq!(budget.take_at(later), Some(0));
+    }
+
+    #[test]
+    fn a_minute_of_slow_requests_takes_thirty_lines() {
+        let budget = LineBudget::for_slower_than(Duration::from_millis(100));
+        let began = Instant::now();
+        let times = (0..=6000).map(|step| began + Duration::from_millis(step * 10));
+        assert_eq!(times.filter_map(|now| budget.take_at(now)).count(), 30);
     }
 }

@@ -1,8 +1,9 @@
 //! The `tracing` layer that writes the lines, and its installation.
 
 use std::io;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use tracing::subscriber::Interest;
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
@@ -10,6 +11,7 @@ use tracing_subscriber::{Layer, Registry};
 
 use super::line::{self, Line};
 use super::output::Outputs;
+use super::repeats::Repeats;
 use super::sampling::Sampler;
 use crate::config::{LogFormat, LogLevel, LogOutput, LogsConfig};
 
@@ -20,6 +22,7 @@ pub struct LogLayer {
     format: LogFormat,
     outputs: Outputs,
     sampler: Sampler,
+    repeats: Mutex<Repeats>,
 }
 
 impl LogLayer {
@@ -37,6 +40,7 @@ impl LogLayer {
             format: config.format,
             outputs,
             sampler: Sampler::new(),
+            repeats: Mutex::default(),
         }
     }
 
@@ -49,6 +53,9 @@ impl LogLayer {
             LogLevel::Warn => Level::WARN,
             LogLevel::Error | LogLevel::Panic | LogLevel::Fatal => Level::ERROR,
         };
+        if is_openraft(metadata.target()) && self.level != LogLevel::Debug {
+            return false;
+        }
         let foreign = !is_own(metadata.target());
         *metadata.level()
             <= if foreign {
@@ -80,7 +87,10 @@ impl<S: Subscriber> Layer<S> for LogLayer {
         if !own && line.logger.is_empty() {
             line.logger = foreign_logger(metadata.target()).to_owned();
         }
-        let (level, rank) = level_of(*metadata.level(), line.severity, own);
+        let (level, rank) = match is_openraft(metadata.target()) {
+            true => ("debug", LogLevel::Debug),
+            false => level_of(*metadata.level(), line.severity, own),
+        };
         if rank < self.level {
             return;
         }
@@ -89,17 +99,27 @@ impl<S: Subscriber> Layer<S> for LogLayer {
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default()
             .as_secs();
-        if !self.sampler.admits(level, &line.message, second) {
-            return;
-        }
         let context = line::Context {
             level,
             time,
             file: metadata.file().unwrap_or("unknown"),
             line_number: metadata.line().unwrap_or(0),
         };
-        self.outputs
-            .write(line.render(self.format, context).as_bytes());
+        let is_fault = matches!(rank, LogLevel::Warn | LogLevel::Error);
+        let is_summed = line.is_summed.unwrap_or(is_fault) && self.level != LogLevel::Debug;
+        let now = Instant::now();
+        let mut repeats = self.repeats.lock();
+        let summaries = repeats.summaries(now);
+        let entry = match is_summed {
+            true => repeats.admit((line, context), now),
+            false => Some((line, context)),
+        };
+        drop(repeats);
+        let entry = entry.filter(|(line, _)| self.sampler.admits(level, &line.message, second));
+        for (line, context) in summaries.into_iter().chain(entry) {
+            self.outputs
+                .write(line.render(self.format, context).as_bytes());
+        }
     }
 }
 
@@ -139,6 +159,12 @@ fn level_of(level: Level, severity: Option<&'static str>, own: bool) -> (&'stati
 
 fn is_own(target: &str) -> bool {
     target.starts_with("quoin")
+}
+
+/// openraft warns at every retry, in debug text with decimal ids. `quoin_raft` logs the
+/// changes of state in words, and the error that stops a member.
+fn is_openraft(target: &str) -> bool {
+    target.starts_with("openraft")
 }
 
 /// The sub-logger of a foreign crate: Raft by its role, others by name.
@@ -246,12 +272,29 @@ mod tests {
     fn a_foreign_crate_warns_at_most_and_never_informs() {
         let written = lines(LogLevel::Debug, LogFormat::Json, || {
             tracing::info!(target: "h2::codec", "frame");
-            tracing::error!(target: "openraft::core", "timeout");
+            tracing::error!(target: "h2::codec", "timeout");
         });
         assert_eq!(
             written,
-            ["{\"level\":\"warn\",\"ts\":\"TIME\",\"logger\":\"raft\",\
+            ["{\"level\":\"warn\",\"ts\":\"TIME\",\"logger\":\"h2\",\
               \"caller\":\"logs/layer.rs:N\",\"msg\":\"timeout\"}"]
         );
+    }
+
+    #[test]
+    fn openraft_and_repeats_are_written_in_full_at_level_debug_only() {
+        let body = || {
+            tracing::error!(target: "openraft::core", "timeout");
+            for _ in 0..10 {
+                tracing::warn!("repeated");
+                tracing::warn!(summed = false, "changed");
+            }
+        };
+        let counts = |level| {
+            let written = lines(level, LogFormat::Console, body).concat();
+            ["debug\traft", "repeated", "changed"].map(|text| written.matches(text).count())
+        };
+        assert_eq!(counts(LogLevel::Info), [0, 3, 10]);
+        assert_eq!(counts(LogLevel::Debug), [1, 10, 10]);
     }
 }

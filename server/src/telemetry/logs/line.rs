@@ -17,7 +17,9 @@ pub(super) struct Line {
     pub(super) logger: String,
     /// Replaces the event's own level.
     pub(super) severity: Option<&'static str>,
-    fields: Vec<(String, Value)>,
+    /// Overrides whether repeats of the line are summed up.
+    pub(super) is_summed: Option<bool>,
+    pub(super) fields: Vec<(String, Value)>,
 }
 
 /// What is known of an event besides what it says.
@@ -39,6 +41,19 @@ impl Line {
         }
         text.push('\n');
         text
+    }
+
+    /// Removes the count of earlier lines that were left out, and returns it.
+    pub(super) fn take_suppressed(&mut self) -> u64 {
+        let counts = self.fields.extract_if(.., |(name, _)| name == "suppressed");
+        counts.filter_map(|(_, count)| count.as_u64()).sum()
+    }
+
+    /// Adds the count of earlier lines that were left out, unless it is zero.
+    pub(super) fn set_suppressed(&mut self, count: u64) {
+        if count > 0 {
+            self.fields.push(("suppressed".to_owned(), count.into()));
+        }
     }
 
     fn render_json(&self, context: Context<'_>, text: &mut String) {
@@ -91,6 +106,7 @@ impl Line {
             ("severity", Value::String(text)) => {
                 self.severity = SEVERITIES.into_iter().find(|severity| *severity == text);
             }
+            ("summed", Value::Bool(is_summed)) => self.is_summed = Some(is_summed),
             ("fields", Value::Object(map)) => self.fields.extend(map),
             (name, value) => self.fields.push((name.to_owned(), value)),
         }

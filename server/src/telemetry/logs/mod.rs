@@ -2,8 +2,9 @@
 //!
 //! An event is one line: its message is `msg`, its fields follow in call order
 //! under their own names (`"member-id" = %id`), its place in the source is
-//! `caller`. Three field names are special: `logger` names a sub-logger,
-//! `severity` raises the level to `fatal` or `panic`, and `fields` holds a
+//! `caller`. Four field names are special: `logger` names a sub-logger,
+//! `severity` raises the level to `fatal` or `panic`, `summed` says whether
+//! repeats are summed up (by default for warnings and errors), and `fields` holds a
 //! [`json`] object whose entries become fields (an event cannot have more than
 //! 32 of its own). Events of foreign crates appear from warnings on, never as
 //! errors: what is an error for the server is said by the server.
@@ -14,6 +15,7 @@ mod layer;
 mod line;
 mod output;
 mod panic;
+mod repeats;
 mod rotation;
 mod sampling;
 mod timestamp;
