@@ -149,11 +149,19 @@ impl SimulatedMember {
             });
         }
         let delay = self.delay();
-        let config = around.raft_config(id, self.founders.clone(), Arc::clone(&delay));
+        let mut config = around.raft_config(id, self.founders.clone(), Arc::clone(&delay));
         let waiting = Arc::new(tokio::sync::Notify::new());
         let wake = Arc::clone(&waiting);
         let opened = LogStore::open_pumped(storage, &config, move || wake.notify_one());
         let (log, pump) = opened.map_err(|error| error.to_string())?;
+        let (metrics, disk) = (Arc::clone(log.metrics()), Arc::clone(&delay));
+        let install = around.install_duration();
+        config.blocking = quoin_raft::Blocking::InPlace(Arc::new(move || {
+            match metrics.snapshots_installing.value() {
+                0 => disk(),
+                _ => disk() + install,
+            }
+        }));
         let random = Arc::new(Mutex::new(self.random.fork()));
         let (pace, record) = (self.pace.clone(), around.record.clone());
         tasks.spawn(disk::work(id, pump.clone(), waiting, pace, random, record));

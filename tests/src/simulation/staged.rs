@@ -115,3 +115,33 @@ fn in_the_end_clients_find_members_alone() {
     world.hide_strangers();
     assert_eq!(found(&mut world), [1, 2, 3].into());
 }
+
+#[test]
+fn a_leader_is_elected_while_a_member_installs_a_snapshot() {
+    let settings = Settings {
+        is_calm: true,
+        ..Settings::default()
+    };
+    let is_fit = |seed: &u64| {
+        let around = World::new(*seed, &settings).unwrap().around;
+        around.keeps_few_bytes() && !around.install_duration().is_zero()
+    };
+    let mut world = led((0..).find(is_fit).unwrap());
+    let leader = world.leader().unwrap().id;
+    let away = leader % 3 + 1;
+    let is_installing = |world: &World| {
+        let node = world.members[&away].node();
+        node.is_some_and(|node| node.metrics().snapshots_installing.value() == 1)
+    };
+    world.crash(away, Loss::Mix, false, 4000);
+    assert!(world.run_until(DEADLINE, is_installing));
+    world.crash(leader, Loss::Mix, false, DEADLINE);
+    assert!(world.run_until(DEADLINE, |world| world.leader().is_some()));
+    assert!(is_installing(&world), "the election waited for the install");
+    let before = world.leader().unwrap().applied_index();
+    let has_caught_up = |world: &World| world.members[&away].applied_index() > before + 10;
+    assert!(world.run_until(DEADLINE, has_caught_up));
+    assert_eq!(world.record.violation(), None);
+    let metrics = world.members[&away].node().unwrap().metrics();
+    assert_eq!(metrics.snapshots_received.value(), 1);
+}

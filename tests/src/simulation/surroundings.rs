@@ -83,6 +83,18 @@ impl Surroundings {
         })
     }
 
+    /// Whether logs are bounded by bytes, so that receivers of snapshots need more than that.
+    /// Like the next, it follows from other draws, which keeps the faults of every seed.
+    pub(super) fn keeps_few_bytes(&self) -> bool {
+        self.sizes.snapshot_count <= 30 && self.sizes.segment_bytes == 8 << 10
+    }
+
+    /// How long the install of a snapshot takes; in some runs longer than an election.
+    pub(super) fn install_duration(&self) -> Duration {
+        let is_slow = self.sizes.block_cache_bytes_max == 0;
+        Duration::from_secs(if is_slow { 4 } else { 0 })
+    }
+
     /// How Raft of a member runs.
     pub(super) fn raft_config(
         &self,
@@ -95,6 +107,9 @@ impl Surroundings {
         let mut config = quoin_raft::Config::new(id, CLUSTER_ID, founders, wal);
         config.snapshot_count = self.sizes.snapshot_count;
         config.kept_entries_count = self.sizes.kept_entries_count;
+        if self.keeps_few_bytes() {
+            config.kept_bytes_max = 2 << 10;
+        }
         config.cache_bytes_max = self.sizes.cache_bytes_max;
         config.placement = Placement::CallersRuntime;
         config.blocking = Blocking::InPlace(delay);
