@@ -147,11 +147,10 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Switches to the state in the sink that `fill` returns.
-    async fn install(
-        &mut self,
-        meta: &SnapshotMeta,
-        fill: impl FnOnce(&mut S) -> Result<Box<dyn SnapshotSink>, StateMachineError> + Send + 'static,
-    ) -> io::Result<()> {
+    async fn install<F>(&mut self, meta: &SnapshotMeta, fill: F) -> io::Result<()>
+    where
+        F: FnOnce(&mut S) -> Result<Box<dyn SnapshotSink>, StateMachineError> + Send + 'static,
+    {
         failpoint!("raft-snapshot-before-install", |text| Err(
             io::Error::other(text)
         ));

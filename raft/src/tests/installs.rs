@@ -4,15 +4,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::faults::{leave_one_behind, short_log};
 use super::harness::{Cluster, Net, until};
 use super::register::Disk;
 use crate::Config;
 use crate::transport::memory::MemoryNetwork;
 
-/// The snapshot has 420 values of this length, about 4 MiB.
-const VALUE_BYTES: usize = 10_000;
-const KEPT_BYTES: u64 = 1 << 20;
+/// The snapshot has 420 values of this length, about 420 KB.
+const VALUE_BYTES: usize = 1000;
+const KEPT_BYTES: u64 = 100_000;
 
 /// Opens the gate also when a test fails, so that the member can end.
 struct Held(Disk);
@@ -25,6 +27,10 @@ impl Drop for Held {
 
 /// Three members, of which the one at the returned place is held within an install.
 async fn installing(tune: impl Fn(&mut Config)) -> (Cluster, usize, Held) {
+    let tune = |config: &mut Config| {
+        tune(config);
+        config.wal.segment_bytes = 1 << 20;
+    };
     let mut cluster = Cluster::start(&Net::Memory(MemoryNetwork::new()), 3, tune).await;
     let laggard = leave_one_behind(&mut cluster, &"v".repeat(VALUE_BYTES)).await;
     let held = Held(cluster.members[laggard].disk.clone());
@@ -47,11 +53,11 @@ fn small_log(config: &mut Config) {
     config.election_timeout = Duration::from_secs(10);
 }
 
-/// Proposes `count` values through the leader.
+/// Proposes `count` values through the leader, twenty at a time.
 async fn write(cluster: &Cluster, leader: usize, count: usize) {
-    let value = "v".repeat(VALUE_BYTES);
-    for _ in 0..count {
-        cluster.propose(leader, &format!("k0={value}")).await;
+    let text = format!("k0={}", "v".repeat(VALUE_BYTES));
+    for _ in 0..count / 20 {
+        join_all((0..20).map(|_| cluster.propose(leader, &text))).await;
     }
     cluster.propose(leader, "written=1").await;
 }
