@@ -49,7 +49,7 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
-    /// A start has met damage; says what the operator can do.
+    /// Damage that the member cannot run with; says what the operator can do.
     #[error("the state in {} is damaged; {REPLACE}", path.display())]
     Damaged {
         /// The directory.
@@ -150,7 +150,7 @@ impl Error {
     }
 
     /// A failure of the checkpoint thread, for the one who has to act on it: one
-    /// for want of space gets the directory and the way out.
+    /// for want of space, or for damage, gets the directory and the way out.
     pub(super) fn explained(self, directory: &Path) -> Self {
         let kind = match &self {
             Self::Io { source, .. } => Some(source.kind()),
@@ -165,6 +165,10 @@ impl Error {
                 path: directory.to_owned(),
                 source: Arc::new(self),
             };
+        }
+        // sled reports a bad checksum that it has met with the next commit.
+        if kind == Some(std::io::ErrorKind::InvalidData) {
+            return self.with_advice(directory);
         }
         self
     }
@@ -182,7 +186,7 @@ impl Error {
         }
     }
 
-    /// A failure of a member's start: damage gets the directory and the way to repair it.
+    /// For a failure that ends the member: damage gets the directory and the way to repair it.
     pub(crate) fn with_advice(self, directory: &Path) -> Self {
         if !self.is_damage() {
             return self;
@@ -214,7 +218,7 @@ impl Error {
 
 /// The way out of a full disk.
 const MAKE_ROOM: &str = "make room on this volume and start again, nothing acknowledged is lost";
-/// The way out of damage that keeps a member from starting.
+/// The way out of damage that keeps a member from running.
 const REPLACE: &str = "keep these files and check the disk; while the other members have a quorum, \
                        remove this one and add it anew with another data directory, otherwise \
                        run `quoinctl recover --plan` on all that are left, or restore a backup";

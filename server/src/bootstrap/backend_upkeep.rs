@@ -22,17 +22,17 @@ pub(super) async fn defragment_above(
     let is_skipped = before.allocated_bytes - before.in_use_bytes < threshold_bytes;
     if is_skipped {
         tracing::info!(
-            current_db_size_bytes = before.allocated_bytes,
-            current_db_size_in_use_bytes = before.in_use_bytes,
-            bootstrap_defrag_threshold_bytes = threshold_bytes,
+            "current-db-size-bytes" = before.allocated_bytes,
+            "current-db-size-in-use-bytes" = before.in_use_bytes,
+            "bootstrap-defrag-threshold-bytes" = threshold_bytes,
             "Skipping defragmentation"
         );
         return Ok(());
     }
     backend.defragment().await?;
     tracing::info!(
-        previous_db_size_bytes = before.allocated_bytes,
-        current_db_size_bytes = backend.sizes().allocated_bytes,
+        "previous-db-size-bytes" = before.allocated_bytes,
+        "current-db-size-bytes" = backend.sizes().allocated_bytes,
         "finished defragmenting directory"
     );
     Ok(())

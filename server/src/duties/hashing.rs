@@ -145,8 +145,11 @@ fn restart_if_over(interval: Option<Duration>, since: &mut Instant) -> bool {
 }
 
 /// Source: etcd 3.7, whose leader writes this line at every interval; tools wait for it.
-fn log_compaction_check(number_of_hashes_checked: u64) {
-    tracing::info!(number_of_hashes_checked, "finished compaction hash check");
+fn log_compaction_check(hashes_count: u64) {
+    tracing::info!(
+        "number-of-hashes-checked" = hashes_count,
+        "finished compaction hash check"
+    );
 }
 
 #[cfg(test)]

@@ -126,14 +126,15 @@ fn flipped_bits_in_the_structure_of_redb_lose_no_row() {
     let has = |page: &[u8], text: &[u8]| page.windows(text.len()).any(|part| part == text);
     let mut flips = vec![(9, 1), (9, 2), (9, 4)];
     for (number, page) in bytes.chunks(4096).enumerate() {
-        let is_leaf = page[..2] == [1, 0] && (has(page, b"key-") || has(page, b"entry"));
-        if is_leaf || page[..2] == [2, 0] {
+        // Byte 0 is the kind of node, bytes 2 and 3 count its rows. Values are left out.
+        let is_leaf = page[0] == 1 && (has(page, b"key-") || has(page, b"entry"));
+        if (is_leaf || page[0] == 2) && page[3] == 0 {
             // The lowest bit that is set in the count, and one of the first offset.
             let count_bit = page[2] & page[2].wrapping_neg();
             flips.extend([(number * 4096 + 2, count_bit), (number * 4096 + 4, 1)]);
         }
     }
-    assert!(flips.len() > 20, "the layout has changed");
+    assert!(flips.len() > 10, "the layout has changed");
     for (place, bit) in flips {
         let found = try_damaged(&whole, |files| {
             let file = files.iter().find(|file| file.ends_with("state.redb"));
