@@ -72,6 +72,20 @@ async fn a_damaged_backend_is_refused_by_name() {
     let folder = cluster.member(0).unwrap().data.join("member/backend");
     damage(&folder);
     assert_refused(&mut cluster, &folder).await;
+    let output = cluster.process(0).unwrap().output();
+    assert!(output.contains("quoinctl recover --plan"), "{output}");
+}
+
+/// An engine that falls back to an earlier commit leaves the same gap.
+#[tokio::test]
+async fn a_state_that_ends_before_the_log_begins_is_refused_by_name() {
+    let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=1"];
+    let mut cluster = stopped_member(&flags).await;
+    let folder = cluster.member(0).unwrap().data.join("member/backend");
+    fs::remove_file(folder.join("CURRENT")).unwrap();
+    assert_refused(&mut cluster, &folder).await;
+    let output = cluster.process(0).unwrap().output();
+    assert!(output.contains("quoinctl recover --plan"), "{output}");
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use std::{fs, process::Command, sync::Arc, time::Duration};
 
 use quoin_proto::{
     etcdserverpb::{
-        AlarmMember, AlarmRequest, AlarmType, MoveLeaderRequest, RangeRequest,
+        AlarmMember, AlarmRequest, AlarmType, CompactionRequest, MoveLeaderRequest, RangeRequest,
         maintenance_client::MaintenanceClient,
     },
     grpc::health::v1::{
@@ -396,6 +396,59 @@ async fn a_bit_that_changed_on_disk_is_found_before_the_member_serves() {
         .filter(|(_, line)| line.contains("ready to serve client requests"));
     let between = served.filter(|(at, _)| *at < found).count();
     assert_eq!(between, 1, "served before the check:\n{log}");
+}
+
+#[tokio::test]
+async fn rot_that_nobody_reads_is_found_by_the_scrub() {
+    let (mut cluster, leader) = start_marked(&["--backend-scrub-interval=200ms"]).await;
+    let bad = (leader + 1) % 3;
+    let id = member_id(&cluster, bad).await;
+    get(&cluster, bad, "mark").await;
+    cluster.terminate(bad).await.unwrap();
+    flip_stored_bit(&cluster, bad, false);
+    cluster.start_member(bad).unwrap();
+    wait_quarantined(&cluster, bad).await;
+    wait_alarms(&cluster, leader, &[id]).await;
+    repair(&cluster, id).unwrap();
+    assert_eq!(get(&cluster, bad, "mark").await.as_deref(), Some(MARK));
+    let process = cluster.process(bad).unwrap();
+    for line in ["scrub found damaged data", "finished scrub"] {
+        process.wait_output(line, wait::DEADLINE).await.unwrap();
+    }
+    let port = cluster.member(bad).unwrap().client_port;
+    let (_, metrics) = http::get(port, "/metrics").await.unwrap();
+    for name in ["bytes", "passes"] {
+        let name = format!("quoin_backend_scrub_{name}_total ");
+        let value = metrics.lines().find_map(|line| line.strip_prefix(&name));
+        assert!(value.is_some_and(|value| value != "0"), "{name}{value:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_leader_logs_every_check_of_compaction_hashes() {
+    let flags = [
+        "--feature-gates=CompactHashCheck=true",
+        "--compact-hash-check-time=100ms",
+        "--state-digest-interval=100ms",
+    ];
+    for count in [1, 2] {
+        let options = Options::new(count).flags(CALM).flags(flags);
+        let mut cluster = Cluster::start(options).await.unwrap();
+        let leader = cluster.wait_leader().await.unwrap();
+        let process = cluster.process(leader).unwrap();
+        let line = process.wait_output("finished compaction hash check", wait::DEADLINE);
+        line.await.unwrap();
+        if count > 1 {
+            let request = CompactionRequest {
+                revision: put(&cluster, leader, "a", "1").await,
+                physical: true,
+            };
+            cluster.kv(leader).unwrap().compact(request).await.unwrap();
+            let process = cluster.process(leader).unwrap();
+            let line = process.wait_output(r#""number-of-hashes-checked":1"#, wait::DEADLINE);
+            line.await.unwrap();
+        }
+    }
 }
 
 /// Starts a member with a block that cannot be read, and has it find that out.

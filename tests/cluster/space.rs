@@ -5,8 +5,8 @@
 use std::{fs, os::unix::fs::MetadataExt, path::Path, time::Duration};
 
 use quoin_proto::etcdserverpb::{
-    AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, PutRequest,
-    alarm_request::AlarmAction, maintenance_client::MaintenanceClient,
+    AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest, DeleteRangeRequest,
+    HashKvRequest, PutRequest, alarm_request::AlarmAction, maintenance_client::MaintenanceClient,
 };
 use quoin_tests::{
     cluster::{Cluster, Options, files_under},
@@ -196,4 +196,78 @@ async fn a_full_quota_is_left_by_compaction_alone() {
                 .unwrap();
         }
     }
+}
+
+/// Source: etcd's test of the alarm, with its quota of 13 pages.
+#[tokio::test]
+async fn a_small_quota_is_left_by_compaction_and_defragmentation() {
+    for engine in ["sled", "redb"] {
+        let engine = format!("--backend-engine={engine}");
+        let options = Options::new(1).flags([engine.as_str(), "--quota-backend-bytes=53248"]);
+        let cluster = Cluster::start(options).await.unwrap();
+        let fresh = cluster.status(0).await.unwrap();
+        assert!((16_384..fresh.db_size).contains(&fresh.db_size_in_use));
+        let fill = |seed| PutRequest {
+            key: "fill".into(),
+            value: value(seed, 4096).into(),
+            ..PutRequest::default()
+        };
+        let mut count = 0;
+        while cluster.kv(0).unwrap().put(fill(count)).await.is_ok() {
+            count += 1;
+            assert!(count < 13, "the quota is never full");
+        }
+        assert!(count > 4, "full after {count} puts");
+        let full = cluster.status(0).await.unwrap();
+        let header = full.header.unwrap();
+        let mut maintenance = MaintenanceClient::new(cluster.channel(0).unwrap());
+        let revision = header.revision;
+        let before = maintenance.hash_kv(HashKvRequest { revision }).await;
+        let request = CompactionRequest {
+            revision,
+            physical: true,
+        };
+        cluster.kv(0).unwrap().compact(request).await.unwrap();
+        maintenance.defragment(DefragmentRequest {}).await.unwrap();
+        assert!(cluster.status(0).await.unwrap().db_size < full.db_size);
+        let disarm = AlarmRequest {
+            action: AlarmAction::Deactivate.into(),
+            member_id: header.member_id,
+            alarm: AlarmType::Nospace.into(),
+        };
+        let disarmed = maintenance.alarm(disarm).await.unwrap();
+        assert_eq!(disarmed.get_ref().alarms.len(), 1);
+        cluster.kv(0).unwrap().put(fill(count)).await.unwrap();
+        // The compaction has kept its hash.
+        let after = maintenance.hash_kv(HashKvRequest { revision }).await;
+        assert_eq!(
+            after.unwrap().get_ref().hash,
+            before.unwrap().get_ref().hash
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_start_defragments_above_its_threshold_and_says_so_below() {
+    let options = Options::new(1).flags(["--bootstrap-defrag-threshold-megabytes=1"]);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    let output = cluster.process(0).unwrap().output();
+    assert!(output.contains("Skipping defragmentation"), "{output}");
+    // Too little for the files to shrink by themselves.
+    for seed in 0..16 {
+        put_value(&cluster, "key", seed).await.unwrap();
+    }
+    let mut maintenance = MaintenanceClient::new(cluster.channel(0).unwrap());
+    maintenance.defragment(DefragmentRequest {}).await.unwrap();
+    let request = CompactionRequest {
+        revision: revision(&cluster, 0).await,
+        physical: true,
+    };
+    cluster.kv(0).unwrap().compact(request).await.unwrap();
+    put(&cluster, 0, "last", "put").await;
+    assert!(cluster.status(0).await.unwrap().db_size > 2_000_000);
+    cluster.terminate(0).await.unwrap();
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    assert!(cluster.status(0).await.unwrap().db_size < 500_000);
 }

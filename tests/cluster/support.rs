@@ -109,11 +109,15 @@ pub(crate) async fn assert_members_agree(cluster: &Cluster) {
     let revision = revision(cluster, leader).await;
     for member in cluster.running() {
         let mut client = MaintenanceClient::new(cluster.channel(member).unwrap());
-        let reply = client
-            .hash_kv(HashKvRequest { revision })
-            .await
-            .unwrap()
-            .into_inner();
+        let mut hash_at = async |revision| {
+            let reply = client.hash_kv(HashKvRequest { revision }).await;
+            reply.unwrap().into_inner()
+        };
+        // By number, the revision of a compaction has a hash that a restart forgets.
+        let mut reply = hash_at(0).await;
+        if reply.hash_revision != revision {
+            reply = hash_at(revision).await;
+        }
         hashes.insert(member, (reply.hash, reply.compact_revision));
     }
     let first = hashes.values().next().copied();

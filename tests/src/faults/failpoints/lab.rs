@@ -257,12 +257,15 @@ impl Lab {
                 .map_err(|error| error.to_string())?;
             // It may have to apply what was read of another one.
             let mut client = MaintenanceClient::new(channel);
-            let hash = client.hash_kv(HashKvRequest { revision });
-            let hash = hash
-                .await
-                .map_err(refused("HashKV"))
-                .map_err(|error| error.to_string())?;
-            Ok::<u32, String>(hash.into_inner().hash)
+            // By number, the revision of a compaction has a hash that a restart forgets.
+            for asked in [0, revision] {
+                let hash = client.hash_kv(HashKvRequest { revision: asked }).await;
+                let hash = hash.map_err(|status| refused("HashKV")(status).to_string())?;
+                if hash.get_ref().hash_revision == revision {
+                    return Ok(hash.get_ref().hash);
+                }
+            }
+            Err("the hash is of another revision".to_owned())
         })
         .await
     }
