@@ -17,7 +17,7 @@ use crate::fetch::Plan;
 use crate::log::Recovery;
 use crate::metrics::Metrics;
 use crate::recovery::{Files, Scan, open_file};
-use crate::segment::{LOCK_FILE_NAME, Segment, read_header};
+use crate::segment::{HEADER_BYTES, LOCK_FILE_NAME, Segment, SegmentReader, read_header};
 use crate::storage::{LockGuard, ReadOnlyStorage, Storage};
 use crate::table::Table;
 
@@ -27,6 +27,7 @@ pub struct Examination {
     identity: Option<LogIdentity>,
     recovery: Recovery,
     damage: Option<Error>,
+    cut_off: Option<Error>,
     segments: BTreeMap<u64, Arc<Segment>>,
     table: Table,
     _lock: Box<dyn LockGuard>,
@@ -87,6 +88,7 @@ impl Examination {
             identity,
             recovery: scan.recovery(torn_tail),
             damage,
+            cut_off: check_ends(&scan, &segments).err(),
             segments,
             table: scan.table,
             _lock: lock,
@@ -108,6 +110,12 @@ impl Examination {
         self.damage.as_ref()
     }
 
+    /// Where a segment ends as a copy that was broken off does, so that later frames may be
+    /// missing. Opening accepts such a log, because a crash while a file grows looks the same.
+    pub fn cut_off(&self) -> Option<&Error> {
+        self.cut_off.as_ref()
+    }
+
     /// Term of the entry `index`, if it is held.
     pub fn term_at(&self, index: u64) -> Option<u64> {
         self.table.location(index).map(|location| location.term)
@@ -121,6 +129,21 @@ impl Examination {
         let plan = Plan::of_segments(&self.table, &self.segments, &range, bytes_max)?;
         plan.execute(&Metrics::default())
     }
+}
+
+/// Segments are preallocated, so space follows the last frame unless that filled its segment to
+/// the byte. Without that space nothing shows that the frame was the last one.
+fn check_ends(scan: &Scan, segments: &BTreeMap<u64, Arc<Segment>>) -> Result<(), Error> {
+    let tail = scan.tail.as_ref();
+    let (last, end) = tail.map_or((0, HEADER_BYTES), |(last, end, _)| (last.sequence, *end));
+    for (sequence, segment) in segments.range(last..) {
+        let offset = if *sequence == last { end } else { HEADER_BYTES };
+        if SegmentReader::open(segment)?.ends_within_frame(offset)? {
+            let what = "the file ends without its preallocated space, like an unfinished copy";
+            return Err(Error::corruption(&segment.path, offset, what));
+        }
+    }
+    Ok(())
 }
 
 /// A segment of the log that `expected` owns, if that is known.

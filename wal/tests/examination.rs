@@ -103,3 +103,28 @@ fn what_comes_before_any_damage_is_read() {
     assert!(found.damage().unwrap().to_string().contains("missing"));
     assert!(found.recovery().last.unwrap().index < 200);
 }
+
+#[test]
+fn a_copy_that_was_broken_off_and_lacks_entries_is_never_whole() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = small_config(directory.path());
+    let (log, _) = Log::open(Arc::new(FileStorage), config).unwrap();
+    for start in [1, 3, 5] {
+        append(&log, start..start + 2, 3);
+    }
+    log.close().unwrap();
+    let examine = || Examination::open(directory.path()).unwrap();
+    assert!(examine().cut_off().is_none());
+    let path = directory.path().join("0000000000000001.wal");
+    let file = fs::OpenOptions::new().write(true).open(path).unwrap();
+    let mut lossy_count = 0;
+    for length in (4096..file.metadata().unwrap().len()).rev().step_by(4) {
+        file.set_len(length - length % 4).unwrap();
+        let found = examine();
+        if found.recovery().last.is_none_or(|last| last.index < 6) {
+            assert!(found.cut_off().is_some(), "{length}");
+            lossy_count += 1;
+        }
+    }
+    assert!(lossy_count > 50, "{lossy_count}");
+}

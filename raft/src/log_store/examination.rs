@@ -93,6 +93,11 @@ impl LogExamination {
         self.damage.as_deref()
     }
 
+    /// Where a segment ends like a copy that was broken off: entries may be missing after it.
+    pub fn cut_off(&self) -> Option<String> {
+        self.wal.cut_off().map(ToString::to_string)
+    }
+
     /// An unfinished last write, which was not acknowledged: file and offset.
     pub fn torn_tail(&self) -> Option<String> {
         let torn = self.wal.recovery().torn_tail.as_ref()?;

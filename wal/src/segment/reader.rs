@@ -111,6 +111,17 @@ impl<'a> SegmentReader<'a> {
         }))
     }
 
+    /// Whether the file ends within the frame at `offset`, or too early to show that there is
+    /// none.
+    pub(crate) fn ends_within_frame(&mut self, offset: u64) -> Result<bool, Error> {
+        let Some(header) = self.bytes(offset, FRAME_HEADER_BYTES)? else {
+            return Ok(true);
+        };
+        let body = decode_frame_header(header).map_or(0, |header| header.body_length);
+        let end = offset + FRAME_HEADER_BYTES as u64 + u64::from(body);
+        Ok(end > self.length && self.is_frame_begun(offset)?)
+    }
+
     /// Offset of the first valid frame after `offset`, which must be aligned.
     ///
     /// Whole frames of the file's earlier lives are passed over: what looks like a frame
