@@ -201,7 +201,8 @@ pub fn identity_again(directory: &Path) -> Result<bool, String> {
         return Ok(false);
     };
     let text = |ids: Option<Ids>| format!("{ids:?}");
-    ids.write(directory).map_err(|error| error.to_string())?;
+    let written = Ids::read_origin(directory).and_then(|origin| ids.write(directory, &origin));
+    written.map_err(|error| error.to_string())?;
     let again = Ids::read(directory).map_err(|error| error.to_string())?;
     match text(again) == text(Some(ids)) {
         true => Ok(true),

@@ -204,7 +204,9 @@ async fn supervise(
 fn say_removed() {
     let error = "the member has been permanently removed from the cluster";
     tracing::warn!(error, "server error");
-    tracing::warn!("data-dir used by this member must be removed");
+    // Tools match etcd's message, so the safe way to follow it goes in a field.
+    let advice = "move it aside, and keep it until the cluster is known to have all its data";
+    tracing::warn!(advice, "data-dir used by this member must be removed");
 }
 
 /// Becomes ready, says so, and stays; resolves with what made that fail.

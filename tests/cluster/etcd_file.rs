@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use quoin_proto::etcdserverpb::{
-    HashKvRequest, HashKvResponse, LeaseTimeToLiveRequest, RangeRequest, SnapshotRequest,
-    WatchCreateRequest, maintenance_client::MaintenanceClient,
+    HashKvRequest, HashKvResponse, LeaseTimeToLiveRequest, SnapshotRequest, WatchCreateRequest,
+    maintenance_client::MaintenanceClient,
 };
 use quoin_tests::{
     binaries,
@@ -19,6 +19,8 @@ use tempfile::TempDir;
 use tonic::Code;
 
 use crate::support::{Watch, assert_members_agree, get, put, revision};
+#[path = "etcd_peer.rs"]
+mod etcd_peer;
 
 /// The newest revision of the file of a real etcd.
 const NEWEST: i64 = 19;
@@ -256,44 +258,131 @@ async fn a_member_that_does_not_run_is_exported_with_the_end_of_its_log() {
     assert_eq!(hash_kv(&cluster, 0, 0).await.hash, before.hash);
 }
 
+/// `--from-etcd` with the database of the `killed` or the `stopped` etcd.
+fn from_member(name: &str) -> String {
+    let path = testdata(name).join("member/snap/db");
+    format!("--from-etcd={}", path.display())
+}
+
+/// Waits until `member` logs a refusal that names all of `sources`.
+async fn wait_refusal(cluster: &mut Cluster, member: usize, sources: [&str; 2]) {
+    let process = cluster.process(member).unwrap();
+    let line = process.wait_output("this member was made from", wait::DEADLINE);
+    let line = line.await.unwrap();
+    assert!(sources.iter().all(|source| line.contains(source)), "{line}");
+}
+
+fn identity(cluster: &Cluster, member: usize) -> (PathBuf, serde_json::Value) {
+    let data = &cluster.member(member).unwrap().data;
+    let path = data.join("member/identity.json");
+    let stored = serde_json::from_slice(&std::fs::read(&path).unwrap());
+    (path, stored.unwrap())
+}
+
 #[tokio::test]
-async fn a_member_made_from_another_file_is_found_out() {
-    let folder = TempDir::new().unwrap();
-    let mut files = Vec::new();
-    for value in ["one", "other"] {
-        let cluster = Cluster::start(Options::new(1)).await.unwrap();
-        put(&cluster, 0, "key", value).await;
-        let path = folder.path().join(value).display().to_string();
-        save(&cluster, 0, &path);
-        files.push(path);
-    }
-    let mut cluster = Cluster::prepare(Options::new(3)).unwrap();
-    for (member, file) in [(0, 0), (1, 0), (2, 1)] {
-        let flags = cluster.founding_flags(member).unwrap();
-        succeed(&words(&["snapshot", "restore", &files[file]], &flags));
+async fn a_member_made_from_another_file_is_refused_until_it_is_made_again() {
+    let options = Options::new(3).flags(["--strict-reconfig-check=false"]);
+    let mut cluster = Cluster::prepare(options).unwrap();
+    let flags = [0, 1, 2].map(|member| cluster.founding_flags(member).unwrap());
+    let import = |member: usize, name| {
+        let line = ["import", &from_member(name), "--accept-missing-writes"];
+        succeed(&words(&line, &flags[member]))
+    };
+    for (member, name) in ["stopped", "stopped", "killed"].into_iter().enumerate() {
+        import(member, name);
     }
     cluster.start_all().unwrap();
     for member in 0..2 {
         cluster.wait_member_ready(member).await.unwrap();
     }
     put(&cluster, 0, "new", "written").await;
-    let request = RangeRequest {
-        key: "key".into(),
-        serializable: true,
-        ..RangeRequest::default()
-    };
-    let refused = wait::until(
-        "the other one to refuse reads",
-        wait::DEADLINE,
-        async || match cluster.kv(2).unwrap().range(request.clone()).await {
-            Err(status) if status.message().contains("differs") => Ok(status),
-            reply => Err(format!("{reply:?}")),
-        },
+    let sources = [
+        "killed/member/snap/db at revision 4",
+        "stopped/member/snap/db at revision 9",
+    ];
+    wait_refusal(&mut cluster, 2, sources).await;
+    let output = cluster.process(2).unwrap().output();
+    assert!(!output.contains("ready to serve client requests"));
+
+    // A joiner may lead one day, and must refuse the same member then.
+    let joined = cluster.grow(0).await.unwrap();
+    let fingerprint = |member| identity(&cluster, member).1["origin"]["fingerprint"].clone();
+    assert_eq!(fingerprint(joined), fingerprint(0));
+    assert_ne!(fingerprint(joined), fingerprint(2));
+
+    cluster.kill(2).unwrap();
+    let data = &cluster.member(2).unwrap().data;
+    std::fs::rename(data, data.with_extension("aside")).unwrap();
+    import(2, "stopped");
+    cluster.start_member(2).unwrap();
+    cluster.wait_member_ready(2).await.unwrap();
+    assert_eq!(get(&cluster, 2, "late5").await.unwrap(), "v");
+    assert_members_agree(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_restored_member_is_refused_by_an_older_cluster_that_was_founded_empty() {
+    let mut cluster = Cluster::prepare(Options::new(3)).unwrap();
+    let path = testdata("small.db").display().to_string();
+    let flags = cluster.founding_flags(2).unwrap();
+    succeed(&words(&["snapshot", "restore", &path], &flags));
+    (0..2).for_each(|member| cluster.start_member(member).unwrap());
+    cluster.wait_member_ready(0).await.unwrap();
+    put(&cluster, 0, "new", "written").await;
+    cluster.kill_all().unwrap();
+    // As older builds left their directories.
+    for member in 0..3 {
+        let (path, mut stored) = identity(&cluster, member);
+        stored.as_object_mut().unwrap().remove("origin").unwrap();
+        std::fs::write(path, stored.to_string()).unwrap();
+    }
+    cluster.start_all().unwrap();
+    let sources = ["a backup at revision 19", "an empty data directory"];
+    wait_refusal(&mut cluster, 2, sources).await;
+    cluster.wait_member_ready(0).await.unwrap();
+    assert_eq!(get(&cluster, 0, "new").await.unwrap(), "written");
+}
+
+#[test]
+fn the_database_of_a_killed_etcd_is_taken_only_with_its_loss_accepted() {
+    let folder = TempDir::new().unwrap();
+    let into = |name: &str| [format!("--data-dir={}", folder.path().join(name).display())];
+    let (killed, stopped) = (from_member("killed"), from_member("stopped"));
+    let database = testdata("killed/member/snap/db");
+    let restore = [
+        "snapshot",
+        "restore",
+        database.to_str().unwrap(),
+        "--skip-hash-check",
+    ];
+    for line in [&["import", &killed][..], &restore] {
+        let (complaint, _) = fail(&words(line, &into("refused")));
+        let told = ["lacks 5 of the writes", "etcdctl snapshot save"];
+        assert!(
+            told.iter().all(|text| complaint.contains(text)),
+            "{complaint}"
+        );
+        assert!(!folder.path().join("refused").exists());
+    }
+    let accepted = ["import", &killed, "--accept-missing-writes"];
+    assert!(succeed(&words(&accepted, &into("a"))).contains("NOT imported"));
+    let whole = succeed(&words(&["import", &stopped], &into("b")));
+    assert!(whole.starts_with("The file holds every write"), "{whole}");
+    let snapshot = format!("--from-etcd={}", testdata("small.db").display());
+    assert!(succeed(&words(&["import", &snapshot], &into("c"))).starts_with("Imported"));
+
+    let bare = folder.path().join("db");
+    std::fs::copy(&database, &bare).unwrap();
+    let bare = format!("--from-etcd={}", bare.display());
+    let warned = succeed(&words(&["import", &bare], &into("d")));
+    assert!(
+        warned.starts_with("Warning: the file is no snapshot"),
+        "{warned}"
     );
-    let refused = refused.await.unwrap();
-    assert_eq!(refused.code(), Code::Unavailable, "{refused}");
-    for member in 0..2 {
-        assert_eq!(get(&cluster, member, "key").await.unwrap(), "one");
+    for (wal, told) in [("killed/member/wal", "lacks 5"), ("killed", "holds no log")] {
+        let wal = format!("--etcd-wal-dir={}", testdata(wal).display());
+        let (complaint, _) = fail(&words(&["import", &bare, &wal], &into("e")));
+        assert!(complaint.contains(told), "{complaint}");
     }
 }
 

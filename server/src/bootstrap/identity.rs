@@ -9,6 +9,7 @@
 use std::{fs, io, path::Path};
 
 use quoin_failpoint::failpoint;
+use quoin_raft::{LogId, Origin};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -17,7 +18,9 @@ use super::{
     join::{self, JoinError, Joined},
 };
 use crate::{
-    base::atomic_file,
+    backend::Recovered,
+    base::{atomic_file, hosts::Hosts},
+    cluster::origin,
     config::{ClusterState, ServerConfig},
     peer::PeerNetwork,
 };
@@ -48,6 +51,15 @@ struct Stored {
     /// It joined a running cluster. Absent in files of members that did not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     joined: bool,
+    /// Absent while it is unknown. Older builds neither write nor read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    origin: Option<StoredOrigin>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct StoredOrigin {
+    fingerprint: String,
+    source: String,
 }
 
 /// Why it is not known who this member is.
@@ -90,7 +102,8 @@ pub enum IdentityError {
     },
     /// The file is not one of ours.
     #[error(
-        "{path} is damaged: {reason}; restore it from a backup, or remove the data directory to join anew"
+        "{path} is damaged: {reason}; restore it from a backup, or move the data directory aside \
+         and add the member anew"
     )]
     Damaged {
         /// The file.
@@ -129,7 +142,7 @@ impl Identity {
         } else {
             config
         };
-        if let Some(ids) = stored {
+        if let Some((ids, _)) = stored {
             let (cluster_id, member_id) = (ids.cluster_id, ids.member_id);
             // The file may have outlived the log, and the state be too young to tell.
             if is_first_boot
@@ -141,17 +154,17 @@ impl Identity {
             return Ok(ids.with_members(config));
         }
         config
-            .check_first_boot()
+            .await_first_boot(&mut Hosts::system())
             .map_err(IdentityError::FirstBoot)?;
-        let ids = match config.initial_cluster_state {
-            ClusterState::New => founded(config, network).await?,
+        let (ids, origin) = match config.initial_cluster_state {
+            ClusterState::New => (founded(config, network).await?, origin::empty()),
             ClusterState::Existing => joined(config, network).await?,
         };
         failpoint!("bootstrap-identity-before-write", |text| Err(failed(
             &path,
             io::Error::other(text)
         )));
-        write(&path, ids)?;
+        write(&path, ids, &origin)?;
         failpoint!("bootstrap-identity-after-write");
         Ok(ids.with_members(config))
     }
@@ -173,6 +186,23 @@ impl Identity {
     }
 }
 
+/// The stored origin of the member. Where an older build stored none, derives it from the
+/// checkpoint and stores it: a later checkpoint may no longer show it.
+pub(super) fn open_origin(
+    config: &ServerConfig,
+    state: &Recovered,
+    log_end: Option<LogId>,
+) -> Result<Origin, IdentityError> {
+    let path = config.member_directory().join(FILE_NAME);
+    let Some((ids, stored)) = read(&path)? else {
+        return Ok(Origin::default());
+    };
+    match origin::derive(state, log_end, ids.joined) {
+        Some(derived) if stored.fingerprint == 0 => write(&path, ids, &derived).map(|()| derived),
+        _ => Ok(stored),
+    }
+}
+
 /// What the file says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ids {
@@ -185,12 +215,22 @@ pub(crate) struct Ids {
 impl Ids {
     /// Reads the file in a member directory, if there is one.
     pub(crate) fn read(member_directory: &Path) -> Result<Option<Self>, IdentityError> {
-        read(&member_directory.join(FILE_NAME))
+        Ok(read(&member_directory.join(FILE_NAME))?.map(|(ids, _)| ids))
+    }
+
+    /// Reads the origin from the same file; unknown if there is none.
+    pub(crate) fn read_origin(member_directory: &Path) -> Result<Origin, IdentityError> {
+        let stored = read(&member_directory.join(FILE_NAME))?;
+        Ok(stored.map(|(_, origin)| origin).unwrap_or_default())
     }
 
     /// Writes the file of a new member directory.
-    pub(crate) fn write(self, member_directory: &Path) -> Result<(), IdentityError> {
-        write(&member_directory.join(FILE_NAME), self)
+    pub(crate) fn write(
+        self,
+        member_directory: &Path,
+        origin: &Origin,
+    ) -> Result<(), IdentityError> {
+        write(&member_directory.join(FILE_NAME), self, origin)
     }
 
     fn with_members(self, config: &ServerConfig) -> Identity {
@@ -244,16 +284,21 @@ fn found(config: &ServerConfig) -> Result<Ids, IdentityError> {
 }
 
 /// The ids of a member of a running cluster.
-async fn joined(config: &ServerConfig, network: &PeerNetwork) -> Result<Ids, IdentityError> {
+async fn joined(
+    config: &ServerConfig,
+    network: &PeerNetwork,
+) -> Result<(Ids, Origin), IdentityError> {
     let Joined {
         cluster_id,
         member_id,
-    } = join::join(config, &network.transport()).await?;
-    Ok(Ids {
+        origin,
+    } = join::join(config, &network.transport(), &mut Hosts::system()).await?;
+    let ids = Ids {
         cluster_id,
         member_id,
         joined: true,
-    })
+    };
+    Ok((ids, origin::inherited(origin)))
 }
 
 /// Whether there is a log in a directory: a new disk is not empty either.
@@ -266,7 +311,7 @@ fn has_log(directory: &Path) -> bool {
     }
 }
 
-fn read(path: &Path) -> Result<Option<Ids>, IdentityError> {
+fn read(path: &Path) -> Result<Option<(Ids, Origin)>, IdentityError> {
     let text = match fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -287,20 +332,32 @@ fn read(path: &Path) -> Result<Option<Ids>, IdentityError> {
         return Err(damaged(format!("format {} is not {FORMAT}", stored.format)));
     }
     let id = |hex: &str| u64::from_str_radix(hex, 16).map_err(|e| damaged(e.to_string()));
-    Ok(Some(Ids {
+    let ids = Ids {
         cluster_id: id(&stored.cluster_id)?,
         member_id: id(&stored.member_id)?,
         joined: stored.joined,
-    }))
+    };
+    let origin = match stored.origin {
+        Some(origin) => Origin {
+            fingerprint: id(&origin.fingerprint)?,
+            source: origin.source,
+        },
+        None => Origin::default(),
+    };
+    Ok(Some((ids, origin)))
 }
 
 /// Writes the file, whole or not at all.
-fn write(path: &Path, ids: Ids) -> Result<(), IdentityError> {
+fn write(path: &Path, ids: Ids, origin: &Origin) -> Result<(), IdentityError> {
     let stored = Stored {
         format: FORMAT,
         cluster_id: format!("{:x}", ids.cluster_id),
         member_id: format!("{:x}", ids.member_id),
         joined: ids.joined,
+        origin: (origin.fingerprint != 0).then(|| StoredOrigin {
+            fingerprint: format!("{:016x}", origin.fingerprint),
+            source: origin.source.clone(),
+        }),
     };
     let written =
         || -> io::Result<()> { atomic_file::write(path, &serde_json::to_vec_pretty(&stored)?) };
@@ -323,14 +380,14 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(FILE_NAME);
         assert_eq!(read(&path).unwrap(), None);
-        for joined in [false, true] {
+        for (joined, origin) in [(false, origin::empty()), (true, Origin::default())] {
             let ids = Ids {
                 cluster_id: u64::MAX,
                 member_id: 7,
                 joined,
             };
-            write(&path, ids).unwrap();
-            assert_eq!(read(&path).unwrap(), Some(ids));
+            write(&path, ids, &origin).unwrap();
+            assert_eq!(read(&path).unwrap(), Some((ids, origin)));
             let text = fs::read_to_string(&path).unwrap();
             assert_eq!(text.contains("joined"), joined);
         }

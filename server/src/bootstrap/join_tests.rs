@@ -13,6 +13,14 @@ fn config(initial_cluster: &str) -> ServerConfig {
     crate::config::load(&arguments, &[]).unwrap().config
 }
 
+fn decide(config: &ServerConfig, answers: &[Answer<'_>]) -> Option<Result<Joined, JoinError>> {
+    super::decide(config, answers, &mut Hosts::of_tests())
+}
+
+fn refusal(config: &ServerConfig, answers: &[Answer<'_>]) -> JoinError {
+    super::refusal(config, answers, &mut Hosts::of_tests())
+}
+
 const ALL: &str = "a=http://127.0.0.1:1,b=http://127.0.0.1:2,c=http://127.0.0.1:3";
 
 fn roster(cluster_id: u64, ports: &[u64]) -> Roster {
@@ -37,8 +45,23 @@ fn a_listed_member_gets_the_ids_of_the_cluster() {
     let expected = Joined {
         cluster_id: 7,
         member_id: 103,
+        origin: 5,
     };
     assert_eq!(joined, expected);
+}
+
+#[test]
+fn other_spellings_of_the_members_addresses_match_unless_they_are_ambiguous() {
+    let config = config("a=http://one.test:1,b=http://127.0.0.1:2,c=http://alias.test:3");
+    let mut roster = roster(7, &[1, 2, 3]);
+    let joined = decide(&config, &[("one", Ok(roster.clone()))]);
+    assert_eq!(joined.unwrap().unwrap().member_id, 103);
+    roster.members[2].peer_urls = vec!["http://other.test:1".to_owned()];
+    let error = refusal(&config, &[("one", Ok(roster))]).to_string();
+    assert!(
+        error.contains("more than one match found for a="),
+        "{error}"
+    );
 }
 
 #[test]
@@ -94,11 +117,18 @@ fn peers_of_two_clusters_are_refused() {
 #[tokio::test]
 async fn nobody_to_ask_and_nobody_who_answers_are_said() {
     let tcp = quoin_raft::transport::TcpTransport::new(Vec::new());
-    let alone = join(&config("c=http://127.0.0.1:3"), &tcp)
-        .await
-        .unwrap_err();
+    let alone = join(
+        &config("c=http://127.0.0.1:3"),
+        &tcp,
+        &mut Hosts::of_tests(),
+    )
+    .await
+    .unwrap_err();
     assert!(matches!(alone, JoinError::Alone), "{alone}");
-    let silent = join(&config(ALL), &tcp).await.unwrap_err().to_string();
+    let silent = join(&config(ALL), &tcp, &mut Hosts::of_tests())
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(
         silent.contains("could not retrieve cluster information"),
         "{silent}"

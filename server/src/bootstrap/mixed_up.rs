@@ -8,7 +8,8 @@
 use quoin_raft::{Member, Quorums};
 
 use super::{identity::Identity, start_error::StartError, stores::Stores};
-use crate::config::ServerConfig;
+use crate::base::hosts::Hosts;
+use crate::config::{ServerConfig, Url};
 
 /// Refuses the directory of another member.
 pub(super) fn check(
@@ -16,21 +17,21 @@ pub(super) fn check(
     identity: &Identity,
     stores: &Stores,
 ) -> Result<(), StartError> {
-    let flags_urls = sorted(config.advertise_peer_urls.iter().map(|url| url.as_str()));
-    let is_flags = |member: &&Member| {
+    let mut hosts = Hosts::system();
+    let mut is_flags = |member: &Member| {
         member.name == config.name
-            && sorted(member.peer_urls.iter().map(String::as_str)) == flags_urls
+            && Url::same_lists(&config.advertise_peer_urls, &member.peer_urls, &mut hosts)
     };
     let members = members(identity, stores);
+    // Only a name shared with another member costs a lookup.
     let flags = members
         .iter()
-        .find(is_flags)
-        .filter(|member| member.id != identity.member_id);
+        .find(|member| member.id != identity.member_id && is_flags(member));
     let own = members
         .iter()
         .find(|member| member.id == identity.member_id);
     match (flags, own) {
-        (Some(flags), Some(own)) => Err(StartError::OthersData {
+        (Some(flags), Some(own)) if !is_flags(own) => Err(StartError::OthersData {
             path: config.data_directory.display().to_string(),
             owner: format!("{} ({:x})", own.name, own.id),
             started: format!("{} ({:x})", flags.name, flags.id),
@@ -52,10 +53,4 @@ pub(super) fn members(identity: &Identity, stores: &Stores) -> Vec<Member> {
         ..member
     });
     named.collect()
-}
-
-fn sorted<'a>(urls: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
-    let mut urls: Vec<&str> = urls.collect();
-    urls.sort_unstable();
-    urls
 }

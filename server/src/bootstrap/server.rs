@@ -17,7 +17,7 @@ use tokio::{sync::watch, time::timeout};
 use super::{
     core::{Core, Plan},
     forced,
-    identity::Identity,
+    identity::{Identity, open_origin},
     log_mark::{adopt_log, check_finished},
     mixed_up,
     probe::ServerProbe,
@@ -102,13 +102,14 @@ pub async fn start(config: Arc<ServerConfig>, metrics: Arc<Metrics>) -> Result<S
     }
     raft_config.stands = !stores.quarantine.is_active();
     mixed_up::check(&config, &identity, &stores)?;
+    raft_config.origin = open_origin(&config, &stores.backend.recovered(), log_store.last())?;
     if config.force_new_cluster && !log_store.is_new() {
         raft_config.refused_members = forced::leave_alone(&identity, &log_store, &stores)?;
     }
     let plan = Plan::new(&config, &identity, &stores, Arc::clone(&metrics));
     let handler = Arc::new(plan.leader_calls.clone());
     let applier = plan.applier(&stores);
-    let transport = Arc::new(network.transport());
+    let transport = Arc::new(peer::EtcdDetector::new(network.transport()));
     let node = Node::start_on(raft_config, log_store, applier, transport, handler).await?;
     peer::warn_of_unserved_tls(
         &config,

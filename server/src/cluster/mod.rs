@@ -6,6 +6,7 @@
 //! apply only.
 
 mod features;
+pub(crate) mod origin;
 mod reconfiguration;
 
 use std::{

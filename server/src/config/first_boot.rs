@@ -4,10 +4,12 @@
 //! ignored, whatever they say. Texts are etcd's.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use super::identity::{cluster_id, member_id};
 use super::resolved::{ClusterState, ServerConfig};
 use super::url::Url;
+use crate::base::hosts::Hosts;
 
 /// A member of the initial cluster with its computed id.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +52,20 @@ impl ServerConfig {
     /// # Errors
     /// The text of the refusal.
     pub fn check_first_boot(&self) -> Result<(), String> {
+        self.check_initial_cluster(&mut Hosts::system())
+    }
+
+    /// The same check, repeated while it fails on a name that does not resolve yet. Blocks.
+    pub(crate) fn await_first_boot(&self, hosts: &mut Hosts) -> Result<(), String> {
+        loop {
+            let Err(refusal) = self.check_initial_cluster(hosts) else {
+                return Ok(());
+            };
+            std::thread::sleep(hosts.retry_after().ok_or(refusal)?);
+        }
+    }
+
+    fn check_initial_cluster(&self, hosts: &mut Hosts) -> Result<(), String> {
         let Some(own) = self
             .initial_cluster
             .iter()
@@ -61,7 +77,7 @@ impl ServerConfig {
             ));
         };
         if self.initial_cluster_state == ClusterState::New {
-            self.check_advertised(&own.peer_urls)?;
+            self.check_advertised(&own.peer_urls, hosts)?;
         }
         let mut seen = BTreeSet::new();
         let mut urls = self
@@ -86,61 +102,82 @@ impl ServerConfig {
         pairs.collect::<Vec<_>>().join(",")
     }
 
-    fn check_advertised(&self, configured: &[Url]) -> Result<(), String> {
-        if sorted(&self.advertise_peer_urls) == sorted(configured) {
-            return Ok(());
-        }
-        let advertised_resolved = resolved(&self.advertise_peer_urls);
-        let configured_resolved = resolved(configured);
-        let missing = |from: &[Url], other: &[String], resolved: &[String]| {
-            from.iter()
-                .zip(resolved)
-                .find(|(_, text)| !other.contains(text))
-                .map(|(url, _)| url.clone())
+    fn check_advertised(&self, configured: &[Url], hosts: &mut Hosts) -> Result<(), String> {
+        let (name, advertised) = (&self.name, &self.advertise_peer_urls);
+        let mut missing = |urls: &[Url], among: &[Url]| {
+            urls.iter().find(|url| !url.is_among(among, hosts)).cloned()
         };
-        let advertised_list = joined(&self.advertise_peer_urls);
-        let name = &self.name;
-        if let Some(url) = missing(configured, &advertised_resolved, &configured_resolved) {
-            let (a, b) = (advertised_resolved.join(","), configured_resolved.join(","));
-            return Err(format!(
+        let problem = if let Some(url) = missing(configured, advertised) {
+            format!(
                 "--initial-cluster has {name}={url} but missing from \
-                 --initial-advertise-peer-urls={advertised_list} (resolved urls: \"{a}\" != \
-                 \"{b}\")"
-            ));
-        }
-        if let Some(url) = missing(
-            &self.advertise_peer_urls,
-            &configured_resolved,
-            &advertised_resolved,
-        ) {
-            let (a, b) = (advertised_resolved.join(","), configured_resolved.join(","));
-            return Err(format!(
+                 --initial-advertise-peer-urls={}",
+                joined(advertised)
+            )
+        } else if let Some(url) = missing(advertised, configured) {
+            format!(
                 "--initial-advertise-peer-urls has {url} but missing from \
-                 --initial-cluster={name}={} (resolved urls: \"{a}\" != \"{b}\")",
+                 --initial-cluster={name}={}",
                 joined(configured)
-            ));
-        }
-        Ok(())
+            )
+        } else {
+            return Ok(());
+        };
+        let (a, b) = (resolved(advertised, hosts), resolved(configured, hosts));
+        Err(format!("{problem} (resolved urls: \"{a}\" != \"{b}\")"))
     }
-}
-
-fn sorted(urls: &[Url]) -> Vec<&str> {
-    let mut texts: Vec<&str> = urls.iter().map(Url::as_str).collect();
-    texts.sort_unstable();
-    texts
 }
 
 fn joined(urls: &[Url]) -> String {
     urls.iter().map(Url::as_str).collect::<Vec<_>>().join(",")
 }
 
-/// URLs with their hosts resolved; a host that does not resolve stays a name.
-fn resolved(urls: &[Url]) -> Vec<String> {
-    let resolve = |url: &Url| match url.socket_address() {
-        Ok(address) if url.host() != "localhost" && url.socket_path().is_none() => url
-            .as_str()
-            .replacen(url.address(), &address.to_string(), 1),
-        _ => url.as_str().to_owned(),
+/// The list with addresses in place of the names that were looked up.
+fn resolved(urls: &[Url], hosts: &Hosts) -> String {
+    let resolve = |url: &Url| match hosts.looked_up(url.host()) {
+        Some(ip) => {
+            let address = SocketAddr::new(ip, url.port()).to_string();
+            url.as_str().replacen(url.address(), &address, 1)
+        }
+        None => url.to_string(),
     };
-    urls.iter().map(resolve).collect()
+    urls.iter().map(resolve).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Hosts, Url};
+
+    #[test]
+    fn spellings_of_one_address_are_equal() {
+        let hosts = &mut Hosts::of_tests();
+        for (one, other, expected) in [
+            ("http://one.test:1", "http://alias.test:1", true),
+            ("http://one.test:1", "http://127.0.0.1:1", true),
+            ("http://[::1]:1", "http://[0:0:0:0:0:0:0:0001]:1", true),
+            ("http://Unknown:1", "http://unknown:1", true),
+            ("http://one.test:1", "http://one.test:2", false),
+            ("http://one.test:1", "https://one.test:1", false),
+            ("http://one.test:1", "http://127.0.0.2:1", false),
+            ("http://localhost:1", "http://127.0.0.1:1", false),
+            ("http://a.test:1,http://a.test:2", "http://a.test:1", false),
+            ("unix://a.test:1", "unix://b.test:1", false),
+        ] {
+            let same = Url::same_lists(&Url::parse_list(one).unwrap(), &[other.to_owned()], hosts);
+            assert_eq!(same, expected, "{one} {other}");
+        }
+        assert_eq!(hosts.retry_after(), None);
+    }
+
+    #[test]
+    fn a_first_boot_waits_for_a_name_that_resolves_late() {
+        let flags = [
+            "--initial-advertise-peer-urls=http://pod.test:1".to_owned(),
+            "--initial-cluster=default=http://late.test:1".to_owned(),
+        ];
+        let config = crate::config::load(&flags, &[]).unwrap().config;
+        let once = config.check_initial_cluster(&mut Hosts::of_tests());
+        let resolved = r#""http://127.0.0.1:1" != "http://late.test:1""#;
+        assert!(once.unwrap_err().contains(resolved));
+        assert_eq!(config.await_first_boot(&mut Hosts::of_tests()), Ok(()));
+    }
 }

@@ -8,6 +8,8 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
+use crate::base::hosts::Hosts;
+
 /// How a listener or member is spoken to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Scheme {
@@ -169,6 +171,25 @@ impl Url {
                 format!("no address for {}", self.address),
             )
         })
+    }
+
+    /// Whether every URL of each list has the address of one in the other.
+    pub(crate) fn same_lists(one: &[Self], other: &[String], hosts: &mut Hosts) -> bool {
+        let other: Result<Vec<Self>, _> = other.iter().map(|url| Self::parse(url)).collect();
+        other.is_ok_and(|other| {
+            one.iter().all(|url| url.is_among(&other, hosts))
+                && other.iter().all(|url| url.is_among(one, hosts))
+        })
+    }
+
+    /// Whether one of `urls` has this scheme and address, however it is spelled.
+    pub(crate) fn is_among(&self, urls: &[Self], hosts: &mut Hosts) -> bool {
+        let is_same = |other: &Self| match self.host_port() {
+            _ if self.scheme != other.scheme => false,
+            Some((host, _)) => self.port() == other.port() && hosts.same(host, other.host()),
+            None => self.address == other.address,
+        };
+        urls.contains(self) || urls.iter().any(is_same)
     }
 
     fn host_port(&self) -> Option<(&str, &str)> {

@@ -9,6 +9,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use sha2::{Digest, Sha256};
 
+use super::layout::CONSISTENT_INDEX;
 use super::{ImportError, TRAILER_BYTES};
 use crate::bbolt::{Bucket, Database, ReadError};
 
@@ -131,6 +132,22 @@ impl EtcdFile {
         } else {
             Err(ImportError::WrongHash { expected, found })
         }
+    }
+
+    /// The last entry of etcd's log that the file holds; 0 if it names none.
+    ///
+    /// # Errors
+    /// The file is damaged, or not one of etcd's.
+    pub fn consistent_index(&self) -> Result<u64, ImportError> {
+        let mut index = 0;
+        self.for_each(self.needed("meta")?, &mut |key, value| {
+            if key == CONSISTENT_INDEX {
+                let bad = |_| Walk::Row(key.to_vec(), "not an index".to_owned());
+                index = u64::from_be_bytes(value.try_into().map_err(bad)?);
+            }
+            Ok(())
+        })?;
+        Ok(index)
     }
 
     /// All buckets in name order.

@@ -6,6 +6,7 @@
 //! docs/formats/etcd_file.md. Source: etcd 3.7, observed; every file that is
 //! written has been read by etcdutl and served by etcd.
 
+mod directory;
 mod error;
 mod export;
 mod file;
@@ -13,15 +14,18 @@ mod import;
 mod layout;
 mod record;
 mod status;
+mod wal;
 
 #[cfg(test)]
 mod tests;
 
+pub(crate) use directory::etcd_file_in;
 pub use error::{ExportError, ImportError};
 pub use export::Export;
 pub use file::EtcdFile;
 pub use import::{Changes, Import};
 pub use status::FileStatus;
+pub use wal::{EtcdWal, WalCheck};
 
 /// Length of the SHA-256 behind the image.
 pub const TRAILER_BYTES: usize = 32;

@@ -99,7 +99,8 @@ impl EtcdWal {
     }
 
     fn read(&self, scan: &mut Scan) -> Result<(), String> {
-        let covers = |segment: &Segment| segment.first_index <= scan.consistent_index.saturating_add(1);
+        let covers =
+            |segment: &Segment| segment.first_index <= scan.consistent_index.saturating_add(1);
         let start = self.segments.iter().rposition(covers);
         let start = start.ok_or("the segment with the next entry is missing")?;
         let mut previous = None;

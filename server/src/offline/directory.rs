@@ -7,7 +7,7 @@
 //! The result is what a member has that has just received the state from a
 //! leader: ids, a checkpoint at a position, and a log purged up to it.
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use bytes::Bytes;
 use quoin_failpoint::failpoint;
@@ -20,6 +20,7 @@ use super::{
 use crate::{
     backend::{self, Applied, Backend, Recovered, Snapshot, Staging},
     bootstrap::Ids,
+    cluster::origin,
 };
 
 /// A data directory in the making. Dropping it removes what was written.
@@ -31,6 +32,8 @@ pub struct NewDirectory {
     staging: Staging,
     member: MemberPlace,
     log: Option<LogPlace>,
+    /// Where the stream comes from, as members of another origin will report it.
+    source: String,
 }
 
 impl NewDirectory {
@@ -59,7 +62,14 @@ impl NewDirectory {
             staging,
             member,
             log,
+            source: "a snapshot stream".to_owned(),
         })
+    }
+
+    /// Records the file or directory that the stream is read from.
+    pub(super) fn name_source(&mut self, path: &Path) {
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        self.source = path.display().to_string();
     }
 
     /// Takes the next piece of the snapshot stream, cut anywhere.
@@ -102,6 +112,7 @@ impl NewDirectory {
             mut staging,
             member,
             mut log,
+            source,
         } = self;
         let at = quoin_raft::LogId {
             term: position.term,
@@ -132,7 +143,8 @@ impl NewDirectory {
         failpoint!("offline-directory-before-log");
         quoin_raft::LogStore::create_behind(&config, at)?;
         failpoint!("offline-directory-before-identity");
-        founder.ids.write(member.path())?;
+        let origin = origin::of_state(&made, &format!("{source} at revision {}", made.revision));
+        founder.ids.write(member.path(), &origin)?;
         // The log first: a data directory needs its log, not the reverse.
         if let Some(place) = &mut log {
             place.complete()?;

@@ -16,13 +16,23 @@ pub enum OfflineError {
     Flags(String),
     /// There is something where a new directory is to be made. Text: etcd 3.7.
     #[error(
-        "{flag} \"{}\" not empty or could not be read; choose another one, or remove it if it is \
-         of no use", path.display()
+        "{flag} \"{}\" not empty or could not be read; choose another one, or move it aside",
+        path.display()
     )]
     NotEmpty {
         /// `data-dir` or `wal-dir`.
         flag: &'static str,
         /// The directory.
+        path: PathBuf,
+    },
+    /// A directory that was given as a quoin member's belongs to an etcd.
+    #[error(
+        "{} shows that this is the directory of an etcd, which may hold the only copy of its \
+         data; keep it as it is. `quoinctl import --from-etcd=<snapshot or member/snap/db>` \
+         makes a quoin member from it in a new --data-dir", path.display()
+    )]
+    EtcdData {
+        /// The file that identifies it.
         path: PathBuf,
     },
     /// The same directory is being made by another process.

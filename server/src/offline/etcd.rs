@@ -4,11 +4,12 @@
 //! every other. All members of the new cluster are made from the same file and
 //! stand at the same place of the same log, its first entry.
 
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use super::{Founder, NewDirectory, OfflineError};
 use crate::backend::{Applied, Recovered};
-use crate::etcd_file::{Changes, EtcdFile, FileStatus, Import, ImportError};
+use crate::etcd_file::{Changes, EtcdFile, EtcdWal, FileStatus, Import, ImportError, WalCheck};
 
 /// Where the members of a cluster made from a file begin. Source: etcdutl, term.
 const PLACE: Applied = Applied { index: 1, term: 1 };
@@ -65,6 +66,38 @@ impl EtcdSource {
         &self.import
     }
 
+    /// Compares the file with etcd's log in `directory`, by default the one that lies beside
+    /// a `member/snap/db`. `None` for a snapshot, which needs no log. Blocks.
+    ///
+    /// # Errors
+    /// The file is damaged, the log cannot be listed, or `directory` holds none.
+    pub fn check_wal(&self, directory: Option<&Path>) -> Result<Option<WalCheck>, ImportError> {
+        if self.file.has_hash() {
+            return Ok(None);
+        }
+        let Some(path) = directory.map(Path::to_owned).or_else(|| self.wal_beside()) else {
+            return Ok(Some(WalCheck::Unverified));
+        };
+        let listed = EtcdWal::list(&path).and_then(|wal| {
+            match directory.is_some() && wal.first_segment().is_none() {
+                true => Err(io::Error::other("--etcd-wal-dir holds no log of an etcd")),
+                false => Ok(wal),
+            }
+        });
+        let wal = listed.map_err(|source| ImportError::Io { path, source })?;
+        Ok(Some(wal.check(self.file.consistent_index()?)))
+    }
+
+    fn wal_beside(&self) -> Option<PathBuf> {
+        let given = self.file.path();
+        // Either the file or its directory may be a link to another volume.
+        let paths = [std::path::absolute(given), given.canonicalize()];
+        paths.into_iter().flatten().find_map(|path| {
+            let snap = path.parent().filter(|parent| parent.ends_with("snap"))?;
+            Some(snap.with_file_name("wal")).filter(|wal| !matches!(wal.try_exists(), Ok(false)))
+        })
+    }
+
     /// Makes members serve every client, even if authentication is on in the file.
     pub fn waive_auth(&mut self) {
         self.import.waive_auth();
@@ -77,6 +110,7 @@ impl EtcdSource {
     /// something.
     pub fn make(&self, founder: Founder, changes: Changes) -> Result<Recovered, EtcdError> {
         let mut directory = NewDirectory::create(founder)?;
+        directory.name_source(self.file.path());
         let mut refusal = None;
         let streamed = self.import.stream(&self.file, changes, &mut |chunk| {
             directory.write(&chunk).map_err(|error| {

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf, absolute};
 use super::error::OfflineError;
 use crate::{
     backend::EngineKind,
+    base::hosts::Hosts,
     bootstrap::{Ids, stores::engine_kind},
     config::{self, LoadError, ServerConfig},
 };
@@ -48,7 +49,8 @@ impl Founder {
             let is_default = |member: &config::InitialMember| member.name == "default";
             config.initial_cluster.retain(is_default);
         }
-        config.check_first_boot().map_err(OfflineError::Flags)?;
+        let checked = config.await_first_boot(&mut Hosts::system());
+        checked.map_err(OfflineError::Flags)?;
         let (members, cluster_id) = config.bootstrap_members();
         let own = members.iter().find(|member| member.name == config.name);
         let member_id = own.map(|member| member.id).unwrap_or_default();

@@ -33,7 +33,7 @@ pub use restarted::Restarted;
 pub use survivor::{Position, Report};
 pub use verdict::{Electorate, Verdict};
 
-pub use crate::etcd_file::{Changes, ExportError, FileStatus, Import, ImportError};
+pub use crate::etcd_file::{Changes, ExportError, FileStatus, Import, ImportError, WalCheck};
 
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@
 //! written in place, beside a file ([`LOG_MARK`]) that names the data directory it is for. It
 //! goes last: while that directory has no `member`, the log is what an interrupted run
 //! left, and is removed by the next one, as `member.partial` is. Two at a time are
-//! kept apart by a lock on `member.partial`.
+//! kept apart by a lock on `member.partial`. The `lost+found` of a volume is never opened.
 
 use std::{
     ffi::OsString,
@@ -20,7 +20,9 @@ use quoin_raft::storage::create_directory;
 use rustix::fs::{FlockOperation, flock};
 
 use super::error::OfflineError;
+use crate::base::volume::names_in;
 use crate::bootstrap::{LOG_MARK, PARTIAL_MEMBER};
+use crate::etcd_file::etcd_file_in;
 
 /// The member directory under its temporary name.
 #[derive(Debug)]
@@ -36,10 +38,7 @@ pub(super) struct MemberPlace {
 impl MemberPlace {
     /// Claims a data directory that is empty or absent.
     pub(super) fn claim(data: &Path) -> Result<Self, OfflineError> {
-        let taken = || OfflineError::NotEmpty {
-            flag: "data-dir",
-            path: data.to_owned(),
-        };
+        let taken = || not_empty("data-dir", data);
         let found = names(data).map_err(|_| taken())?;
         if found.iter().flatten().any(|name| name != PARTIAL_MEMBER) {
             return Err(taken());
@@ -80,7 +79,7 @@ impl MemberPlace {
         // From here on there is nothing to remove.
         self.lock = None;
         sync(&self.data)?;
-        sync(parent(&self.data))
+        sync_name(&self.data)
     }
 }
 
@@ -109,10 +108,7 @@ impl LogPlace {
     /// Claims a log directory for the member in `data`: one that is empty or absent, or
     /// that an interrupted run has left.
     pub(super) fn claim(path: &Path, data: &Path) -> Result<Self, OfflineError> {
-        let taken = || OfflineError::NotEmpty {
-            flag: "wal-dir",
-            path: path.to_owned(),
-        };
+        let taken = || not_empty("wal-dir", path);
         let mark = path.join(LOG_MARK);
         let found = names(path).map_err(|_| taken())?.unwrap_or_default();
         if !found.is_empty() && !is_left_over(&mark) {
@@ -142,7 +138,7 @@ impl LogPlace {
     /// Makes everything durable. From now on the mark tells whether it belongs to a member.
     pub(super) fn complete(&mut self) -> Result<(), OfflineError> {
         sync_tree(&self.path).map_err(OfflineError::io("sync", &self.path))?;
-        sync(parent(&self.path))?;
+        sync_name(&self.path)?;
         self.is_given_up = false;
         Ok(())
     }
@@ -152,6 +148,19 @@ impl LogPlace {
         let mark = self.path.join(LOG_MARK);
         fs::remove_file(&mark).map_err(OfflineError::io("remove", mark))?;
         sync(&self.path)
+    }
+}
+
+/// Why a directory with something in it is refused.
+fn not_empty(flag: &'static str, directory: &Path) -> OfflineError {
+    let member = directory.join("member");
+    let of_etcd = etcd_file_in(&member, &member.join("wal"));
+    match of_etcd.or_else(|| etcd_file_in(directory, directory)) {
+        Some(path) => OfflineError::EtcdData { path },
+        None => OfflineError::NotEmpty {
+            flag,
+            path: directory.to_owned(),
+        },
     }
 }
 
@@ -188,24 +197,18 @@ pub(super) fn make_directory(path: &Path) -> Result<(), OfflineError> {
     create_directory(path, 0o700).map_err(OfflineError::io("create", path))
 }
 
-/// What is in a directory; `None` when there is none.
-fn names(directory: &Path) -> io::Result<Option<Vec<String>>> {
-    let entries = match fs::read_dir(directory) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let name = |entry: io::Result<fs::DirEntry>| {
-        entry.map(|entry| entry.file_name().to_string_lossy().into_owned())
-    };
-    entries.map(name).collect::<io::Result<_>>().map(Some)
+/// What is in a directory besides `lost+found`; `None` when there is no directory.
+fn names(directory: &Path) -> io::Result<Option<Vec<OsString>>> {
+    match names_in(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        names => names.map(Some),
+    }
 }
 
-fn parent(path: &Path) -> &Path {
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    }
+/// Makes the name of a directory durable. The parent of a mount point may be unreadable or
+/// read-only, which `create_directory` tolerates for a directory that exists.
+fn sync_name(directory: &Path) -> Result<(), OfflineError> {
+    create_directory(directory, 0o700).map_err(OfflineError::io("sync", directory))
 }
 
 /// Removes what is in a directory.
@@ -229,12 +232,12 @@ fn sync(directory: &Path) -> Result<(), OfflineError> {
 
 /// Syncs every file and directory below and including `path`.
 fn sync_tree(path: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(path)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            sync_tree(&entry.path())?;
+    for name in names_in(path)? {
+        let entry = path.join(name);
+        if entry.symlink_metadata()?.is_dir() {
+            sync_tree(&entry)?;
         } else {
-            File::open(entry.path())?.sync_all()?;
+            File::open(entry)?.sync_all()?;
         }
     }
     File::open(path)?.sync_all()

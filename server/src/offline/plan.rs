@@ -67,6 +67,7 @@ impl Plan {
         let opened = sources.iter().map(Survivor::open);
         let mut survivors = opened.collect::<Result<Vec<_>, _>>()?;
         check_together(&survivors)?;
+        check_origins(&survivors)?;
         let mut chosen: Option<(usize, State)> = None;
         let mut newest: Option<(Position, Memberships)> = None;
         for position in by_freshness(&survivors) {
@@ -270,6 +271,23 @@ fn check_together(survivors: &[Survivor]) -> Result<(), OfflineError> {
     if survivors.is_empty() {
         let text = "no directory given; list the data directories that survived";
         return Err(OfflineError::Sources(text.to_owned()));
+    }
+    Ok(())
+}
+
+/// Members that were founded with different data have equal ids but no history in common.
+fn check_origins(survivors: &[Survivor]) -> Result<(), OfflineError> {
+    for one in survivors {
+        let differs = |other: &&Survivor| one.origin.conflicts_with(other.origin.fingerprint);
+        if let Some(other) = survivors.iter().find(differs) {
+            return Err(OfflineError::Sources(format!(
+                "{} was made from {}, {} from {}; give the directories of one origin only",
+                one.report.directory.display(),
+                one.origin.source,
+                other.report.directory.display(),
+                other.origin.source
+            )));
+        }
     }
     Ok(())
 }

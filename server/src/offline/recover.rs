@@ -83,6 +83,7 @@ impl Plan {
         if !was_there {
             let path = founder.data_directory.clone();
             let mut directory = NewDirectory::create(founder)?;
+            directory.name_source(&recovery.source.directory);
             let snapshot = state.backend.snapshot();
             let step = format!("writing {}", path.display());
             let mut progress = Progress::new(step, snapshot.total_bytes(), "bytes");

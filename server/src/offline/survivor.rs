@@ -6,13 +6,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quoin_raft::LogExamination;
+use quoin_raft::{LogExamination, Origin};
 use serde::Serialize;
 
 use super::{error::OfflineError, plan::Source};
 use crate::{
     backend::{self, disk_bytes},
     bootstrap::{IDENTITY_FORMAT, Ids},
+    etcd_file::etcd_file_in,
 };
 
 /// A place in a log.
@@ -83,6 +84,7 @@ pub struct Report {
 pub(super) struct Survivor {
     pub(super) report: Report,
     pub(super) backend_directory: PathBuf,
+    pub(super) origin: Origin,
     /// `None` if it cannot even be listed.
     pub(super) log: Option<LogExamination>,
 }
@@ -104,6 +106,9 @@ impl Survivor {
         }
         let wal = source.wal_directory.clone();
         let wal = wal.unwrap_or_else(|| member.join("wal"));
+        if let Some(path) = etcd_file_in(&member, &wal) {
+            return Err(OfflineError::EtcdData { path });
+        }
         let mut damage = Vec::new();
         let log = open_log(&source.data_directory, &wal, &mut damage)?;
         let ids = who(&member, log.as_ref(), &mut damage)?;
@@ -111,7 +116,9 @@ impl Survivor {
         if !wal.starts_with(&source.data_directory) {
             size_bytes += disk_bytes(&wal);
         }
-        let whole = |log: &LogExamination| log.damage().is_none() && log.last().is_some();
+        let whole = |log: &LogExamination| {
+            log.damage().is_none() && log.cut_off().is_none() && log.last().is_some()
+        };
         let index = |at: quoin_raft::LogId| at.index;
         let report = Report {
             directory: source.data_directory.clone(),
@@ -147,6 +154,8 @@ impl Survivor {
         Ok(Self {
             report,
             backend_directory: member.join("backend"),
+            // `who` has reported a file that cannot be read.
+            origin: Ids::read_origin(&member).unwrap_or_default(),
             log,
         })
     }
@@ -178,7 +187,7 @@ fn open_log(
 ) -> Result<Option<LogExamination>, OfflineError> {
     match LogExamination::open(wal) {
         Ok(log) => {
-            if let Some(found) = log.damage() {
+            if let Some(found) = log.damage().map(str::to_owned).or_else(|| log.cut_off()) {
                 let last = log.last().map_or(0, |last| last.index);
                 damage.push(format!("{found}; entries up to {last} are readable"));
             } else if log.last().is_none() {

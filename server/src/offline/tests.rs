@@ -228,6 +228,76 @@ fn a_log_that_is_given_up_keeps_its_mark_to_the_end() {
 }
 
 #[test]
+fn the_roots_of_volumes_are_taken_and_their_lost_and_found_is_left_alone() {
+    let root = tempfile::tempdir().unwrap();
+    let (data, wal) = (root.path().join("data"), root.path().join("wal"));
+    let found = [&data, &wal].map(|volume| volume.join("lost+found/#12"));
+    for path in &found {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        // Cannot be opened, as the directory itself cannot by any user but root.
+        std::os::unix::fs::symlink("nowhere", path).unwrap();
+    }
+    let more = [format!("--wal-dir={}", wal.display())];
+    let begin = || NewDirectory::create(founder(&data, "redb", &more)).unwrap();
+    drop(begin());
+    let mut new = begin();
+    new.write_all(state().snapshot(), &mut |_| {}).unwrap();
+    new.finish(POSITION).unwrap();
+    assert!(found.iter().all(|path| path.is_symlink()));
+}
+
+#[test]
+fn the_directory_of_an_etcd_is_named_as_such() {
+    let root = tempfile::tempdir().unwrap();
+    let (etcd, new) = (root.path().join("etcd"), root.path().join("new"));
+    let wal = etcd.join("member/wal");
+    fs::create_dir_all(&wal).unwrap();
+    fs::write(wal.join("0000000000000000-0000000000000000.wal"), "").unwrap();
+    let as_log = [format!("--wal-dir={}", wal.display())];
+    let errors = [
+        NewDirectory::create(founder(&etcd, "redb", &[])).unwrap_err(),
+        NewDirectory::create(founder(&new, "redb", &as_log)).unwrap_err(),
+        Survivor::open(&Source::parse(etcd.to_str().unwrap())).unwrap_err(),
+    ];
+    for error in errors {
+        assert!(matches!(error, OfflineError::EtcdData { .. }), "{error}");
+    }
+}
+
+#[test]
+fn a_log_whose_copy_was_broken_off_proves_nothing() {
+    let root = tempfile::tempdir().unwrap();
+    let sources = [made(root.path().join("data"), &["a"])];
+    let plan = || Plan::make(&sources, root.path(), &mut |_| {}).unwrap();
+    assert!(plan().verdict().is_complete());
+    let path = root.path().join("data/member/wal/0000000000000001.wal");
+    let segment = fs::read(&path).unwrap();
+    let end = segment.iter().rposition(|byte| *byte != 0).unwrap();
+    fs::write(&path, &segment[..(end + 1).next_multiple_of(8) + 8]).unwrap();
+    let cut = plan();
+    assert!(!cut.verdict().is_complete());
+    let damage = cut.reports().next().unwrap().damage.join("; ");
+    assert!(damage.contains("like an unfinished copy"), "{damage}");
+}
+
+#[test]
+fn directories_of_different_origins_are_not_planned_together() {
+    let root = tempfile::tempdir().unwrap();
+    let (one, other) = (root.path().join("m0"), root.path().join("m1"));
+    let as_other = [
+        "--name=m1".to_owned(),
+        "--initial-advertise-peer-urls=http://127.0.0.1:2".to_owned(),
+    ];
+    let mut new = NewDirectory::create(founder(&other, "redb", &as_other)).unwrap();
+    new.name_source(Path::new("/tuesday.db"));
+    new.write_all(state().snapshot(), &mut |_| {}).unwrap();
+    new.finish(POSITION).unwrap();
+    let sources = [made(one, &["a"]), Source::parse(other.to_str().unwrap())];
+    let error = Plan::make(&sources, root.path(), &mut |_| {}).unwrap_err();
+    assert!(error.to_string().contains("from /tuesday.db"), "{error}");
+}
+
+#[test]
 fn flags_that_do_not_fit_together_are_refused_with_the_servers_text() {
     let refused = |flags: &[&str]| {
         let flags: Vec<String> = flags.iter().map(|&flag| flag.to_owned()).collect();

@@ -4,6 +4,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use crate::base::volume::names_in;
 use crate::config::{ServerConfig, Url, start_line};
 use crate::telemetry::logs::json;
 
@@ -47,8 +48,8 @@ pub fn announce(config: &ServerConfig) -> io::Result<()> {
 
 /// Looks at the data directory; whether it holds a member.
 fn inspect(directory: &Path) -> io::Result<bool> {
-    let entries = match std::fs::read_dir(directory) {
-        Ok(entries) => entries,
+    let names = match names_in(directory) {
+        Ok(names) => names,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         Err(error) => return Err(error),
     };
@@ -63,8 +64,7 @@ fn inspect(directory: &Path) -> io::Result<bool> {
         tracing::warn!(error, "check file permission");
     }
     let mut initialized = false;
-    for entry in entries {
-        let name = entry?.file_name();
+    for name in names {
         if name == "member" {
             initialized = true;
         } else if name != "fixtures" {
@@ -79,7 +79,7 @@ fn inspect(directory: &Path) -> io::Result<bool> {
 }
 
 fn has_entries(directory: &Path) -> bool {
-    std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some())
+    names_in(directory).is_ok_and(|names| !names.is_empty())
 }
 
 /// Permission bits as `ls` shows them.

@@ -3,9 +3,8 @@
 //! None of its files has a name that a member here looks at, so that it would found an
 //! empty cluster beside them, and clients would find everything gone.
 
-use std::path::PathBuf;
-
 use crate::config::ServerConfig;
+use crate::etcd_file::etcd_file_in;
 
 /// The data directory is an etcd's.
 #[derive(Debug, thiserror::Error)]
@@ -23,28 +22,12 @@ pub struct EtcdDataError {
 /// # Errors
 /// It is one, and no member has been started on it before.
 pub fn refuse_etcd_data(config: &ServerConfig) -> Result<(), EtcdDataError> {
-    if config.member_directory().join("backend").exists() {
-        return Ok(());
-    }
-    let database = Some(config.snapshot_directory().join("db")).filter(|path| path.exists());
-    match database.or_else(|| log_file(config)) {
+    match etcd_file_in(&config.member_directory(), &config.wal_directory) {
         Some(path) => Err(EtcdDataError {
             path: path.display().to_string(),
         }),
         None => Ok(()),
     }
-}
-
-/// A file of an etcd's log: `<sequence>-<index>.wal`. Without its database an etcd makes
-/// it anew from these.
-fn log_file(config: &ServerConfig) -> Option<PathBuf> {
-    let entries = std::fs::read_dir(&config.wal_directory).ok()?;
-    let mut names = entries.flatten().map(|entry| entry.file_name());
-    let name = names.find(|name| {
-        let name = name.to_string_lossy();
-        name.contains('-') && name.ends_with(".wal")
-    })?;
-    Some(config.wal_directory.join(name))
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ pub(crate) fn export() -> Command {
 }
 
 /// Flags that describe a member that is to be made.
-fn new_member() -> [Arg; 10] {
+fn new_member() -> [Arg; 12] {
     [
         value("data-dir", "", "directory to make; <name>.etcd by default"),
         value(
@@ -113,6 +113,15 @@ fn new_member() -> [Arg; 10] {
         switch(
             "accept-no-auth",
             "serve every client although authentication is on in the file",
+        ),
+        value(
+            "etcd-wal-dir",
+            "",
+            "etcd's log, to check a member/snap/db against; member/wal beside it by default",
+        ),
+        switch(
+            "accept-missing-writes",
+            "take a member/snap/db although etcd's log has writes that it lacks",
         ),
     ]
 }

@@ -7,7 +7,7 @@ use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 
 use quoin_server::offline::{
-    Changes, EtcdError, EtcdSource, Founder, HashCheck, Import, Source, StateExport,
+    Changes, EtcdError, EtcdSource, Founder, HashCheck, Import, Source, StateExport, WalCheck,
     etcd_file_status,
 };
 use serde_json::{Value, json};
@@ -40,7 +40,9 @@ pub(super) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
     aside(move || {
         let fields = target.log_fields(&path);
         log::console("restoring snapshot", &fields);
-        target.make(&path, check)?;
+        if let (.., Some(note)) = target.make(&path, check)? {
+            log::console(&note, &[]);
+        }
         log::console("restored snapshot", &fields);
         Ok(())
     })
@@ -61,8 +63,9 @@ pub(super) async fn import(flags: Flags<'_>) -> Result<(), Failure> {
     };
     let target = Target::read(flags)?;
     aside(move || {
-        let (import, revision) = target.make(&path, check)?;
-        crate::output::write(target.report(&import, revision).as_bytes())
+        let (import, revision, note) = target.make(&path, check)?;
+        let note = note.map(|note| note + "\n").unwrap_or_default();
+        crate::output::write((note + &target.report(&import, revision)).as_bytes())
     })
     .await
 }
@@ -147,6 +150,8 @@ struct Target {
     wal_directory: String,
     changes: Changes,
     accepts_no_auth: bool,
+    etcd_wal_directory: Option<PathBuf>,
+    accepts_missing_writes: bool,
 }
 
 impl Target {
@@ -189,13 +194,26 @@ impl Target {
                 is_compacted,
             },
             accepts_no_auth: flags.switch("accept-no-auth")?,
+            etcd_wal_directory: match flags.text("etcd-wal-dir") {
+                "" => None,
+                given => Some(given.into()),
+            },
+            accepts_missing_writes: flags.switch("accept-missing-writes")?,
         })
     }
 
-    /// Makes the directory; returns what the file holds, and the newest revision.
-    fn make(&self, path: &Path, check: HashCheck) -> Result<(Import, i64), Failure> {
+    /// Makes the directory; returns what the file holds, the newest revision, and what
+    /// etcd's log says of a file that is no snapshot.
+    fn make(
+        &self,
+        path: &Path,
+        check: HashCheck,
+    ) -> Result<(Import, i64, Option<String>), Failure> {
         let founder = Founder::from_flags(&self.flags).map_err(|error| failure(&error))?;
         let mut source = EtcdSource::open(path, check).map_err(|error| failure(&error))?;
+        let wal = source.check_wal(self.etcd_wal_directory.as_deref());
+        let wal = wal.map_err(|error| failure(&error))?;
+        let note = wal.map(|wal| self.judge_wal(path, wal)).transpose()?;
         if self.accepts_no_auth {
             source.waive_auth();
         }
@@ -206,7 +224,25 @@ impl Target {
                 other => failure(other),
             })?;
         self.tell(&source, &founder);
-        Ok((source.import().clone(), made.revision))
+        Ok((source.import().clone(), made.revision, note))
+    }
+
+    /// What to tell the operator, or the refusal of a file that lacks writes.
+    fn judge_wal(&self, path: &Path, wal: WalCheck) -> Result<String, Failure> {
+        match wal {
+            WalCheck::Complete => Ok("The file holds every write of etcd's log.".to_owned()),
+            WalCheck::Unverified => Ok(format!("{UNVERIFIED} {TAKE_A_SNAPSHOT}.")),
+            WalCheck::Incomplete(loss) if self.accepts_missing_writes => {
+                Ok(format!("Warning: {loss}. They are NOT imported."))
+            }
+            WalCheck::Incomplete(loss) => {
+                let text = format!(
+                    "{}: {loss}. {TAKE_A_SNAPSHOT}; --accept-missing-writes goes on without them",
+                    path.display()
+                );
+                Err(Failure::new(STATUS_ERROR, text))
+            }
+        }
     }
 
     fn tell(&self, source: &EtcdSource, founder: &Founder) {
@@ -270,15 +306,8 @@ impl Target {
             Some(compacted) => format!("compacted up to {compacted}"),
             None => "never compacted".to_owned(),
         };
-        let hurried = if import.has_hash {
-            ""
-        } else {
-            "The file is no snapshot but etcd's own: it has everything only if etcd was ended \
-             with SIGTERM and said so in its log. If it was killed, start it once more and take \
-             a snapshot.\n"
-        };
         format!(
-            "{hurried}Imported into {}: revision {revision}, {compacted}, {} leases, {} users, {} alarms\n\
+            "Imported into {}: revision {revision}, {compacted}, {} leases, {} users, {} alarms\n\
              Start the member with the same --name, --initial-cluster, \
              --initial-cluster-token and --initial-advertise-peer-urls.\n",
             self.data_directory, import.leases_count, import.users_count, import.alarms_count
@@ -290,6 +319,13 @@ impl Target {
 const SAME_IDS: &str = "members have the ids that they had in the old cluster: never start one \
     on its old data again, it could replace what is restored; another --initial-cluster-token \
     gives them new ids";
+
+const UNVERIFIED: &str = "Warning: the file is no snapshot but etcd's own database, and no log \
+    that reaches its end was found (--etcd-wal-dir names one). If etcd was killed or was running \
+    when the file was copied, its last acknowledged writes are missing.";
+
+const TAKE_A_SNAPSHOT: &str = "For a whole file, start etcd on its directory again, with enough \
+    members for a quorum, run `etcdctl snapshot save etcd.db`, and use etcd.db";
 
 /// The end of the log could not be applied, or there is none.
 const NOT_WHOLE: &str = "acknowledged writes may be missing in the file, because the member's log \

@@ -1,6 +1,6 @@
-//! Compares peer URLs by the addresses that their hosts resolve to.
+//! Compares the hosts of peer URLs by the addresses that they resolve to.
 //!
-//! URLs that are equal as text need no lookup. A caller whose comparison failed on a name that
+//! Hosts that are equal as text need no lookup. A caller whose comparison failed on a name that
 //! does not resolve yet repeats it for up to 30 seconds, because a pod's DNS record often
 //! appears after the pod has started. As in etcd 3.7, `localhost` equals only itself.
 //! Lookups block; they happen before the member serves anything.
@@ -8,8 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, ToSocketAddrs};
 use std::time::{Duration, Instant};
-
-use super::url::Url;
 
 /// Resolves hosts, each once per attempt.
 pub(crate) struct Hosts {
@@ -41,29 +39,6 @@ impl Hosts {
         }
     }
 
-    /// Whether every URL of each list has its equal in the other.
-    pub(crate) fn same_lists(&mut self, one: &[Url], other: &[String]) -> bool {
-        let other: Result<Vec<Url>, _> = other.iter().map(|url| Url::parse(url)).collect();
-        other.is_ok_and(|other| {
-            self.first_missing(one, &other).is_none() && self.first_missing(&other, one).is_none()
-        })
-    }
-
-    /// The first of `urls` that has no equal in `among`.
-    pub(crate) fn first_missing<'a>(&mut self, urls: &'a [Url], among: &[Url]) -> Option<&'a Url> {
-        let mut others = urls.iter().filter(|url| !among.contains(url));
-        others.find(|url| !among.iter().any(|other| self.same(url, other)))
-    }
-
-    /// The URL with an address in place of its host, for messages.
-    pub(crate) fn resolved(&self, url: &Url) -> String {
-        let first = self.answers.get(url.host()).and_then(|found| found.first());
-        first.map_or(url.to_string(), |ip| {
-            let address = std::net::SocketAddr::new(*ip, url.port()).to_string();
-            url.as_str().replacen(url.address(), &address, 1)
-        })
-    }
-
     /// After a failed attempt: the pause before the next one, if a name did not resolve and
     /// there is time left.
     pub(crate) fn retry_after(&mut self) -> Option<Duration> {
@@ -72,20 +47,22 @@ impl Hosts {
         let is_worth_it = !answers.is_empty() && Instant::now() < self.deadline;
         for host in answers.into_keys() {
             if self.logged.insert(host.clone()) {
-                tracing::warn!(host, "failed to resolve URL Host; retrying for up to 30 seconds");
+                tracing::warn!(
+                    host,
+                    "failed to resolve URL Host; retrying for up to 30 seconds"
+                );
             }
         }
         is_worth_it.then_some(RETRY_PAUSE)
     }
 
-    fn same(&mut self, one: &Url, other: &Url) -> bool {
-        if one.scheme() != other.scheme() || one.port() != other.port() {
-            return false;
-        }
-        if one.socket_path().is_some() {
-            return one.address() == other.address();
-        }
-        let (one, other) = (one.host(), other.host());
+    /// The first address of a name, if the current attempt has looked it up.
+    pub(crate) fn looked_up(&self, host: &str) -> Option<IpAddr> {
+        self.answers.get(host)?.first().copied()
+    }
+
+    /// Whether two names or addresses have an address in common.
+    pub(crate) fn same(&mut self, one: &str, other: &str) -> bool {
         if one.eq_ignore_ascii_case(other) {
             return true;
         }
@@ -128,37 +105,13 @@ impl Hosts {
 mod tests {
     use super::*;
 
-    fn same(hosts: &mut Hosts, one: &str, other: &str) -> bool {
-        hosts.same_lists(&Url::parse_list(one).unwrap(), &[other.to_owned()])
-    }
-
-    #[test]
-    fn spellings_of_one_address_are_equal() {
-        let hosts = &mut Hosts::of_tests();
-        for (one, other, expected) in [
-            ("http://one.test:1", "http://alias.test:1", true),
-            ("http://one.test:1", "http://127.0.0.1:1", true),
-            ("http://[::1]:1", "http://[0:0:0:0:0:0:0:0001]:1", true),
-            ("http://Unknown:1", "http://unknown:1", true),
-            ("http://one.test:1", "http://one.test:2", false),
-            ("http://one.test:1", "https://one.test:1", false),
-            ("http://one.test:1", "http://127.0.0.2:1", false),
-            ("http://localhost:1", "http://127.0.0.1:1", false),
-            ("http://a.test:1,http://a.test:2", "http://a.test:1", false),
-            ("unix://a.test:1", "unix://b.test:1", false),
-        ] {
-            assert_eq!(same(hosts, one, other), expected, "{one} {other}");
-        }
-        assert_eq!(hosts.retry_after(), None);
-    }
-
     #[test]
     fn a_name_that_never_resolves_is_given_up_at_the_deadline() {
         let hosts = &mut Hosts::of_tests();
-        assert!(!same(hosts, "http://one.test:1", "http://unknown:1"));
+        assert!(!hosts.same("one.test", "unknown"));
         assert!(hosts.retry_after().is_some());
         hosts.deadline = Instant::now();
-        assert!(!same(hosts, "http://one.test:1", "http://unknown:1"));
+        assert!(!hosts.same("one.test", "unknown"));
         assert_eq!(hosts.retry_after(), None);
     }
 }

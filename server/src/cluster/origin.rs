@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::backend::Recovered;
 
 /// The origin of a cluster that was founded without data.
-pub(super) fn empty() -> Origin {
+pub(crate) fn empty() -> Origin {
     of_state(&Recovered::default(), "an empty data directory")
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn of_state(state: &Recovered, source: &str) -> Origin {
 }
 
 /// The origin of a member that joins a cluster with this fingerprint.
-pub(super) fn inherited(fingerprint: u64) -> Origin {
+pub(crate) fn inherited(fingerprint: u64) -> Origin {
     match fingerprint {
         0 => Origin::default(),
         _ if fingerprint == empty().fingerprint => empty(),
@@ -43,7 +43,7 @@ pub(super) fn inherited(fingerprint: u64) -> Origin {
 }
 
 /// The origin that a checkpoint and the end of its log prove, if any.
-pub(super) fn derive(state: &Recovered, log_end: Option<LogId>, joined: bool) -> Option<Origin> {
+pub(crate) fn derive(state: &Recovered, log_end: Option<LogId>, joined: bool) -> Option<Origin> {
     // A restored directory always has a checkpoint, and its digest begins after index 0.
     let Some(applied) = state.applied else {
         return (!joined).then(empty);
@@ -88,7 +88,11 @@ mod tests {
         assert_eq!(derived(&restored, 1, false), Some(stored));
         assert_ne!(derived(&state(1, Some(1), 8), 1, false), Some(stored));
         assert_eq!(derived(&restored, 2, false), None);
-        for unproven in [state(5, Some(1), 7), state(5, Some(5), 0), state(5, None, 0)] {
+        for unproven in [
+            state(5, Some(1), 7),
+            state(5, Some(5), 0),
+            state(5, None, 0),
+        ] {
             assert_eq!(derived(&unproven, 5, false), None);
         }
     }
