@@ -137,7 +137,7 @@ impl<S: StateMachine> PeerSession<S> {
                     Err(reason) => {
                         core.metrics().snapshots_receive_failed.add(1);
                         core.metrics()
-                            .with_peer(peer, |peer| peer.snapshots_receive_failed.add(1));
+                            .with_sender(peer, |peer| peer.snapshots_receive_failed.add(1));
                         let peer = format!("{peer:x}");
                         tracing::warn!(peer, reason, "gave up receiving a snapshot");
                         SnapshotReply::Rejected(reason)
@@ -345,7 +345,7 @@ async fn receive<S: StateMachine>(
         let receiver = Receiver::new(vote, meta, place.sink, blocking);
         repair::receive(receiver, place.arrived, stream, frames, outbox).await?;
         core.metrics()
-            .with_peer(peer, |peer| peer.snapshots_received.add(1));
+            .with_sender(peer, |peer| peer.snapshots_received.add(1));
         return own_vote(core).await.map(SnapshotReply::Done);
     }
     let mut attempt = core.stages.attempt().await;
@@ -388,7 +388,7 @@ async fn receive<S: StateMachine>(
                 let (vote, meta, sink) = receiver.finish(frame.payload)?;
                 let vote = install::install(core, vote, meta, sink).await?;
                 core.metrics()
-                    .with_peer(peer, |peer| peer.snapshots_received.add(1));
+                    .with_sender(peer, |peer| peer.snapshots_received.add(1));
                 return Ok(SnapshotReply::Done(vote));
             }
             other => return Err(format!("unexpected {other:?}")),

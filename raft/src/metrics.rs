@@ -12,6 +12,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quoin_wal::Histogram;
 
+/// Peers from which on a sender that is no known member gets no counters of its own.
+const SENDERS_COUNT_MAX: usize = 16;
+
 /// A monotonic counter.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
@@ -140,6 +143,15 @@ impl Metrics {
     pub(crate) fn with_peer(&self, id: u64, update: impl FnOnce(&PeerMetrics)) {
         if let Some(peer) = self.peers.lock().get(&id) {
             update(peer);
+        }
+    }
+
+    /// As [`Self::with_peer`], for the sender of a snapshot: a new member learns who the members
+    /// are only from that snapshot.
+    pub(crate) fn with_sender(&self, id: u64, update: impl FnOnce(&PeerMetrics)) {
+        let mut peers = self.peers.lock();
+        if peers.len() < SENDERS_COUNT_MAX || peers.contains_key(&id) {
+            update(peers.entry(id).or_default());
         }
     }
 
