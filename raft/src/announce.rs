@@ -9,11 +9,13 @@ use crate::shared::Shared;
 pub(crate) async fn leaders(shared: Arc<Shared>) {
     let mut leadership = shared.leadership.subscribe();
     let mut before = Leadership::default();
+    let mut led_term = 0;
     loop {
         let now = *leadership.borrow_and_update();
         if let Some(change) = describe(before, now) {
             let (own, term) = (shared.member_id, now.term);
-            if now.is_leader {
+            // Not when it only regains contact with its quorum.
+            if now.is_leader && std::mem::replace(&mut led_term, term) != term {
                 tracing::info!(logger = "raft", "{own:x} became leader at term {term}");
             }
             tracing::info!(
