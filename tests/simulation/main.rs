@@ -99,6 +99,25 @@ fn every_planted_fault_is_seen() {
 }
 
 #[test]
+fn a_follower_that_stalls_after_lost_frames_is_seen() {
+    let fixed = Settings {
+        trouble_seconds: 4,
+        ..Settings::default()
+    };
+    let planted = Settings {
+        armed: "raft-lost-frames-unnoticed=on".into(),
+        ..fixed.clone()
+    };
+    let stalls = |seed: &u64| {
+        let violation = run(*seed, &planted).violation;
+        violation.is_some_and(|text| text.contains("did not settle"))
+    };
+    // About one seed in ten shows it.
+    let seed = (2..100).find(stalls).unwrap();
+    assert_eq!(run(seed, &fixed).violation, None);
+}
+
+#[test]
 fn tenants_come_and_go_and_a_missing_permission_check_is_seen() {
     let calm = Settings {
         is_calm: true,

@@ -82,6 +82,7 @@ faults! {
     Throttle "throttle" Network "few bytes a second between members";
     CutFrames "cut-frames" Network "connections between members end in the middle of a frame";
     FlipBytes "flip-bytes" Network "bits flipped between members";
+    Discard "discard" Network "frames or bytes between members lost on open connections";
     CutClients "cut-clients" Network "clients do not reach one member, its peers do";
     LoseAnswers "lose-answers" Network "requests go through, answers and connections are lost";
     SlowSync "slow-sync" Disk "syncs of one member take up to half a second";
@@ -118,6 +119,8 @@ impl Fault {
         let millis = |from, to| Duration::from_millis(from)..Duration::from_millis(to);
         match self.group() {
             Group::Overload | Group::Membership => millis(2000, 5000),
+            // Shorter than the silence after which members close a connection anyway.
+            _ if self == Self::Discard => millis(200, 1500),
             _ if self == Self::DiskFull => millis(3000, 7000),
             // A quarter of it is longer than two elections: until then a leader keeps
             // what a member lacks.

@@ -90,6 +90,7 @@ impl Means {
             | Fault::Throttle
             | Fault::CutFrames
             | Fault::FlipBytes
+            | Fault::Discard
             | Fault::MoveLeader
             | Fault::SnapshotStorm
             | Fault::KillSending
@@ -99,7 +100,7 @@ impl Means {
             {
                 Some("needs peers: --nodes 3")
             }
-            Fault::FlipBytes if is_etcd => {
+            Fault::FlipBytes | Fault::Discard if is_etcd => {
                 Some("etcd leaves this to TCP: its peer messages carry no checksum")
             }
             Fault::RotLog | Fault::RotStore if is_etcd => {

@@ -50,6 +50,8 @@ pub(super) enum Fault {
     Heal,
     /// All connections between two members break.
     Reset,
+    /// Open connections of the leader lose what is written to them for a while.
+    Discard { time: u64 },
     /// The network as a whole.
     Weather(Weather),
     /// A member joins.
@@ -196,12 +198,19 @@ fn disk(random: &mut Random) -> Fault {
 }
 
 fn network(random: &mut Random) -> Fault {
-    match random.below(3) {
+    let number = random.number();
+    match number % 6 {
         0 => Fault::Reset,
-        1 => Fault::Heal,
+        3 => Fault::Discard {
+            time: 1 + number % DISCARD_MAX,
+        },
+        1 | 4 => Fault::Heal,
         _ => Fault::Weather(weather(random)),
     }
 }
+
+/// Milliseconds of discarding: less than the silence after which members close a connection.
+pub(super) const DISCARD_MAX: u64 = 1200;
 
 /// Any weather.
 pub(super) fn weather(random: &mut Random) -> Weather {

@@ -73,6 +73,10 @@ struct Pipe {
     is_reset: bool,
     /// One end lost power: nobody is told.
     is_frozen: bool,
+    /// What is written before this time is discarded, and the connection stays open.
+    discards_until: u64,
+    /// Of each such chunk a first part does arrive.
+    discards_parts: bool,
 }
 
 #[derive(Debug)]
@@ -194,6 +198,21 @@ impl Network {
             });
         }
         later.run(self);
+    }
+
+    /// Discards what is written before `until` to open connections between two members, or to
+    /// all of one member's if they are the same; each direction by chance. A chunk is whole
+    /// frames if the network gathers, else a part of one.
+    pub(super) fn discard(&self, one: u64, other: u64, until: u64) {
+        let mut inner = self.0.lock();
+        let mut random = inner.random.fork();
+        for pipe in inner.pipes.values_mut() {
+            let ends = [pipe.from, pipe.to];
+            if ends.contains(&one) && ends.contains(&other) && random.chance(500) {
+                pipe.discards_until = until;
+                pipe.discards_parts = random.chance(200);
+            }
+        }
     }
 
     /// Cuts exactly these directions.
@@ -422,7 +441,8 @@ impl AsyncWrite for Writer {
         let parts = parts.take(if inner.is_gathering { usize::MAX } else { 1 });
         let length = parts.clone().map(|part| part.len()).sum();
         let latency = inner.latency();
-        let at = inner.record.now() + latency;
+        let now = inner.record.now();
+        let at = now + latency;
         let Some(pipe) = inner.pipes.get_mut(&self.pipe) else {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         };
@@ -439,8 +459,13 @@ impl AsyncWrite for Writer {
         for part in parts {
             chunk.extend_from_slice(part.get(..room - chunk.len()).unwrap_or(part));
         }
-        pipe.flight.push_back((at, chunk.into()));
-        pipe.held += room;
+        if now < pipe.discards_until {
+            chunk.truncate(if pipe.discards_parts { room / 2 } else { 0 });
+        }
+        pipe.held += chunk.len();
+        if !chunk.is_empty() {
+            pipe.flight.push_back((at, chunk.into()));
+        }
         Poll::Ready(Ok(room))
     }
 

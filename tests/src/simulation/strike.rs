@@ -73,6 +73,13 @@ impl World {
                     self.network.reset(*one, *other);
                 }
             }
+            Fault::Discard { time } => {
+                let (one, other) = (self.victims(Victim::Leader), self.victims(Victim::Any));
+                if let (Some(one), Some(other)) = (one.first(), other.first()) {
+                    self.record.note("discard", &[*one, *other, time]);
+                    self.network.discard(*one, *other, now + time);
+                }
+            }
             Fault::Weather(weather) => {
                 self.record
                     .note("weather", &[weather.latency_max, weather.lost]);

@@ -16,7 +16,7 @@ use super::changes::Changes;
 use super::clients::Clients;
 use super::judge::{Times, judge};
 use super::member::{SimulatedMember, identity};
-use super::nemesis::{self, Kinds};
+use super::nemesis::{self, DISCARD_MAX, Fault, Kinds};
 use super::network::{Network, Weather};
 use super::oracle::Oracle;
 use super::random::Random;
@@ -129,6 +129,11 @@ impl World {
         let trouble = self.random.between(trouble / 2, trouble);
         self.run_until(trouble, |_| false);
         self.heal();
+        if self.kinds.network && !settings.is_calm {
+            // Comes last, because any later crash, cut or election frees a stalled follower.
+            self.strike(Fault::Discard { time: DISCARD_MAX });
+            self.run_until(self.record.now() + DISCARD_MAX, |_| false);
+        }
         let before = self.clients.counts().0;
         let calm = self.record.now();
         let served = self.run_until(calm + RECOVERY_MAX, |world| {

@@ -114,6 +114,10 @@ fn meet(laid: &Laid, piece: &mut Piece, now: Instant, free_at: &mut Instant) {
             piece.bytes.clear();
             piece.is_last = true;
         }
+        Trouble::Discard(percent) => {
+            let lost = piece.bytes.len() * percent.min(100) as usize / 100;
+            piece.bytes.truncate(piece.bytes.len() - lost);
+        }
         Trouble::Cut(_) | Trouble::Flip(_) | Trouble::Swallow(_) => return,
     }
     laid.bite();

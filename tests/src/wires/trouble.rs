@@ -34,6 +34,9 @@ pub enum Trouble {
     /// A piece does not arrive, and the connection ends: what was asked has been
     /// done, and nobody is told. In percent of all pieces.
     Swallow(u32),
+    /// So many percent of each piece, from its end, are discarded, and the connection stays
+    /// open. At 100 that is whole frames as a rule.
+    Discard(u32),
 }
 
 /// A line that is long, bad, or narrow.

@@ -63,6 +63,7 @@ impl Nemesis {
             }
             Fault::CutFrames => (whose, some, Trouble::Cut(2 + percent(planned, 10))),
             Fault::FlipBytes => (whose, some, Trouble::Flip(1 + percent(planned, 10))),
+            Fault::Discard => discard(planned.choice, target, own),
             Fault::CutClients => {
                 let ways = vec![(clients, member(target)), (member(target), clients)];
                 (one(), ways, Trouble::Hold)
@@ -119,6 +120,24 @@ pub(super) fn away(fault: Fault) -> Trouble {
         Fault::SnapshotStorm => Trouble::Swallow(100),
         _ => Trouble::Hold,
     }
+}
+
+/// Discards what a member is sent, what it sends, or both; whole pieces, or half of each.
+fn discard(choice: usize, target: usize, mut ways: Vec<Way>) -> (String, Vec<Way>, Trouble) {
+    let direction = match choice % 3 {
+        0 => {
+            ways.retain(|(_, to)| *to == member(target));
+            "to"
+        }
+        1 => {
+            ways.retain(|(from, _)| *from == member(target));
+            "from"
+        }
+        _ => "to and from",
+    };
+    let percent = if choice / 3 % 4 == 3 { 50 } else { 100 };
+    let whom = format!("{percent}% {direction} m{target}");
+    (whom, ways, Trouble::Discard(percent))
 }
 
 /// A minority and the others.
