@@ -29,6 +29,7 @@ mod membership;
 mod metrics;
 mod nested;
 mod offline;
+mod outages;
 mod partition;
 mod peer_transport;
 mod permissions;
