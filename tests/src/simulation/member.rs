@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use quoin_raft::storage::{FaultyStorage, Loss, Storage};
-use quoin_raft::{LogId, LogStore, Member, Node, Pump, StopReason};
+use quoin_raft::{LogId, LogStore, Member, Node, Origin, Pump, StopReason};
 use quoin_server::backend::{self, SimulatedDisk};
 use quoin_server::bootstrap::{Ground, SimulatedMember as Running, StartError};
 
@@ -33,6 +33,8 @@ pub(super) struct SimulatedMember {
     around: Surroundings,
     /// The first membership; empty for one that joins.
     founders: Vec<Member>,
+    /// What it tells its peers that it was founded with.
+    pub(super) origin: Origin,
     pub(super) storage: FaultyStorage,
     /// The state, on the same disk.
     state: SimulatedDisk,
@@ -92,6 +94,11 @@ impl SimulatedMember {
             id,
             around,
             founders,
+            // Even ids do not know theirs, like members of older builds.
+            origin: Origin {
+                fingerprint: id % 2,
+                source: "nothing".to_owned(),
+            },
             storage,
             state,
             pace: Pace::default(),
@@ -150,6 +157,7 @@ impl SimulatedMember {
         }
         let delay = self.delay();
         let mut config = around.raft_config(id, self.founders.clone(), Arc::clone(&delay));
+        config.origin = self.origin.clone();
         let waiting = Arc::new(tokio::sync::Notify::new());
         let wake = Arc::clone(&waiting);
         let opened = LogStore::open_pumped(storage, &config, move || wake.notify_one());

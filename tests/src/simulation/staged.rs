@@ -145,3 +145,27 @@ fn a_leader_is_elected_while_a_member_installs_a_snapshot() {
     let metrics = world.members[&away].node().unwrap().metrics();
     assert_eq!(metrics.snapshots_received.value(), 1);
 }
+
+/// Member 3 was founded with other data. It gets no entry, and gives no vote even when the
+/// cluster needs one.
+#[test]
+fn a_member_of_another_origin_is_no_part_of_any_quorum() {
+    let settings = Settings {
+        is_calm: true,
+        ..Settings::default()
+    };
+    for seed in 0..2 {
+        let mut world = World::new(seed, &settings).unwrap();
+        for member in world.members.values_mut() {
+            member.origin.fingerprint = if member.id == 3 { 2 } else { 1 };
+            member.start();
+        }
+        let has_applied = |leader: &SimulatedMember| leader.applied_index() > 5;
+        assert!(world.run_until(DEADLINE, |world| world.leader().is_some_and(has_applied)));
+        let leader = world.leader().unwrap().id;
+        world.crash(leader, Loss::Mix, false, DEADLINE);
+        let is_led = |world: &World| world.members.values().any(SimulatedMember::is_leader);
+        assert!(!world.run_until(world.record.now() + 5000, is_led));
+        assert_eq!(world.members[&3].applied_index(), 0);
+    }
+}
