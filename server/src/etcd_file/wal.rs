@@ -174,11 +174,12 @@ impl Scan {
             if (bytes.len() as u64) < length + padding {
                 return Err(io::Error::other(CUT_OFF));
             }
-            let Some(record) = self.verify(bytes.get(..length as usize).unwrap_or_default()) else {
+            let bytes = bytes.get(..length as usize).unwrap_or_default();
+            let Some(record) = self.verify(bytes) else {
                 // A crash leaves the rest of an unfinished, and so unacknowledged, write zero.
                 let rest = take(SECTOR_BYTES)?;
                 let is_end = is_last && self.offset > 0 && rest.iter().all(|byte| *byte == 0);
-                return match is_end && ends_with_zero_sector(self.offset + 8, &bytes) {
+                return match is_end && is_torn(self.offset + 8, bytes) {
                     true => Ok(()),
                     false => Err(io::Error::other("a record fails its checksum")),
                 };
@@ -192,8 +193,8 @@ impl Scan {
         let record = Record::decode(bytes).ok()?;
         let crc = match (record.kind, self.crc) {
             (RECORD_CRC, None) => record.crc,
-            (0, _) => return None,
-            (_, crc) => crc32c::crc32c_append(crc?, &record.data),
+            (1..=RECORD_SNAPSHOT, Some(crc)) => crc32c::crc32c_append(crc, &record.data),
+            _ => return None,
         };
         self.crc = Some(crc);
         (crc == record.crc).then_some(record)
@@ -224,11 +225,14 @@ impl Scan {
     }
 }
 
-/// Whether the part of `bytes`, which begin at `offset`, in their last sector is all zero.
-fn ends_with_zero_sector(offset: u64, bytes: &[u8]) -> bool {
+/// Whether the record at `offset` was written up to a sector boundary only. One with a damaged
+/// length may end in zeros too, after swallowing later records, but it does not decode.
+fn is_torn(offset: u64, bytes: &[u8]) -> bool {
     let in_last = (offset + bytes.len() as u64 - 1) % SECTOR_BYTES + 1;
-    let mut last = bytes.iter().rev().take(in_last as usize);
-    last.all(|byte| *byte == 0)
+    let zeros_count = bytes.iter().rev().take_while(|byte| **byte == 0).count();
+    let written_bytes = bytes.len() - zeros_count;
+    zeros_count >= bytes.len().min(in_last as usize)
+        && (written_bytes < RECORD_HEADER_BYTES_MAX || Record::decode(bytes).is_ok())
 }
 
 /// Whether a request may change what an import takes over. Unknown kinds count as writes.
@@ -289,6 +293,8 @@ const FIELD_ALARM: u32 = 10;
 const FIELDS_WITHOUT_EFFECT: [u32; 13] = [
     2, 3, 11, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 1301, 1302, 9900,
 ];
+/// Type, checksum and length of the data, with their tags.
+const RECORD_HEADER_BYTES_MAX: usize = 14;
 const SECTOR_BYTES: u64 = 512;
 /// Far above the 10 MiB that etcd recommends as the largest request.
 const RECORD_BYTES_MAX: u64 = 256 << 20;

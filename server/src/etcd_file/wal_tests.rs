@@ -73,6 +73,15 @@ fn damage_never_hides_writes_and_a_torn_write_is_none() {
     let mut torn = whole.clone();
     torn[1024..].fill(0);
     assert_eq!(check(&[(FIRST, &torn)], KILLED_INDEX), "Complete");
+    let long = Record {
+        kind: RECORD_ENTRY,
+        crc: 1,
+        data: vec![7; 2000],
+    };
+    let length = (long.encoded_len() as u64).to_le_bytes();
+    let mut torn = [&whole[..KILLED_BYTES], &length, &long.encode_to_vec()].concat();
+    torn[2048..].fill(0);
+    assert_eq!(check(&[(FIRST, &torn)], 16), "Complete");
     // A log that ends before the database, or is not there, proves nothing.
     assert_eq!(check(&[(FIRST, &whole)], 17), "Unverified");
     assert_eq!(check(&[], KILLED_INDEX), "Unverified");
