@@ -19,8 +19,6 @@ use tempfile::TempDir;
 use tonic::Code;
 
 use crate::support::{Watch, assert_members_agree, get, put, revision};
-#[path = "etcd_peer.rs"]
-mod etcd_peer;
 
 /// The newest revision of the file of a real etcd.
 const NEWEST: i64 = 19;

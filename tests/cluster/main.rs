@@ -19,6 +19,7 @@ mod digest;
 mod discovery;
 mod disk_faults;
 mod etcd_file;
+mod etcd_peer;
 mod every_metric;
 mod failpoints;
 mod force_new_cluster;
