@@ -5,6 +5,7 @@
 //! says; other calls do not pass through this module. Source: observed etcd 3.7.3.
 //!
 //! All (de)compression is offloaded: two kilobytes on the wire can expand to the message limit.
+//! For the same reason, requests that are still open share a budget of decompressed bytes.
 
 use std::{
     error::Error,
@@ -18,6 +19,8 @@ use futures_util::stream;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body::{Body as HttpBody, Frame};
 use http_body_util::{BodyExt as _, StreamBody};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, body::Body};
 
 use super::{
@@ -29,6 +32,9 @@ use super::{
 
 /// The header that names the compression of a call's messages.
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+
+/// Bytes that decompression has added to open requests, counting the largest message of each.
+static EXPANSION_BUDGET: Semaphore = Semaphore::const_new(256 << 20);
 
 /// Removes `grpc-encoding` from request headers, and returns whether it was `gzip`.
 ///
@@ -51,7 +57,7 @@ where
 {
     request.map(|body| {
         let body = body.map_err(|_reset| status::client_gone());
-        convert(Box::pin(body), bytes_max, inflate)
+        convert(Box::pin(body), bytes_max, inflate, Some(&EXPANSION_BUDGET))
     })
 }
 
@@ -63,7 +69,7 @@ pub(super) fn compress(mut response: Response<ReplyBody>) -> Response<ReplyBody>
     }
     let gzip = HeaderValue::from_static("gzip");
     response.headers_mut().insert(ENCODING, gzip);
-    response.map(|body| ReplyBody::Streamed(convert(Box::pin(body), usize::MAX, deflate)))
+    response.map(|body| ReplyBody::Streamed(convert(Box::pin(body), usize::MAX, deflate, None)))
 }
 
 type Source = Pin<Box<dyn HttpBody<Data = Bytes, Error = Status> + Send>>;
@@ -71,28 +77,63 @@ type Source = Pin<Box<dyn HttpBody<Data = Bytes, Error = Status> + Send>>;
 /// Converts one message, prefix included, within a limit in bytes.
 type Conversion = fn(Bytes, usize) -> Result<Bytes, Status>;
 
-/// A body with the converted messages of `source`, and its trailers.
-fn convert(source: Source, bytes_max: usize, conversion: Conversion) -> Body {
-    let state = (source, BytesMut::new());
-    let frames = stream::try_unfold(state, move |(mut source, mut buffer)| async move {
-        let frame = loop {
-            if let Some(message) = split_message(&mut buffer, bytes_max)? {
-                let converted = beside::run(Lane::Gzip, move || conversion(message, bytes_max));
-                break Frame::data(converted.await??);
-            }
-            // A large Range reply is encoded as it is polled, and never has to wait.
-            tokio::task::coop::consume_budget().await;
-            match source.frame().await.transpose()?.map(Frame::into_data) {
-                Some(Ok(chunk)) => buffer.extend_from_slice(&chunk),
-                Some(Err(trailers)) => break trailers,
-                None if buffer.len() < PREFIX_BYTES => return Ok(None),
-                None => return Err(status::message_cut_off()),
-            }
-        };
-        Ok(Some((frame, (source, buffer))))
-    });
+/// A body with the converted messages of `source`, and its trailers. Until it is dropped, the
+/// largest growth of a message is charged to `budget`.
+fn convert(
+    source: Source,
+    bytes_max: usize,
+    conversion: Conversion,
+    budget: Option<&'static Semaphore>,
+) -> Body {
+    let charged = budget.and_then(|budget| budget.try_acquire_many(0).ok());
+    let state = (source, BytesMut::new(), charged);
+    let frames = stream::try_unfold(
+        state,
+        move |(mut source, mut buffer, mut charged)| async move {
+            let frame = loop {
+                if let Some(message) = split_message(&mut buffer, bytes_max)? {
+                    let length = message.len();
+                    let converted = offload(move || conversion(message, bytes_max)).await?;
+                    if let (Some(budget), Some(charged)) = (budget, &mut charged) {
+                        charge(budget, charged, converted.len().saturating_sub(length))?;
+                    }
+                    break Frame::data(converted);
+                }
+                // A large Range reply is encoded as it is polled, and never has to wait.
+                tokio::task::coop::consume_budget().await;
+                match source.frame().await.transpose()?.map(Frame::into_data) {
+                    Some(Ok(chunk)) => buffer.extend_from_slice(&chunk),
+                    Some(Err(trailers)) => break trailers,
+                    None if buffer.len() < PREFIX_BYTES => return Ok(None),
+                    None => return Err(status::message_cut_off()),
+                }
+            };
+            Ok(Some((frame, (source, buffer, charged))))
+        },
+    );
     // tonic polls a request body again after its end.
     Body::new(StreamBody::new(stream::StreamExt::fuse(frames)))
+}
+
+/// Runs a conversion in a task of its own. A stream does not poll its request while its reply
+/// waits, and a waiter that nobody polls would keep the lane's permit from all other calls.
+async fn offload(
+    work: impl FnOnce() -> Result<Bytes, Status> + Send + 'static,
+) -> Result<Bytes, Status> {
+    let task = AbortOnDropHandle::new(tokio::spawn(beside::run(Lane::Gzip, work)));
+    task.await.map_err(|error| status::internal(&error))??
+}
+
+/// Raises `charged` to `bytes`.
+fn charge(
+    budget: &'static Semaphore,
+    charged: &mut SemaphorePermit<'static>,
+    bytes: usize,
+) -> Result<(), Status> {
+    let more = u32::try_from(bytes.saturating_sub(charged.num_permits())).unwrap_or(u32::MAX);
+    let more = budget.try_acquire_many(more);
+    charged.merge(more.map_err(|_spent| status::too_many_requests())?);
+    Ok(())
 }
 
 /// Takes the first message, with its prefix, out of `buffer` if it is complete.
@@ -201,6 +242,38 @@ mod tests {
             assert_eq!(status.code(), code, "{status}");
             assert!(status.message().contains(text), "{status}");
         }
+    }
+
+    /// A request of one message of 1000 bytes that stays open.
+    fn open_request(budget: Option<&'static Semaphore>) -> Body {
+        let message = Frame::data(Bytes::from(framed(1, &gzip(&[7; 1000]))));
+        let frames = stream::StreamExt::chain(stream::iter([Ok(message)]), stream::pending());
+        convert(Box::pin(StreamBody::new(frames)), 1000, inflate, budget)
+    }
+
+    #[tokio::test]
+    async fn open_requests_share_a_budget_of_decompressed_bytes() {
+        static BUDGET: Semaphore = Semaphore::const_new(1500);
+        let mut first = open_request(Some(&BUDGET));
+        first.frame().await.unwrap().unwrap();
+        let refused = open_request(Some(&BUDGET)).frame().await.unwrap();
+        assert_eq!(
+            refused.unwrap_err().message(),
+            "etcdserver: too many requests"
+        );
+        drop(first);
+        open_request(Some(&BUDGET)).frame().await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn requests_that_are_not_polled_do_not_hold_up_others() {
+        let mut neglected: Vec<_> = (0..200).map(|_| open_request(None)).collect();
+        for request in &mut neglected {
+            let _ = futures_util::poll!(request.frame());
+        }
+        let mut other = open_request(None);
+        let served = tokio::time::timeout(std::time::Duration::from_secs(60), other.frame());
+        served.await.unwrap().unwrap().unwrap();
     }
 
     #[test]
