@@ -29,6 +29,9 @@ use super::frames::FrameFilter;
 pub(super) const TURN_FRAMES_MAX: usize = 1024;
 /// Frames read since h2 last had nothing left to write. A queued reset takes about 500 bytes.
 pub(super) const BLOCKED_FRAMES_MAX: usize = 32 * 1024;
+/// Bytes that a slow client takes to be allowed one more frame. h2 writes queued resets in turn
+/// with data, so each frame read is matched by many resets written.
+const WRITTEN_BYTES_PER_FRAME: usize = 1024;
 
 /// A connection's socket behind the filter and the limits.
 #[derive(Debug)]
@@ -38,6 +41,8 @@ pub(super) struct Intake<T> {
     pace: Pace,
     /// The last value written to `Counts::is_blocked`, which saves a lock for each write.
     is_blocked: bool,
+    /// Bytes written since that value changed.
+    written_bytes: usize,
 }
 
 /// The counts that the limits apply to. All clones belong to one task.
@@ -86,13 +91,21 @@ impl<T> Intake<T> {
             filter: FrameFilter::new(),
             pace,
             is_blocked: false,
+            written_bytes: 0,
         }
     }
 
     fn note_write(&mut self, result: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(Ok(count)) = result {
+            self.written_bytes = self.written_bytes.saturating_add(count);
+        }
         if self.is_blocked != result.is_pending() {
             self.is_blocked = result.is_pending();
-            self.pace.0.lock().is_blocked = self.is_blocked;
+            // On a saturated link every turn ends blocked, although the client takes replies.
+            let credit = std::mem::take(&mut self.written_bytes) / WRITTEN_BYTES_PER_FRAME;
+            let mut counts = self.pace.0.lock();
+            counts.is_blocked = self.is_blocked;
+            counts.blocked = counts.blocked.saturating_sub(credit);
         }
         result
     }
@@ -160,5 +173,27 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Intake<T> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.io).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    #[test]
+    fn a_client_that_takes_replies_slowly_is_still_read() {
+        let (socket, mut client) = tokio::io::duplex(64 << 10);
+        let pace = Pace::default();
+        let mut intake = Intake::new(socket, pace.clone());
+        let mut reply = vec![0; 65 << 10];
+        for _ in 0..BLOCKED_FRAMES_MAX / 16 {
+            assert!(pace.admits_more(32));
+            assert!(intake.write_all(&reply).now_or_never().is_none());
+            pace.end_turn();
+            client.read(&mut reply).now_or_never().unwrap().unwrap();
+        }
     }
 }
