@@ -1,6 +1,5 @@
 //! Transactions that are nested as deeply as etcd allows.
 
-use quoin_client::{Client, Config, Put, ServerErrorKind, Txn};
 use quoin_proto::etcdserverpb::{RequestOp, TxnRequest, request_op::Request};
 use quoin_tests::{
     cluster::{Cluster, Options},
@@ -48,22 +47,4 @@ async fn the_deepest_transaction_of_etcd_is_applied_everywhere_and_replayed() {
     assert_members_agree(&cluster).await;
     assert_eq!(get(&cluster, 2, "deep").await.as_deref(), Some("v"));
     assert_eq!(get(&cluster, 2, "refused").await, None);
-}
-
-#[tokio::test]
-async fn the_client_sends_no_transaction_whose_reply_it_cannot_decode() {
-    let cluster = Cluster::start(Options::new(1)).await.unwrap();
-    put(&cluster, 0, "k", "before").await;
-    let client = Client::new(Config::new(cluster.urls())).unwrap();
-    let nested = |depth, value| {
-        let put = Txn::new().then(Put::new("k", value).prev_kv());
-        (0..depth).fold(put, |inner, _| Txn::new().then(inner))
-    };
-    client.txn(nested(48, "taken")).await.unwrap();
-    let refused = client.txn(nested(49, "refused")).await.unwrap_err();
-    assert_eq!(
-        refused.server_kind(),
-        Some(ServerErrorKind::TooManyOperations)
-    );
-    assert_eq!(get(&cluster, 0, "k").await.as_deref(), Some("taken"));
 }

@@ -84,13 +84,9 @@ impl Client {
     /// Compares and then runs one of two lists of operations, atomically.
     ///
     /// # Errors
-    /// As for [`Client::put`]. A transaction nested more than 48 deep is not sent, and fails
-    /// as one with too many operations: its reply could not be decoded.
+    /// As for [`Client::put`]. prost cannot decode the reply of a transaction that ran more
+    /// than 48 nested ones deep: the call fails although the transaction has taken effect.
     pub async fn txn(&self, txn: Txn) -> Result<TxnResponse, Error> {
-        if !txn.has_decodable_reply() {
-            let text = "etcdserver: too many operations in txn request";
-            return Err(crate::ServerError::new(tonic::Code::InvalidArgument, text).into());
-        }
         if txn.is_read_only() {
             return send!(self, Always, KvClient::txn, txn.0).await;
         }

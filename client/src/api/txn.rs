@@ -52,19 +52,6 @@ impl Txn {
         self
     }
 
-    /// Whether prost can decode every reply to it. A reply is nested like its request, and prost
-    /// stops at 100 messages: two for each nested transaction and three for an operation.
-    pub(crate) fn has_decodable_reply(&self) -> bool {
-        fn fits(txn: &TxnRequest, levels: usize) -> bool {
-            let mut operations = txn.success.iter().chain(&txn.failure);
-            operations.all(|operation| match &operation.request {
-                Some(Request::RequestTxn(nested)) => levels > 0 && fits(nested, levels - 1),
-                _ => true,
-            })
-        }
-        fits(&self.0, 48)
-    }
-
     /// Whether sending it twice is harmless.
     pub(crate) fn is_read_only(&self) -> bool {
         let mut operations = self.0.success.iter().chain(&self.0.failure);
