@@ -138,6 +138,7 @@ impl Pending {
             let left = match (request.left, request.kind) {
                 (Some(left), _) => left.saturating_sub(interval),
                 (None, Kind::SnapshotBegin | Kind::AskSnapshot) => allowed + SNAPSHOT_TIME_MAX,
+                (None, Kind::Propose | Kind::Request) => allowed + APPLY_TIME_MAX,
                 (None, _) => allowed,
             };
             request.left = Some(left);
@@ -171,6 +172,9 @@ impl Pending {
 
 /// Unanswered requests per connection; more are refused as not sent.
 const PENDING_MAX: usize = 16 << 10;
+/// Added to the deadline of a request that the leader answers after it has applied an entry, so
+/// that a short election timeout does not end it before the client's request times out.
+const APPLY_TIME_MAX: Duration = Duration::from_secs(5);
 /// Added to the deadline of a request that is answered after a whole transfer or installation.
 /// The sender of a snapshot has shorter deadlines for each of its steps.
 const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(6 * 3600);
