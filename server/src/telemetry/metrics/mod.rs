@@ -131,10 +131,13 @@ impl Metrics {
     /// # Errors
     /// A metric that cannot be written as text.
     pub fn render(&self) -> Result<String, prometheus::Error> {
-        for hook in self.hooks.lock().iter() {
+        // Held until the values are gathered: a hook may reset a family before it fills it.
+        let hooks = self.hooks.lock();
+        for hook in hooks.iter() {
             hook(self);
         }
         let mut families = self.registry.gather();
+        drop(hooks);
         for source in self.sources.lock().iter() {
             source.collect_into(&mut families);
         }
