@@ -63,6 +63,8 @@ impl Space {
     /// The files were just rewritten or shrunk: reports them as `bytes_max` at most.
     pub(super) fn note_rewritten(&self, hot_bytes: u64, bytes_max: u64) {
         let excused_bytes = self.taken_bytes(hot_bytes).saturating_sub(bytes_max);
+        // More than an engine's overhead is what clients wrote meanwhile, and counts.
+        let excused_bytes = excused_bytes.min(ENGINE_OVERHEAD_BYTES + self.live_bytes() / 8);
         self.excused_bytes.store(excused_bytes, Ordering::Relaxed);
     }
 
