@@ -17,10 +17,7 @@ use crate::support::{CALM, assert_members_agree, put, put_request};
 const LINES_MAX: usize = 23;
 
 /// Frequent heartbeats, so that retries come quickly; and no lines about a slow machine.
-const FAST: [&str; 2] = [
-    "--heartbeat-interval=20",
-    "--warning-apply-duration=1m",
-];
+const FAST: [&str; 2] = ["--heartbeat-interval=20", "--warning-apply-duration=1m"];
 
 fn output(cluster: &mut Cluster, member: usize) -> String {
     cluster.process(member).unwrap().output()

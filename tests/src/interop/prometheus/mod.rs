@@ -107,8 +107,10 @@ impl Case<'_> {
         same("alerts of a fresh cluster", Vec::new(), wrong)?;
         // The silence means something only if the load arrives and the series exist.
         for query in [
-            r#"count(rate(grpc_server_handled_total{grpc_method="Put",grpc_code="OK"}[10s]) > 5) == 3"#,
-            "count(etcd_mvcc_db_total_size_in_use_in_bytes / etcd_mvcc_db_total_size_in_bytes <= 1) == 3",
+            r#"count(rate(grpc_server_handled_total{grpc_method="Put",grpc_code="OK"}[10s]) > 5)
+                == 3"#,
+            "count(etcd_mvcc_db_total_size_in_use_in_bytes / etcd_mvcc_db_total_size_in_bytes \
+             <= 1) == 3",
         ] {
             self.prometheus.wait_true(query).await?;
         }
