@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quoin_server::base::error_chain::error_chain;
 use quoin_server::bootstrap::{self, MemberEnd, Server, StartError};
-use quoin_server::config::{self, LoadError, Loaded, LogOutput, Notice, ServerConfig};
+use quoin_server::config::{self, LoadError, Loaded, Notice, ServerConfig};
 use quoin_server::process::{self, Signals, TerminationSignal};
 use quoin_server::proxy;
 use quoin_server::telemetry::logs;
@@ -91,12 +91,6 @@ fn apply_system_settings(config: &ServerConfig, notices: &mut Vec<Notice>) {
         && let Err(reason) = process::lock_memory()
     {
         config::note_no_effect(notices, "memory-mlock", &reason);
-    }
-    let wants_local_time =
-        |output: &LogOutput| matches!(output, LogOutput::RotatedFile(_, rules) if rules.local_time);
-    if config.logs.outputs.iter().any(wants_local_time) && logs::utc_offset_seconds().is_none() {
-        let setting = "log-rotation-config-json.localtime";
-        config::note_no_effect(notices, setting, "needs the program `date`");
     }
 }
 

@@ -24,7 +24,6 @@ mod value;
 pub(crate) use budget::LineBudget;
 pub use layer::{LogLayer, init, init_default};
 pub use panic::exit_on_panic;
-pub use rotation::utc_offset_seconds;
 pub use timestamp::utc;
 pub use value::{Json, json};
 

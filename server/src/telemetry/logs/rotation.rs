@@ -111,8 +111,10 @@ impl Backups {
 
     /// `time`, shifted so that its UTC form is the time that names show.
     fn shifted(&self, time: SystemTime) -> SystemTime {
-        let seconds = self.rules.local_time.then(utc_offset_seconds);
-        let seconds = seconds.flatten().unwrap_or(0);
+        if !self.rules.local_time {
+            return time;
+        }
+        let seconds = i64::from(chrono::Local::now().offset().local_minus_utc());
         let offset = Duration::from_secs(seconds.unsigned_abs());
         if seconds < 0 {
             time - offset
@@ -192,15 +194,6 @@ fn compress(path: &Path) -> io::Result<()> {
     io::copy(&mut source, &mut encoder)?;
     encoder.finish()?.sync_all()?;
     fs::remove_file(path)
-}
-
-/// Seconds by which local time is ahead of UTC now; `None` where the program `date` does not run.
-/// The standard library knows no time zones.
-pub fn utc_offset_seconds() -> Option<i64> {
-    let output = std::process::Command::new("date").arg("+%z").output();
-    let text = String::from_utf8(output.ok()?.stdout).ok()?;
-    let hours_minutes = i64::from(text.trim().parse::<i16>().ok()?);
-    Some(hours_minutes / 100 * 3600 + hours_minutes % 100 * 60)
 }
 
 #[cfg(test)]
