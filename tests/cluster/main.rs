@@ -40,6 +40,7 @@ mod quorum;
 mod recover;
 mod registry;
 mod replication;
+mod scrub;
 mod shutdown;
 mod space;
 mod support;

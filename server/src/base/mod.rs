@@ -3,6 +3,7 @@
 pub mod atomic_file;
 pub mod blocking;
 pub mod connection;
+pub(crate) mod contained;
 pub mod error_chain;
 pub(crate) mod hosts;
 pub mod interval_map;

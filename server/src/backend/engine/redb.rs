@@ -22,6 +22,7 @@ use super::redb_uncached::UncachedFile;
 use super::{Change, Engine, EngineTable, OpenEngine, RowKey, RowVisitor};
 use crate::backend::error::Error;
 use crate::backend::state_directory::sync_directory;
+use crate::base::contained;
 
 type Rows = TableDefinition<'static, &'static [u8], &'static [u8]>;
 
@@ -180,10 +181,21 @@ impl RedbEngine {
     fn read_row(&self, rows: Rows, key: &[u8]) -> Result<Option<Bytes>, Error> {
         // Held for as long as the transaction: a compaction fails beside one.
         let database = self.database.read();
-        let transaction = database.begin_read().map_err(failed("read"))?;
-        let table = transaction.open_table(rows).map_err(failed("read"))?;
-        let value = table.get(key).map_err(failed("read"))?;
-        Ok(value.map(|value| Bytes::copy_from_slice(value.value())))
+        let read = || {
+            let transaction = database.begin_read().map_err(failed("read"))?;
+            let table = transaction.open_table(rows).map_err(failed("read"))?;
+            let value = table.get(key).map_err(failed("read"))?;
+            Ok(value.map(|value| Bytes::copy_from_slice(value.value())))
+        };
+        // redb does not verify the pages that a read passes, and panics on a damaged one.
+        contained::run(read).unwrap_or_else(|panic| {
+            Err(Error::Corrupt {
+                path: FILE_NAME.into(),
+                table: "redb page",
+                key: format!("{key:02x?}"),
+                reason: format!("redb cannot parse it: {panic}"),
+            })
+        })
     }
 }
 

@@ -4,7 +4,8 @@
 //! a restart recovers it. Exit status 2, as the operators' tooling expects.
 //!
 //! Storage engines panic where their files make no sense. That is an error like any
-//! other about damaged files, and ends the process like one.
+//! other about damaged files, and ends the process like one, unless the engine's
+//! caller contains it (`base/contained`).
 
 use std::backtrace::Backtrace;
 use std::panic::PanicHookInfo;
@@ -12,6 +13,9 @@ use std::panic::PanicHookInfo;
 /// Installs the hook for the whole process.
 pub fn exit_on_panic() {
     std::panic::set_hook(Box::new(|info| {
+        if crate::base::contained::is_active() {
+            return;
+        }
         let place = info.location().map_or("", |place| place.file());
         if ENGINES.iter().any(|engine| place.contains(engine)) {
             let text = text_of(info);

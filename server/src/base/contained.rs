@@ -1,0 +1,30 @@
+//! Turns a panic of a library that reads damaged files into an error.
+//!
+//! Every other panic ends the process in the panic hook, which asks [`is_active`] first.
+
+use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+thread_local! {
+    static IS_ACTIVE: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `read`, which must not change anything that outlives it.
+///
+/// # Errors
+/// The message of its panic.
+pub(crate) fn run<T>(read: impl FnOnce() -> T) -> Result<T, String> {
+    let was_active = IS_ACTIVE.replace(true);
+    let result = catch_unwind(AssertUnwindSafe(read));
+    IS_ACTIVE.set(was_active);
+    result.map_err(|payload| {
+        let literal = payload.downcast_ref::<&str>().copied();
+        let text = literal.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
+        text.unwrap_or("no message").to_owned()
+    })
+}
+
+/// Whether the current thread is inside [`run`].
+pub(crate) fn is_active() -> bool {
+    IS_ACTIVE.get()
+}
