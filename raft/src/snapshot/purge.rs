@@ -17,7 +17,14 @@ pub(crate) async fn purge_loop<S: StateMachine>(core: Arc<Core<S>>) {
     let mut data = core.raft.data_metrics();
     let mut last = None;
     loop {
-        let changed = data.wait_until(|data| data.snapshot != last).await;
+        let changed = data.wait_until(|data| {
+            if let Some(matched) = &data.replication {
+                let retention = &core.transfers.retention;
+                retention.release_caught_up(matched, data.last_applied);
+            }
+            data.snapshot != last
+        });
+        let changed = changed.await;
         let Ok(checkpoint) = changed.map(|data| data.snapshot) else {
             return;
         };

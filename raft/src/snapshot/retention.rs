@@ -72,6 +72,17 @@ impl Retention {
         all.insert(receiver, reservation);
     }
 
+    /// Ends the reservations of receivers that have all that is applied here. A purge could not
+    /// tell one that caught up and then failed from one that is still catching up.
+    pub(super) fn release_caught_up(
+        &self,
+        matched: &BTreeMap<u64, Option<LogId>>,
+        applied: Option<LogId>,
+    ) {
+        let is_behind = |receiver: &u64| matched.get(receiver).is_none_or(|id| *id < applied);
+        self.0.lock().retain(|receiver, _| is_behind(receiver));
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
     }
@@ -216,6 +227,13 @@ mod tests {
         assert_eq!(caught_up.purge_limit(&review(&log, 400)), 400);
         assert_eq!(caught_up.purge_limit(&review(&log, ORDINARY)), ORDINARY);
         assert!(caught_up.is_empty());
+
+        let idle = Retention::default();
+        idle.note_progress(RECEIVER, &pinned, 500_000);
+        idle.release_caught_up(&review(&log, 400).matched, Some(log_id(1, 401)));
+        assert!(!idle.is_empty());
+        idle.release_caught_up(&review(&log, 401).matched, Some(log_id(1, 401)));
+        assert!(idle.is_empty());
 
         let mut following = review(&log, 400);
         following.matched.clear();
