@@ -151,6 +151,10 @@ async fn a_request_that_a_live_peer_never_answers_ends_the_connection() {
         // The deadline holds even after the caller has given up.
         let given_up = timeout(PATIENCE / 2, call(&link, kind, 0)).await;
         assert!(given_up.is_err() && link.is_connected(), "{kind:?}");
+        if matches!(kind, Propose | Request) {
+            sleep(pending::APPLY_TIME_MAX).await;
+            assert!(link.is_connected(), "{kind:?} may wait for apply");
+        }
         timeout(PATIENCE, link.disconnected()).await.unwrap();
     }
     let (link, _relay) = connect(&MemoryNetwork::new(), never).await;
@@ -184,7 +188,7 @@ async fn a_peer_that_is_slower_than_the_deadline_gets_a_longer_one() {
     let (link, _relay) = connect(&MemoryNetwork::new(), PATIENCE * 3).await;
     let mut answered = Vec::new();
     for _ in 0..4 {
-        answered.push(call(&link, Kind::Request, 0).await.is_ok());
+        answered.push(call(&link, Kind::ReadIndex, 0).await.is_ok());
     }
     assert_eq!(answered, [false, false, true, true]);
 }

@@ -174,7 +174,7 @@ impl Pending {
 const PENDING_MAX: usize = 16 << 10;
 /// Added to the deadline of a request that the leader answers after it has applied an entry, so
 /// that a short election timeout does not end it before the client's request times out.
-const APPLY_TIME_MAX: Duration = Duration::from_secs(5);
+pub(super) const APPLY_TIME_MAX: Duration = Duration::from_secs(5);
 /// Added to the deadline of a request that is answered after a whole transfer or installation.
 /// The sender of a snapshot has shorter deadlines for each of its steps.
 const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(6 * 3600);
