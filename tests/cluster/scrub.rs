@@ -1,6 +1,6 @@
 //! Rot in the structure of the engine's file, where no checksum of ours is.
 
-use std::fs;
+use std::{fs, os::unix::fs::FileExt};
 
 use quoin_tests::{
     cluster::{Cluster, Options, files_under},
@@ -19,18 +19,20 @@ async fn a_page_that_redb_cannot_parse_is_reported_and_ends_no_member() {
     let options = Options::new(1).flags(["--backend-scrub-interval=200ms"]);
     let mut cluster = Cluster::start(options).await.unwrap();
     put(&cluster, 0, "mark", MARK).await;
+    // The shutdown writes a checkpoint.
     cluster.terminate(0).await.unwrap();
+    cluster.start_member(0).unwrap();
+    cluster.wait_ready().await.unwrap();
     let files = files_under(&cluster.member(0).unwrap().data);
     let file = files.iter().find(|file| file.ends_with("state.redb"));
     let file = file.unwrap();
-    let mut bytes = fs::read(file).unwrap();
-    for page in bytes.chunks_mut(PAGE_BYTES) {
+    let writer = fs::File::options().write(true).open(file).unwrap();
+    for (number, page) in fs::read(file).unwrap().chunks(PAGE_BYTES).enumerate() {
         if page.windows(MARK.len()).any(|part| part == MARK.as_bytes()) {
-            page[0] ^= 0x40;
+            let offset = (number * PAGE_BYTES) as u64;
+            writer.write_all_at(&[page[0] ^ 0x40], offset).unwrap();
         }
     }
-    fs::write(file, bytes).unwrap();
-    cluster.start_member(0).unwrap();
     let process = cluster.process(0).unwrap();
     for line in ["redb cannot parse it", "cannot read all that it has stored"] {
         process.wait_output(line, wait::DEADLINE).await.unwrap();

@@ -60,11 +60,13 @@ impl OpenEngine for RedbOpener {
     fn open_uncached(&self, directory: &Path) -> Result<Option<Arc<dyn Engine>>, Error> {
         let path = directory.join(FILE_NAME);
         let file = UncachedFile::open(&path).map_err(Error::io("open", path))?;
-        let opened = Database::builder()
-            .set_cache_size(UNCACHED_CACHE_BYTES)
-            .set_repair_callback(redb::RepairSession::abort)
-            .create_with_backend(file);
-        match opened {
+        let open = || {
+            Database::builder()
+                .set_cache_size(UNCACHED_CACHE_BYTES)
+                .set_repair_callback(redb::RepairSession::abort)
+                .create_with_backend(file)
+        };
+        match contain(&[], open)? {
             // After `compact` or a verified open, redb has no allocator state on disk until
             // the next commit; rebuilding it would read the whole file at once.
             Err(DatabaseError::RepairAborted) => Ok(None),
@@ -187,15 +189,7 @@ impl RedbEngine {
             let value = table.get(key).map_err(failed("read"))?;
             Ok(value.map(|value| Bytes::copy_from_slice(value.value())))
         };
-        // redb does not verify the pages that a read passes, and panics on a damaged one.
-        contained::run(read).unwrap_or_else(|panic| {
-            Err(Error::Corrupt {
-                path: FILE_NAME.into(),
-                table: "redb page",
-                key: format!("{key:02x?}"),
-                reason: format!("redb cannot parse it: {panic}"),
-            })
-        })
+        contain(key, read)?
     }
 }
 
@@ -282,6 +276,17 @@ impl Engine for RedbEngine {
             .map_err(failed("compact"))?;
         Ok(())
     }
+}
+
+/// Runs a read on the way to `key`. redb does not verify the pages that a read passes, and
+/// panics at one that it cannot parse.
+fn contain<T>(key: &[u8], read: impl FnOnce() -> T) -> Result<T, Error> {
+    contained::run(read).map_err(|panic| Error::Corrupt {
+        path: FILE_NAME.into(),
+        table: "redb page",
+        key: format!("{key:02x?}"),
+        reason: format!("redb cannot parse it: {panic}"),
+    })
 }
 
 fn rows_of(table: EngineTable) -> Rows {
