@@ -6,16 +6,6 @@ use quoin_tests::conformance::suite::{self, Difference};
 /// that no longer differs fails the test.
 const ACCEPTED: &[(&str, &str, &str)] = &[
     (
-        "kv_compact",
-        r#""Maintenance.HashKV","request":{"revision":5}"#,
-        "etcd answers with the hash kept from before the compaction; members are compared alike",
-    ),
-    (
-        "kv_compact",
-        r#""Maintenance.HashKV","request":{"revision":109}"#,
-        "the same",
-    ),
-    (
         "kv_range",
         r#""request":{"key":"l","keys_only":true}"#,
         "etcd 3.7 drops the lease of a keys-only read, unlike 3.6 (etcd#22209)",
