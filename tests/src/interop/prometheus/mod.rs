@@ -188,8 +188,7 @@ impl Case<'_> {
             moved.await?;
         }
         self.expect("five leaders in a row", &[LEADER_CHANGES])
-            .await?;
-        self.recover().await
+            .await
     }
 
     async fn near_the_quota(&mut self) -> Result<()> {
