@@ -399,12 +399,14 @@ impl World {
                 self.oracle.compare_members(&members);
             }
         }
+        let led = self.oracle.led_at();
+        let led = led.max(calm.max(self.hung_until) + CALM_MIN / 2);
+        // A leader whose quorum needs a member that installs a snapshot commits nothing, and so
+        // ends no lease, until the install is done.
+        let install = self.around.install_duration().as_secs() * 1000;
         let times = Times {
             ended: self.record.now(),
-            calm: self
-                .oracle
-                .led_at()
-                .max(calm.max(self.hung_until) + CALM_MIN / 2),
+            calm: led + install,
             fastest: if self.kinds.clocks { CLOCK_MAX } else { 1000 },
         };
         let is_searched = self.seed.is_multiple_of(SEARCHED_SEEDS);
