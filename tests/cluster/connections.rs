@@ -1,4 +1,4 @@
-//! What ordinary gRPC clients do to a connection: odd authorities, timeouts in bulk, and gzip.
+//! A connection survives odd authorities, timeouts in bulk, and gzip from gRPC clients.
 
 use quoin_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest, WatchRequest,

@@ -1,6 +1,6 @@
 //! Purges the log after each checkpoint.
 //!
-//! What stays below a checkpoint is bounded by entries and by bytes. Entries after a snapshot
+//! The log kept below a checkpoint is bounded by entries and by bytes. Entries after a snapshot
 //! that is being sent are exempt from the first bound, and [`super::retention`] raises the
 //! second for receivers that make progress.
 

@@ -1,4 +1,4 @@
-//! What goes on while a member installs a snapshot: elections, writes, a crash.
+//! Elections, writes and a crash while a member installs a snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

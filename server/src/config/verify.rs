@@ -1,4 +1,4 @@
-//! What is refused although it parses, and warnings of deprecated flags.
+//! Refuses settings that parse but are invalid, and warns of deprecated flags.
 //!
 //! The texts are etcd's.
 

@@ -200,7 +200,7 @@ fn listen(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
         socket.set_reuse_port(true)?;
     }
     socket.bind(&address.into())?;
-    // std has room for 128: whoever comes then is held up for seconds by lost packets.
+    // std's backlog is 128; the kernel drops further SYNs, which delays clients by seconds.
     socket.listen(BACKLOG)?;
     Ok(socket.into())
 }
