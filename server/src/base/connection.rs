@@ -1,14 +1,126 @@
-//! Facts about one client connection, established by the listener and read by the layers above.
+//! Facts about client connections, established by the listener and read by the layers above.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
+
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::budget::Client;
+
+/// Bytes that one HTTP/2 stream may send before the server reads them, and so the most that a
+/// request holds while it waits for a budget. A larger request costs a round trip for each window.
+pub const STREAM_WINDOW_BYTES: usize = 256 << 10;
+/// Bytes of a reply that h2 buffers before it asks for more.
+pub const SEND_BUFFER_BYTES: usize = 128 << 10;
 
 /// The remote end of a client connection. The listener builds it once, after the TLS handshake.
 #[derive(Debug, Clone, Default)]
 pub struct ConnectionInfo {
+    /// From [`Connections::open`]; 0 for calls made inside the process.
+    pub id: u64,
     /// Remote address; `None` on a unix socket and for calls made inside the process.
     pub remote: Option<SocketAddr>,
     /// The connection is protected by TLS.
     pub is_tls: bool,
     /// Common name of the client's certificate, if the certificate was verified and has one.
     pub common_name: Option<Arc<str>>,
+}
+
+/// The open client connections of one member, by id. Clones share the table.
+#[derive(Debug, Clone, Default)]
+pub struct Connections(Arc<Mutex<Table>>);
+
+#[derive(Debug, Default)]
+struct Table {
+    last_id: u64,
+    rows: BTreeMap<u64, Row>,
+}
+
+#[derive(Debug)]
+struct Row {
+    remote: Option<SocketAddr>,
+    evicted: CancellationToken,
+    /// Charges that had to wait or were refused, by budget.
+    held_back: BTreeMap<&'static str, u64>,
+}
+
+/// A connection's row, which is removed on drop.
+#[derive(Debug)]
+pub struct OpenConnection {
+    /// Never 0, and never used again.
+    pub id: u64,
+    /// Cancelled when the listener is to close the connection.
+    pub evicted: CancellationToken,
+    connections: Connections,
+}
+
+/// How often one budget has held one connection back.
+#[derive(Debug, PartialEq, Eq)]
+pub struct HeldBack {
+    /// Charges that had to wait or were refused.
+    pub count: u64,
+    /// The remote address, or `unix-ID`.
+    pub client: String,
+    /// The budget's name.
+    pub budget: &'static str,
+}
+
+impl Connections {
+    /// Adds a connection.
+    pub fn open(&self, remote: Option<SocketAddr>) -> OpenConnection {
+        let (mut table, evicted) = (self.0.lock(), CancellationToken::new());
+        table.last_id += 1;
+        let id = table.last_id;
+        let row = Row {
+            remote,
+            evicted: evicted.clone(),
+            held_back: BTreeMap::new(),
+        };
+        table.rows.insert(id, row);
+        OpenConnection {
+            id,
+            evicted,
+            connections: self.clone(),
+        }
+    }
+
+    /// Has the listener close a connection. Returns its name, if it was open.
+    pub fn evict(&self, id: u64) -> Option<String> {
+        let row = self.0.lock().rows.remove(&id)?;
+        row.evicted.cancel();
+        Some(name(id, row.remote))
+    }
+
+    /// The `count` highest counts of open connections, highest first.
+    pub fn most_held_back(&self, count: usize) -> Vec<HeldBack> {
+        let mut all = Vec::new();
+        for (id, row) in &self.0.lock().rows {
+            let counts = row.held_back.iter();
+            all.extend(counts.map(|(budget, count)| (*count, *id, row.remote, *budget)));
+        }
+        all.sort_unstable();
+        let highest = all.into_iter().rev().take(count);
+        let named = highest.map(|(count, id, remote, budget)| HeldBack {
+            count,
+            client: name(id, remote),
+            budget,
+        });
+        named.collect()
+    }
+
+    pub(super) fn note_held_back(&self, client: Client, budget: &'static str) {
+        if let Some(row) = self.0.lock().rows.get_mut(&client.connection) {
+            *row.held_back.entry(budget).or_default() += 1;
+        }
+    }
+}
+
+impl Drop for OpenConnection {
+    fn drop(&mut self) {
+        self.connections.0.lock().rows.remove(&self.id);
+    }
+}
+
+fn name(id: u64, remote: Option<SocketAddr>) -> String {
+    remote.map_or_else(|| format!("unix-{id}"), |remote| remote.to_string())
 }

@@ -2,6 +2,7 @@
 
 pub mod atomic_file;
 pub mod blocking;
+pub mod budget;
 pub mod connection;
 pub(crate) mod contained;
 pub mod error_chain;

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::{agreement, identity::Identity, leadership, stores::Stores};
 use crate::{
     apply::{Applier, Pace, Parts, run_compactions},
-    base::{error_chain::error_chain, task_set::TaskSet},
+    base::{budget::Budgets, error_chain::error_chain, task_set::TaskSet},
     cluster::Rules,
     config::{Quota, ServerConfig},
     duties::{self, InitialCheck},
@@ -40,6 +40,7 @@ pub(super) struct Core {
 /// What the parts of a member share before Raft runs.
 pub(super) struct Plan {
     parts: Parts,
+    budgets: Budgets,
     pub(super) leader_calls: LeaderCalls,
     /// There was a state when this member started.
     has_run: bool,
@@ -57,6 +58,7 @@ impl Plan {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
         };
+        let budgets = config.memory.budgets();
         let parts = Parts {
             hub: Hub::new(
                 Arc::new(stores.store.clone()),
@@ -84,6 +86,7 @@ impl Plan {
             ),
             has_run: parts.applied.index() > 0,
             parts,
+            budgets,
         }
     }
 
@@ -161,7 +164,9 @@ impl Plan {
                 txn_operations_max: config.max_txn_ops,
                 quota_bytes: self.parts.quota_bytes,
                 timeout: config.request_timeout(),
+                stall_timeout: config.memory.stall_timeout,
             },
+            budgets: self.budgets.clone(),
             store: stores.store.clone(),
             backend: stores.backend.clone(),
             lessor: stores.lessor.clone(),

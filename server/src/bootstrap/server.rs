@@ -178,7 +178,12 @@ fn assemble(
         initial_check,
         failure,
     } = core;
-    let serving = Serving::new(Options::from_config(config)).with_tls(tls.client());
+    let serving = Serving::new(Options::from_config(config))
+        .with_tls(tls.client())
+        .with_sharing(
+            context.budgets.connections.clone(),
+            config.rpc_threads_count,
+        );
     tls.watch_expiry(metrics, &tasks);
     let serves_clients = Arc::new(AtomicBool::new(false));
     let probe = ServerProbe {

@@ -96,6 +96,7 @@ pub fn start_line(config: &ServerConfig, initialized: bool, threads_count: usize
     add("v2-deprecation", json!("write-only"));
     let engine = config.backend.engine.map_or("auto", Engine::as_str);
     add("backend-engine", json!(engine));
+    add("memory-limit", json!(config.memory.limit_bytes));
     add("backend-hot-bytes", json!(config.backend.hot_bytes_max));
     add("backend-cache-bytes", json!(config.backend.cache_bytes_max));
     add("wal-kept-bytes", json!(config.wal_kept_bytes_max));

@@ -19,6 +19,7 @@ mod help;
 mod identity;
 mod load;
 mod logs;
+mod memory;
 mod no_effect;
 mod registry;
 mod resolve;
@@ -38,6 +39,7 @@ pub(crate) use go_values::parse_duration;
 pub use help::{help_text, usage_text, version_text};
 pub use identity::{cluster_id, member_id};
 pub use load::{LoadError, Loaded, Notice, NoticeLevel, load};
+pub use memory::MemoryConfig;
 pub use no_effect::note_no_effect;
 pub use registry::{RegistryConfig, RegistryLogin, shown_arguments};
 pub use resolved::{

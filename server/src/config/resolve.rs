@@ -66,6 +66,7 @@ pub(super) fn resolve(
     let listen_client_urls = values.urls("listen-client-urls");
     let listen_client_http_urls = values.urls("listen-client-http-urls");
     notices_of_listeners(&name, listen_client_http_urls.is_empty(), notices);
+    let memory = super::memory::resolve(values)?;
     Ok(ServerConfig {
         wal_directory_dedicated: !values.text("wal-dir").is_empty(),
         data_directory,
@@ -141,7 +142,8 @@ pub(super) fn resolve(
         force_new_cluster: values.bool("force-new-cluster"),
         feature_gates,
         logs,
-        backend: backend(values),
+        backend: backend(values, &memory),
+        memory,
         wal_kept_bytes_max: values.unsigned("wal-kept-bytes"),
         wal_segment_bytes: values.unsigned("wal-segment-bytes"),
         corrupt_check_interval: Some(values.duration("corrupt-check-time"))
@@ -400,7 +402,7 @@ fn host_whitelist(hosts: Vec<String>) -> Vec<String> {
     }
 }
 
-fn backend(values: &Values) -> BackendConfig {
+fn backend(values: &Values, memory: &super::MemoryConfig) -> BackendConfig {
     let engine = match values.text("backend-engine") {
         "redb" => Some(Engine::Redb),
         "sled" => Some(Engine::Sled),
@@ -409,8 +411,10 @@ fn backend(values: &Values) -> BackendConfig {
     };
     BackendConfig {
         engine,
-        hot_bytes_max: values.unsigned("backend-hot-bytes").max(HOT_BYTES_MIN),
-        cache_bytes_max: values.unsigned("backend-cache-bytes"),
+        hot_bytes_max: memory
+            .backend_bytes(values, "backend-hot-bytes", 8)
+            .max(HOT_BYTES_MIN),
+        cache_bytes_max: memory.backend_bytes(values, "backend-cache-bytes", 16),
         scrub_interval: values.duration("backend-scrub-interval"),
         scrub_bytes_per_second: values.unsigned("backend-scrub-rate"),
         bootstrap_defrag_bytes_min: values

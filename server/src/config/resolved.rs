@@ -121,6 +121,8 @@ pub struct ServerConfig {
     pub feature_gates: FeatureGates,
     /// Where and how log lines go out.
     pub logs: LogsConfig,
+    /// `--memory-limit`, and the budgets that follow from it.
+    pub memory: super::MemoryConfig,
     /// Storage engine and memory bounds.
     pub backend: BackendConfig,
     /// Log bytes kept at most behind a snapshot for slow followers.

@@ -24,9 +24,13 @@ use super::intake::{Intake, Pace};
 use super::linger::{Linger, RequestBody};
 use super::opening::{Opened, Stream};
 use super::rewind::Protocol;
+use super::schedule::BulkGate;
 use super::serving::Options;
 use super::streams::{StreamQueue, WithStreams};
-use crate::base::{connection::ConnectionInfo, task_set::TaskSet};
+use crate::base::{
+    connection::{ConnectionInfo, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES},
+    task_set::TaskSet,
+};
 use crate::ops::{HttpHandler, HttpRequest, is_gateway_path};
 
 /// What every connection of one listener shares.
@@ -36,6 +40,7 @@ pub(super) struct Handlers<G> {
     pub(super) http: Arc<dyn HttpHandler>,
     pub(super) traffic: Traffic,
     pub(super) options: Options,
+    pub(super) gate: BulkGate,
 }
 
 /// A gRPC service: HTTP/2 requests in, never an error out.
@@ -131,6 +136,7 @@ async fn serve_http2<G: GrpcService>(
         http,
         traffic,
         options,
+        gate,
     } = handlers;
     let streams = StreamQueue::default();
     // h2 remembers twice this many reset streams, or 8,192 if there is no limit.
@@ -138,7 +144,7 @@ async fn serve_http2<G: GrpcService>(
     let mut builder = http2::Builder::new(streams.clone());
     builder
         .timer(TokioTimer::new())
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES as u32)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_concurrent_streams(streams_max)
         .max_frame_size(FRAME_BYTES_MAX)
@@ -172,7 +178,7 @@ async fn serve_http2<G: GrpcService>(
     let pace = Pace::default();
     let io = TokioIo::new(Intake::new(corked, pace.clone()));
     let connection = pin!(builder.serve_connection(io, service));
-    let mut connection = WithStreams::new(connection, cork, streams, pace);
+    let mut connection = WithStreams::new(connection, cork, streams, pace, &gate);
     tokio::select! {
         biased;
         result = &mut connection => return result,
@@ -210,16 +216,11 @@ async fn serve_http1(
 
 /// Time for the head of an HTTP/1.1 request, and of idling between two.
 const HEADER_WAIT: Duration = Duration::from_secs(120);
-/// Bytes one stream may send before the server reads: the largest request fits
-/// without waiting for a window update.
-const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// Bytes all streams of a connection may send before the server reads: so many that
 /// each is held back by its own window, as with grpc-go, and one that is not read holds
 /// up no other. h2 also closes a connection once small messages wait that it counts as
 /// half of this, at 256 bytes each. A client that renews many leases has thousands
 /// waiting while there is no leader; even a stream's window full of them is within that.
 const CONNECTION_WINDOW_BYTES: u32 = 128 << 20;
-/// Bytes of responses buffered per stream before the service is held back.
-const SEND_BUFFER_BYTES: usize = 1 << 20;
 /// Bytes of one request's headers: tokens are long, more is an attack.
 const HEADER_LIST_BYTES_MAX: u32 = 64 * 1024;

@@ -64,6 +64,7 @@ impl Client {
             }
         };
         let handlers = Handlers {
+            gate: super::schedule::BulkGate::new(1),
             grpc,
             http: Arc::new(EchoHttp),
             traffic: Traffic::Grpc,

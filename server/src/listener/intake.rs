@@ -5,15 +5,17 @@
 //! during a pause looks the same to those counters as a flood. They are switched off, and memory
 //! is bounded by backpressure instead:
 //!
-//! - After [`TURN_FRAMES_MAX`] frames, reading pauses until the task has run the streams that
-//!   these opened or reset, and has yielded to other tasks.
+//! - After [`TURN_FRAMES_MAX`] frames or [`BULK_TURN_BYTES_MAX`] bytes, reading pauses until the
+//!   task has run the streams that these opened or reset, and has yielded to other tasks. A turn
+//!   that has not passed the bulk gate (`schedule`) reads much less.
 //! - While the client takes no replies, at most [`BLOCKED_FRAMES_MAX`] more frames are read, which
 //!   bounds the resets and replies that h2 queues for it.
 //!
-//! Open streams are bounded by `--max-concurrent-streams`, as in etcd.
+//! Open streams are bounded by the `calls` budget, and by `--max-concurrent-streams` as in etcd.
 
 use std::{
     io::{self, IoSlice},
+    mem::take,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -27,6 +29,13 @@ use super::frames::FrameFilter;
 
 /// Frames read in one turn of the task: some 500 calls, whose replies leave in one write.
 pub(super) const TURN_FRAMES_MAX: usize = 1024;
+/// Bytes read in one turn that has passed the bulk gate, [`FRAME_COST_BYTES`] included.
+const BULK_TURN_BYTES_MAX: usize = 512 << 10;
+/// The same for any other turn: some 40 small calls. A turn that reads and writes this much makes
+/// the next one a bulk turn.
+const LIGHT_TURN_BYTES_MAX: usize = 32 << 10;
+/// What a frame counts as, beside its bytes.
+const FRAME_COST_BYTES: usize = 256;
 /// Frames read since h2 last had nothing left to write. A queued reset takes about 500 bytes.
 pub(super) const BLOCKED_FRAMES_MAX: usize = 32 * 1024;
 /// Bytes that a slow client takes to be allowed one more frame. h2 writes queued resets in turn
@@ -39,7 +48,9 @@ pub(super) struct Intake<T> {
     io: T,
     filter: FrameFilter,
     pace: Pace,
-    /// The last value written to `Counts::is_blocked`, which saves a lock for each write.
+    /// Bytes read that `pace` has not counted yet.
+    read_bytes: usize,
+    /// The last value written to `Counts::is_blocked`.
     is_blocked: bool,
     /// Bytes written since that value changed.
     written_bytes: usize,
@@ -53,6 +64,12 @@ pub(super) struct Pace(Arc<Mutex<Counts>>);
 struct Counts {
     /// Frames read in the current turn.
     turn: usize,
+    /// Bytes read in the current turn, [`FRAME_COST_BYTES`] included.
+    read_bytes: usize,
+    /// Bytes written in the current turn.
+    written_bytes: usize,
+    /// The current turn has not passed the bulk gate.
+    is_light: bool,
     /// Frames read in earlier turns, since one ended with nothing left to write.
     blocked: usize,
     /// The socket did not take h2's last write.
@@ -62,23 +79,42 @@ struct Counts {
 }
 
 impl Pace {
+    /// Begins a turn of the task.
+    pub(super) fn begin_turn(&self, is_bulk: bool) {
+        let mut counts = self.0.lock();
+        (counts.read_bytes, counts.written_bytes, counts.is_light) = (0, 0, !is_bulk);
+    }
+
+    /// Whether the current turn has moved more than a light one may.
+    pub(super) fn was_bulk(&self) -> bool {
+        let counts = self.0.lock();
+        counts.read_bytes + counts.written_bytes >= LIGHT_TURN_BYTES_MAX
+    }
+
     /// Ends a turn of the task. Returns true if the task must run again to go on reading.
     pub(super) fn end_turn(&self) -> bool {
         let mut counts = self.0.lock();
-        let turn = std::mem::take(&mut counts.turn);
+        let turn = take(&mut counts.turn);
         counts.blocked = match counts.is_blocked {
             true => counts.blocked + turn,
             false => 0,
         };
         // Above the limit, the socket wakes the task when it takes bytes again.
-        counts.blocked < BLOCKED_FRAMES_MAX && std::mem::take(&mut counts.is_paused)
+        counts.blocked < BLOCKED_FRAMES_MAX && take(&mut counts.is_paused)
     }
 
-    /// Counts `frames` as read, and returns whether more may be read.
-    fn admits_more(&self, frames: usize) -> bool {
+    /// Counts `frames` and `bytes` as read, and returns whether more may be read.
+    fn admits_more(&self, frames: usize, bytes: usize) -> bool {
         let mut counts = self.0.lock();
         counts.turn += frames;
-        counts.is_paused = counts.turn >= TURN_FRAMES_MAX || counts.blocked >= BLOCKED_FRAMES_MAX;
+        counts.read_bytes += bytes + frames * FRAME_COST_BYTES;
+        let bytes_max = match counts.is_light {
+            true => LIGHT_TURN_BYTES_MAX,
+            false => BULK_TURN_BYTES_MAX,
+        };
+        counts.is_paused = counts.turn >= TURN_FRAMES_MAX
+            || counts.read_bytes >= bytes_max
+            || counts.blocked >= BLOCKED_FRAMES_MAX;
         !counts.is_paused
     }
 }
@@ -90,6 +126,7 @@ impl<T> Intake<T> {
             io,
             filter: FrameFilter::new(),
             pace,
+            read_bytes: 0,
             is_blocked: false,
             written_bytes: 0,
         }
@@ -98,11 +135,12 @@ impl<T> Intake<T> {
     fn note_write(&mut self, result: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let Poll::Ready(Ok(count)) = result {
             self.written_bytes = self.written_bytes.saturating_add(count);
+            self.pace.0.lock().written_bytes += count;
         }
         if self.is_blocked != result.is_pending() {
             self.is_blocked = result.is_pending();
             // On a saturated link every turn ends blocked, although the client takes replies.
-            let credit = std::mem::take(&mut self.written_bytes) / WRITTEN_BYTES_PER_FRAME;
+            let credit = take(&mut self.written_bytes) / WRITTEN_BYTES_PER_FRAME;
             let mut counts = self.pace.0.lock();
             counts.is_blocked = self.is_blocked;
             counts.blocked = counts.blocked.saturating_sub(credit);
@@ -118,16 +156,21 @@ impl<T: AsyncRead + Unpin> AsyncRead for Intake<T> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let Self {
-            io, filter, pace, ..
+            io,
+            filter,
+            pace,
+            read_bytes,
+            ..
         } = self.get_mut();
         let start = buffer.filled().len();
         while filter.ready.is_empty() {
-            if !pace.admits_more(std::mem::take(&mut filter.cost)) {
+            if !pace.admits_more(take(&mut filter.cost), take(read_bytes)) {
                 return Poll::Pending;
             }
             ready!(Pin::new(&mut *io).poll_read(context, buffer))?;
             let fresh = &mut buffer.filled_mut()[start..];
             let is_end = fresh.is_empty();
+            *read_bytes = fresh.len();
             let count = filter.push(fresh);
             buffer.set_filled(start + count);
             if count > 0 || is_end {
@@ -190,7 +233,8 @@ mod tests {
         let mut intake = Intake::new(socket, pace.clone());
         let mut reply = vec![0; 65 << 10];
         for _ in 0..BLOCKED_FRAMES_MAX / 16 {
-            assert!(pace.admits_more(32));
+            pace.begin_turn(false);
+            assert!(pace.admits_more(32, 0));
             assert!(intake.write_all(&reply).now_or_never().is_none());
             pace.end_turn();
             client.read(&mut reply).now_or_never().unwrap().unwrap();

@@ -14,6 +14,7 @@ mod intake;
 mod linger;
 mod opening;
 mod rewind;
+mod schedule;
 mod serving;
 mod streams;
 mod turn;

@@ -1,7 +1,7 @@
 //! The start of a client connection: TLS if its port and its first bytes call for it, then the
 //! HTTP version. Runs in the connection's task.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use quoin_tls::{Acceptor, Cause, Credentials, HandshakeError, RefusalLog, Slot};
@@ -9,6 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 use super::bind::{Bound, Traffic};
 use super::rewind::{Protocol, Rewind};
+use super::schedule::BulkGate;
 use crate::base::connection::ConnectionInfo;
 
 /// A connection that says nothing for this long is closed: balancers open
@@ -37,6 +38,7 @@ pub(super) struct Opener {
     serves_plain: bool,
     tls: Option<Acceptor>,
     refusals: RefusalLog,
+    gate: BulkGate,
 }
 
 impl Opener {
@@ -45,6 +47,7 @@ impl Opener {
         bound: &Bound,
         credentials: Option<&Credentials>,
         refusals: RefusalLog,
+        gate: BulkGate,
     ) -> io::Result<Self> {
         let alpn: &[&str] = match bound.traffic {
             Traffic::Grpc => &["h2"],
@@ -58,6 +61,7 @@ impl Opener {
             serves_plain: bound.serves_plain,
             tls: bound.serves_tls.then(acceptor).transpose()?,
             refusals,
+            gate,
         })
     }
 
@@ -65,10 +69,11 @@ impl Opener {
     pub(super) async fn open(
         &self,
         socket: Box<dyn Io>,
-        remote: Option<SocketAddr>,
+        info: ConnectionInfo,
         slot: Slot,
     ) -> Option<Opened> {
-        let opened = slot.run(self.negotiate(socket, remote).boxed()).await;
+        let remote = info.remote;
+        let opened = slot.run(self.negotiate(socket, info).boxed()).await;
         opened
             .inspect_err(|error| self.refusals.report(remote, error))
             .ok()
@@ -77,12 +82,8 @@ impl Opener {
     async fn negotiate(
         &self,
         mut socket: Box<dyn Io>,
-        remote: Option<SocketAddr>,
+        mut info: ConnectionInfo,
     ) -> Result<Opened, HandshakeError> {
-        let mut info = ConnectionInfo {
-            remote,
-            ..ConnectionInfo::default()
-        };
         if self.serves_plain {
             let (protocol, stream) = classify(socket).await?;
             if protocol != Protocol::Tls {
@@ -101,9 +102,8 @@ impl Opener {
             let text = "the client sent a TLS handshake to a plain-text port";
             return Err(HandshakeError::new(Cause::PlainText, text));
         };
-        let secured = acceptor
-            .accept(socket, remote.map(|remote| remote.ip()))
-            .await?;
+        let handshake = acceptor.accept(socket, info.remote.map(|remote| remote.ip()));
+        let secured = self.gate.run(handshake).await?;
         let common_name = secured.peer().map(|peer| peer.common_name.as_str());
         info.common_name = common_name.filter(|name| !name.is_empty()).map(Arc::from);
         info.is_tls = true;

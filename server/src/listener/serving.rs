@@ -19,7 +19,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::bind::{Bound, Socket, SocketFile, Traffic};
 use super::connection::{self, GrpcService, Handlers};
 use super::opening::{Io, Opener};
-use crate::base::{connection::ConnectionInfo, task_set::TaskSet};
+use super::schedule::BulkGate;
+use crate::base::{
+    connection::{ConnectionInfo, Connections},
+    task_set::TaskSet,
+};
 use crate::config::ServerConfig;
 use crate::ops::HttpHandler;
 
@@ -56,6 +60,8 @@ pub struct Serving {
     options: Options,
     tls: Option<Credentials>,
     refusals: RefusalLog,
+    connections: Connections,
+    gate: BulkGate,
 }
 
 /// The limits that a group of listeners shares.
@@ -96,6 +102,18 @@ impl Serving {
             options,
             tls: None,
             refusals: RefusalLog::new("client"),
+            connections: Connections::default(),
+            gate: BulkGate::new(1),
+        }
+    }
+
+    /// Lists connections in `connections`, and paces them for a runtime of `threads_count`.
+    #[must_use]
+    pub fn with_sharing(self, connections: Connections, threads_count: usize) -> Self {
+        Self {
+            connections,
+            gate: BulkGate::new(threads_count),
+            ..self
         }
     }
 
@@ -126,7 +144,7 @@ impl Serving {
         if bound.serves_tls {
             tracing::info!(traffic, address, "serving client traffic securely");
         }
-        self.accept(bound, grpc, http, self.limits.clone())
+        self.accept(bound, grpc, http, self.limits.clone(), self.gate.clone())
     }
 
     fn accept<G: GrpcService>(
@@ -135,19 +153,27 @@ impl Serving {
         grpc: G,
         http: Arc<dyn HttpHandler>,
         limits: Limits,
+        gate: BulkGate,
     ) -> io::Result<()> {
-        let opener = Opener::new(&bound, self.tls.as_ref(), self.refusals.clone())?;
+        let opener = Opener::new(
+            &bound,
+            self.tls.as_ref(),
+            self.refusals.clone(),
+            gate.clone(),
+        )?;
         let handlers = Handlers {
             grpc,
             http,
             traffic: bound.traffic,
             options: self.options,
+            gate,
         };
         let accept = Accept {
             handlers,
             opener: Arc::new(opener),
             tasks: self.tasks.clone(),
             limits,
+            connections: self.connections.clone(),
         };
         match bound.socket {
             Socket::Tcp(listener) => {
@@ -172,7 +198,8 @@ impl Serving {
         bound.traffic = Traffic::Http;
         tracing::info!(address = bound.address(), "serving metrics");
         // Clients that take all their connections must not keep probes out.
-        self.accept(bound, no_grpc, http, Limits::new(METRICS_CONNECTIONS_MAX))
+        let limits = Limits::new(METRICS_CONNECTIONS_MAX);
+        self.accept(bound, no_grpc, http, limits, BulkGate::new(1))
     }
 
     /// The accept loops and connections, to count them.
@@ -192,6 +219,7 @@ struct Accept<G> {
     opener: Arc<Opener>,
     tasks: TaskSet,
     limits: Limits,
+    connections: Connections,
 }
 
 enum Acceptor {
@@ -237,14 +265,24 @@ impl<G: GrpcService> Accept<G> {
             Accepted::Tcp(stream, remote) => (Box::new(stream), Some(remote)),
             Accepted::Unix(stream) => (Box::new(stream), None),
         };
+        let open = self.connections.open(remote);
         self.tasks.spawn("client connection", async move {
+            let info = ConnectionInfo {
+                id: open.id,
+                remote,
+                ..ConnectionInfo::default()
+            };
             let opened = tokio::select! {
-                opened = opener.open(socket, remote, slot) => opened,
+                opened = opener.open(socket, info, slot) => opened,
                 () = tasks.stopping() => None,
             };
             if let Some(mut opened) = opened {
                 opened.stream.permit = Some(permit);
-                connection::serve(opened, handlers, tasks).await;
+                tokio::select! {
+                    biased;
+                    () = connection::serve(opened, handlers, tasks) => {}
+                    () = open.evicted.cancelled() => {}
+                }
             }
         });
     }

@@ -13,14 +13,19 @@ use std::{
     future::Future,
     pin::{Pin, pin},
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use futures_util::stream::{FuturesUnordered, Stream};
 use parking_lot::Mutex;
 use tokio::io::AsyncWrite;
 
-use super::{cork::Cork, intake::Pace, turn::Turn};
+use super::{
+    cork::Cork,
+    intake::Pace,
+    schedule::{BulkGate, Entrance, Sliced, with_slice},
+    turn::Turn,
+};
 
 type StreamFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -46,19 +51,30 @@ pub(super) struct WithStreams<C, T> {
     members: Members<C, T>,
     turn: Turn,
     pace: Pace,
+    entrance: Entrance,
+    /// The next turn passes the bulk gate.
+    is_bulk: bool,
+    /// The last turn ran out of time. One such turn may only mean that the thread was preempted.
+    was_late: bool,
 }
 
 struct Members<C, T> {
     connection: C,
     cork: Cork<T>,
     queue: StreamQueue,
-    streams: FuturesUnordered<StreamFuture>,
+    streams: FuturesUnordered<Sliced>,
 }
 
 impl<C, T> WithStreams<C, T> {
     /// `connection` opens its streams through `queue`, writes behind `cork`
-    /// and reads at `pace`.
-    pub(super) fn new(connection: C, cork: Cork<T>, queue: StreamQueue, pace: Pace) -> Self {
+    /// and reads at `pace`; its bulk turns pass `gate`.
+    pub(super) fn new(
+        connection: C,
+        cork: Cork<T>,
+        queue: StreamQueue,
+        pace: Pace,
+        gate: &BulkGate,
+    ) -> Self {
         let members = Members {
             connection,
             cork,
@@ -69,6 +85,9 @@ impl<C, T> WithStreams<C, T> {
             members,
             turn: Turn::new(),
             pace,
+            entrance: gate.entrance(),
+            is_bulk: false,
+            was_late: false,
         }
     }
 
@@ -90,7 +109,8 @@ where
             let connection = Pin::new(&mut self.connection).poll(context);
             // Also when the connection has ended: each stream holds the queue, and left in
             // there it would keep itself for ever.
-            self.streams.extend(self.queue.opened.lock().drain(..));
+            self.streams
+                .extend(self.queue.opened.lock().drain(..).map(Sliced));
             if connection.is_ready() {
                 return connection;
             }
@@ -126,8 +146,19 @@ where
             members,
             turn,
             pace,
+            entrance,
+            is_bulk,
+            was_late,
         } = &mut *self;
-        let polled = turn.run(context, members, Members::poll_round, Members::uncork);
+        let _permit = match *is_bulk {
+            true => ready!(entrance.poll_enter(context)),
+            false => None,
+        };
+        pace.begin_turn(*is_bulk);
+        let (polled, is_late) =
+            with_slice(|| turn.run(context, members, Members::poll_round, Members::uncork));
+        *is_bulk = pace.was_bulk() || (is_late && *was_late);
+        *was_late = is_late;
         if polled.is_pending() && pace.end_turn() {
             // Unlike a plain wake, this lets the runtime poll its other sockets and timers first.
             let _ = pin!(tokio::task::yield_now()).poll(context);
@@ -165,7 +196,7 @@ mod tests {
         })
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn streams_that_end_together_cost_one_look_at_the_connection() {
         let (queue, polls) = (StreamQueue::default(), Rc::default());
         let streams = (0..50)
@@ -177,6 +208,7 @@ mod tests {
             cork(tokio::io::empty()).1,
             queue,
             Pace::default(),
+            &BulkGate::new(1),
         );
         poll_fn(|context| {
             assert!(Pin::new(&mut both).poll(context).is_pending());
@@ -195,7 +227,8 @@ mod tests {
             pending::<()>().await;
         });
         let (close, closed) = oneshot::channel::<()>();
-        let both = WithStreams::new(closed, cork(tokio::io::empty()).1, queue, Pace::default());
+        let (cork, gate) = (cork(tokio::io::empty()).1, BulkGate::new(1));
+        let both = WithStreams::new(closed, cork, queue, Pace::default(), &gate);
         let close = async { close.send(()).unwrap() };
         let (ended, ()) = tokio::join!(both, close);
         ended.unwrap();
@@ -217,6 +250,7 @@ mod tests {
             cork(tokio::io::empty()).1,
             queue,
             Pace::default(),
+            &BulkGate::new(1),
         )
         .await;
         let left = dropped.try_recv();

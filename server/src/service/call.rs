@@ -11,7 +11,10 @@ use tokio::time::Instant;
 use tonic::{Request, Status};
 
 use super::{deadline, status};
-use crate::{auth::Identity, base::connection::ConnectionInfo};
+use crate::{
+    auth::Identity,
+    base::{budget::Client, connection::ConnectionInfo},
+};
 
 /// Context of one call. Cheap to clone. The default is an anonymous call without a deadline.
 #[derive(Debug, Clone, Default)]
@@ -95,6 +98,19 @@ impl Call {
     /// The user on whose behalf a replicated command is proposed.
     pub(crate) fn identity(&self) -> Option<&Identity> {
         self.identity.as_ref()
+    }
+
+    /// The account that this call's bytes are charged to.
+    pub(crate) fn client(&self) -> Client {
+        let user = match (&self.identity, &self.credential) {
+            (Some(identity), _) => Some(&identity.user),
+            (None, Credential::User(user)) => Some(user),
+            (None, Credential::Anonymous | Credential::Token(_)) => None,
+        };
+        Client {
+            user: user.map_or(0, |user| xxhash_rust::xxh3::xxh3_64(user.as_bytes())),
+            connection: self.connection.as_ref().map_or(0, |info| info.id),
+        }
     }
 
     /// The client's address, for logs.

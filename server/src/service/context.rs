@@ -19,6 +19,7 @@ use crate::{
     apply::{Brief, CompactionWatch},
     auth::{AuthStore, Identity},
     backend::Backend,
+    base::budget::Budgets,
     cluster::Cluster,
     lease::Lessor,
     mvcc::Store,
@@ -40,6 +41,8 @@ pub(crate) struct RequestLimits {
     pub(crate) quota_bytes: Option<u64>,
     /// How long a request may wait for a quorum.
     pub(crate) timeout: Duration,
+    /// `--client-stall-timeout`.
+    pub(crate) stall_timeout: Duration,
 }
 
 /// The parts of a running member that answer requests. Cheap to clone.
@@ -47,6 +50,7 @@ pub(crate) struct RequestLimits {
 pub(crate) struct Context {
     pub(crate) header: HeaderSource,
     pub(crate) limits: RequestLimits,
+    pub(crate) budgets: Budgets,
     pub(crate) store: Store,
     pub(crate) backend: Backend,
     pub(crate) lessor: Lessor,

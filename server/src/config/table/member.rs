@@ -106,16 +106,30 @@ pub(super) const STORAGE: &[Flag] = &[
          new one; redb, sled; memory for tests).",
     ),
     honoured(
+        "memory-limit",
+        Text,
+        "auto",
+        "quoin: memory that caches and budgets are sized for, such as 512MiB (auto: the limit \
+         of the cgroup, else the machine's memory).",
+    ),
+    honoured(
+        "client-stall-timeout",
+        Duration,
+        "30s",
+        "quoin: how long a client may stall in the middle of a request or a reply.",
+    ),
+    honoured(
         "backend-hot-bytes",
         Unsigned,
         "134217728",
-        "quoin: not yet checkpointed bytes in memory, past which writes are slowed.",
+        "quoin: not yet checkpointed bytes in memory, past which writes are slowed (by \
+         default at most 1/8 of --memory-limit).",
     ),
     honoured(
         "backend-cache-bytes",
         Unsigned,
         "67108864",
-        "quoin: stored blocks cached for reads.",
+        "quoin: stored blocks cached for reads (by default at most 1/16 of --memory-limit).",
     ),
     honoured(
         "backend-scrub-interval",
