@@ -15,6 +15,7 @@ use quoin_proto::{
     quoinpb::command::Request,
 };
 
+use super::range_query;
 use crate::{
     base::key_range::KeyRange,
     lease::Lessor,
@@ -40,12 +41,7 @@ pub(super) fn is_long(frame: &Bytes, store: &Store, lessor: &Lessor) -> bool {
 pub(crate) fn is_long_range(request: &RangeRequest, store: &Store) -> bool {
     !request.range_end.is_empty()
         && store.indexed_keys_count() >= LONG_READ_KEYS_COUNT
-        && keys_in(
-            store,
-            &request.key,
-            &request.range_end,
-            LONG_READ_KEYS_COUNT,
-        ) == LONG_READ_KEYS_COUNT
+        && store.range_cost(&range_query(request), LONG_READ_KEYS_COUNT) == LONG_READ_KEYS_COUNT
 }
 
 /// Whether the parts of a transaction together walk over
@@ -110,8 +106,11 @@ impl<'a> Judge<'a> {
 
     fn operation(&self, operation: &RequestOp) -> bool {
         match &operation.request {
+            Some(request_op::Request::RequestRange(range)) if range.range_end.is_empty() => {
+                self.spend(1)
+            }
             Some(request_op::Request::RequestRange(range)) => {
-                self.range(&range.key, &range.range_end)
+                self.spend(self.store.range_cost(&range_query(range), self.left.get()))
             }
             Some(request_op::Request::RequestDeleteRange(delete)) => {
                 self.range(&delete.key, &delete.range_end)

@@ -311,8 +311,9 @@ fn reads_that_walk_over_very_many_keys_are_long() {
         ..Default::default()
     };
     let (store, lessor) = (&bed.store, &bed.lessor);
-    // A limit does not shorten the walk: everything is counted.
-    assert!(is_long_range(&range(key(0), 5), store));
+    // A page costs its own size: the index counts the rest.
+    assert!(!is_long_range(&range(key(0), 5), store));
+    assert!(is_long_range(&range(key(0), 0), store));
     assert!(!is_long_range(&range(key(1), 0), store));
     let is_long = |ranges: &[RangeRequest]| is_long_txn(&in_txn(ranges), store, lessor);
     assert!(is_long(&[range(key(0), 0)]));

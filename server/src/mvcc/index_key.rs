@@ -1,10 +1,9 @@
 //! A key as the index holds it: short ones in place.
 //!
-//! A lookup compares a key with some twenty others. Where those lie in the
-//! tree's nodes themselves, most of these comparisons find their bytes in a
-//! line of the cache that the one before has fetched.
+//! A key that lies in the tree's node itself costs no allocation, and a lookup
+//! finds it in the same line of the cache as its entry.
 
-use std::{borrow::Borrow, cmp::Ordering, fmt, ops::Deref};
+use std::{fmt, ops::Deref};
 
 /// Bytes of a key. 24 bytes; longer keys own memory outside.
 #[derive(Clone)]
@@ -48,32 +47,6 @@ impl Deref for IndexKey {
     }
 }
 
-impl Borrow<[u8]> for IndexKey {
-    fn borrow(&self) -> &[u8] {
-        self
-    }
-}
-
-impl Ord for IndexKey {
-    fn cmp(&self, other: &Self) -> Ordering {
-        (**self).cmp(&**other)
-    }
-}
-
-impl PartialOrd for IndexKey {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for IndexKey {
-    fn eq(&self, other: &Self) -> bool {
-        **self == **other
-    }
-}
-
-impl Eq for IndexKey {}
-
 impl fmt::Debug for IndexKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.escape_ascii().fmt(formatter)
@@ -90,15 +63,12 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_every_length_are_their_bytes_and_in_their_order() {
+    fn keys_of_every_length_are_their_bytes() {
         let texts: Vec<Vec<u8>> = (0..50).map(|length| vec![b'k'; length]).collect();
         let keys: Vec<IndexKey> = texts.iter().map(|text| text.as_slice().into()).collect();
         for (key, text) in keys.iter().zip(&texts) {
             assert_eq!(**key, **text);
             assert!(matches!(key.0, Place::Here { .. }) == (text.len() <= HERE_BYTES_MAX));
         }
-        assert!(keys.is_sorted());
-        // Padding does not count.
-        assert!(IndexKey::from(&b"k"[..]) < IndexKey::from(&b"k\0"[..]));
     }
 }

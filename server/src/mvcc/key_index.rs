@@ -10,6 +10,7 @@ use quoin_failpoint::planted;
 use crate::base::revision::Revision;
 
 use super::generation::Change;
+use super::history::History;
 
 /// Index entry of one key. 32 bytes.
 #[derive(Debug)]
@@ -66,11 +67,13 @@ impl KeyIndex {
             return Some(self.newest);
         }
         let older = self.older(histories);
-        let after = older.partition_point(|change| change.main() <= main);
-        after
-            .checked_sub(1)
-            .and_then(|place| older.get(place))
-            .copied()
+        older.get(older.count_up_to(main).checked_sub(1)?)
+    }
+
+    /// The put that is alive at `main`.
+    pub(super) fn put_at(&self, main: i64, histories: &Histories) -> Option<Change> {
+        let change = self.change_at(main, histories);
+        change.filter(|change| !change.is_tombstone())
     }
 
     /// All changes with `from <= main <= to`, ascending.
@@ -81,13 +84,11 @@ impl KeyIndex {
         histories: &'a Histories,
     ) -> impl Iterator<Item = Change> + use<'a> {
         let older = self.older(histories);
-        let start = older.partition_point(|change| change.main() < from);
+        let start = older.count_up_to(from.saturating_sub(1));
         let newest = self.newest;
         let inside = move |change: &Change| from <= change.main() && change.main() <= to;
         older
-            .iter()
-            .skip(start)
-            .copied()
+            .iter_from(start)
             .take_while(inside)
             .chain(std::iter::once(newest).filter(inside))
     }
@@ -108,7 +109,7 @@ impl KeyIndex {
         if self.history != NO_HISTORY {
             let older = histories.at_mut(self.history);
             let mut cut = if newest_is_above {
-                older.partition_point(|change| change.main() <= compact_revision)
+                older.count_up_to(compact_revision)
             } else {
                 older.len()
             };
@@ -116,16 +117,15 @@ impl KeyIndex {
                 && let Some(base) = cut.checked_sub(1)
                 && older
                     .get(base)
-                    .is_some_and(|change| survives_as_base(*change, compact_revision))
+                    .is_some_and(|change| survives_as_base(change, compact_revision))
             {
                 cut = base;
             }
-            dead.extend(older.drain(..cut).map(Change::revision));
+            dead.extend(older.iter_from(0).take(cut).map(Change::revision));
+            older.remove_oldest(cut);
             if older.is_empty() {
                 histories.release(self.history);
                 self.history = NO_HISTORY;
-            } else if older.capacity() > 2 * older.len() + 4 {
-                older.shrink_to_fit();
             }
         }
         if newest_is_above || survives_as_base(newest, compact_revision) {
@@ -135,9 +135,10 @@ impl KeyIndex {
         false
     }
 
-    fn older<'a>(&self, histories: &'a Histories) -> &'a [Change] {
+    fn older<'a>(&self, histories: &'a Histories) -> &'a History {
+        static EMPTY: History = History::Plain(Vec::new());
         if self.history == NO_HISTORY {
-            &[]
+            &EMPTY
         } else {
             histories.at(self.history)
         }
@@ -154,7 +155,7 @@ pub(super) fn survives_as_base(change: Change, compact_revision: i64) -> bool {
 /// never copies the whole.
 #[derive(Debug, Default)]
 pub(super) struct Histories {
-    chunks: Vec<Vec<Vec<Change>>>,
+    chunks: Vec<Vec<History>>,
     /// Places that were released and are empty.
     free: Vec<u32>,
 }
@@ -176,7 +177,7 @@ impl Histories {
             .chunks
             .last_mut()
             .expect("a chunk was pushed if there was none");
-        chunk.push(Vec::new());
+        chunk.push(History::default());
         let place = u32::try_from(full + chunk.len() - 1).unwrap_or(NO_HISTORY);
         assert!(
             place != NO_HISTORY,
@@ -191,18 +192,18 @@ impl Histories {
         self.free.push(place);
     }
 
-    fn at(&self, place: u32) -> &[Change] {
+    fn at(&self, place: u32) -> &History {
         &self.chunks[place as usize / CHUNK_LEN][place as usize % CHUNK_LEN]
     }
 
-    fn at_mut(&mut self, place: u32) -> &mut Vec<Change> {
+    fn at_mut(&mut self, place: u32) -> &mut History {
         &mut self.chunks[place as usize / CHUNK_LEN][place as usize % CHUNK_LEN]
     }
 }
 
 const NO_HISTORY: u32 = u32::MAX;
 
-/// Histories per chunk: 4096 * 24 bytes, a piece the allocator gives at once.
+/// Histories per chunk: 4096 * 56 bytes, a piece the allocator gives at once.
 const CHUNK_LEN: usize = 4096;
 
 #[cfg(test)]

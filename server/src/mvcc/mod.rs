@@ -14,13 +14,17 @@ mod key_info;
 pub mod record;
 
 mod generation;
+mod history;
 mod index_key;
 mod key_index;
+mod key_tree;
+mod sorted_keys;
 mod tree_index;
 
 mod changes;
 mod compaction;
 mod compaction_hash;
+mod count;
 mod epoch;
 mod hash;
 mod kept;

@@ -16,11 +16,11 @@ use parking_lot::RwLock;
 
 use crate::base::{key_range::KeyRange, revision::Revision};
 
-use super::Error;
 use super::generation::Change;
 use super::read_transaction::RECORDS_PER_READ;
 use super::record::{Fields, Record};
 use super::tree_index::{TreeIndex, for_each_alive};
+use super::{Error, count};
 
 /// A range read.
 #[derive(Clone, Debug)]
@@ -71,7 +71,7 @@ impl RangeQuery {
     }
 
     /// Pairs collected at most before filters and sorting.
-    fn collect_max(&self) -> usize {
+    pub(super) fn collect_max(&self) -> usize {
         let ordered_by_the_index = match (self.sort_order, self.sort_target) {
             (SortOrder::None, _) | (SortOrder::Ascend, SortTarget::Key) => true,
             (SortOrder::Ascend | SortOrder::Descend, _) => false,
@@ -172,7 +172,7 @@ pub(super) fn run(
     }
     if query.count_only {
         return Ok(RangeResult {
-            count: count(index, main, &query.range),
+            count: count::alive(index, &query.range, main),
             ..Default::default()
         });
     }
@@ -221,16 +221,6 @@ fn run_one(
     })
 }
 
-/// Keys of `range` alive at `main`.
-fn count(index: &RwLock<TreeIndex>, main: i64, range: &KeyRange) -> i64 {
-    let mut count = 0;
-    for_each_alive(index, range, main, |_, _| {
-        count += 1;
-        ControlFlow::Continue(())
-    });
-    count
-}
-
 /// A key that passed the filters.
 struct Hit {
     change: Change,
@@ -271,11 +261,14 @@ impl Found {
                     key_pair: (start, found.keys.len()),
                 });
             }
-            if !query.counts && found.hits.len() >= collect_max {
+            if found.hits.len() >= collect_max {
                 return ControlFlow::Break(());
             }
             ControlFlow::Continue(())
         });
+        if query.counts && found.hits.len() >= collect_max {
+            found.count = count::alive(index, &query.range, main);
+        }
         found
     }
 }

@@ -14,7 +14,6 @@
 //! beside it. Lock order: `compactor`, then the index or the epochs.
 
 use std::collections::VecDeque;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -27,8 +26,10 @@ use crate::base::key_range::KeyRange;
 use super::compaction::{self, Compactor};
 use super::epoch::{Epoch, Epochs};
 use super::generation::Change;
-use super::tree_index::{TreeIndex, for_each_key};
-use super::{CompactionProgress, Error, HashKv, ReadTransaction, WriteTransaction};
+use super::tree_index::TreeIndex;
+use super::{
+    CompactionProgress, Error, HashKv, RangeQuery, ReadTransaction, WriteTransaction, count,
+};
 
 /// Multi-version store of keys. Clones share the same store.
 #[derive(Clone, Debug)]
@@ -181,20 +182,18 @@ impl Store {
     /// Keys of `range` that have any stored change, dead ones included, counted up
     /// to `keys_max`.
     pub fn keys_in(&self, range: &KeyRange, keys_max: usize) -> usize {
+        count::stored(&self.shared.published.load().index, range).min(keys_max)
+    }
+
+    /// An upper bound on the keys that `query` would visit now, capped at `keys_max`.
+    pub fn range_cost(&self, query: &RangeQuery, keys_max: usize) -> usize {
         let published = self.shared.published.load();
-        let mut met = 0;
-        if keys_max == 0 {
-            return met;
-        }
-        for_each_key(&published.index, range, |_, _, _| {
-            met += 1;
-            if met < keys_max {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
-        });
-        met
+        // A revision that cannot be read is refused later; its count must not be kept.
+        let main = match query.revision {
+            ..=0 => published.revision,
+            main => main.max(published.compact_revision).min(published.revision),
+        };
+        count::query_cost(&published.index, query, main, keys_max)
     }
 
     /// Keys that have any stored change, dead ones included.

@@ -9,24 +9,26 @@
 //! Invariant: what is readable at or above the revision of the last compaction
 //! that ran over a key is never lost from its history.
 
-use std::collections::{BTreeMap, btree_map::Entry};
 use std::ops::{Bound, ControlFlow};
 
 use parking_lot::RwLock;
 
 use crate::base::{key_range::KeyRange, revision::Revision};
 
+use super::count::RecentCounts;
 use super::generation::Change;
 use super::index_key::IndexKey;
 use super::key_index::{Histories, KeyIndex};
+use super::key_tree::{KeyTree, Step, Summary};
 
 /// All keys in order.
 #[derive(Debug, Default)]
 pub(super) struct TreeIndex {
-    keys: BTreeMap<IndexKey, KeyIndex>,
+    keys: KeyTree,
     histories: Histories,
-    /// Keys whose newest change is a put.
-    alive_count: usize,
+    recent_counts: RecentCounts,
+    /// Main revision of the last write. Earlier revisions get no further changes.
+    newest_main: i64,
 }
 
 impl TreeIndex {
@@ -37,89 +39,83 @@ impl TreeIndex {
         revision: Revision,
         leased: bool,
     ) -> (Change, Option<Change>) {
-        let Some(entry) = self.keys.get_mut(key) else {
-            let change = Change::creation(revision, leased);
-            self.keys.insert(key.into(), KeyIndex::new(change));
-            self.alive_count += 1;
-            return (change, None);
-        };
-        let previous = entry.newest();
-        let change = previous.next_put(revision, leased);
-        entry.push(change, &mut self.histories);
-        if previous.is_tombstone() {
-            self.alive_count += 1;
-            (change, None)
-        } else {
-            (change, Some(previous))
-        }
+        let (mut change, mut replaced) = (Change::creation(revision, leased), None);
+        self.keys.update(key, revision.main, |entry| {
+            let Some(entry) = entry else {
+                return Some(KeyIndex::new(change));
+            };
+            let previous = entry.newest();
+            change = previous.next_put(revision, leased);
+            replaced = (!previous.is_tombstone()).then_some(previous);
+            entry.push(change, &mut self.histories);
+            None
+        });
+        self.newest_main = revision.main;
+        (change, replaced)
     }
 
     /// Records a deletion of a key that is alive. Answers the put it ends, or
     /// nothing if there was none; then nothing changed.
     pub(super) fn delete(&mut self, key: &[u8], revision: Revision) -> Option<Change> {
-        let entry = self.keys.get_mut(key)?;
-        let previous = entry.newest();
-        if previous.is_tombstone() {
-            return None;
-        }
-        entry.push(Change::tombstone(revision), &mut self.histories);
-        self.alive_count -= 1;
-        Some(previous)
+        let mut ended = None;
+        self.keys.update(key, revision.main, |entry| {
+            let entry = entry.filter(|entry| !entry.newest().is_tombstone())?;
+            ended = Some(entry.newest());
+            entry.push(Change::tombstone(revision), &mut self.histories);
+            None
+        });
+        self.newest_main = revision.main;
+        ended
     }
 
     /// Takes back the newest change of `key`, made by an entry that was not
     /// committed.
     pub(super) fn undo(&mut self, key: &[u8]) {
-        let Some(entry) = self.keys.get_mut(key) else {
-            debug_assert!(false, "a key that was written is in the index");
-            return;
-        };
-        if !entry.newest().is_tombstone() {
-            self.alive_count -= 1;
+        let mut has_older = false;
+        // The write has moved `stable_since` already, if it had to.
+        self.keys.update(key, 0, |entry| {
+            debug_assert!(entry.is_some(), "a key that was written is in the index");
+            has_older = entry?.pop(&mut self.histories).is_some();
+            None
+        });
+        if !has_older {
+            self.keys.remove(key);
         }
-        match entry.pop(&mut self.histories) {
-            Some(newest) if !newest.is_tombstone() => self.alive_count += 1,
-            Some(_) => {}
-            None => {
-                self.keys.remove(key);
-            }
-        }
+        // The revisions of the entry will be written again.
+        self.recent_counts = RecentCounts::default();
+        self.newest_main = 0;
     }
 
     /// Takes over a stored change at start, in revision order.
     pub(super) fn restore(&mut self, key: &[u8], change: Change) {
-        let now = usize::from(!change.is_tombstone());
-        // One walk down the tree: this is most of a start.
-        match self.keys.entry(IndexKey::from(key)) {
-            Entry::Vacant(place) => {
-                place.insert(KeyIndex::new(change));
-                self.alive_count += now;
-            }
-            Entry::Occupied(mut entry) => {
-                let entry = entry.get_mut();
-                let before = usize::from(!entry.newest().is_tombstone());
+        self.keys.update(key, change.main(), |entry| match entry {
+            Some(entry) => {
                 entry.push(change, &mut self.histories);
-                self.alive_count = self.alive_count + now - before;
+                None
             }
-        }
+            None => Some(KeyIndex::new(change)),
+        });
+        self.newest_main = change.main();
     }
 
     /// The put of `key` that is alive at `main`.
     pub(super) fn alive_at(&self, key: &[u8], main: i64) -> Option<Change> {
-        self.keys
-            .get(key)
-            .and_then(|entry| entry.change_at(main, &self.histories))
-            .filter(|change| !change.is_tombstone())
+        self.keys.entry(key)?.put_at(main, &self.histories)
+    }
+
+    /// Where counts at `main` are kept; `None` while that revision may still change.
+    pub(super) fn recent_counts(&self, main: i64) -> Option<&RecentCounts> {
+        (main < self.newest_main).then_some(&self.recent_counts)
     }
 
     /// Keys whose newest change is a put, uncommitted ones included.
     pub(super) fn alive_count(&self) -> usize {
-        self.alive_count
+        self.keys.summary().alive_count
     }
 
     /// Keys with any stored change.
     pub(super) fn keys_count(&self) -> usize {
-        self.keys.len()
+        self.keys.summary().keys_count
     }
 
     /// Compacts up to `keys_max` keys after `cursor` and adds what is removed
@@ -133,54 +129,21 @@ impl TreeIndex {
     ) -> Option<IndexKey> {
         let from = cursor.map_or(Bound::Unbounded, Bound::Excluded);
         let mut looked_at = 0;
-        let mut last = None;
         let mut gone: Vec<IndexKey> = Vec::new();
-        for (key, entry) in self.keys.range_mut::<[u8], _>((from, Bound::Unbounded)) {
+        let walked = self.keys.walk_mut(from, &mut |key, entry| {
             if !entry.compact(compact_revision, &mut self.histories, dead) {
                 gone.push(key.clone());
             }
             looked_at += 1;
             if looked_at == keys_max {
-                last = Some(key.clone());
-                break;
+                return ControlFlow::Break(key.clone());
             }
-        }
-        for key in gone {
-            self.keys.remove(&*key);
-        }
-        last
-    }
-
-    /// Shows up to `keys_max` entries of `range` after `cursor` to `visit`.
-    /// Returns whether the range may have more; then `cursor` is the last key.
-    fn visit_chunk(
-        &self,
-        range: &KeyRange,
-        cursor: &mut Option<Vec<u8>>,
-        keys_max: usize,
-        mut visit: impl FnMut(&[u8], &KeyIndex, &Histories) -> ControlFlow<()>,
-    ) -> bool {
-        let from = match cursor {
-            Some(last) => Bound::Excluded(last.as_slice()),
-            None => Bound::Included(range.start()),
-        };
-        let mut entries = self
-            .keys
-            .range::<[u8], _>((from, range.end_bound()))
-            .enumerate();
-        let stopped_at = entries.find_map(|(place, (key, entry))| {
-            if visit(key, entry, &self.histories).is_break() {
-                return Some((false, key));
-            }
-            (place + 1 == keys_max).then_some((true, key))
+            ControlFlow::Continue(())
         });
-        let Some((may_have_more, key)) = stopped_at else {
-            return false;
-        };
-        let last = cursor.get_or_insert_default();
-        last.clear();
-        last.extend_from_slice(key);
-        may_have_more
+        for key in gone {
+            self.keys.remove(&key);
+        }
+        walked.break_value()
     }
 }
 
@@ -192,12 +155,19 @@ pub(super) fn for_each_alive(
     main: i64,
     mut visit: impl FnMut(&[u8], Change) -> ControlFlow<()>,
 ) {
-    for_each_key(index, range, |key, entry, histories| {
-        match entry.change_at(main, histories) {
-            Some(change) if !change.is_tombstone() => visit(key, change),
-            _ => ControlFlow::Continue(()),
+    walk(index, range, is_empty_at(main), |step, histories| {
+        if let Step::Key(key, entry) = step
+            && let Some(put) = entry.put_at(main, histories)
+        {
+            visit(key, put)?;
         }
+        ControlFlow::Continue(())
     });
+}
+
+/// Accepts subtrees that have no live key at `main`.
+pub(super) fn is_empty_at(main: i64) -> impl Fn(&Summary) -> bool {
+    move |summary| summary.alive_count == 0 && summary.stable_since <= main
 }
 
 /// Shows every entry of `range` to `visit`, in order, until it breaks. The lock
@@ -207,14 +177,44 @@ pub(super) fn for_each_key(
     range: &KeyRange,
     mut visit: impl FnMut(&[u8], &KeyIndex, &Histories) -> ControlFlow<()>,
 ) {
+    let visit = |step: Step<'_>, histories: &_| match step {
+        Step::Key(key, entry) => visit(key, entry, histories),
+        Step::Subtree(_) => ControlFlow::Continue(()),
+    };
+    walk(index, range, |_| false, visit);
+}
+
+/// [`KeyTree::walk`] over `range`, dropping the lock after every [`CHUNK_KEYS`] keys.
+pub(super) fn walk(
+    index: &RwLock<TreeIndex>,
+    range: &KeyRange,
+    suffices: impl Fn(&Summary) -> bool,
+    mut visit: impl FnMut(Step<'_>, &Histories) -> ControlFlow<()>,
+) {
     if range.is_empty() {
         return;
     }
-    let mut cursor = None;
-    while index
-        .read()
-        .visit_chunk(range, &mut cursor, CHUNK_KEYS, &mut visit)
-    {}
+    let mut cursor: Option<IndexKey> = None;
+    loop {
+        let index = index.read();
+        let from = (cursor.as_deref()).map_or(Bound::Included(range.start()), Bound::Excluded);
+        let mut keys_left = CHUNK_KEYS;
+        let mut visit_chunk = |step: Step<'_>| {
+            visit(step, &index.histories).map_break(|()| None)?;
+            if let Step::Key(key, _) = step {
+                keys_left -= 1;
+                if keys_left == 0 {
+                    return ControlFlow::Break(Some(key.clone()));
+                }
+            }
+            ControlFlow::Continue(())
+        };
+        let walked = (index.keys).walk((from, range.end_bound()), &suffices, &mut visit_chunk);
+        cursor = walked.break_value().flatten();
+        if cursor.is_none() {
+            return;
+        }
+    }
 }
 
 /// Keys walked per lock hold: a few microseconds, short beside one apply.

@@ -2,6 +2,7 @@
 
 mod changes;
 mod compaction;
+mod count;
 mod harness;
 mod hash;
 mod install;
