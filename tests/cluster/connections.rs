@@ -24,18 +24,18 @@ const HEADERS: u8 = 1;
 const RESET: u8 = 3;
 const GOAWAY: u8 = 7;
 /// The preface and empty settings.
-const OPENING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+pub(crate) const OPENING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// Requests for the key `k`, behind their prefix.
-const RANGE: &[u8] = b"\0\0\0\0\x03\x0a\x01k";
+pub(crate) const RANGE: &[u8] = b"\0\0\0\0\x03\x0a\x01k";
 const WATCH: &[u8] = b"\0\0\0\0\x05\x0a\x03\x0a\x01k";
 
-fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+pub(crate) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
 /// The frames of a call with one message.
-fn call(stream: u32, authority: &str, method: &str, message: &[u8]) -> Vec<u8> {
+pub(crate) fn call(stream: u32, authority: &str, method: &str, message: &[u8]) -> Vec<u8> {
     let path = format!("/etcdserverpb.{method}");
     let mut block = b"\x83\x86".to_vec();
     // Literals, named by their index in HPACK's static table.

@@ -31,6 +31,7 @@ mod metrics;
 mod nested;
 mod offline;
 mod outages;
+mod overload;
 mod partition;
 mod peer_transport;
 mod permissions;

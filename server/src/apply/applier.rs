@@ -27,7 +27,7 @@ use crate::{
     backend::{self, Table},
     cluster,
     lease::{GrantError, LeaseRow, Lessor},
-    mvcc::{Event, Previous, WriteTransaction},
+    mvcc::{Event, WriteTransaction},
     proposal::{
         Applied, ApplyError, Envelope, Outcome, Passage, Registry, Reply,
         frame::{FrameError, FrameReader, has_auth_command},
@@ -102,15 +102,6 @@ pub(super) struct EntryContext<'a> {
 }
 
 impl EntryContext<'_> {
-    /// Whether the pairs that a change replaces are worth reading.
-    pub(super) fn previous(&self, wanted: bool) -> Previous {
-        if wanted && self.reply {
-            Previous::Return
-        } else {
-            Previous::Skip
-        }
-    }
-
     /// Ends one request: its changes get their revision and their leases.
     pub(super) fn end(&mut self, lessor: &Lessor) -> i64 {
         self.tally.end_request();
@@ -209,13 +200,9 @@ impl Applier {
 
     fn complete_headers(&self, replies: &mut [Reply], term: u64) {
         for reply in replies.iter_mut().flatten() {
-            let header = match reply {
-                Outcome::Put(response) => &mut response.header,
-                Outcome::DeleteRange(response) => &mut response.header,
-                Outcome::Txn(response) => &mut response.header,
-                _ => continue,
-            };
-            if let Some(header) = header {
+            if let Outcome::Keys(reply) = reply
+                && let Some(header) = reply.header()
+            {
                 header.cluster_id = self.parts.cluster_id;
                 header.member_id = self.parts.member_id;
                 header.raft_term = term;
@@ -255,14 +242,14 @@ impl Applier {
         authorize::check(state, envelope, request)?;
         match request {
             Request::Put(put) => {
-                let outcome = kv::put(context, &state.lessor, put).map(Outcome::Put);
+                let outcome = kv::put(context, &state.lessor, put).map(Outcome::Keys);
                 over_quota(context, outcome)
             }
             Request::DeleteRange(delete) => {
-                kv::delete_range(context, &state.lessor, delete).map(Outcome::DeleteRange)
+                kv::delete_range(context, &state.lessor, delete).map(Outcome::Keys)
             }
             Request::Txn(request) => {
-                let outcome = txn::apply(context, &state.lessor, request).map(Outcome::Txn);
+                let outcome = txn::apply(context, &state.lessor, request).map(Outcome::Keys);
                 if puts_something(request) {
                     over_quota(context, outcome)
                 } else {

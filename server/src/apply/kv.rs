@@ -3,15 +3,15 @@
 use bytes::Bytes;
 use quoin_proto::{
     etcdserverpb::{DeleteRangeRequest, PutRequest, ResponseHeader},
-    raw,
+    raw::{self, response_op::Response},
 };
 
 use super::applier::EntryContext;
 use crate::{
     base::key_range::KeyRange,
     lease::Lessor,
-    mvcc::{self, Previous, record::Record},
-    proposal::ApplyError,
+    mvcc::{self, Previous, RangeQuery, Scan, record::Record},
+    proposal::{ApplyError, KeysReply, PairsField, ReadList},
 };
 
 /// A header with nothing but a revision; the rest is added where the reply
@@ -28,11 +28,12 @@ pub(super) fn put(
     context: &mut EntryContext<'_>,
     lessor: &Lessor,
     request: &PutRequest,
-) -> Result<raw::PutResponse, ApplyError> {
+) -> Result<KeysReply, ApplyError> {
     check_put(context, lessor, request)?;
-    let mut response = put_one(context, request)?;
+    let mut reads = ReadList::default();
+    let mut response = put_one(context, request, &mut reads)?;
     response.header = revision_only(context.end(lessor));
-    Ok(response)
+    Ok(reads.finish(Response::ResponsePut(response), || context.tx.pin()))
 }
 
 /// What must hold before a put: the lease exists, and so does the key where
@@ -63,6 +64,7 @@ pub(super) fn check_put(
 pub(super) fn put_one(
     context: &mut EntryContext<'_>,
     request: &PutRequest,
+    reads: &mut ReadList,
 ) -> Result<raw::PutResponse, ApplyError> {
     let (mut value, mut lease) = (request.value.clone(), request.lease);
     if request.ignore_value || request.ignore_lease {
@@ -76,15 +78,23 @@ pub(super) fn put_one(
         }
     }
     context.tally.put(request, &value);
-    let previous = context.previous(request.prev_kv);
-    let prev_kv = context
+    let key = || KeyRange::One(request.key.clone());
+    reads.push(PairsField::Second, previous(context, request.prev_kv, key)?);
+    context
         .tx
-        .put(request.key.clone(), &value, lease, previous)
+        .put(request.key.clone(), &value, lease, Previous::Skip)
         .map_err(refused)?;
-    Ok(raw::PutResponse {
-        header: None,
-        prev_kv,
-    })
+    Ok(raw::PutResponse::default())
+}
+
+/// The scan for the pairs that the next change replaces, if a client here waits for them.
+fn previous(
+    context: &EntryContext<'_>,
+    is_wanted: bool,
+    range: impl FnOnce() -> KeyRange,
+) -> Result<Option<Scan>, ApplyError> {
+    let scan = (is_wanted && context.reply).then(|| context.tx.scan(RangeQuery::new(range())));
+    scan.transpose().map_err(refused)
 }
 
 /// A deletion as a request of its own.
@@ -92,26 +102,28 @@ pub(super) fn delete_range(
     context: &mut EntryContext<'_>,
     lessor: &Lessor,
     request: &DeleteRangeRequest,
-) -> Result<raw::DeleteRangeResponse, ApplyError> {
-    let mut response = delete_some(context, request)?;
+) -> Result<KeysReply, ApplyError> {
+    let mut reads = ReadList::default();
+    let mut response = delete_some(context, request, &mut reads)?;
     response.header = revision_only(context.end(lessor));
-    Ok(response)
+    Ok(reads.finish(Response::ResponseDeleteRange(response), || context.tx.pin()))
 }
 
 /// Deletes a range; the request may go on.
 pub(super) fn delete_some(
     context: &mut EntryContext<'_>,
     request: &DeleteRangeRequest,
+    reads: &mut ReadList,
 ) -> Result<raw::DeleteRangeResponse, ApplyError> {
     let range = KeyRange::new(request.key.clone(), request.range_end.clone());
     context.tally.deletes += 1;
     context.tally.ranges += u64::from(request.prev_kv);
-    let previous = context.previous(request.prev_kv);
-    let deleted = context.tx.delete_range(&range, previous).map_err(refused)?;
+    let scan = previous(context, request.prev_kv, || range.clone())?;
+    reads.push(PairsField::Third, scan);
+    let deleted = context.tx.delete_range(&range, Previous::Skip);
     Ok(raw::DeleteRangeResponse {
-        header: None,
-        deleted: deleted.count,
-        prev_kvs: deleted.previous,
+        deleted: deleted.map_err(refused)?.count,
+        ..Default::default()
     })
 }
 

@@ -136,7 +136,7 @@ const LONG_KEYS_COUNT: usize = 10_000;
 /// Keys from which a read is long: a millisecond to walk over, some four with
 /// their values. Many such reads may come at once, and each of them holds up the
 /// heartbeats; but a hand-over costs CPU, and most lists are shorter.
-const LONG_READ_KEYS_COUNT: usize = 16 * 1024;
+pub(crate) const LONG_READ_KEYS_COUNT: usize = 16 * 1024;
 
 /// First bytes of the encoded commands that may be long: protobuf's tag of the
 /// field, which is the only one a command has.

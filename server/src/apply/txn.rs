@@ -27,10 +27,14 @@ use crate::{
     base::key_range::{KeyRange, KeyRangeUnion},
     lease::Lessor,
     mvcc::{
-        self, KeyInfo, RangeQuery, RangeResult, ReadTransaction, WriteTransaction, record::Record,
+        self, KeyInfo, RangeQuery, RangeResult, ReadTransaction, Scan, WriteTransaction,
+        record::Record,
     },
-    proposal::ApplyError,
+    proposal::{ApplyError, KeysReply, PairsField, ReadList},
 };
+
+/// Keys of a compared range that are held at a time.
+const COMPARED_KEYS_COUNT: i64 = 64;
 
 /// What comparisons and ranges read from: the state inside an entry, or a
 /// view for transactions that only read.
@@ -38,6 +42,7 @@ trait View {
     fn key_info(&self, key: &[u8]) -> Result<Option<KeyInfo>, mvcc::Error>;
     fn key_value(&self, key: &[u8]) -> Result<Option<Bytes>, mvcc::Error>;
     fn range(&self, query: &RangeQuery) -> Result<RangeResult, mvcc::Error>;
+    fn scan(&self, query: RangeQuery) -> Result<Scan, mvcc::Error>;
     /// Newest revision before the request.
     fn revision(&self) -> i64;
     fn compact_revision(&self) -> i64;
@@ -54,6 +59,10 @@ impl View for WriteTransaction {
 
     fn range(&self, query: &RangeQuery) -> Result<RangeResult, mvcc::Error> {
         Self::range(self, query)
+    }
+
+    fn scan(&self, query: RangeQuery) -> Result<Scan, mvcc::Error> {
+        Self::scan(self, query)
     }
 
     fn revision(&self) -> i64 {
@@ -76,6 +85,10 @@ impl View for ReadTransaction {
 
     fn range(&self, query: &RangeQuery) -> Result<RangeResult, mvcc::Error> {
         Self::range(self, query)
+    }
+
+    fn scan(&self, query: RangeQuery) -> Result<Scan, mvcc::Error> {
+        Self::scan(self, query)
     }
 
     fn revision(&self) -> i64 {
@@ -146,7 +159,7 @@ pub(super) fn apply(
     context: &mut EntryContext<'_>,
     lessor: &Lessor,
     request: &TxnRequest,
-) -> Result<raw::TxnResponse, ApplyError> {
+) -> Result<KeysReply, ApplyError> {
     let mut path = Path::choose(&*context.tx, request)?;
     check(
         context,
@@ -157,9 +170,10 @@ pub(super) fn apply(
     )?;
     context.tally.ranges += path.compares;
     path.rewind();
-    let mut response = carry_out(context, request, &mut path)?;
+    let mut reads = ReadList::default();
+    let mut response = carry_out(context, request, &mut path, &mut reads)?;
     response.header = revision_only(context.end(lessor));
-    Ok(response)
+    Ok(reads.finish(Response::ResponseTxn(response), || context.tx.pin()))
 }
 
 /// Answers a validated transaction of ranges only. The header has the
@@ -171,27 +185,28 @@ pub(crate) fn read_only_txn(
     view: &ReadTransaction,
     request: &TxnRequest,
     tally: &mut Tally,
-) -> Result<raw::TxnResponse, ApplyError> {
+) -> Result<KeysReply, ApplyError> {
     let mut path = Path::choose(view, request)?;
     let succeeded = path.next();
     tally.ranges += path.compares + branch(request, succeeded).len() as u64;
     tally.end_request();
-    let mut responses = Vec::new();
+    let (mut responses, mut reads) = (Vec::new(), ReadList::default());
     for operation in branch(request, succeeded) {
         let Some(Request::RequestRange(range)) = &operation.request else {
             return Err(ApplyError::Unknown);
         };
         check_range(view, range)?;
-        let response = range_response(view, range, view.revision())?;
+        let response = range_response(view, range, &mut reads)?;
         responses.push(raw::ResponseOp {
             response: Some(Response::ResponseRange(response)),
         });
     }
-    Ok(raw::TxnResponse {
+    let response = Response::ResponseTxn(raw::TxnResponse {
         header: revision_only(view.revision()),
         succeeded,
         responses,
-    })
+    });
+    Ok(reads.finish(response, || view.pin()))
 }
 
 /// `gone` collects what operations before have deleted: the service lets a put
@@ -241,11 +256,12 @@ fn carry_out(
     context: &mut EntryContext<'_>,
     request: &TxnRequest,
     path: &mut Path,
+    reads: &mut ReadList,
 ) -> Result<raw::TxnResponse, ApplyError> {
     let succeeded = path.next();
     let mut responses = Vec::new();
     for operation in branch(request, succeeded) {
-        let response = carry_out_one(context, operation, path)?;
+        let response = carry_out_one(context, operation, path, reads)?;
         if context.reply {
             responses.push(raw::ResponseOp {
                 response: Some(response),
@@ -263,6 +279,7 @@ fn carry_out_one(
     context: &mut EntryContext<'_>,
     operation: &RequestOp,
     path: &mut Path,
+    reads: &mut ReadList,
 ) -> Result<Response, ApplyError> {
     if let Some(Request::RequestRange(_)) = &operation.request {
         context.tally.ranges += 1;
@@ -273,21 +290,20 @@ fn carry_out_one(
             Response::ResponseRange(raw::RangeResponse::default())
         }
         Some(Request::RequestRange(range)) => {
-            let revision = context.tx.current();
-            Response::ResponseRange(range_response(&*context.tx, range, revision)?)
+            Response::ResponseRange(range_response(&*context.tx, range, reads)?)
         }
         Some(Request::RequestPut(put)) => {
-            let mut response = kv::put_one(context, put)?;
+            let mut response = kv::put_one(context, put, reads)?;
             response.header = revision_only(context.tx.current());
             Response::ResponsePut(response)
         }
         Some(Request::RequestDeleteRange(delete)) => {
-            let mut response = kv::delete_some(context, delete)?;
+            let mut response = kv::delete_some(context, delete, reads)?;
             response.header = revision_only(context.tx.current());
             Response::ResponseDeleteRange(response)
         }
         Some(Request::RequestTxn(nested)) => {
-            Response::ResponseTxn(carry_out(context, nested, path)?)
+            Response::ResponseTxn(carry_out(context, nested, path, reads)?)
         }
         None => return Err(ApplyError::KeyNotFound),
     })
@@ -296,14 +312,13 @@ fn carry_out_one(
 fn range_response(
     view: &impl View,
     range: &RangeRequest,
-    revision: i64,
+    reads: &mut ReadList,
 ) -> Result<raw::RangeResponse, ApplyError> {
-    let result = view.range(&range_query(range)).map_err(refused)?;
+    let scan = view.scan(range_query(range)).map_err(refused)?;
+    reads.push(PairsField::Second, Some(scan));
     Ok(raw::RangeResponse {
-        header: revision_only(revision),
-        kvs: result.kvs,
-        more: result.more,
-        count: result.count,
+        header: revision_only(view.revision()),
+        ..Default::default()
     })
 }
 
@@ -314,37 +329,58 @@ fn compare_holds(view: &impl View, compare: &Compare) -> Result<bool, ApplyError
         return compare_single(view, compare);
     }
     let range = KeyRange::new(compare.key.clone(), compare.range_end.clone());
-    let pairs = view.range(&RangeQuery::new(range)).map_err(refused)?.kvs;
-    if pairs.is_empty() {
-        return Ok(compare_missing(compare));
-    }
-    for pair in pairs {
-        let pair = Record::decode(pair).map_err(refused)?;
-        let info = KeyInfo {
-            create_revision: pair.create_revision(),
-            mod_revision: pair.mod_revision(),
-            version: pair.version(),
-            lease: pair.lease(),
+    let mut query = RangeQuery {
+        keys_only: true,
+        counts: false,
+        limit: COMPARED_KEYS_COUNT,
+        ..RangeQuery::new(range)
+    };
+    loop {
+        let page = view.range(&query).map_err(refused)?;
+        // Only the first page can be empty.
+        let Some(last) = page.kvs.last() else {
+            return Ok(compare_missing(compare));
         };
-        if !compare_fields(compare, &info, pair.value_bytes()) {
-            return Ok(false);
+        query.range = query.range.after(mvcc::record::key_of(last));
+        for pair in page.kvs {
+            let pair = Record::decode(pair).map_err(refused)?;
+            let info = KeyInfo {
+                create_revision: pair.create_revision(),
+                mod_revision: pair.mod_revision(),
+                version: pair.version(),
+                lease: pair.lease(),
+            };
+            if !compare_key(view, compare, pair.key_bytes(), &info)? {
+                return Ok(false);
+            }
+        }
+        if !page.more {
+            return Ok(true);
         }
     }
-    Ok(true)
 }
 
 fn compare_single(view: &impl View, compare: &Compare) -> Result<bool, ApplyError> {
-    let Some(info) = view.key_info(&compare.key).map_err(refused)? else {
-        return Ok(compare_missing(compare));
-    };
+    match view.key_info(&compare.key).map_err(refused)? {
+        Some(info) => compare_key(view, compare, &compare.key, &info),
+        None => Ok(compare_missing(compare)),
+    }
+}
+
+fn compare_key(
+    view: &impl View,
+    compare: &Compare,
+    key: &[u8],
+    info: &KeyInfo,
+) -> Result<bool, ApplyError> {
     let value = if compare.target == CompareTarget::Value as i32 {
-        let record = view.key_value(&compare.key).map_err(refused)?;
+        let record = view.key_value(key).map_err(refused)?;
         let record = record.map(Record::decode).transpose().map_err(refused)?;
         record.map(|record| record.value()).unwrap_or_default()
     } else {
         Bytes::new()
     };
-    Ok(compare_fields(compare, &info, &value))
+    Ok(compare_fields(compare, info, &value))
 }
 
 const MISSING: KeyInfo = KeyInfo {

@@ -61,6 +61,16 @@ impl KeyRange {
         Self::From(Bytes::from_static(&[0]))
     }
 
+    /// The keys of this set that follow `key`, which is in it.
+    #[must_use]
+    pub fn after(&self, key: &[u8]) -> Self {
+        let start = Bytes::from([key, &[0]].concat());
+        match self.end() {
+            RangeEnd::Before(end) => Self::Until { start, end },
+            RangeEnd::Unbounded => Self::From(start),
+        }
+    }
+
     /// Whether the set contains `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
         match self {

@@ -20,7 +20,9 @@ use crate::{
     config::{Quota, ServerConfig},
     duties::{self, InitialCheck},
     proposal::{LeaderView, Limits, Proposer, ReadError, ReadGate, Refusal, Registry},
-    service::{Context, HeaderSource, LeaderCalls, LeaseIds, Reconfigurer, RequestLimits, SlowLog},
+    service::{
+        Context, HeaderSource, LeaderCalls, LeaseIds, Meter, Reconfigurer, RequestLimits, SlowLog,
+    },
     telemetry::metrics::Metrics,
     watch::Hub,
 };
@@ -164,9 +166,9 @@ impl Plan {
                 txn_operations_max: config.max_txn_ops,
                 quota_bytes: self.parts.quota_bytes,
                 timeout: config.request_timeout(),
-                stall_timeout: config.memory.stall_timeout,
             },
             budgets: self.budgets.clone(),
+            meter: Meter::new(&config.memory, self.budgets.clone()),
             store: stores.store.clone(),
             backend: stores.backend.clone(),
             lessor: stores.lessor.clone(),
@@ -175,7 +177,7 @@ impl Plan {
             auth: stores.auth.clone(),
             agreement: stores.agreement.clone(),
             quarantine: stores.quarantine.clone(),
-            proposer,
+            proposer: proposer.with_budget(self.budgets.proposals.clone()),
             gate: ReadGate::new(
                 read_index_fn(
                     node.clone(),

@@ -8,6 +8,7 @@
 
 mod agreement;
 mod backend_upkeep;
+mod budget_metrics;
 mod core;
 mod discovery;
 mod forced;

@@ -194,6 +194,7 @@ fn assemble(
         tasks: vec![tasks.clone(), serving.tasks().clone()],
     };
     super::metrics::connect(metrics, &context, &registry, &hub);
+    super::budget_metrics::connect(metrics, &context.budgets);
     super::backend_upkeep::export_scrub(metrics, &context.backend);
     let probe: Arc<dyn ops::Probe> = Arc::new(probe);
     let router = Router::new(config, context.clone(), &hub, &tasks);

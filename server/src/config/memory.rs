@@ -4,7 +4,7 @@
 //! shares add up to a little over half; the rest is for the index of keys, which grows with the
 //! data, for connections, and for copies of entries on their way through Raft.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, num::NonZero, path::Path, time::Duration};
 
 use super::flags::Values;
 use crate::base::{
@@ -17,6 +17,11 @@ const MIB: u64 = 1 << 20;
 const LIMIT_BYTES_MIN: u64 = 128 * MIB;
 /// Assumed where the system does not say how much memory there is.
 const UNKNOWN_LIMIT_BYTES: u64 = 4096 * MIB;
+
+/// Bytes that an offloaded read encodes before another client's has its turn: a few milliseconds.
+pub(crate) const SCAN_STEP_BYTES: usize = 2 << 20;
+/// Room for 32,768 writes that wait, less than a second's worth.
+const PROPOSALS_BYTES: usize = 32 << 20;
 
 /// The sizes that follow from `--memory-limit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,12 +69,17 @@ impl MemoryConfig {
         let connections = Connections::default();
         let budget = |name, lanes| Budget::named(name, lanes, connections.clone());
         let split = |bytes: usize| [bytes / 4, bytes - bytes / 4];
+        // One processor is left to Raft and the connections.
+        let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
+        let scans_count = (processors - 1).clamp(2, 4);
         Budgets {
             calls: budget("calls", [self.calls_bytes, self.waiting_bytes]),
             requests: budget("requests", split(self.requests_bytes)),
             replies: budget("replies", split(self.replies_bytes)),
             watch: budget("watch", split(self.watch_bytes)),
             transcoding: budget("transcoding", split(self.transcoding_bytes)),
+            scans: budget("scans", [0, scans_count * SCAN_STEP_BYTES]),
+            proposals: budget("proposals", [PROPOSALS_BYTES, 0]),
             connections,
         }
     }

@@ -40,6 +40,7 @@ pub use help::{help_text, usage_text, version_text};
 pub use identity::{cluster_id, member_id};
 pub use load::{LoadError, Loaded, Notice, NoticeLevel, load};
 pub use memory::MemoryConfig;
+pub(crate) use memory::SCAN_STEP_BYTES;
 pub use no_effect::note_no_effect;
 pub use registry::{RegistryConfig, RegistryLogin, shown_arguments};
 pub use resolved::{

@@ -22,8 +22,8 @@ use tonic::{Code, Status, body::Body};
 
 use super::{error, json, metadata, splitter::Splitter};
 use crate::{
-    base::{blocking, connection::ConnectionInfo},
-    service::Router,
+    base::{blocking, budget::Charge, connection::ConnectionInfo},
+    service::{Buffered, Meter, Router},
 };
 
 /// Compression flag and length in front of a gRPC message.
@@ -69,11 +69,17 @@ impl Caller {
     ) -> Result<Chunks, Status> {
         let metadata = metadata::from_headers(headers)?;
         let (failure_sender, mut failure) = mpsc::channel(1);
+        let meter = self.router.meter(connection);
         let body = if method.is_client_streaming() {
-            self.streamed_body(method, input, failure_sender)
+            self.streamed_body(method, input, failure_sender, &meter)
         } else {
-            let object = self.single_object(input).await?;
-            Body::new(Full::new(framed_request(method, object).await?))
+            let (object, buffered) = self.single_object(input, &meter).await?;
+            let body = Full::new(framed_request(method, object).await?);
+            // The charge lasts until the router has admitted the message.
+            Body::new(body.map_frame(move |frame| {
+                let _held = &buffered;
+                frame
+            }))
         };
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
         let mut request = Request::new(body);
@@ -85,16 +91,16 @@ impl Caller {
             ..connection.clone()
         });
         let response = self.router.clone().answer(request, connection);
-        let replies = response.map(|response| {
+        let replies = response.map(move |response| {
             let status = check_status(response.headers());
             match status {
-                Ok(()) => messages(Body::new(response.into_body())),
+                Ok(()) => messages(Body::new(response.into_body()), meter),
                 Err(status) => stream::iter([Err(status)]).boxed(),
             }
         });
         let replies = replies
             .flatten_stream()
-            .and_then(move |message| json_reply(method, message));
+            .and_then(move |(message, charge)| json_reply(method, message, charge));
         // A malformed request ends the stream, after the replies that are ready.
         let failure = stream::poll_fn(move |context| failure.poll_recv(context));
         let merged = stream::select_with_strategy(
@@ -110,7 +116,11 @@ impl Caller {
     }
 
     /// The first object of the input; an empty input is an empty message.
-    async fn single_object(&self, input: Input) -> Result<Bytes, Status> {
+    async fn single_object(
+        &self,
+        input: Input,
+        meter: &Meter,
+    ) -> Result<(Bytes, Buffered), Status> {
         let bytes_max = self.json_bytes_max;
         let (chunks, must_drain) = match input {
             Input::Body(chunks) => (chunks, true),
@@ -122,10 +132,10 @@ impl Caller {
             let checked = (bytes <= bytes_max).then_some(chunk);
             future::ready(checked.ok_or_else(|| error::too_large(bytes_max)))
         });
-        let mut objects = Objects::new(limited.fuse().boxed(), bytes_max);
+        let mut objects = Objects::new(limited.fuse().boxed(), bytes_max, meter);
         let first = objects.next().await?;
         while must_drain && objects.chunks.try_next().await?.is_some() {}
-        Ok(first.unwrap_or(Bytes::from_static(b"{}")))
+        Ok((first.unwrap_or(Bytes::from_static(b"{}")), objects.buffered))
     }
 
     /// A gRPC body with one message per object of the input. An error goes to `failure` and
@@ -135,9 +145,10 @@ impl Caller {
         method: &'static MethodDescriptor,
         input: Input,
         failure: mpsc::Sender<Status>,
+        meter: &Meter,
     ) -> Body {
         let (Input::Body(chunks) | Input::WebSocket(chunks)) = input;
-        let state = (Objects::new(chunks, self.json_bytes_max), failure);
+        let state = (Objects::new(chunks, self.json_bytes_max, meter), failure);
         let frames = stream::unfold(state, move |(mut objects, failure)| async move {
             let framed = match objects.next().await.transpose()? {
                 Ok(object) => framed_request(method, object).await,
@@ -162,41 +173,50 @@ struct Objects {
     /// The unread part of the last chunk.
     unread: Bytes,
     splitter: Splitter,
+    /// Covers the largest object so far.
+    buffered: Buffered,
 }
 
 impl Objects {
-    fn new(chunks: Chunks, bytes_max: usize) -> Self {
+    fn new(chunks: Chunks, bytes_max: usize, meter: &Meter) -> Self {
         Self {
             chunks,
             unread: Bytes::new(),
             splitter: Splitter::new(bytes_max),
+            buffered: meter.buffered(),
         }
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        let mut bytes = self.unread.len();
         loop {
+            self.buffered.cover(bytes)?;
             consume_budget().await;
             if let Some(object) = self.splitter.next(&mut self.unread)? {
                 return Ok(Some(object));
             }
             match self.chunks.try_next().await? {
-                Some(chunk) => self.unread = chunk,
+                Some(chunk) => (bytes, self.unread) = (bytes + chunk.len(), chunk),
                 None => return self.splitter.finish().map(|()| None),
             }
         }
     }
 }
 
-/// The messages of a gRPC response body, and its status if that is an error.
-fn messages(body: Body) -> Chunks {
-    let messages = stream::try_unfold((body, Bytes::new()), |(mut body, mut unread)| async move {
+/// The messages of a gRPC response body, each with the charge for it and its JSON form, and the
+/// body's status if that is an error.
+fn messages(body: Body, meter: Meter) -> BoxStream<'static, Result<(Bytes, Charge), Status>> {
+    let state = (body, Bytes::new(), meter);
+    let messages = stream::try_unfold(state, |(mut body, mut unread, meter)| async move {
         let Some(mut prefix) = read(&mut body, &mut unread, PREFIX_BYTES).await? else {
             return Ok(None);
         };
         prefix.advance(1);
-        let message = read(&mut body, &mut unread, prefix.get_u32() as usize).await?;
+        let length = prefix.get_u32() as usize;
+        let charge = meter.transcoding(length).await?;
+        let message = read(&mut body, &mut unread, length).await?;
         let message = message.ok_or_else(|| error::internal(&"it is cut off"))?;
-        Ok(Some((message, (body, unread))))
+        Ok(Some(((message, charge), (body, unread, meter))))
     });
     messages.boxed()
 }
@@ -243,8 +263,12 @@ async fn framed_request(method: &'static MethodDescriptor, object: Bytes) -> Res
     .await
 }
 
-async fn json_reply(method: &'static MethodDescriptor, message: Bytes) -> Result<Bytes, Status> {
-    convert(message, |message| {
+async fn json_reply(
+    method: &'static MethodDescriptor,
+    message: Bytes,
+    mut charge: Charge,
+) -> Result<Bytes, Status> {
+    let json = convert(message, |message| {
         let (open, close) = if method.is_server_streaming() {
             ("{\"result\":", "}\n")
         } else {
@@ -256,8 +280,10 @@ async fn json_reply(method: &'static MethodDescriptor, message: Bytes) -> Result
             .map_err(|cause| error::internal(&cause))?;
         out.extend_from_slice(close.as_bytes());
         Ok(out)
-    })
-    .await
+    });
+    let json = json.await?;
+    charge.shrink_to(Meter::reply_bytes(json.len()));
+    Ok(charge.attach(json))
 }
 
 /// Runs `conversion` here if `input` is small, otherwise on a blocking thread.

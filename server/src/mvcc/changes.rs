@@ -13,7 +13,6 @@ use bytes::Bytes;
 use crate::base::{key_range::KeyRange, revision::Revision};
 
 use super::generation::Change;
-use super::range::RecordSource;
 use super::read_transaction::RECORDS_PER_READ;
 use super::tree_index::for_each_key;
 use super::{Error, Event, ReadTransaction, record};

@@ -30,6 +30,8 @@ mod hash;
 mod kept;
 mod range;
 mod read_transaction;
+mod scan;
+mod sort;
 mod store;
 mod write_transaction;
 
@@ -44,5 +46,6 @@ pub use hash::HashKv;
 pub use key_info::KeyInfo;
 pub use range::{RangeQuery, RangeResult, RevisionFilter, SortOrder, SortTarget};
 pub use read_transaction::ReadTransaction;
+pub use scan::{HistoryPin, Scan, Totals};
 pub use store::Store;
 pub use write_transaction::{Deleted, Previous, WriteTransaction};

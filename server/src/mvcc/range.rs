@@ -1,26 +1,17 @@
-//! The range pipeline: which pairs a query returns, and in which order.
+//! A range query, and its answer as a whole. `scan` reads it.
 //!
-//! The index answers everything but values and lease ids: liveness, count, filters, and all
-//! sort targets except VALUE. So records are read last, and only those that are
-//! returned. The order of the steps is part of the API and shows through in
+//! The order of the steps is part of the API and shows through in
 //! replies: count, early cut, filters, sort, limit.
 //! Source: observed etcd behaviour (3.7).
-//!
-//! Known quirk, kept: with sort order NONE and a target other than KEY the
-//! early cut comes first, so only the first limit + 1 keys are sorted.
 
-use std::ops::ControlFlow;
-
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use parking_lot::RwLock;
 
 use crate::base::{key_range::KeyRange, revision::Revision};
 
 use super::generation::Change;
-use super::read_transaction::RECORDS_PER_READ;
-use super::record::{Fields, Record};
-use super::tree_index::{TreeIndex, for_each_alive};
-use super::{Error, count};
+use super::tree_index::TreeIndex;
+use super::{Error, Scan};
 
 /// A range read.
 #[derive(Clone, Debug)]
@@ -65,7 +56,19 @@ impl RangeQuery {
         }
     }
 
-    fn has_filter(&self) -> bool {
+    /// Whether the pairs are returned as the index has them.
+    pub(super) fn is_in_key_order(&self) -> bool {
+        matches!(self.range, KeyRange::One(_))
+            || (self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend)
+    }
+
+    /// Pairs returned at most.
+    pub(super) fn pairs_max(&self) -> usize {
+        let limit = usize::try_from(self.limit).ok();
+        limit.filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+    }
+
+    pub(super) fn has_filter(&self) -> bool {
         self.mod_revision != RevisionFilter::default()
             || self.create_revision != RevisionFilter::default()
     }
@@ -84,7 +87,7 @@ impl RangeQuery {
         }
     }
 
-    fn accepts(&self, change: Change) -> bool {
+    pub(super) fn accepts(&self, change: Change) -> bool {
         self.mod_revision.accepts(change.main())
             && self.create_revision.accepts(change.create_revision())
     }
@@ -151,226 +154,24 @@ pub struct RangeResult {
 pub(super) trait RecordSource {
     /// The record of a revision that the index names.
     fn record(&self, revision: Revision) -> Result<Bytes, Error>;
-    /// The records of several revisions, in the order given.
-    fn records(&self, revisions: &[Revision]) -> Result<Vec<Bytes>, Error>;
 }
 
-/// Runs `query` on the state at main revision `main`. The caller has checked
-/// the revision and fills in `RangeResult::revision`.
-pub(super) fn run(
+/// Reads all of `scan`; `revision` is the store's newest.
+pub(super) fn read_whole(
+    mut scan: Scan,
     index: &RwLock<TreeIndex>,
     source: &impl RecordSource,
-    main: i64,
-    query: &RangeQuery,
+    revision: i64,
 ) -> Result<RangeResult, Error> {
-    if let KeyRange::One(key) = &query.range
-        && !query.has_filter()
-        && !query.keys_only
-        && !query.count_only
-    {
-        return run_one(index, source, main, key);
-    }
-    if query.count_only {
-        return Ok(RangeResult {
-            count: count::alive(index, &query.range, main),
-            ..Default::default()
-        });
-    }
-    let built_from_index = query.keys_only && query.sort_target != SortTarget::Value;
-    let mut found = Found::collect(index, main, query, built_from_index);
-    if query.sort_target == SortTarget::Value {
-        return by_value(source, query, found);
-    }
-    sort(&mut found.hits, query);
-    let more = cut(&mut found.hits, query.limit);
-    let kvs = if built_from_index {
-        keys_only_pairs(source, found.keys.freeze(), &found.hits)?
-    } else {
-        source.records(
-            &found
-                .hits
-                .iter()
-                .map(|hit| hit.change.revision())
-                .collect::<Vec<_>>(),
-        )?
-    };
+    let (mut kvs, mut bytes_left) = (Vec::new(), usize::MAX);
+    let totals = scan.read_from(index, source, &mut bytes_left, |pair| {
+        kvs.push(pair.clone())
+    })?;
+    let totals = totals.unwrap_or_default();
     Ok(RangeResult {
         kvs,
-        more,
-        count: found.count,
-        revision: 0,
+        more: totals.more,
+        count: totals.count,
+        revision,
     })
-}
-
-/// The pair of one key: one look into the index and one record.
-fn run_one(
-    index: &RwLock<TreeIndex>,
-    source: &impl RecordSource,
-    main: i64,
-    key: &[u8],
-) -> Result<RangeResult, Error> {
-    let Some(change) = index.read().alive_at(key, main) else {
-        return Ok(RangeResult::default());
-    };
-    let kvs = vec![source.record(change.revision())?];
-    Ok(RangeResult {
-        kvs,
-        more: false,
-        count: 1,
-        revision: 0,
-    })
-}
-
-/// A key that passed the filters.
-struct Hit {
-    change: Change,
-    /// Start and end of its pair in [`Found::keys`], if those are built.
-    key_pair: (usize, usize),
-}
-
-/// What the walk over the index found.
-struct Found {
-    hits: Vec<Hit>,
-    /// Pairs without value, encoded one after the other.
-    keys: BytesMut,
-    count: i64,
-}
-
-impl Found {
-    fn collect(
-        index: &RwLock<TreeIndex>,
-        main: i64,
-        query: &RangeQuery,
-        builds_keys: bool,
-    ) -> Self {
-        let mut found = Self {
-            hits: Vec::new(),
-            keys: BytesMut::new(),
-            count: 0,
-        };
-        let collect_max = query.collect_max();
-        for_each_alive(index, &query.range, main, |key, change| {
-            found.count += 1;
-            if found.hits.len() < collect_max && query.accepts(change) {
-                let start = found.keys.len();
-                if builds_keys {
-                    keys_only_fields(key, change).encode(&mut found.keys);
-                }
-                found.hits.push(Hit {
-                    change,
-                    key_pair: (start, found.keys.len()),
-                });
-            }
-            if found.hits.len() >= collect_max {
-                return ControlFlow::Break(());
-            }
-            ControlFlow::Continue(())
-        });
-        if query.counts && found.hits.len() >= collect_max {
-            found.count = count::alive(index, &query.range, main);
-        }
-        found
-    }
-}
-
-/// A pair as the index knows it: neither value nor lease.
-fn keys_only_fields(key: &[u8], change: Change) -> Fields<'_> {
-    Fields {
-        key,
-        create_revision: change.create_revision(),
-        mod_revision: change.main(),
-        version: change.version(),
-        value: &[],
-        lease: 0,
-    }
-}
-
-/// The pairs of a keys-only read. The index knows whether a key has a lease but not which,
-/// so only the records of leased keys are read.
-fn keys_only_pairs(
-    source: &impl RecordSource,
-    keys: Bytes,
-    hits: &[Hit],
-) -> Result<Vec<Bytes>, Error> {
-    let from_index = |hit: &Hit| keys.slice(hit.key_pair.0..hit.key_pair.1);
-    let mut pairs: Vec<Bytes> = hits.iter().map(from_index).collect();
-    let leased: Vec<usize> = (0..hits.len())
-        .filter(|place| hits[*place].change.is_leased())
-        .collect();
-    for places in leased.chunks(RECORDS_PER_READ) {
-        let revisions: Vec<_> = places
-            .iter()
-            .map(|at| hits[*at].change.revision())
-            .collect();
-        for (place, record) in places.iter().zip(source.records(&revisions)?) {
-            pairs[*place] = Record::decode(record)?.encode_without_value();
-        }
-    }
-    Ok(pairs)
-}
-
-/// Sorting by value needs every record before the limit.
-fn by_value(
-    source: &impl RecordSource,
-    query: &RangeQuery,
-    found: Found,
-) -> Result<RangeResult, Error> {
-    let revisions: Vec<Revision> = found.hits.iter().map(|hit| hit.change.revision()).collect();
-    let mut records = source
-        .records(&revisions)?
-        .into_iter()
-        .map(Record::decode)
-        .collect::<Result<Vec<_>, Error>>()?;
-    match query.sort_order {
-        SortOrder::None | SortOrder::Ascend => {
-            records.sort_by(|one, other| one.value_bytes().cmp(other.value_bytes()));
-        }
-        SortOrder::Descend => {
-            records.sort_by(|one, other| other.value_bytes().cmp(one.value_bytes()));
-        }
-    }
-    let more = cut(&mut records, query.limit);
-    let kvs = records
-        .iter()
-        .map(|record| {
-            if query.keys_only {
-                record.encode_without_value()
-            } else {
-                record.encoded().clone()
-            }
-        })
-        .collect();
-    Ok(RangeResult {
-        kvs,
-        more,
-        count: found.count,
-        revision: 0,
-    })
-}
-
-/// Orders hits by a field that the index knows.
-fn sort(hits: &mut [Hit], query: &RangeQuery) {
-    let field = |hit: &Hit| match query.sort_target {
-        SortTarget::Version => hit.change.version(),
-        SortTarget::Create => hit.change.create_revision(),
-        SortTarget::Mod => hit.change.main(),
-        SortTarget::Key | SortTarget::Value => 0,
-    };
-    match (query.sort_target, query.sort_order) {
-        (SortTarget::Key, SortOrder::Descend) => hits.reverse(),
-        (SortTarget::Key, _) => {}
-        (_, SortOrder::Descend) => hits.sort_by_key(|hit| std::cmp::Reverse(field(hit))),
-        _ => hits.sort_by_key(field),
-    }
-}
-
-/// Cuts to a positive limit; answers whether anything was cut off.
-fn cut<T>(items: &mut Vec<T>, limit: i64) -> bool {
-    match usize::try_from(limit) {
-        Ok(limit) if limit > 0 && items.len() > limit => {
-            items.truncate(limit);
-            true
-        }
-        _ => false,
-    }
 }

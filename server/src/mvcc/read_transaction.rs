@@ -20,7 +20,7 @@ use super::range::{self, RangeQuery, RangeResult, RecordSource};
 use super::record::Record;
 use super::store::{Published, Shared};
 use super::tree_index::{TreeIndex, for_each_alive};
-use super::{Error, KeyInfo};
+use super::{Error, HistoryPin, KeyInfo, Scan};
 
 /// A view; cheap to make and to clone.
 #[derive(Clone, Debug)]
@@ -86,12 +86,26 @@ impl ReadTransaction {
     /// The revision asked for is compacted or in the future, or the backend
     /// failed.
     pub fn range(&self, query: &RangeQuery) -> Result<RangeResult, Error> {
+        range::read_whole(
+            self.scan(query.clone())?,
+            self.index(),
+            self,
+            self.revision(),
+        )
+    }
+
+    /// A range query on this view's state, to be read in steps.
+    ///
+    /// # Errors
+    /// The revision asked for is compacted or in the future.
+    pub fn scan(&self, query: RangeQuery) -> Result<Scan, Error> {
         let main = self.resolve(query.revision)?;
-        let result = range::run(&self.published.index, self, main, query)?;
-        Ok(RangeResult {
-            revision: self.revision(),
-            ..result
-        })
+        Ok(Scan::new(query, Revision::new(main + 1, 0)))
+    }
+
+    /// Keeps this view's scans readable through later views.
+    pub fn pin(&self) -> HistoryPin {
+        HistoryPin::of(&self.published)
     }
 
     /// The encoded pair of one key; a revision of 0 or below is the newest.
@@ -182,6 +196,14 @@ impl ReadTransaction {
         Ok(())
     }
 
+    /// The records of several revisions, in the order given.
+    pub(super) fn records(&self, revisions: &[Revision]) -> Result<Vec<Bytes>, Error> {
+        let records = self.records.records(revisions)?.into_iter().zip(revisions);
+        records
+            .map(|(record, revision)| record.ok_or(Error::MissingRecord(*revision)))
+            .collect()
+    }
+
     pub(super) fn index(&self) -> &RwLock<TreeIndex> {
         &self.published.index
     }
@@ -222,22 +244,6 @@ impl RecordSource for ReadTransaction {
             .record(revision)?
             .ok_or(Error::MissingRecord(revision))
     }
-
-    fn records(&self, revisions: &[Revision]) -> Result<Vec<Bytes>, Error> {
-        all_found(revisions, self.records.records(revisions)?)
-    }
-}
-
-/// The records, or the first one that is missing as an error.
-pub(super) fn all_found(
-    revisions: &[Revision],
-    records: Vec<Option<Bytes>>,
-) -> Result<Vec<Bytes>, Error> {
-    records
-        .into_iter()
-        .zip(revisions)
-        .map(|(record, revision)| record.ok_or(Error::MissingRecord(*revision)))
-        .collect()
 }
 
 /// Records fetched at once by walks that do not keep them.

@@ -23,11 +23,10 @@ use crate::base::{key_range::KeyRange, revision::Revision};
 use super::compaction;
 use super::generation::Change;
 use super::range::{self, RangeQuery, RangeResult, RecordSource};
-use super::read_transaction::all_found;
 use super::record::{self, Fields, Record};
 use super::store::Shared;
 use super::tree_index::{TreeIndex, for_each_alive};
-use super::{Commit, Error, Event, EventKind, KeyInfo};
+use super::{Commit, Error, Event, EventKind, HistoryPin, KeyInfo, Scan};
 
 /// Whether a write should return what it replaces. Reading it may cost a look
 /// into cold storage.
@@ -223,6 +222,20 @@ impl WriteTransaction {
     /// The revision asked for is compacted or in the future, or the backend
     /// failed.
     pub fn range(&self, query: &RangeQuery) -> Result<RangeResult, Error> {
+        let scan = self.scan(query.clone())?;
+        range::read_whole(scan, &self.undo.index, self, self.current())
+    }
+
+    /// Keeps this writer's scans readable after its commit, even if the entry compacts them.
+    pub fn pin(&self) -> HistoryPin {
+        HistoryPin::of(&self.shared.published.load())
+    }
+
+    /// A range query that sees this writer's changes so far, to be read after the commit.
+    ///
+    /// # Errors
+    /// The revision asked for is compacted or in the future.
+    pub fn scan(&self, query: RangeQuery) -> Result<Scan, Error> {
         let current = self.current();
         if query.revision > current {
             return Err(Error::FutureRevision {
@@ -241,11 +254,8 @@ impl WriteTransaction {
                 compact_revision: self.compact_revision,
             });
         }
-        let result = range::run(&self.undo.index, self, main, query)?;
-        Ok(RangeResult {
-            revision: current,
-            ..result
-        })
+        let before = self.next_change().min(Revision::new(main + 1, 0));
+        Ok(Scan::new(query, before))
     }
 
     /// The encoded pair of one key, own changes included.
@@ -414,10 +424,6 @@ impl RecordSource for WriteTransaction {
         self.batch
             .record(revision)?
             .ok_or(Error::MissingRecord(revision))
-    }
-
-    fn records(&self, revisions: &[Revision]) -> Result<Vec<Bytes>, Error> {
-        all_found(revisions, self.batch.records(revisions)?)
     }
 }
 

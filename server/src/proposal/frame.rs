@@ -91,11 +91,6 @@ impl FrameBuilder {
         self.count += 1;
     }
 
-    /// Bytes collected so far.
-    pub(crate) fn bytes(&self) -> usize {
-        self.buffer.as_ref().len()
-    }
-
     /// The finished frame.
     pub(crate) fn finish(mut self) -> Bytes {
         let count_at = HEADER_BYTES - 4;

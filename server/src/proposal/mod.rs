@@ -12,11 +12,13 @@
 pub(crate) mod applied;
 mod coalescing;
 mod envelope;
+mod fair_queue;
 pub(crate) mod frame;
 pub(crate) mod nesting;
 pub(crate) mod outcome;
 pub(crate) mod proposer;
 pub(crate) mod read_gate;
+mod reads;
 pub(crate) mod registry;
 pub(crate) mod stages;
 
@@ -26,5 +28,6 @@ pub(crate) use envelope::Envelope;
 pub(crate) use outcome::{ApplyError, Outcome, Reply};
 pub(crate) use proposer::{LeaderView, Limits, ProposalError, ProposeFn, Proposer, Refusal};
 pub(crate) use read_gate::{ReadError, ReadGate, ReadIndexFn};
+pub(crate) use reads::{KeysReply, PairsField, ReadList, Reads};
 pub(crate) use registry::Registry;
 pub(crate) use stages::{Passage, RequestStages, Times};

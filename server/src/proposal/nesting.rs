@@ -61,6 +61,35 @@ pub(crate) fn depth(txn: &TxnRequest) -> usize {
     depths.max().unwrap_or(0)
 }
 
+/// The comparisons and operations of an encoded transaction at all depths, up to its first
+/// malformed field. Nothing is allocated: decoded, a part takes a hundred times its two bytes.
+pub(crate) fn parts_count(encoded: &[u8]) -> usize {
+    fn count(txn: &[u8], level: usize) -> usize {
+        let parts = messages_in(txn).map(|(tag, part)| {
+            let is_operation = matches!(tag, TXN_SUCCESS | TXN_FAILURE) && level < DEPTH_MAX;
+            let nested = messages_in(part).filter(|(tag, _)| is_operation && *tag == OPERATION_TXN);
+            1 + nested.map(|(_, txn)| count(txn, level + 1)).sum::<usize>()
+        });
+        parts.sum()
+    }
+    count(encoded, 0)
+}
+
+/// The length-delimited fields of a message.
+fn messages_in(mut encoded: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    std::iter::from_fn(move || {
+        while !encoded.is_empty() {
+            let (tag, wire_type) = encoding::decode_key(&mut encoded).ok()?;
+            if wire_type == WireType::LengthDelimited {
+                let length = usize::try_from(encoding::decode_varint(&mut encoded).ok()?).ok()?;
+                return Some((tag, encoded.split_off(..length)?));
+            }
+            encoding::skip_field(wire_type, tag, &mut encoded, DecodeContext::default()).ok()?;
+        }
+        None
+    })
+}
+
 /// Decodes a replicated command. Its transaction is cut off like a [`DeepTxn`].
 ///
 /// # Errors

@@ -1,17 +1,15 @@
 //! What applying a command came to.
 
 use prost::Message;
-use quoin_proto::{etcdserverpb::AlarmMember, raw};
+use quoin_proto::{etcdserverpb::AlarmMember, raw::response_op::Response};
+
+use super::KeysReply;
 
 /// The outcome of a command, ready to be sent: headers are complete.
 #[derive(Debug, Clone)]
 pub(crate) enum Outcome {
-    /// A put.
-    Put(raw::PutResponse),
-    /// A deletion of a range.
-    DeleteRange(raw::DeleteRangeResponse),
-    /// A transaction.
-    Txn(raw::TxnResponse),
+    /// A put, a deletion or a transaction.
+    Keys(KeysReply),
     /// The compact revision moved; `revision` is the store's revision.
     Compaction {
         /// Current revision of the store.
@@ -50,13 +48,14 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    /// Bytes of the reply's message, 0 where there is none yet.
+    /// Bytes of the reply's message without its pairs, 0 where there is none yet.
     pub(crate) fn encoded_len(&self) -> usize {
-        match self {
-            Self::Put(response) => response.encoded_len(),
-            Self::DeleteRange(response) => response.encoded_len(),
-            Self::Txn(response) => response.encoded_len(),
-            _ => 0,
+        let Self::Keys(reply) = self else { return 0 };
+        match &reply.response {
+            Response::ResponseRange(response) => response.encoded_len(),
+            Response::ResponsePut(response) => response.encoded_len(),
+            Response::ResponseDeleteRange(response) => response.encoded_len(),
+            Response::ResponseTxn(response) => response.encoded_len(),
         }
     }
 }

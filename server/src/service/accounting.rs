@@ -13,14 +13,15 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::StreamExt as _;
 use http::{HeaderMap, HeaderName, Request, Response};
 use http_body::{Body, Frame};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, BodyStream, StreamBody};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tonic::{Code, Status};
 
-use super::{reply::ReplyBody, status, streaming::trailers_of, unary::PREFIX_BYTES};
-use crate::telemetry::metrics::MethodMetrics;
+use super::{Buffered, reply::ReplyBody, status, streaming::trailers_of, unary::PREFIX_BYTES};
+use crate::{base::budget::Charge, telemetry::metrics::MethodMetrics};
 
 /// A client starts its timer before the request reaches the server, so its reset can arrive just
 /// ahead of the server's deadline. A reset this close to the deadline counts as a timeout.
@@ -38,6 +39,8 @@ pub(super) struct CallGuard {
     deadline: Option<Instant>,
     /// The status that was sent; `None` if the client left before one was.
     code: Option<Code>,
+    /// The call's share of the `calls` budget.
+    pub(super) charge: Option<Charge>,
 }
 
 impl CallGuard {
@@ -53,6 +56,7 @@ impl CallGuard {
             started: counters.is_timed().then(Instant::now),
             deadline,
             code: None,
+            charge: None,
         }
     }
 
@@ -120,6 +124,24 @@ fn count_messages<B: Body<Data = Bytes>>(
         }
         frame
     })
+}
+
+/// The same request stream, with the decoder's buffer charged to `buffered`. That buffer keeps
+/// the size of the largest message.
+pub(super) fn charged<B>(body: B, mut buffered: Buffered) -> impl Body<Data = Bytes, Error = Status>
+where
+    B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
+{
+    let mut scanner = MessageScanner::default();
+    StreamBody::new(BodyStream::new(body).map(move |frame| {
+        let frame = frame.map_err(|error| Status::from_error(error.into()))?;
+        if let Some(data) = frame.data_ref() {
+            let mut bytes = 0;
+            scanner.scan(data, |length| bytes = bytes.max(length));
+            buffered.cover(bytes.max(scanner.seen_bytes))?;
+        }
+        Ok(frame)
+    }))
 }
 
 /// Finds the ends of messages in frames that are cut anywhere.

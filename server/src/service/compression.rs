@@ -5,7 +5,8 @@
 //! says; other calls do not pass through this module. Source: observed etcd 3.7.3.
 //!
 //! All (de)compression is offloaded: two kilobytes on the wire can expand to the message limit.
-//! For the same reason, requests that are still open share a budget of decompressed bytes.
+//! For the same reason, an open request is charged for its largest decompressed message. A reply
+//! is compressed whole, under a charge of the `transcoding` budget.
 
 use std::{
     error::Error,
@@ -19,11 +20,11 @@ use futures_util::stream;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body::{Body as HttpBody, Frame};
 use http_body_util::{BodyExt as _, StreamBody};
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, body::Body};
 
 use super::{
+    Buffered, Meter,
     beside::{self, Lane},
     reply::ReplyBody,
     status,
@@ -32,9 +33,6 @@ use super::{
 
 /// The header that names the compression of a call's messages.
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
-
-/// Bytes that decompression has added to open requests, counting the largest message of each.
-static EXPANSION_BUDGET: Semaphore = Semaphore::const_new(256 << 20);
 
 /// Removes `grpc-encoding` from request headers, and returns whether it was `gzip`.
 ///
@@ -50,56 +48,68 @@ pub(super) fn take_gzip(headers: &mut HeaderMap) -> Result<bool, Status> {
 }
 
 /// Decompresses the messages of `request`. `bytes_max` applies before and after decompression.
-pub(super) fn decompress<B>(request: Request<B>, bytes_max: usize) -> Request<Body>
+pub(super) fn decompress<B>(request: Request<B>, bytes_max: usize, meter: &Meter) -> Request<Body>
 where
     B: HttpBody<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     request.map(|body| {
         let body = body.map_err(|_reset| status::client_gone());
-        convert(Box::pin(body), bytes_max, inflate, Some(&EXPANSION_BUDGET))
+        convert(Box::pin(body), bytes_max, Direction::In(meter.buffered()))
     })
 }
 
 /// Compresses the messages of `response`.
-pub(super) fn compress(mut response: Response<ReplyBody>) -> Response<ReplyBody> {
+pub(super) fn compress(mut response: Response<ReplyBody>, meter: Meter) -> Response<ReplyBody> {
     // A refusal consists of headers alone.
     if response.body().is_end_stream() {
         return response;
     }
     let gzip = HeaderValue::from_static("gzip");
     response.headers_mut().insert(ENCODING, gzip);
-    response.map(|body| ReplyBody::Streamed(convert(Box::pin(body), usize::MAX, deflate, None)))
+    let direction = Direction::Out(meter);
+    response.map(|body| ReplyBody::Streamed(convert(Box::pin(body), usize::MAX, direction)))
 }
 
 type Source = Pin<Box<dyn HttpBody<Data = Bytes, Error = Status> + Send>>;
 
-/// Converts one message, prefix included, within a limit in bytes.
-type Conversion = fn(Bytes, usize) -> Result<Bytes, Status>;
+/// Which way messages are converted, and who pays for them.
+enum Direction {
+    In(Buffered),
+    Out(Meter),
+}
 
-/// A body with the converted messages of `source`, and its trailers. Until it is dropped, the
-/// largest growth of a message is charged to `budget`.
-fn convert(
-    source: Source,
-    bytes_max: usize,
-    conversion: Conversion,
-    budget: Option<&'static Semaphore>,
-) -> Body {
-    let charged = budget.and_then(|budget| budget.try_acquire_many(0).ok());
-    let state = (source, BytesMut::new(), charged);
+/// A body with the converted messages of `source`, and its trailers.
+fn convert(source: Source, bytes_max: usize, direction: Direction) -> Body {
     let frames = stream::try_unfold(
-        state,
-        move |(mut source, mut buffer, mut charged)| async move {
+        (source, BytesMut::new(), direction),
+        move |(mut source, mut buffer, mut direction)| async move {
+            let mut charge = None;
             let frame = loop {
+                match (&mut direction, buffer.first_chunk::<PREFIX_BYTES>()) {
+                    (Direction::In(buffered), _) => buffered.cover(buffer.len())?,
+                    (Direction::Out(meter), Some(&[_, length @ ..])) if charge.is_none() => {
+                        let length = u32::from_be_bytes(length) as usize;
+                        charge = Some(meter.transcoding(length).await?);
+                        buffer.reserve((PREFIX_BYTES + length).saturating_sub(buffer.len()));
+                    }
+                    (Direction::Out(_), _) => {}
+                }
                 if let Some(message) = split_message(&mut buffer, bytes_max)? {
-                    let length = message.len();
-                    let converted = offload(move || conversion(message, bytes_max)).await?;
-                    if let (Some(budget), Some(charged)) = (budget, &mut charged) {
-                        charge(budget, charged, converted.len().saturating_sub(length))?;
+                    let mut converted = match &mut direction {
+                        Direction::In(buffered) => {
+                            let plain = offload(move || inflate(message, bytes_max)).await?;
+                            buffered.cover(plain.len())?;
+                            plain
+                        }
+                        Direction::Out(_) => offload(move || deflate(message)).await?,
+                    };
+                    if let Some(mut charge) = charge {
+                        charge.shrink_to(Meter::reply_bytes(converted.len()));
+                        converted = charge.attach(converted);
                     }
                     break Frame::data(converted);
                 }
-                // A large Range reply is encoded as it is polled, and never has to wait.
                 tokio::task::coop::consume_budget().await;
                 match source.frame().await.transpose()?.map(Frame::into_data) {
                     Some(Ok(chunk)) => buffer.extend_from_slice(&chunk),
@@ -108,7 +118,7 @@ fn convert(
                     None => return Err(status::message_cut_off()),
                 }
             };
-            Ok(Some((frame, (source, buffer, charged))))
+            Ok(Some((frame, (source, buffer, direction))))
         },
     );
     // tonic polls a request body again after its end.
@@ -122,18 +132,6 @@ async fn offload(
 ) -> Result<Bytes, Status> {
     let task = AbortOnDropHandle::new(tokio::spawn(beside::run(Lane::Gzip, work)));
     task.await.map_err(|error| status::internal(&error))??
-}
-
-/// Raises `charged` to `bytes`.
-fn charge(
-    budget: &'static Semaphore,
-    charged: &mut SemaphorePermit<'static>,
-    bytes: usize,
-) -> Result<(), Status> {
-    let more = u32::try_from(bytes.saturating_sub(charged.num_permits())).unwrap_or(u32::MAX);
-    let more = budget.try_acquire_many(more);
-    charged.merge(more.map_err(|_spent| status::too_many_requests())?);
-    Ok(())
 }
 
 /// Takes the first message, with its prefix, out of `buffer` if it is complete.
@@ -172,7 +170,7 @@ fn inflate(mut message: Bytes, bytes_max: usize) -> Result<Bytes, Status> {
     }
 }
 
-fn deflate(mut message: Bytes, _bytes_max: usize) -> Result<Bytes, Status> {
+fn deflate(mut message: Bytes) -> Result<Bytes, Status> {
     message.advance(PREFIX_BYTES);
     let mut encoder = GzEncoder::new(vec![1, 0, 0, 0, 0], Compression::fast());
     let packed: io::Result<_> = encoder.write_all(&message).and_then(|()| encoder.finish());
@@ -208,7 +206,8 @@ mod tests {
     async fn received(sent: &[u8]) -> Result<Bytes, Status> {
         let frame = |piece| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(piece)));
         let frames: Vec<_> = sent.chunks(7).map(frame).collect();
-        let request = decompress(Request::new(StreamBody::new(stream::iter(frames))), 1000);
+        let request = Request::new(StreamBody::new(stream::iter(frames)));
+        let request = decompress(request, 1000, &Meter::for_tests());
         Ok(request.into_body().collect().await?.to_bytes())
     }
 
@@ -244,34 +243,41 @@ mod tests {
         }
     }
 
-    /// A request of one message of 1000 bytes that stays open.
-    fn open_request(budget: Option<&'static Semaphore>) -> Body {
-        let message = Frame::data(Bytes::from(framed(1, &gzip(&[7; 1000]))));
+    /// A request of one message of `bytes` that stays open.
+    fn open_request(meter: &Meter, bytes: usize) -> Body {
+        let message = Frame::data(Bytes::from(framed(1, &gzip(&vec![7; bytes]))));
         let frames = stream::StreamExt::chain(stream::iter([Ok(message)]), stream::pending());
-        convert(Box::pin(StreamBody::new(frames)), 1000, inflate, budget)
+        let direction = Direction::In(meter.buffered());
+        convert(Box::pin(StreamBody::new(frames)), bytes, direction)
     }
 
     #[tokio::test]
     async fn open_requests_share_a_budget_of_decompressed_bytes() {
-        static BUDGET: Semaphore = Semaphore::const_new(1500);
-        let mut first = open_request(Some(&BUDGET));
+        // The large lane of `calls` has 8 MiB.
+        let meter = Meter::for_tests();
+        let mut first = open_request(&meter, 5 << 20);
         first.frame().await.unwrap().unwrap();
-        let refused = open_request(Some(&BUDGET)).frame().await.unwrap();
+        let refused = open_request(&meter, 1 << 20).frame().await.unwrap();
         assert_eq!(
             refused.unwrap_err().message(),
             "etcdserver: too many requests"
         );
         drop(first);
-        open_request(Some(&BUDGET)).frame().await.unwrap().unwrap();
+        open_request(&meter, 1 << 20)
+            .frame()
+            .await
+            .unwrap()
+            .unwrap();
     }
 
     #[tokio::test]
     async fn requests_that_are_not_polled_do_not_hold_up_others() {
-        let mut neglected: Vec<_> = (0..200).map(|_| open_request(None)).collect();
+        let meter = Meter::for_tests();
+        let mut neglected: Vec<_> = (0..200).map(|_| open_request(&meter, 1000)).collect();
         for request in &mut neglected {
             let _ = futures_util::poll!(request.frame());
         }
-        let mut other = open_request(None);
+        let mut other = open_request(&meter, 1000);
         let served = tokio::time::timeout(std::time::Duration::from_secs(60), other.frame());
         served.await.unwrap().unwrap().unwrap();
     }

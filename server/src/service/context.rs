@@ -12,12 +12,12 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::{HeaderSource, LeaseIds, SlowLog, leader_calls::LeaderCall, status};
+use super::{Call, HeaderSource, LeaseIds, Meter, SlowLog, leader_calls::LeaderCall, status};
 use crate::{
     agreement::{Agreement, Quarantine, Ring},
     alarm::Alarms,
     apply::{Brief, CompactionWatch},
-    auth::{AuthStore, Identity},
+    auth::AuthStore,
     backend::Backend,
     base::budget::Budgets,
     cluster::Cluster,
@@ -41,8 +41,6 @@ pub(crate) struct RequestLimits {
     pub(crate) quota_bytes: Option<u64>,
     /// How long a request may wait for a quorum.
     pub(crate) timeout: Duration,
-    /// `--client-stall-timeout`.
-    pub(crate) stall_timeout: Duration,
 }
 
 /// The parts of a running member that answer requests. Cheap to clone.
@@ -51,6 +49,7 @@ pub(crate) struct Context {
     pub(crate) header: HeaderSource,
     pub(crate) limits: RequestLimits,
     pub(crate) budgets: Budgets,
+    pub(crate) meter: Meter,
     pub(crate) store: Store,
     pub(crate) backend: Backend,
     pub(crate) lessor: Lessor,
@@ -112,10 +111,11 @@ impl Context {
     /// As [`Self::propose`].
     pub(crate) async fn propose_as(
         &self,
-        identity: Option<&Identity>,
+        call: &Call,
         request: CommandRequest,
     ) -> Result<Outcome, Status> {
-        let answer = self.proposer.propose_as(identity, request).await;
+        let answer = (self.proposer).propose_as(call.client(), call.identity(), request);
+        let answer = answer.await;
         let result = answer.and_then(|(reply, _times)| Ok(reply?));
         result.map_err(|error| status::proposal(&error))
     }
@@ -128,13 +128,14 @@ impl Context {
     /// As [`Self::propose`].
     pub(crate) async fn propose_timed(
         &self,
-        identity: Option<&Identity>,
+        call: &Call,
         request: CommandRequest,
         durations: &OutcomeDurations,
     ) -> Result<Outcome, Status> {
         let (started, brief) = (std::time::Instant::now(), Brief::of(&request));
         let timer = durations.timer(started);
-        let answer = self.proposer.propose_as(identity, request).await;
+        let answer = (self.proposer).propose_as(call.client(), call.identity(), request);
+        let answer = answer.await;
         let (result, times) = match answer {
             Ok((reply, times)) => (reply.map_err(ProposalError::Apply), times),
             Err(error) => (Err(error), None),

@@ -2,30 +2,52 @@
 
 use std::{sync::Arc, time::Instant};
 
+use bytes::Bytes;
 use quoin_proto::{
     etcdserverpb::{
         CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest,
-        TxnRequest,
+        RequestOp, TxnRequest,
     },
     quoinpb::command::Request as CommandRequest,
-    raw,
+    raw::{self, response_op},
     server::etcdserverpb::kv_server::Kv,
 };
 use tonic::{Request, Response, Status};
 
 use super::{
-    Call, Context, beside, quota,
+    Call, Context, Meter,
+    beside::{self, Lane},
+    keys_reply::{self, Sent},
+    quota,
     range_stream::{self, RangeStream},
-    slow::ReadTimes,
-    status, validate,
+    reply::ReplyBody,
+    slow::{self, ReadTimes},
+    status, unary, validate,
 };
 use crate::{
     apply::{self, Tally},
+    base::budget::Charge,
     cluster::Feature,
-    mvcc::{self, RangeResult, ReadTransaction},
-    proposal::{ApplyError, Outcome, nesting},
-    telemetry::metrics::RequestDurations,
+    mvcc::ReadTransaction,
+    proposal::{
+        ApplyError, KeysReply, Outcome, PairsField, ReadList,
+        nesting::{self, DeepTxn},
+    },
+    telemetry::metrics::{OutcomeDurations, RequestDurations},
 };
+
+/// A transaction with more comparisons and operations is decoded and validated off the thread.
+const INLINE_PARTS_MAX: usize = 1024;
+
+/// A decoded transaction.
+#[derive(Debug)]
+pub(super) struct Txn {
+    request: TxnRequest,
+    /// Reported after the caller is authorized.
+    validity: Result<(), Status>,
+    /// For the decoded form, if it has many parts.
+    _charge: Option<Charge>,
+}
 
 /// Reads locally, once linearizable; writes through the log.
 #[derive(Debug)]
@@ -45,18 +67,18 @@ impl KvService {
         call: &Call,
         request: &RangeRequest,
         started: Instant,
-    ) -> Result<RangeResult, Status> {
+    ) -> Result<Sent, Status> {
         self.context
             .begin_read(call, request, request.serializable)
             .await?;
         let reading = Instant::now();
-        let store = &self.context.store;
-        let is_long = apply::is_long_range(request, store);
-        let query = apply::range_query(request);
-        let needs_disk = mvcc::Error::is_not_in_memory;
-        let result =
-            beside::read(store, is_long, needs_disk, move |view| view.range(&query)).await?;
+        let reply = self.range_reply(request);
+        // The revision is fixed now, so nothing written after this check can be returned.
         self.context.authorize_read(call, request)?;
+        let result = match reply {
+            Ok(reply) => self.send(call, reply).await,
+            Err(status) => Err(status),
+        };
         let metrics = &self.context.metrics;
         metrics.mvcc.range_total.inc();
         metrics
@@ -66,8 +88,49 @@ impl KvService {
         let times = ReadTimes::ending_now(started, reading);
         self.context
             .slow
-            .range(request, result.as_ref(), times, metrics);
-        result.map_err(|error| status::mvcc(&error))
+            .range(request, result.as_ref().ok(), times, metrics);
+        result
+    }
+
+    fn range_reply(&self, request: &RangeRequest) -> Result<KeysReply, Status> {
+        let (view, mut reads) = (self.context.store.read(), ReadList::default());
+        let scan = view.scan(apply::range_query(request));
+        reads.push(
+            PairsField::Second,
+            Some(scan.map_err(|it| status::mvcc(&it))?),
+        );
+        let response = response_op::Response::ResponseRange(raw::RangeResponse {
+            header: Some(self.context.header.with_revision(view.revision())),
+            ..Default::default()
+        });
+        Ok(reads.finish(response, || view.pin()))
+    }
+
+    async fn send(&self, call: &Call, reply: KeysReply) -> Result<Sent, Status> {
+        keys_reply::send(&self.context.store, &self.meter(call), reply).await
+    }
+
+    fn meter(&self, call: &Call) -> Meter {
+        self.context.meter.of(call.client())
+    }
+
+    /// Replicates a write, and reads the pairs of its reply.
+    async fn write(
+        &self,
+        call: &Call,
+        request: CommandRequest,
+        durations: &OutcomeDurations,
+    ) -> Result<ReplyBody, Status> {
+        let reply = match self.context.propose_timed(call, request, durations).await? {
+            Outcome::Keys(reply) => reply,
+            other => return Err(status::unexpected_outcome(&other)),
+        };
+        match self.send(call, reply).await {
+            Ok(sent) => Ok(sent.body),
+            // `too many requests` would tell the client that the write had no effect.
+            Err(refusal) if status::is_too_many_requests(&refusal) => Err(status::timed_out()),
+            Err(status) => Err(status),
+        }
     }
 
     fn durations(&self) -> &RequestDurations {
@@ -75,11 +138,7 @@ impl KvService {
     }
 
     /// A transaction that only reads is not replicated.
-    async fn read_only_txn(
-        &self,
-        call: &Call,
-        request: TxnRequest,
-    ) -> Result<raw::TxnResponse, Status> {
+    async fn read_only_txn(&self, call: &Call, request: TxnRequest) -> Result<Sent, Status> {
         let started = Instant::now();
         let is_serializable = validate::is_serializable(&request);
         self.context
@@ -87,32 +146,33 @@ impl KvService {
             .await?;
         let reading = Instant::now();
         let context = &self.context;
-        let is_long = apply::is_long_txn(&request, &context.store, &context.lessor);
+        let is_long = !request.compare.is_empty()
+            && apply::is_long_txn(&request, &context.store, &context.lessor);
         let request = Arc::new(request);
         let asked = Arc::clone(&request);
         let work = move |view: &ReadTransaction| {
             let mut tally = Tally::default();
             match apply::read_only_txn(view, &asked, &mut tally) {
-                Ok(response) => Ok((response, tally)),
+                Ok(reply) => Ok((reply, tally)),
                 Err(error) => Err((error, tally)),
             }
         };
         let needs_disk = |(error, _tally): &(ApplyError, Tally)| *error == ApplyError::NotInMemory;
         let result = beside::read(&context.store, is_long, needs_disk, work).await?;
         context.authorize_read(call, &*request)?;
-        let (result, tally) = match result {
-            Ok((response, tally)) => (Ok(response), tally),
-            Err((error, tally)) => (Err(error), tally),
+        let (result, branch, tally) = match result {
+            Ok((mut reply, tally)) => {
+                context.header.complete(reply.header());
+                let branch = slow::branch_of(&reply);
+                (self.send(call, reply).await, branch, tally)
+            }
+            Err((error, tally)) => (Err(status::apply(&error)), (true, 0), tally),
         };
-        let metrics = &self.context.metrics;
-        tally.add_to(&metrics.mvcc);
-        let (times, response) = (ReadTimes::ending_now(started, reading), result.as_ref());
-        self.context
-            .slow
-            .read_only_txn(&request, response.ok(), times, metrics);
-        let mut response = result.map_err(|error| status::apply(&error))?;
-        self.context.header.complete(&mut response.header);
-        Ok(response)
+        tally.add_to(&context.metrics.mvcc);
+        let times = ReadTimes::ending_now(started, reading);
+        let size = result.as_ref().map_or(0, |sent| sent.message_bytes);
+        (context.slow).read_only_txn(&request, branch, size, times, &context.metrics);
+        result
     }
 }
 
@@ -127,19 +187,13 @@ impl KvService {
         &self,
         call: &Call,
         request: RangeRequest,
-    ) -> Result<raw::RangeResponse, Status> {
+    ) -> Result<ReplyBody, Status> {
         validate::range(&request)?;
         let started = Instant::now();
         let timer = self.durations().range.timer(started);
         let result = self.read_range(call, &request, started).await;
         timer.finish(result.is_ok());
-        let result = result?;
-        Ok(raw::RangeResponse {
-            header: Some(self.context.header.with_revision(result.revision)),
-            kvs: result.kvs,
-            more: result.more,
-            count: result.count,
-        })
+        Ok(result?.body)
     }
 
     /// KV.Put.
@@ -148,21 +202,14 @@ impl KvService {
     /// The request is malformed or refused, or no quorum took it in time.
     pub(super) async fn put(
         &self,
-        call: &Call,
+        call: &mut Call,
         request: PutRequest,
-    ) -> Result<raw::PutResponse, Status> {
+    ) -> Result<ReplyBody, Status> {
         validate::put(&request)?;
-        let user = self.context.require_user(call).await?;
+        call.identity = self.context.require_user(call).await?;
         self.context.check_quota(quota::put_cost(&request)).await?;
         let request = CommandRequest::Put(request);
-        match self
-            .context
-            .propose_timed(user.as_ref(), request, &self.durations().put)
-            .await?
-        {
-            Outcome::Put(response) => Ok(response),
-            other => Err(status::unexpected_outcome(&other)),
-        }
+        self.write(call, request, &self.durations().put).await
     }
 
     /// KV.DeleteRange.
@@ -171,66 +218,84 @@ impl KvService {
     /// As [`Self::put`].
     pub(super) async fn delete_range(
         &self,
-        call: &Call,
+        call: &mut Call,
         request: DeleteRangeRequest,
-    ) -> Result<raw::DeleteRangeResponse, Status> {
+    ) -> Result<ReplyBody, Status> {
         validate::delete_range(&request)?;
-        let user = self.context.require_user(call).await?;
+        call.identity = self.context.require_user(call).await?;
         let request = CommandRequest::DeleteRange(request);
-        let durations = &self.durations().delete_range;
-        match self
-            .context
-            .propose_timed(user.as_ref(), request, durations)
-            .await?
-        {
-            Outcome::DeleteRange(response) => Ok(response),
-            other => Err(status::unexpected_outcome(&other)),
+        self.write(call, request, &self.durations().delete_range)
+            .await
+    }
+
+    /// Decodes and validates the message of KV.Txn.
+    ///
+    /// # Errors
+    /// It is malformed, or there is no room for its decoded form.
+    pub(super) async fn decode_txn(&self, call: &Call, framed: Bytes) -> Result<Txn, Status> {
+        let operations_max = self.context.limits.txn_operations_max;
+        // A part takes two bytes or more.
+        let parts_count = match framed.len() > 2 * INLINE_PARTS_MAX {
+            true => nesting::parts_count(&framed[unary::PREFIX_BYTES..]),
+            false => 0,
+        };
+        let decode = move |charge| {
+            let DeepTxn(request) = unary::decode(framed)?;
+            Ok(Txn {
+                validity: validate::txn(&request, operations_max),
+                request,
+                _charge: charge,
+            })
+        };
+        if parts_count <= INLINE_PARTS_MAX {
+            return decode(None);
         }
+        // The call holds a charge of this budget already, so it must not wait for another.
+        let bytes = parts_count * size_of::<RequestOp>();
+        let charge = self
+            .context
+            .budgets
+            .requests
+            .try_acquire(call.client(), bytes);
+        let charge = charge.ok_or_else(status::too_many_requests)?;
+        Box::pin(beside::run(Lane::Short, move || decode(Some(charge)))).await?
     }
 
     /// KV.Txn.
     ///
     /// # Errors
     /// As [`Self::put`]; one that only reads, as [`Self::range`].
-    pub(super) async fn txn(
-        &self,
-        call: &Call,
-        request: TxnRequest,
-    ) -> Result<raw::TxnResponse, Status> {
-        validate::txn(&request, self.context.limits.txn_operations_max)?;
+    pub(super) async fn txn(&self, call: &mut Call, txn: Txn) -> Result<ReplyBody, Status> {
+        let Txn {
+            request,
+            validity,
+            _charge,
+        } = txn;
+        validity?;
         if validate::is_read_only(&request) {
             let timer = self.durations().read_only_txn.timer(Instant::now());
-            let result = self.read_only_txn(call, request).await;
+            let result = Box::pin(self.read_only_txn(call, request)).await;
             timer.finish(result.is_ok());
-            return result;
+            return Ok(result?.body);
         }
-        let user = self.context.require_user(call).await?;
+        call.identity = self.context.require_user(call).await?;
         if nesting::depth(&request) > nesting::PORTABLE_DEPTH_MAX {
             self.context.require_feature(Feature::DeepTxn).await?;
         }
         self.context.check_quota(quota::txn_cost(&request)).await?;
         let request = CommandRequest::Txn(request);
-        match self
-            .context
-            .propose_timed(user.as_ref(), request, &self.durations().txn)
-            .await?
-        {
-            Outcome::Txn(response) => Ok(response),
-            other => Err(status::unexpected_outcome(&other)),
-        }
+        self.write(call, request, &self.durations().txn).await
     }
 }
 
+/// The method table sends only RangeStream and Compact here.
 #[tonic::async_trait]
 impl Kv for KvService {
     async fn range(
         &self,
-        request: Request<RangeRequest>,
+        _request: Request<RangeRequest>,
     ) -> Result<Response<raw::RangeResponse>, Status> {
-        let call = Call::of(&request);
-        self.range(&call, request.into_inner())
-            .await
-            .map(Response::new)
+        Err(status::not_generated())
     }
 
     type RangeStreamStream = RangeStream;
@@ -253,32 +318,23 @@ impl Kv for KvService {
 
     async fn put(
         &self,
-        request: Request<PutRequest>,
+        _request: Request<PutRequest>,
     ) -> Result<Response<raw::PutResponse>, Status> {
-        let call = Call::of(&request);
-        self.put(&call, request.into_inner())
-            .await
-            .map(Response::new)
+        Err(status::not_generated())
     }
 
     async fn delete_range(
         &self,
-        request: Request<DeleteRangeRequest>,
+        _request: Request<DeleteRangeRequest>,
     ) -> Result<Response<raw::DeleteRangeResponse>, Status> {
-        let call = Call::of(&request);
-        self.delete_range(&call, request.into_inner())
-            .await
-            .map(Response::new)
+        Err(status::not_generated())
     }
 
     async fn txn(
         &self,
-        request: Request<TxnRequest>,
+        _request: Request<TxnRequest>,
     ) -> Result<Response<raw::TxnResponse>, Status> {
-        let call = Call::of(&request);
-        self.txn(&call, request.into_inner())
-            .await
-            .map(Response::new)
+        Err(status::not_generated())
     }
 
     async fn compact(
@@ -290,7 +346,7 @@ impl Kv for KvService {
         match self
             .context
             .propose_timed(
-                call.identity(),
+                &call,
                 CommandRequest::Compaction(request),
                 &self.durations().compaction,
             )

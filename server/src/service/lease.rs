@@ -59,11 +59,7 @@ impl LeaseService {
         let durations = &self.context.metrics.server.request_durations.lease_grant;
         match self
             .context
-            .propose_timed(
-                call.identity(),
-                CommandRequest::LeaseGrant(request),
-                durations,
-            )
+            .propose_timed(call, CommandRequest::LeaseGrant(request), durations)
             .await?
         {
             Outcome::LeaseGrant { id, ttl, revision } => {
@@ -119,11 +115,7 @@ impl Lease for LeaseService {
         let durations = &self.context.metrics.server.request_durations.lease_revoke;
         match self
             .context
-            .propose_timed(
-                call.identity(),
-                CommandRequest::LeaseRevoke(request),
-                durations,
-            )
+            .propose_timed(&call, CommandRequest::LeaseRevoke(request), durations)
             .await?
         {
             Outcome::LeaseRevoke { revision } => {

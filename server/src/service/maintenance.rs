@@ -91,7 +91,7 @@ impl Maintenance for MaintenanceService {
         // Apply requires the root role for every action but listing.
         let proposed = self
             .context
-            .propose_as(call.identity(), CommandRequest::Alarm(request));
+            .propose_as(&call, CommandRequest::Alarm(request));
         match proposed.await? {
             Outcome::Alarm { alarms, revision } => {
                 let header = Some(self.context.header.with_revision(revision));

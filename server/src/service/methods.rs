@@ -90,6 +90,12 @@ impl Method {
         }
     }
 
+    /// Whether a call stays open for as long as its client likes.
+    pub(super) fn is_lasting(&self) -> bool {
+        use ServiceName::{Election, Lock};
+        self.is_streaming || matches!(self.handler, Handler::Generated(Lock | Election))
+    }
+
     const fn streaming(mut self) -> Self {
         self.is_streaming = true;
         self

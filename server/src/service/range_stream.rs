@@ -15,7 +15,7 @@ use tonic::Status;
 use super::{Call, Context, beside::read, status};
 use crate::{
     apply::{is_long_range, range_query},
-    mvcc::{self, record},
+    mvcc::{self, RangeQuery, RangeResult, ReadTransaction, record},
 };
 
 /// What the service returns.
@@ -76,10 +76,10 @@ impl Cursor {
     async fn next_chunk(&mut self) -> Result<(raw::RangeResponse, bool), Status> {
         self.context.check_sound()?;
         let mut query = range_query(&self.request);
-        let mut keys = self
+        let keys = self
             .wanted
             .map_or(self.chunk_keys, |wanted| wanted.min(self.chunk_keys));
-        // A negative limit means all at once, as in etcd.
+        // A negative limit means all at once, as in etcd, as far as that fits a chunk.
         let whole = self.request.count_only || self.request.limit < 0;
         query.limit = if whole { 0 } else { keys };
         self.context.metrics.mvcc.range_total.inc();
@@ -89,24 +89,27 @@ impl Cursor {
         let is_long = (query.counts || whole) && is_long_range(&self.request, store);
         let is_long = is_long || keys >= LONG_CHUNK_KEYS;
         let needs_disk = mvcc::Error::is_not_in_memory;
-        let result = read(store, is_long, needs_disk, move |view| view.range(&query)).await?;
+        let meter = self.context.meter.of(self.call.client());
+        // For the pairs until tonic has encoded them; the router charges the encoding.
+        let _charge = meter.reply(CHUNK_BYTES_MAX).await?;
+        let work = move |view: &ReadTransaction| read_chunk(view, &query);
+        let result = read(store, is_long, needs_disk, work).await?;
         if self.first.is_none() {
             // The first chunk pins the revision that all chunks are read at.
             self.context.authorize_read(&self.call, &self.request)?;
         }
         let mut result = result.map_err(|error| status::mvcc(&error))?;
         let fitting = fitting_count(&result.kvs);
-        if !whole && fitting < result.kvs.len() {
+        if fitting < result.kvs.len() {
             result.kvs.truncate(fitting);
             result.more = true;
-            keys = i64::try_from(fitting).unwrap_or(i64::MAX);
-            self.chunk_keys = keys;
+            self.chunk_keys = i64::try_from(fitting).unwrap_or(i64::MAX);
         }
         if self.request.revision <= 0 {
             self.request.revision = result.revision;
         }
         let (count, store_revision) = *self.first.get_or_insert((result.count, result.revision));
-        self.wanted = self.wanted.map(|wanted| wanted - keys);
+        self.wanted = self.wanted.map(|wanted| wanted - result.kvs.len() as i64);
         let mut response = raw::RangeResponse {
             kvs: result.kvs,
             ..Default::default()
@@ -136,6 +139,33 @@ impl Cursor {
             self.request.key = successor(record::key_of(last));
         }
     }
+}
+
+/// The answer to `query`, cut off after the first pair beyond [`CHUNK_BYTES_MAX`]. The pairs are
+/// copied, so that they keep no blocks alive.
+fn read_chunk(view: &ReadTransaction, query: &RangeQuery) -> Result<RangeResult, mvcc::Error> {
+    let (mut kvs, mut bytes_left) = (Vec::new(), CHUNK_BYTES_MAX + 1);
+    let copy = |pair: &Bytes| kvs.push(Bytes::copy_from_slice(pair));
+    let totals = view
+        .scan(query.clone())?
+        .read(view, &mut bytes_left, copy)?;
+    let count = match totals {
+        Some(totals) => totals.count,
+        None if query.counts => {
+            let count_only = RangeQuery {
+                count_only: true,
+                ..query.clone()
+            };
+            view.range(&count_only)?.count
+        }
+        None => 0,
+    };
+    Ok(RangeResult {
+        kvs,
+        more: totals.is_none_or(|totals| totals.more),
+        count,
+        revision: view.revision(),
+    })
 }
 
 /// How many of `pairs` fit into one message for a client with gRPC's default limit; at least one.

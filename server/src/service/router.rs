@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt, future::Either};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body::Body as HttpBody;
-use http_body_util::Full;
+use http_body_util::{BodyExt as _, Full};
 use prost::Message;
 use quoin_proto::etcdserverpb::RangeRequest;
 use quoin_proto::server::{
@@ -29,16 +29,19 @@ use tower_service::Service;
 
 use crate::{
     auth::Identity,
-    base::{connection::ConnectionInfo, task_set::TaskSet},
+    base::{
+        budget::{Charge, Client},
+        connection::ConnectionInfo,
+        task_set::TaskSet,
+    },
     config::ServerConfig,
-    proposal::nesting::DeepTxn,
     telemetry::metrics::MethodMetrics,
     watch::Hub,
 };
 
 use super::{
-    Call, Context,
-    accounting::{CallGuard, is_unreadable},
+    Call, Context, Meter,
+    accounting::{self, CallGuard, is_unreadable},
     auth::AuthService,
     cluster::ClusterService,
     compression,
@@ -95,6 +98,7 @@ impl Router {
             let counters = context.metrics.grpc.method(method.path, method.call_type());
             (method.path, (method, Arc::new(counters)))
         };
+        tasks.spawn_until_stopped("stalled clients", context.meter.clone().evict_stalled());
         let defrag_calls = DefragCalls::new(&config.feature_gates);
         let services = Services {
             routes: METHODS.iter().map(route).collect(),
@@ -143,7 +147,13 @@ impl Router {
         let trusts_certificates = self.services.trusts_certificates;
         let call = Call::new(request.headers(), connection, trusts_certificates);
         let deadline = call.as_ref().ok().and_then(|call| call.deadline);
-        let guard = CallGuard::new(counters, request.headers(), deadline);
+        let mut guard = CallGuard::new(counters, request.headers(), deadline);
+        let call = call.and_then(|call| {
+            let header_bytes = request.headers().values().map(HeaderValue::len).sum();
+            let meter = self.services.context.meter.of(call.client());
+            guard.charge = Some(meter.call(method.is_lasting(), header_bytes)?);
+            Ok(call)
+        });
         let mut request = guard.metered(request);
         let result = match (call, compression::take_gzip(request.headers_mut())) {
             (Ok(call), Ok(is_gzip)) => {
@@ -188,9 +198,10 @@ impl Router {
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let request = compression::decompress(request, self.services.message_bytes_max);
+        let meter = self.services.meter(&call);
+        let request = compression::decompress(request, self.services.message_bytes_max, &meter);
         let response = self.serve(method, call, request).await?;
-        Ok(compression::compress(response))
+        Ok(compression::compress(response, meter))
     }
 
     async fn serve<B>(
@@ -204,40 +215,47 @@ impl Router {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
     {
         let services = &*self.services;
-        let (kv, bytes_max) = (&services.kv, services.message_bytes_max);
+        let kv = &services.kv;
         match method.handler {
             Handler::Range => {
-                let message: RangeRequest = services.receive(method, &mut call, request).await?;
+                let (message, _charge): (RangeRequest, _) =
+                    services.receive(method, &mut call, request).await?;
                 if !message.serializable && services.context.node.is_learner() {
                     return Err(status::not_supported_for_learner());
                 }
-                Ok(unary::range_reply(kv.range(&call, message).await?))
+                kv.range(&call, message).await.map(unary::succeeded)
             }
             Handler::Put => {
-                let message = services.receive(method, &mut call, request).await?;
-                Ok(unary::reply(&kv.put(&call, message).await?))
+                let (message, _charge) = services.receive(method, &mut call, request).await?;
+                kv.put(&mut call, message).await.map(unary::succeeded)
             }
             Handler::DeleteRange => {
-                let message = services.receive(method, &mut call, request).await?;
-                Ok(unary::reply(&kv.delete_range(&call, message).await?))
+                let (message, _charge) = services.receive(method, &mut call, request).await?;
+                kv.delete_range(&mut call, message)
+                    .await
+                    .map(unary::succeeded)
             }
             Handler::Txn => {
-                let DeepTxn(message) = services.receive(method, &mut call, request).await?;
-                Ok(unary::reply(&kv.txn(&call, message).await?))
+                let (framed, _charge) = services.receive_framed(&call, request.into_body()).await?;
+                let txn = kv.decode_txn(&call, framed).await?;
+                services.admit(method, &mut call).await?;
+                kv.txn(&mut call, txn).await.map(unary::succeeded)
             }
             Handler::Grant => {
-                let message = services.receive(method, &mut call, request).await?;
-                Ok(unary::reply(&services.lease.grant(&call, message).await?))
+                let (message, _charge) = services.receive(method, &mut call, request).await?;
+                let reply = unary::framed(&services.lease.grant(&call, message).await?);
+                let reply = services.context.meter.of(call.client()).whole(reply).await;
+                Ok(unary::succeeded(ReplyBody::whole(reply)))
             }
             Handler::Watch => {
                 services.admit(method, &mut call).await?;
-                let requests = services.receive_stream(request, "watch");
+                let requests = services.receive_stream(&call, request, "watch");
                 Ok(streaming::reply(services.watch.open(call, requests)))
             }
             Handler::KeepAlive => {
                 services.admit(method, &mut call).await?;
                 let requires_leader = call.requires_leader;
-                let requests = services.receive_stream(request, "lease-keepalive");
+                let requests = services.receive_stream(&call, request, "lease-keepalive");
                 let replies = services.lease.keep_alive(call, requests);
                 Ok(match requires_leader {
                     true => streaming::reply(services.watch.leader_loss.ending(replies)),
@@ -245,17 +263,50 @@ impl Router {
                 })
             }
             Handler::Generated(service) => {
-                let (mut head, body) = request.into_parts();
-                let message = unary::receive_framed(body, bytes_max).await?;
-                services.admit(method, &mut call).await?;
-                let is_defrag = method.path == "/etcdserverpb.Maintenance/Defragment";
-                let _out_of_service = is_defrag.then(|| services.defrag_calls.begin());
-                head.extensions.insert(call);
-                let request = Request::from_parts(head, Body::new(Full::new(message)));
-                let Ok(response) = self.call_generated(service, request).await;
-                Ok(response.map(ReplyBody::Streamed))
+                Box::pin(self.serve_generated(method, service, call, request)).await
             }
         }
+    }
+
+    async fn serve_generated<B>(
+        &self,
+        method: &Method,
+        service: ServiceName,
+        mut call: Call,
+        request: Request<B>,
+    ) -> Result<Response<ReplyBody>, Status>
+    where
+        B: HttpBody<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
+    {
+        let services = &*self.services;
+        let (mut head, body) = request.into_parts();
+        let (message, _charge) = services.receive_framed(&call, body).await?;
+        services.admit(method, &mut call).await?;
+        let (replies, client) = (services.context.budgets.replies.clone(), call.client());
+        let is_defrag = method.path == "/etcdserverpb.Maintenance/Defragment";
+        let _out_of_service = is_defrag.then(|| services.defrag_calls.begin());
+        head.extensions.insert(call);
+        let request = Request::from_parts(head, Body::new(Full::new(message)));
+        let Ok(response) = self.call_generated(service, request).await;
+        // tonic has encoded each piece already; handlers of large replies wait before.
+        let charge = move |data: Bytes| {
+            let bytes = Meter::reply_bytes(data.len());
+            replies.force(client, bytes).attach(data)
+        };
+        Ok(response.map(|body| match body.is_end_stream() {
+            true => ReplyBody::Streamed(body),
+            false => ReplyBody::Streamed(Body::new(
+                body.map_frame(move |frame| frame.map_data(&charge)),
+            )),
+        }))
+    }
+
+    /// The budgets, for what a gateway buffers on `connection`.
+    pub(crate) fn meter(&self, connection: &ConnectionInfo) -> Meter {
+        self.services.context.meter.of(Client {
+            user: 0,
+            connection: connection.id,
+        })
     }
 
     /// Largest message taken from a client, bytes.
@@ -324,34 +375,60 @@ impl Services {
         Ok(())
     }
 
+    /// The budgets for a call that may not be admitted yet. A token that is not valid counts as
+    /// anonymous here, and is refused later.
+    fn meter(&self, call: &Call) -> Meter {
+        let identity = self.context.authorize(call, |_| Ok(())).unwrap_or_default();
+        let call = Call {
+            identity,
+            ..call.clone()
+        };
+        self.context.meter.of(call.client())
+    }
+
+    /// Reads the one message of a call. The caller keeps the charge until it has the reply.
+    async fn receive_framed<B>(
+        &self,
+        call: &Call,
+        body: B,
+    ) -> Result<(Bytes, Option<Charge>), Status>
+    where
+        B: HttpBody<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
+    {
+        unary::receive(body, self.message_bytes_max, || self.meter(call)).await
+    }
+
     /// Reads the one message of a call, then admits the call.
     async fn receive<B, M>(
         &self,
         method: &Method,
         call: &mut Call,
         request: Request<B>,
-    ) -> Result<M, Status>
+    ) -> Result<(M, Option<Charge>), Status>
     where
         B: HttpBody<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
         M: Message + Default,
     {
-        let message = unary::receive(request.into_body(), self.message_bytes_max).await?;
+        let (framed, charge) = self.receive_framed(call, request.into_body()).await?;
+        let message = unary::decode(framed)?;
         self.admit(method, call).await?;
-        Ok(message)
+        Ok((message, charge))
     }
 
     /// The messages of a call as they come. `api` labels its failures.
     fn receive_stream<B, M>(
         &self,
+        call: &Call,
         request: Request<B>,
         api: &'static str,
     ) -> impl Stream<Item = Result<M, Status>> + Send + Unpin + use<B, M>
     where
-        B: HttpBody + Send + 'static,
+        B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
         M: Message + Default + 'static,
     {
-        let body = request.into_body();
+        let buffered = self.context.meter.of(call.client()).buffered();
+        let body = accounting::charged(request.into_body(), buffered);
         let decoder = ProstCodec::<M, M>::default().decoder();
         let limit = self.message_bytes_max;
         let requests = Streaming::new_request(decoder, body, None, Some(limit));

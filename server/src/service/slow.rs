@@ -14,15 +14,15 @@ use std::{
 use prost::Message;
 use quoin_proto::{
     etcdserverpb::{RangeRequest, TxnRequest},
-    raw,
+    raw::response_op::Response,
 };
 use tonic::Status;
 
+use super::keys_reply::Sent;
 use crate::{
     apply::{Brief, Key},
     config::ServerConfig,
-    mvcc::{self, RangeResult},
-    proposal::{Outcome, RequestStages, Times},
+    proposal::{KeysReply, Outcome, RequestStages, Times},
     telemetry::{logs, logs::LineBudget, metrics::Metrics},
 };
 
@@ -117,7 +117,7 @@ impl SlowLog {
         }
         let (response_count, response_size) = result.map_or((-1, -1), measure);
         let succeeded = match result {
-            Ok(Outcome::Txn(response)) => response.succeeded,
+            Ok(Outcome::Keys(reply)) => branch_of(reply).0,
             _ => true,
         };
         let counted = brief.operations_count(succeeded);
@@ -136,10 +136,10 @@ impl SlowLog {
     }
 
     /// Notes a range that was read, or could not be.
-    pub(crate) fn range(
+    pub(super) fn range(
         &self,
         request: &RangeRequest,
-        result: Result<&RangeResult, &mvcc::Error>,
+        result: Option<&Sent>,
         times: ReadTimes,
         metrics: &Metrics,
     ) {
@@ -151,8 +151,7 @@ impl SlowLog {
         if !is_slow && !self.is_worth_stats(took) {
             return;
         }
-        let size = |result: &RangeResult| result.kvs.iter().map(|pair| pair.len()).sum::<usize>();
-        let (count, bytes) = result.map_or((0, 0), |result| (result.kvs.len(), size(result)));
+        let (count, bytes) = result.map_or((0, 0), |sent| (sent.pairs_count, sent.message_bytes));
         let content = range_content(request);
         if is_slow && let Some(suppressed) = self.budget.take() {
             let response = format!("range_response_count:{count} size:{bytes}");
@@ -164,7 +163,7 @@ impl SlowLog {
                 took,
                 request_count: 0,
                 request_size: signed(request.encoded_len()),
-                response_count: result.map_or(0, |result| result.count),
+                response_count: result.map_or(0, |sent| sent.keys_count),
                 response_size: signed(bytes),
                 content: &content,
                 error: None,
@@ -174,11 +173,12 @@ impl SlowLog {
         }
     }
 
-    /// Notes a transaction that only read.
-    pub(crate) fn read_only_txn(
+    /// Notes a transaction that only read, with its [`branch_of`] and the size of its reply.
+    pub(super) fn read_only_txn(
         &self,
         request: &TxnRequest,
-        response: Option<&raw::TxnResponse>,
+        (succeeded, count): (bool, usize),
+        size: usize,
         times: ReadTimes,
         metrics: &Metrics,
     ) {
@@ -191,14 +191,11 @@ impl SlowLog {
             return;
         }
         let brief = &Brief::of_txn(request);
-        let size = response.map_or(0, Message::encoded_len);
         if is_slow && let Some(suppressed) = self.budget.take() {
-            let count = response.map_or(0, |response| response.responses.len());
             let text = format!("responses:{count} size:{size}");
             self.slow_read("read-only txn ", brief, &text, times, suppressed);
         }
         if self.is_worth_stats(took) {
-            let succeeded = response.is_none_or(|response| response.succeeded);
             self.stats(&Call {
                 method: brief.method,
                 took,
@@ -276,10 +273,21 @@ impl ReadTimes {
 
 /// Response count and size as etcd logs them.
 fn measure(outcome: &Outcome) -> (i64, i64) {
-    match outcome {
-        Outcome::Put(_) | Outcome::Txn(_) => (0, signed(outcome.encoded_len())),
-        Outcome::DeleteRange(response) => (response.deleted, signed(outcome.encoded_len())),
-        _ => (-1, -1),
+    let Outcome::Keys(reply) = outcome else {
+        return (-1, -1);
+    };
+    let count = match &reply.response {
+        Response::ResponseDeleteRange(response) => response.deleted,
+        _ => 0,
+    };
+    (count, signed(outcome.encoded_len()))
+}
+
+/// Whether a transaction succeeded, and the number of its responses.
+pub(super) fn branch_of(reply: &KeysReply) -> (bool, usize) {
+    match &reply.response {
+        Response::ResponseTxn(response) => (response.succeeded, response.responses.len()),
+        _ => (true, 0),
     }
 }
 

@@ -250,6 +250,46 @@ pub(crate) fn no_release_below(target: &str) -> Status {
     ))
 }
 
+/// Whether `status` is [`too_many_requests`].
+pub(crate) fn is_too_many_requests(status: &Status) -> bool {
+    status.message() == too_many_requests().message()
+}
+
+/// The method table sent a call to a generated service, though the router has its own handler.
+pub(crate) fn not_generated() -> Status {
+    Status::internal("quoin: the generated service does not answer this method")
+}
+
+/// A reply does not fit gRPC's length prefix. Source: grpc-go.
+pub(crate) fn reply_too_large(bytes: usize) -> Status {
+    let max = u32::MAX;
+    Status::resource_exhausted(format!(
+        "grpc: trying to send message larger than max ({bytes} vs. {max})"
+    ))
+}
+
+/// A reply would have to be held whole, and this member's memory is too small for that.
+pub(crate) fn too_large_to_transcode(bytes: usize, bytes_max: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "quoin: a reply of {bytes} bytes is too large for JSON or gzip under this member's \
+         --memory-limit (at most {bytes_max}); set a limit on the range, or use plain gRPC"
+    ))
+}
+
+/// The client stopped in the middle of a request or a reply. Not `Unavailable`, at which etcd's
+/// clients may send a write again.
+pub(crate) fn client_stalled(time: std::time::Duration) -> Status {
+    Status::resource_exhausted(format!(
+        "quoin: the client stalled for {time:.1?} in the middle of a message; \
+         see --client-stall-timeout"
+    ))
+}
+
+/// The reply's revision is gone from this member. A write has taken effect.
+pub(crate) fn state_replaced() -> Status {
+    Status::unavailable("quoin: this member installed a snapshot while it read the reply")
+}
+
 /// This member sends as many snapshots as it may.
 pub(crate) fn too_many_snapshots(max: usize) -> Status {
     Status::resource_exhausted(format!(

@@ -6,20 +6,28 @@
 //! from the socket, and the reply is encoded once, at its exact size.
 //! Refusals have grpc-go's codes and texts. Source: gRPC over HTTP/2.
 
-use std::{error::Error, pin::pin, sync::LazyLock};
+use std::{
+    error::Error,
+    pin::{Pin, pin},
+    sync::LazyLock,
+};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::future::poll_fn;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
-use http_body::Body;
+use http_body::{Body, Frame};
 use prost::Message;
-use quoin_proto::raw::RangeResponse;
 use tonic::Status;
 
 use super::{
-    reply::{Pairs, ReplyBody},
+    meter::{FREE_MESSAGE_BYTES, Meter},
+    reply::ReplyBody,
     status,
 };
+use crate::base::budget::Charge;
+
+/// A client that sends less than this of a large message counts as stalled.
+const PROGRESS_BYTES: usize = 64 << 10;
 
 /// Compression flag and length in front of a message.
 pub(super) const PREFIX_BYTES: usize = 5;
@@ -36,57 +44,65 @@ static TRAILERS: LazyLock<HeaderMap> = LazyLock::new(|| {
     HeaderMap::from_iter([(name, HeaderValue::from_static("0"))])
 });
 
-/// The one message of a request, of at most `bytes_max` bytes.
+/// Decodes a message behind its prefix.
 ///
 /// # Errors
-/// There is no message, it is too large, compressed or malformed, or the
-/// client went away.
-pub(super) async fn receive<M, B>(body: B, bytes_max: usize) -> Result<M, Status>
-where
-    M: Message + Default,
-    B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
-{
-    let mut message = receive_framed(body, bytes_max).await?;
-    message.advance(PREFIX_BYTES);
-    M::decode(message).map_err(|_error| status::message_malformed())
+/// It is malformed.
+pub(super) fn decode<M: Message + Default>(mut framed: Bytes) -> Result<M, Status> {
+    framed.advance(PREFIX_BYTES);
+    M::decode(framed).map_err(|_error| status::message_malformed())
 }
 
-/// The one message of a request behind its prefix, not decoded.
+/// The one message of a request behind its prefix, of at most `bytes_max` bytes, and its charge.
+/// Nothing beyond the first frame is read until `meter` has admitted the message's length.
 ///
 /// # Errors
-/// As [`receive`], but for a malformed message.
-pub(super) async fn receive_framed<B>(body: B, bytes_max: usize) -> Result<Bytes, Status>
+/// There is no message, it is too large or compressed, there is no room for it, or the
+/// client stalled or went away.
+pub(super) async fn receive<B>(
+    body: B,
+    bytes_max: usize,
+    meter: impl FnOnce() -> Meter,
+) -> Result<(Bytes, Option<Charge>), Status>
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
 {
-    let mut body = pin!(body);
-    let mut framed = Framed::default();
-    while let Some(frame) = poll_fn(|context| body.as_mut().poll_frame(context)).await {
-        // Decompression fails with a status; any other error is the transport's.
-        let frame = frame.map_err(|error| match error.into().downcast::<Status>() {
-            Ok(status) => *status,
-            Err(_reset) => status::client_gone(),
-        })?;
-        if let Ok(chunk) = frame.into_data() {
-            framed.push(chunk);
-            framed.check(bytes_max)?;
-        }
+    let (mut body, mut framed) = (pin!(body), Framed::default());
+    while framed.prefix().is_none() && framed.read(body.as_mut()).await? {}
+    framed.check(bytes_max)?;
+    let length = framed.prefix().map_or(0, |(_, length)| length);
+    let mut charge = None;
+    if length > FREE_MESSAGE_BYTES {
+        let (meter, mut body, framed) = (meter(), body.as_mut(), &mut framed);
+        // Boxed, to keep the future of a small call small.
+        charge = Box::pin(async move {
+            let charge = meter.request(length).await?;
+            while !framed.is_whole() {
+                let goal = framed.bytes().len() + PROGRESS_BYTES;
+                let read = async {
+                    while framed.bytes().len() < goal && !framed.is_whole() {
+                        if !framed.read(body.as_mut()).await? {
+                            return Err(status::message_cut_off());
+                        }
+                    }
+                    Ok(())
+                };
+                meter
+                    .unless_stalled(&meter.budgets.requests, read)
+                    .await??;
+            }
+            Ok::<_, Status>(Some(charge))
+        })
+        .await?;
     }
-    framed.message()
-}
-
-/// A reply of one message.
-pub(super) fn reply(message: &impl Message) -> Response<ReplyBody> {
-    succeeded(ReplyBody::Whole {
-        message: Some(framed(message)),
-        trailers: Some(trailers()),
-    })
+    while framed.read(body.as_mut()).await? {}
+    Ok((framed.message()?, charge))
 }
 
 /// A message behind its prefix.
 pub(super) fn framed(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
-    let mut framed = prefix(length, length);
+    let mut framed = prefix(length);
     message
         .encode(&mut framed)
         .expect("encoding fails only without room, and there is exactly enough");
@@ -98,15 +114,9 @@ pub(super) fn trailers() -> HeaderMap {
     TRAILERS.clone()
 }
 
-/// A reply of as many pairs as it may be.
-pub(super) fn range_reply(message: RangeResponse) -> Response<ReplyBody> {
-    let prefix = prefix(message.encoded_len(), 0);
-    succeeded(ReplyBody::Pairs(Pairs::new(prefix, message, trailers())))
-}
-
-/// What stands in front of a message of `length` bytes, with room for `room`.
-fn prefix(length: usize, room: usize) -> BytesMut {
-    let mut prefix = BytesMut::with_capacity(PREFIX_BYTES + room);
+/// What stands in front of a message of `length` bytes, with room for that.
+fn prefix(length: usize) -> BytesMut {
+    let mut prefix = BytesMut::with_capacity(PREFIX_BYTES + length);
     prefix.put_u8(0);
     // etcd has no larger replies either: the prefix has four bytes.
     prefix.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
@@ -132,9 +142,33 @@ struct Framed {
     whole: Bytes,
     /// All of it, once it did not.
     joined: BytesMut,
+    has_ended: bool,
 }
 
 impl Framed {
+    /// Takes the next frame of `body`; false at its end.
+    async fn read<B>(&mut self, mut body: Pin<&mut B>) -> Result<bool, Status>
+    where
+        B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
+    {
+        if self.has_ended {
+            return Ok(false);
+        }
+        let frame = poll_fn(|context| body.as_mut().poll_frame(context)).await;
+        // Decompression fails with a status; any other error is the transport's.
+        let frame = frame
+            .transpose()
+            .map_err(|error| match error.into().downcast::<Status>() {
+                Ok(status) => *status,
+                Err(_reset) => status::client_gone(),
+            })?;
+        self.has_ended = frame.is_none();
+        if let Some(Ok(chunk)) = frame.map(Frame::into_data) {
+            self.push(chunk);
+        }
+        Ok(!self.has_ended)
+    }
+
     /// Takes the next piece. What comes behind a message is ignored, and not kept.
     fn push(&mut self, chunk: Bytes) {
         if self.is_whole() {
@@ -145,6 +179,9 @@ impl Framed {
             return;
         }
         if !self.whole.is_empty() {
+            // Its length has been admitted by now, if it is known.
+            let length = self.prefix().map_or(0, |(_, length)| length);
+            self.joined.reserve(PREFIX_BYTES + length);
             self.joined
                 .extend_from_slice(&std::mem::take(&mut self.whole));
         }
@@ -205,7 +242,6 @@ mod tests {
     use std::convert::Infallible;
 
     use futures_util::stream;
-    use http_body::Frame;
     use http_body_util::{BodyExt, StreamBody};
     use quoin_proto::etcdserverpb::RangeRequest;
     use tonic::Code;
@@ -218,7 +254,8 @@ mod tests {
             .iter()
             .map(|chunk| Ok::<_, Infallible>(Frame::data(Bytes::copy_from_slice(chunk))))
             .collect();
-        receive(StreamBody::new(stream::iter(frames)), 100).await
+        let body = StreamBody::new(stream::iter(frames));
+        decode(receive(body, 100, Meter::for_tests).await?.0)
     }
 
     /// Code and text of a refusal.
@@ -269,7 +306,7 @@ mod tests {
             key: "a".into(),
             ..RangeRequest::default()
         };
-        let reply = reply(&request);
+        let reply = succeeded(ReplyBody::whole(framed(&request)));
         assert_eq!(reply.headers()["content-type"], "application/grpc");
         let body = reply.into_body().collect().await.unwrap();
         assert_eq!(body.trailers().unwrap()["grpc-status"], "0");

@@ -6,6 +6,7 @@
 //! scenario here. Some scenarios use failpoints, which only debug builds have.
 #![cfg(debug_assertions)]
 
+mod budgets;
 mod observer;
 mod one_member;
 mod outages;
@@ -27,6 +28,7 @@ async fn every_exported_metric_moves_or_is_a_checked_constant() {
     tokio::join!(
         Box::pin(one_member::requests(&observer)),
         Box::pin(one_member::storage(&observer)),
+        Box::pin(budgets::a_client_stalls(&observer)),
         Box::pin(outages::members_fail(&observer)),
         Box::pin(outages::a_state_differs(&observer)),
         Box::pin(snapshots::learners_catch_up(&observer)),

@@ -50,19 +50,25 @@ pub struct Budgets {
     pub watch: Budget,
     /// Replies that are buffered whole, for JSON or gzip.
     pub transcoding: Budget,
+    /// Steps of long reads that run at the same time.
+    pub scans: Budget,
+    /// Writes that wait for their outcome.
+    pub proposals: Budget,
     /// The open connections that the budgets are shared between.
     pub connections: Connections,
 }
 
 impl Budgets {
     /// Every budget.
-    pub fn all(&self) -> [&Budget; 5] {
+    pub fn all(&self) -> [&Budget; 7] {
         [
             &self.calls,
             &self.requests,
             &self.replies,
             &self.watch,
             &self.transcoding,
+            &self.scans,
+            &self.proposals,
         ]
     }
 }

@@ -5,10 +5,10 @@
 //! in flight were replicated shares the next one. Before an entry is packed
 //! every connection that has requests at hand gets its turn, so that requests
 //! that arrived together share it: an entry costs about as much as 100 of its
-//! requests. The queue is bounded; when it is full the request is refused,
-//! never blocked.
+//! requests. The queue is fair between clients, and a client that has its share
+//! of it is refused.
 
-use std::{future::Future, iter::Peekable, pin::Pin, sync::Arc, time::Duration, vec::Drain};
+use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::FuturesUnordered};
@@ -22,23 +22,28 @@ use tokio::{
 
 use super::{
     Envelope,
+    fair_queue::FairQueue,
     frame::{BatchId, FrameBuilder, LENGTH_BYTES},
     outcome::{ApplyError, Outcome, Reply},
     registry::{Registry, Waiter},
     stages::Times,
 };
-use crate::auth::Identity;
+use crate::{
+    auth::Identity,
+    base::budget::{Budget, Client},
+};
 
-/// Requests that may wait for a place in an entry.
-const QUEUE_COUNT_MAX: usize = 16 * 1024;
+/// Requests on their way to the coalescer; further ones wait for it.
+const CHANNEL_COUNT_MAX: usize = 16 * 1024;
+/// What a waiting command costs beside its bytes: in the `proposals` budget, and in the queue's
+/// order.
+const COMMAND_COST_BYTES: usize = 1024;
 /// Commands in one entry.
 const BATCH_COUNT_MAX: usize = 512;
 /// Bytes of commands in one entry, unless a single command is larger.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
-/// Bytes of commands taken off the queue at once. Large ones fill an entry each, and the
-/// entries of hundreds would fill the log's buffers, where the thread of Raft waits for the
-/// disk and sends no heartbeats.
-const DRAINED_BYTES_MAX: usize = 16 * BATCH_BYTES_MAX;
+/// Bytes of commands that arrive between two purges of those that gave up.
+const PURGE_BYTES: usize = 8 << 20;
 /// Entries proposed and not yet committed. One halves the throughput of 64
 /// clients, more than four gain nothing (measured with openraft alpha.37).
 const IN_FLIGHT_COUNT_MAX: usize = 4;
@@ -123,11 +128,14 @@ pub(crate) struct Proposer {
     registry: Registry,
     leader: watch::Receiver<LeaderView>,
     limits: Limits,
+    /// Bounds the commands that wait for their outcome.
+    budget: Budget,
 }
 
 /// A command on its way into an entry.
 #[derive(Debug)]
 struct Pending {
+    client: Client,
     command: Envelope,
     encoded_bytes: usize,
     waiter: Waiter,
@@ -152,13 +160,15 @@ impl Proposer {
         leader: watch::Receiver<LeaderView>,
         limits: Limits,
     ) -> (Self, impl Future<Output = ()> + Send) {
-        let (queue, pending) = mpsc::channel(QUEUE_COUNT_MAX);
+        let (queue, pending) = mpsc::channel(CHANNEL_COUNT_MAX);
         let coalescer = Coalescer {
             pending,
             registry: registry.clone(),
             pool,
             propose,
             sweep: limits.timeout,
+            queue: FairQueue::new(),
+            unpurged_bytes: 0,
         };
         (
             Self {
@@ -166,9 +176,15 @@ impl Proposer {
                 registry,
                 leader,
                 limits,
+                budget: Budget::new(usize::MAX),
             },
             coalescer.run(),
         )
+    }
+
+    /// The same proposer, refusing the commands of a client that has its share of `budget`.
+    pub(crate) fn with_budget(self, budget: Budget) -> Self {
+        Self { budget, ..self }
     }
 
     /// How long a request may wait for its outcome.
@@ -186,7 +202,9 @@ impl Proposer {
     /// # Cancel safety
     /// A dropped call may still take effect.
     pub(crate) async fn propose(&self, request: Request) -> Result<Outcome, ProposalError> {
-        let (reply, _times) = self.submit(Envelope::internal(request)).await?;
+        let (reply, _times) = self
+            .submit(Client::INTERNAL, Envelope::internal(request))
+            .await?;
         Ok(reply?)
     }
 
@@ -200,14 +218,19 @@ impl Proposer {
     /// As [`Self::propose`].
     pub(crate) fn propose_as(
         &self,
+        client: Client,
         identity: Option<&Identity>,
         request: Request,
     ) -> impl Future<Output = Result<(Reply, Times), ProposalError>> + Send + use<'_> {
-        self.submit(Envelope::client(identity, request))
+        self.submit(client, Envelope::client(identity, request))
     }
 
     /// Proposes any command. Results, errors and cancel safety are those of [`Self::propose_as`].
-    pub(crate) async fn submit(&self, command: Envelope) -> Result<(Reply, Times), ProposalError> {
+    pub(crate) async fn submit(
+        &self,
+        client: Client,
+        command: Envelope,
+    ) -> Result<(Reply, Times), ProposalError> {
         let encoded_bytes = command.encoded_len();
         let bytes_max = self.limits.request_bytes_max;
         if encoded_bytes + REQUEST_HEADER_BYTES > bytes_max {
@@ -218,11 +241,24 @@ impl Proposer {
         }
         let started = std::time::Instant::now();
         let deadline = Instant::now() + self.limits.timeout;
-        let place = self.queue.try_reserve().map_err(refused)?;
+        let _charge = match client {
+            // The member's own tasks bound their commands themselves.
+            Client::INTERNAL => None,
+            _ => {
+                let charge = self.budget.try_acquire(client, COMMAND_COST_BYTES);
+                Some(charge.ok_or(ProposalError::TooMany)?)
+            }
+        };
         let undecided = self.registry.begin_request();
         self.led(deadline).await?;
         let (waiter, reply) = oneshot::channel();
-        place.send(Pending {
+        // `reserve` also yields for tokio's cooperative budget, which would split a batch.
+        let place = match self.queue.try_reserve() {
+            Ok(place) => Ok(place),
+            Err(_) => Box::pin(self.queue.reserve()).await,
+        };
+        place.map_err(|_| ProposalError::Stopped)?.send(Pending {
+            client,
             command,
             encoded_bytes,
             waiter,
@@ -269,13 +305,6 @@ impl Proposer {
     }
 }
 
-fn refused(error: mpsc::error::TrySendError<()>) -> ProposalError {
-    match error {
-        mpsc::error::TrySendError::Full(()) => ProposalError::TooMany,
-        mpsc::error::TrySendError::Closed(()) => ProposalError::Stopped,
-    }
-}
-
 /// Packs what waits into entries and keeps a bounded number of them going.
 struct Coalescer {
     pending: mpsc::Receiver<Pending>,
@@ -284,6 +313,9 @@ struct Coalescer {
     propose: ProposeFn,
     /// How often batches whose requests have all given up are forgotten.
     sweep: Duration,
+    queue: FairQueue<Pending>,
+    /// Bytes queued since the commands that gave up were last taken out.
+    unpurged_bytes: usize,
 }
 
 type Flight = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -291,46 +323,74 @@ type Flight = Pin<Box<dyn Future<Output = ()> + Send>>;
 impl Coalescer {
     async fn run(mut self) {
         let mut in_flight: FuturesUnordered<Flight> = FuturesUnordered::new();
-        let mut drained: Vec<Pending> = Vec::with_capacity(BATCH_COUNT_MAX);
+        let mut batch: Vec<Pending> = Vec::with_capacity(BATCH_COUNT_MAX);
         let mut sweep = tokio::time::interval_at(Instant::now() + self.sweep, self.sweep);
         loop {
-            let room = in_flight.len() < IN_FLIGHT_COUNT_MAX;
+            let has_turn = in_flight.len() < IN_FLIGHT_COUNT_MAX && !self.queue.is_empty();
             tokio::select! {
                 biased;
                 Some(()) = in_flight.next(), if !in_flight.is_empty() => {}
-                first = self.pending.recv(), if room => {
-                    let Some(first) = first else { return };
-                    let mut bytes = first.frame_bytes();
-                    drained.push(first);
+                _ = sweep.tick() => self.registry.sweep(),
+                () = std::future::ready(()), if has_turn => {
                     tokio::task::yield_now().await;
-                    while drained.len() < BATCH_COUNT_MAX && bytes < DRAINED_BYTES_MAX {
-                        let Ok(next) = self.pending.try_recv() else { break };
-                        bytes += next.frame_bytes();
-                        drained.push(next);
-                    }
-                    // Those that gave up must not take effect much later.
-                    drained.retain(|pending| !pending.waiter.is_closed());
-                    let total: usize = drained.iter().map(Pending::frame_bytes).sum();
-                    let mut commands = drained.drain(..).peekable();
-                    while commands.peek().is_some() {
-                        in_flight.push(self.pack(&mut commands, total.min(BATCH_BYTES_MAX)));
+                    self.enqueue_arrived();
+                    self.take_batch(&mut batch);
+                    if !batch.is_empty() {
+                        in_flight.push(self.pack(&mut batch));
                     }
                 }
-                _ = sweep.tick() => self.registry.sweep(),
+                next = self.pending.recv() => {
+                    let Some(next) = next else { return };
+                    self.enqueue(next);
+                    self.enqueue_arrived();
+                }
             }
         }
     }
 
-    /// Packs commands up to the byte bound into one entry and proposes it.
-    fn pack(&self, commands: &mut Peekable<Drain<'_, Pending>>, bytes: usize) -> Flight {
+    fn enqueue_arrived(&mut self) {
+        for _ in 0..CHANNEL_COUNT_MAX {
+            let Ok(next) = self.pending.try_recv() else {
+                break;
+            };
+            self.enqueue(next);
+        }
+    }
+
+    /// A call that gave up has returned its charges, so its command must not stay for long.
+    fn enqueue(&mut self, pending: Pending) {
+        let cost = pending.encoded_bytes + COMMAND_COST_BYTES;
+        self.unpurged_bytes += cost;
+        if self.unpurged_bytes > PURGE_BYTES {
+            self.unpurged_bytes = 0;
+            self.queue.retain(|pending| !pending.waiter.is_closed());
+        }
+        self.queue.push(pending.client, cost, pending);
+    }
+
+    /// Takes the commands of one entry off the queue.
+    fn take_batch(&mut self, batch: &mut Vec<Pending>) {
+        let mut bytes = 0;
+        while batch.len() < BATCH_COUNT_MAX
+            && let Some(next) = (self.queue)
+                .pop_if(|next| bytes == 0 || bytes + next.frame_bytes() <= BATCH_BYTES_MAX)
+        {
+            // Those that gave up must not take effect much later.
+            if !next.waiter.is_closed() {
+                bytes += next.frame_bytes();
+                batch.push(next);
+            }
+        }
+    }
+
+    /// Packs `batch` into one entry, leaving it empty, and proposes it.
+    fn pack(&self, batch: &mut Vec<Pending>) -> Flight {
         let id = self.registry.next_id();
+        let bytes = batch.iter().map(Pending::frame_bytes).sum();
         let mut frame = FrameBuilder::new(&self.pool, id, bytes);
-        let mut waiters = Vec::with_capacity(commands.len());
-        // The queue is in order: the first has waited longest.
-        let first = commands.peek().map(|first| first.started);
-        while let Some(next) = commands.next_if(|next| {
-            waiters.is_empty() || frame.bytes() + next.encoded_bytes <= BATCH_BYTES_MAX
-        }) {
+        let mut waiters = Vec::with_capacity(batch.len());
+        let first = batch.iter().map(|pending| pending.started).min();
+        for next in batch.drain(..) {
             frame.push(&next.command, next.encoded_bytes);
             waiters.push(next.waiter);
         }

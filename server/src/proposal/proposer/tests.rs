@@ -98,7 +98,32 @@ async fn very_many_large_requests_are_not_all_under_way_at_once() {
     let all = futures_util::future::join_all(requests);
     let answered = tokio::time::timeout(Duration::from_secs(1), all).await;
     assert!(answered.is_err());
-    assert_eq!(bed.registry.pending_count(), 16);
+    assert_eq!(bed.registry.pending_count(), IN_FLIGHT_COUNT_MAX);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_fills_the_queue_is_refused_and_another_overtakes_it() {
+    let bed = bed(|_| Ok(()));
+    let budget = Budget::new(4 * 100 * COMMAND_COST_BYTES);
+    let proposer = &bed.proposer.clone().with_budget(budget);
+    let propose = |connection, bytes| async move {
+        let client = Client {
+            user: 0,
+            connection,
+        };
+        let answer = proposer.propose_as(client, None, put(bytes)).await;
+        answer.map(drop)
+    };
+    let heavy = futures_util::future::join_all((0..60).map(|_| propose(1, 300 << 10)));
+    let heavy = tokio::task::unconstrained(heavy);
+    let (heavy, light) = tokio::join!(biased; heavy, propose(2, 10));
+    let refused = heavy
+        .iter()
+        .filter(|it| **it == Err(ProposalError::TooMany));
+    assert_eq!((refused.count(), light), (9, Ok(())));
+    let sizes = bed.sizes.lock();
+    assert_eq!(sizes.len(), 51);
+    assert!(sizes[..IN_FLIGHT_COUNT_MAX].contains(&2), "{sizes:?}");
 }
 
 #[tokio::test]

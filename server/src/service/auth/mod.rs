@@ -17,6 +17,7 @@ use tonic::{Request, Response, Status};
 use super::{Call, Context, status};
 use crate::{
     auth::{Action, Caller, Error, Identity, Password, State},
+    base::budget::Client,
     cluster::Feature,
     proposal::{Envelope, Outcome, Reply},
     telemetry::logs::LineBudget,
@@ -83,7 +84,7 @@ impl AuthService {
         let answer = self
             .context
             .proposer
-            .submit(Envelope::auth(identity, action));
+            .submit(Client::INTERNAL, Envelope::auth(identity, action));
         match answer.await {
             Ok((reply, _times)) => Ok(reply),
             Err(error) => Err(status::proposal(&error)),

@@ -57,6 +57,8 @@ pub struct ServerMetrics {
     pub learner_promote_failures: IntCounterVec,
     /// Raised alarms by `server_id` and `alarm_type`.
     pub alarms: IntGaugeVec,
+    /// The connections that budgets have held back most, by `client` and `budget`.
+    pub client_held_back_total: IntCounterVec,
     /// Revision of the auth store.
     pub auth_revision: IntGauge,
     version: IntGaugeVec,
@@ -164,6 +166,11 @@ impl ServerMetrics {
                 "etcd_debugging_server_alarms",
                 "Raised alarms.",
                 &["server_id", "alarm_type"],
+            )?,
+            client_held_back_total: make.counter_vec(
+                "quoin_client_held_back_total",
+                "Times that a budget held a connection back; the 20 highest of open connections.",
+                &["client", "budget"],
             )?,
             auth_revision: make.gauge(
                 "etcd_debugging_auth_revision",

@@ -1,0 +1,78 @@
+//! The pairs that a reply on keys still lacks.
+//!
+//! Apply reads no pairs for a reply: they can be of any size, and on disk. It notes which ranges
+//! the reply needs at which point of history, and the request reads them as its client takes them.
+
+use quoin_proto::{etcdserverpb::ResponseHeader, raw::response_op::Response};
+
+use crate::mvcc::{HistoryPin, Scan};
+
+/// The reply to a Range, Put, DeleteRange or Txn.
+#[derive(Debug, Clone)]
+pub(crate) struct KeysReply {
+    /// Without any pair, and without `more` and `count` of its ranges.
+    pub(crate) response: Response,
+    /// `None` if the response is complete.
+    pub(crate) reads: Option<Box<Reads>>,
+}
+
+/// The ranges of one reply, in the order in which they are encoded.
+#[derive(Debug, Clone)]
+pub(crate) struct Reads {
+    pub(crate) pin: HistoryPin,
+    pub(crate) reads: Vec<Read>,
+}
+
+/// The pairs of one response.
+#[derive(Debug, Clone)]
+pub(crate) struct Read {
+    /// Which response: they are numbered depth first, transactions not counted.
+    pub(crate) place: usize,
+    pub(crate) field: PairsField,
+    pub(crate) scan: Scan,
+}
+
+/// The number of the field that holds a response's pairs. Source: proto/definitions.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum PairsField {
+    /// `kvs` of a RangeResponse, and `prev_kv` of a PutResponse.
+    Second = 2,
+    /// `prev_kvs` of a DeleteRangeResponse.
+    Third = 3,
+}
+
+/// Collects the reads of one request while its responses are made.
+#[derive(Debug, Default)]
+pub(crate) struct ReadList {
+    reads: Vec<Read>,
+    responses_count: usize,
+}
+
+impl KeysReply {
+    /// The header of the outermost response.
+    pub(crate) fn header(&mut self) -> &mut Option<ResponseHeader> {
+        match &mut self.response {
+            Response::ResponseRange(response) => &mut response.header,
+            Response::ResponsePut(response) => &mut response.header,
+            Response::ResponseDeleteRange(response) => &mut response.header,
+            Response::ResponseTxn(response) => &mut response.header,
+        }
+    }
+}
+
+impl ReadList {
+    /// Notes the next response that is not a transaction, with the scan for its pairs if any.
+    pub(crate) fn push(&mut self, field: PairsField, scan: Option<Scan>) {
+        let place = self.responses_count;
+        self.reads
+            .extend(scan.map(|scan| Read { place, field, scan }));
+        self.responses_count += 1;
+    }
+
+    /// The reply. `pin` is asked for only if there is something to read.
+    pub(crate) fn finish(self, response: Response, pin: impl FnOnce() -> HistoryPin) -> KeysReply {
+        let reads = self.reads;
+        let reads = (!reads.is_empty()).then(|| Box::new(Reads { pin: pin(), reads }));
+        KeysReply { response, reads }
+    }
+}

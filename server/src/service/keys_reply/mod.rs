@@ -1,0 +1,14 @@
+//! Sends the reply to a Range, Put, DeleteRange or Txn, of any size, in bounded memory.
+//!
+//! gRPC puts a message's length in front of it, so the pairs are read once to measure them. That
+//! pass keeps what it has encoded while the `replies` budget has room to spare. Otherwise a second
+//! pass reads the pairs again as the client's window takes them.
+
+mod framing;
+mod pass;
+mod send;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use send::Pieces;
+pub(super) use send::{Sent, send};

@@ -1,0 +1,223 @@
+//! One pass over the pairs of a reply, in steps of bounded size.
+//!
+//! The first step runs on the connection's thread if it is short and needs no disk. All others
+//! are offloaded, and take turns by the `scans` budget.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::encoding::{self, WireType};
+use tonic::Status;
+
+use crate::{
+    apply::LONG_READ_KEYS_COUNT,
+    base::budget::{Budget, Charge},
+    config::SCAN_STEP_BYTES,
+    mvcc::{self, ReadTransaction, Scan, Store, Totals},
+    proposal::Reads,
+    service::{
+        Meter,
+        beside::{self, Lane},
+        inline_time, status,
+    },
+};
+
+/// Bytes of pairs in one chunk; its last pair may add to them.
+pub(super) const CHUNK_BYTES: usize = 128 << 10;
+/// A longer reply is not kept from the first pass, so that it leaves the spare room to others.
+const KEPT_BYTES_MAX: usize = 16 << 20;
+
+/// What a pass has found of one read.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Measured {
+    /// As [`crate::proposal::Read::place`].
+    pub(super) place: usize,
+    pub(super) pairs_count: usize,
+    /// Of the pairs as fields of their response.
+    pub(super) bytes: usize,
+    pub(super) totals: Totals,
+}
+
+#[derive(Debug)]
+pub(super) struct Pass {
+    reads: Arc<Reads>,
+    /// The reads that are finished.
+    pub(super) measured: Vec<Measured>,
+    /// The read after those, once it has begun.
+    current: Option<(Scan, Measured)>,
+    /// Encoded pairs that do not make a chunk yet.
+    partial: Vec<u8>,
+    /// Bytes of all chunks so far, and of the largest.
+    pub(super) bytes: usize,
+    pub(super) chunk_bytes_max: usize,
+    /// All chunks so far with their charges, until there is no room for one.
+    pub(super) kept: Option<Vec<(Bytes, Charge)>>,
+}
+
+impl Pass {
+    pub(super) fn new(reads: Arc<Reads>) -> Self {
+        Self {
+            reads,
+            measured: Vec::new(),
+            current: None,
+            partial: Vec::new(),
+            bytes: 0,
+            chunk_bytes_max: 0,
+            kept: Some(Vec::new()),
+        }
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.measured.len() == self.reads.reads.len()
+    }
+
+    /// Reads all pairs, and keeps them as far as the budget allows.
+    pub(super) async fn measure(mut self, store: &Store, meter: &Meter) -> Result<Self, Status> {
+        let view = self.view(store)?;
+        if !self.is_long(&view) {
+            let view = view.in_memory();
+            let is_inline = inline_time::is_left();
+            let tried =
+                is_inline.then(|| inline_time::counted(|| self.measure_chunk(&view, meter)));
+            drop(view);
+            let lane = match tried {
+                None => Some(Lane::Short),
+                Some(Err(error)) if error.is_not_in_memory() => Some(Lane::Disk),
+                Some(result) => result.map(|()| None).map_err(|it| status::mvcc(&it))?,
+            };
+            if let Some(lane) = lane {
+                let meter = meter.clone();
+                let work = move |pass: &mut Self, view: &_| pass.measure_chunk(view, &meter);
+                (self, ()) = Box::pin(self.offload(store, lane, work)).await?;
+            }
+        } else {
+            drop(view);
+        }
+        // A reply that has outgrown the prefix is refused; the rest need not be read.
+        while !self.is_done() && u32::try_from(self.bytes).is_ok() {
+            let own = meter.clone();
+            let work = move |pass: &mut Self, view: &_| {
+                let end = pass.bytes + SCAN_STEP_BYTES;
+                while !pass.is_done() && pass.bytes < end {
+                    pass.measure_chunk(view, &own)?;
+                }
+                Ok(())
+            };
+            (self, ()) = Box::pin(self.step(store, meter, work)).await?;
+        }
+        Ok(self)
+    }
+
+    /// Reads the next chunk.
+    pub(super) async fn next(self, store: &Store, meter: &Meter) -> Result<(Self, Bytes), Status> {
+        self.step(store, meter, Self::read_chunk).await
+    }
+
+    async fn step<T: Send + 'static>(
+        self,
+        store: &Store,
+        meter: &Meter,
+        work: impl FnOnce(&mut Self, &ReadTransaction) -> Result<T, mvcc::Error> + Send + 'static,
+    ) -> Result<(Self, T), Status> {
+        let turn = meter.budgets.scans.acquire(meter.client, SCAN_STEP_BYTES);
+        let turn = turn.await;
+        let work = move |pass: &mut Self, view: &ReadTransaction| {
+            let _turn = turn;
+            work(pass, view)
+        };
+        self.offload(store, Lane::Walk, work).await
+    }
+
+    async fn offload<T: Send + 'static>(
+        mut self,
+        store: &Store,
+        lane: Lane,
+        work: impl FnOnce(&mut Self, &ReadTransaction) -> Result<T, mvcc::Error> + Send + 'static,
+    ) -> Result<(Self, T), Status> {
+        let store = store.clone();
+        let work = move || {
+            let view = self.view(&store)?;
+            let result = work(&mut self, &view).map_err(|error| status::mvcc(&error))?;
+            Ok((self, result))
+        };
+        beside::run(lane, work).await?
+    }
+
+    fn view(&self, store: &Store) -> Result<ReadTransaction, Status> {
+        self.reads
+            .pin
+            .view(store)
+            .ok_or_else(status::state_replaced)
+    }
+
+    fn is_long(&self, view: &ReadTransaction) -> bool {
+        let mut left = LONG_READ_KEYS_COUNT;
+        self.reads.reads.iter().any(|read| {
+            left = left.saturating_sub(read.scan.cost(view, left));
+            left == 0
+        })
+    }
+
+    fn measure_chunk(&mut self, view: &ReadTransaction, meter: &Meter) -> Result<(), mvcc::Error> {
+        let chunk = self.read_chunk(view).inspect_err(|_| self.rewind_first())?;
+        let acquire = match self.kept.as_deref() {
+            Some([]) => Budget::try_acquire,
+            Some(_) if self.bytes <= KEPT_BYTES_MAX => Budget::try_acquire_spare,
+            _ => |_: &Budget, _, _| None,
+        };
+        let bytes = Meter::reply_bytes(chunk.len());
+        match (
+            acquire(&meter.budgets.replies, meter.client, bytes),
+            &mut self.kept,
+        ) {
+            (Some(charge), Some(kept)) => kept.push((chunk, charge)),
+            _ => self.kept = None,
+        }
+        Ok(())
+    }
+
+    /// Forgets a first chunk that needs the disk, so that a read holds nothing while it waits.
+    fn rewind_first(&mut self) {
+        if self.bytes == 0 {
+            *self = Self::new(Arc::clone(&self.reads));
+        }
+    }
+
+    /// Copies pairs out of their blocks until they make a chunk, or all are read.
+    fn read_chunk(&mut self, view: &ReadTransaction) -> Result<Bytes, mvcc::Error> {
+        let mut bytes_left = CHUNK_BYTES;
+        while bytes_left > 0
+            && let Some(read) = self.reads.reads.get(self.measured.len())
+        {
+            let (scan, measured) = self.current.get_or_insert_with(|| {
+                let measured = Measured {
+                    place: read.place,
+                    ..Measured::default()
+                };
+                (read.scan.clone(), measured)
+            });
+            let (out, field) = (&mut self.partial, read.field as u32);
+            let totals = scan.read(view, &mut bytes_left, |pair| {
+                let (start, bytes) = (out.len(), encoding::bytes::encoded_len(field, pair));
+                out.reserve(bytes);
+                encoding::encode_key(field, WireType::LengthDelimited, out);
+                encoding::encode_varint(pair.len() as u64, out);
+                out.extend_from_slice(pair);
+                measured.pairs_count += 1;
+                measured.bytes += out.len() - start;
+            })?;
+            if let Some(totals) = totals {
+                self.measured.push(Measured {
+                    totals,
+                    ..*measured
+                });
+                self.current = None;
+            }
+        }
+        self.partial.shrink_to_fit();
+        let chunk = Bytes::from(std::mem::take(&mut self.partial));
+        self.bytes += chunk.len();
+        self.chunk_bytes_max = self.chunk_bytes_max.max(chunk.len());
+        Ok(chunk)
+    }
+}

@@ -1,0 +1,206 @@
+//! Charges a reply and hands it to the transport: whole, or from a task, piece by piece.
+//!
+//! hyper does not poll a body whose client takes nothing, so the task holds everything that
+//! must be given up when the client stalls.
+
+use std::{
+    future::Future as _,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use http_body::Frame;
+use quoin_proto::raw::response_op::Response;
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::Status;
+
+use super::{
+    framing::Framing,
+    pass::{Measured, Pass},
+};
+use crate::{
+    base::budget::Charge,
+    mvcc::Store,
+    proposal::{KeysReply, Reads},
+    service::{Meter, reply::ReplyBody, status, streaming::trailers_of, unary},
+};
+
+/// Chunks of one reply between the store and the socket: in the channel, in hyper and in h2.
+const CHUNKS_IN_FLIGHT: usize = 3;
+
+/// A reply that is ready for the transport, and its figures for the log.
+#[derive(Debug)]
+pub(in crate::service) struct Sent {
+    pub(in crate::service) body: ReplyBody,
+    pub(in crate::service) pairs_count: usize,
+    /// The sum of `count` over its ranges.
+    pub(in crate::service) keys_count: i64,
+    pub(in crate::service) message_bytes: usize,
+}
+
+/// The body of a reply that a task produces.
+#[derive(Debug)]
+pub(crate) struct Pieces {
+    pub(in crate::service) message_bytes: usize,
+    pieces: mpsc::Receiver<Bytes>,
+    /// `None` once the trailers are sent.
+    producer: Option<AbortOnDropHandle<Result<(), Status>>>,
+}
+
+/// Where the task gets its chunks.
+enum Chunks {
+    Kept(std::vec::IntoIter<(Bytes, Charge)>),
+    /// A second pass, and the charge that admitted it.
+    Unread(Pass, Charge),
+}
+
+/// Reads the pairs of `reply`, and returns its body once the budget has room for it.
+///
+/// # Errors
+/// The store failed or was replaced, the reply is above 4 GiB, or the budget stayed full.
+pub(in crate::service) async fn send(
+    store: &Store,
+    meter: &Meter,
+    reply: KeysReply,
+) -> Result<Sent, Status> {
+    let Some(reads) = reply.reads else {
+        let message = match &reply.response {
+            Response::ResponseRange(response) => unary::framed(response),
+            Response::ResponsePut(response) => unary::framed(response),
+            Response::ResponseDeleteRange(response) => unary::framed(response),
+            Response::ResponseTxn(response) => unary::framed(response),
+        };
+        let message_bytes = message.len() - unary::PREFIX_BYTES;
+        let body = ReplyBody::whole(meter.whole(message).await);
+        return Ok(Sent::new(body, message_bytes, &[]));
+    };
+    // Boxed, to keep the future of a plain put small.
+    Box::pin(send_pairs(store, meter, reply.response, Arc::from(reads))).await
+}
+
+async fn send_pairs(
+    store: &Store,
+    meter: &Meter,
+    response: Response,
+    reads: Arc<Reads>,
+) -> Result<Sent, Status> {
+    let sort_bytes = sort_bytes(store, &reads)?;
+    let sorting = match sort_bytes {
+        0 => None,
+        bytes => Some(meter.reply(bytes).await?),
+    };
+    let mut pass = Pass::new(Arc::clone(&reads)).measure(store, meter).await?;
+    drop(sorting);
+    if !pass.is_done() {
+        return Err(status::reply_too_large(pass.bytes));
+    }
+    let (mut framing, message_bytes) = Framing::new(response, &pass.measured)?;
+    let chunks = match pass.kept.take() {
+        Some(mut kept) if kept.len() == 1 => {
+            let (pairs, charge) = kept.swap_remove(0);
+            let body = ReplyBody::whole(charge.attach(framing.fill(pairs)));
+            return Ok(Sent::new(body, message_bytes, &pass.measured));
+        }
+        Some(kept) => Chunks::Kept(kept.into_iter()),
+        None => {
+            let bytes = pass.bytes.min(CHUNKS_IN_FLIGHT * pass.chunk_bytes_max) + sort_bytes;
+            let charge = meter.reply(Meter::reply_bytes(bytes)).await?;
+            Chunks::Unread(Pass::new(reads), charge)
+        }
+    };
+    let (sender, pieces) = mpsc::channel(1);
+    let (store, meter) = (store.clone(), meter.clone());
+    let producer = produce(store, meter, chunks, (framing, pass.bytes), sender);
+    let body = ReplyBody::Pieces(Pieces {
+        message_bytes,
+        pieces,
+        producer: Some(AbortOnDropHandle::new(tokio::spawn(producer))),
+    });
+    Ok(Sent::new(body, message_bytes, &pass.measured))
+}
+
+/// The reads run one after the other, so the largest sort counts.
+fn sort_bytes(store: &Store, reads: &Reads) -> Result<usize, Status> {
+    let view = reads.pin.view(store).ok_or_else(status::state_replaced)?;
+    let each = reads.reads.iter().map(|read| read.scan.sort_bytes(&view));
+    Ok(each.max().unwrap_or(0))
+}
+
+async fn produce(
+    store: Store,
+    meter: Meter,
+    mut chunks: Chunks,
+    (mut framing, mut pairs_bytes): (Framing, usize),
+    pieces: mpsc::Sender<Bytes>,
+) -> Result<(), Status> {
+    loop {
+        let slot = meter.unless_stalled(&meter.budgets.replies, pieces.reserve());
+        let slot = slot.await?.map_err(|_closed| status::client_gone())?;
+        let (pairs, charge, is_last);
+        (chunks, pairs, charge, is_last) = match chunks {
+            Chunks::Kept(mut kept) => {
+                let (pairs, charge) = kept.next().ok_or_else(status::state_replaced)?;
+                let is_last = kept.as_slice().is_empty();
+                (Chunks::Kept(kept), pairs, charge, is_last)
+            }
+            Chunks::Unread(pass, admitted) => {
+                let (pass, pairs) = pass.next(&store, &meter).await?;
+                // A charge of its own: h2 may hold the piece for longer than this task lives.
+                let charge = meter.budgets.replies.force(meter.client, pairs.len());
+                let is_last = pass.is_done();
+                (Chunks::Unread(pass, admitted), pairs, charge, is_last)
+            }
+        };
+        // The prefix has promised the first pass's length.
+        let left = pairs_bytes.checked_sub(pairs.len());
+        let left = left.filter(|left| *left == 0 || !is_last);
+        pairs_bytes = left.ok_or_else(status::state_replaced)?;
+        let piece = framing.fill(pairs);
+        if !piece.is_empty() {
+            slot.send(charge.attach(piece));
+        }
+        if is_last {
+            return Ok(());
+        }
+    }
+}
+
+impl Sent {
+    fn new(body: ReplyBody, message_bytes: usize, measured: &[Measured]) -> Self {
+        Self {
+            body,
+            pairs_count: measured.iter().map(|read| read.pairs_count).sum(),
+            keys_count: measured.iter().map(|read| read.totals.count).sum(),
+            message_bytes,
+        }
+    }
+}
+
+impl Pieces {
+    /// The next piece, or the trailers: with an error if the message is cut off.
+    pub(in crate::service) fn poll_frame(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Frame<Bytes>>> {
+        if let Some(piece) = ready!(self.pieces.poll_recv(context)) {
+            return Poll::Ready(Some(Frame::data(piece)));
+        }
+        let Some(producer) = &mut self.producer else {
+            return Poll::Ready(None);
+        };
+        let trailers = match ready!(Pin::new(producer).poll(context)) {
+            Ok(Ok(())) => unary::trailers(),
+            Ok(Err(status)) => trailers_of(&status),
+            Err(_aborted) => trailers_of(&status::stopped()),
+        };
+        self.producer = None;
+        Poll::Ready(Some(Frame::trailers(trailers)))
+    }
+
+    pub(in crate::service) fn is_sent(&self) -> bool {
+        self.producer.is_none()
+    }
+}

@@ -1,0 +1,221 @@
+//! Charges what one call makes the member hold to the budgets, and decides how long it waits.
+//!
+//! A call is refused with etcd's `too many requests` only before it has had any effect.
+
+use std::{future::Future, pin::pin, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use tokio::time::{Instant, timeout};
+use tonic::Status;
+
+use super::status;
+use crate::{
+    base::{
+        budget::{Budget, Budgets, Charge, Client, SMALL_BYTES_MAX},
+        connection::STREAM_WINDOW_BYTES,
+    },
+    config::MemoryConfig,
+};
+
+/// What an open call costs: its future, h2's stream, and a message of [`FREE_MESSAGE_BYTES`].
+const CALL_BYTES: usize = 4 << 10;
+/// The same for a call that stays open, with tonic's buffer of 8 KiB.
+const STREAM_BYTES: usize = 12 << 10;
+/// A request up to this size has no charge of its own.
+pub(super) const FREE_MESSAGE_BYTES: usize = 1 << 10;
+/// What h2 keeps for a reply beside its bytes.
+const REPLY_OVERHEAD_BYTES: usize = 1 << 10;
+
+/// The budgets, as one client draws on them. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Meter {
+    pub(crate) budgets: Arc<Budgets>,
+    pub(crate) client: Client,
+    stall_timeout: Duration,
+    /// The most that one reply may take for transcoding.
+    transcoding_bytes_max: usize,
+}
+
+/// The charge for a buffer that grows as a client sends, held until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Buffered {
+    meter: Meter,
+    charge: Option<Charge>,
+}
+
+impl Meter {
+    /// A meter for the member itself.
+    pub(crate) fn new(memory: &MemoryConfig, budgets: Budgets) -> Self {
+        Self {
+            budgets: Arc::new(budgets),
+            client: Client::INTERNAL,
+            stall_timeout: memory.stall_timeout,
+            transcoding_bytes_max: usize::try_from(memory.limit_bytes / 2).unwrap_or(usize::MAX),
+        }
+    }
+
+    /// A meter over empty budgets for 128 MiB.
+    #[cfg(test)]
+    pub(crate) fn for_tests() -> Self {
+        let memory = MemoryConfig::new(128 << 20, Duration::from_secs(30));
+        Self::new(&memory, memory.budgets())
+    }
+
+    /// The same budgets for another client.
+    pub(crate) fn of(&self, client: Client) -> Self {
+        Self {
+            client,
+            ..self.clone()
+        }
+    }
+
+    /// Admits a call whose headers hold `header_bytes`.
+    ///
+    /// # Errors
+    /// The client has its share of open calls.
+    pub(super) fn call(&self, is_lasting: bool, header_bytes: usize) -> Result<Charge, Status> {
+        let bytes = if is_lasting { STREAM_BYTES } else { CALL_BYTES };
+        self.try_calls(bytes + header_bytes)
+    }
+
+    /// Admits a request message of `bytes`, before it is read. While it waits, h2 goes on
+    /// receiving it up to the stream's window, which is charged to `calls`.
+    ///
+    /// # Errors
+    /// There is no room to wait, or the wait was too long.
+    pub(super) async fn request(&self, bytes: usize) -> Result<Charge, Status> {
+        let waiting = self.try_calls(bytes.min(STREAM_WINDOW_BYTES));
+        let requests = &self.budgets.requests;
+        match waiting {
+            Ok(_waiting) => self.wait(requests, bytes).await,
+            Err(refusal) => requests.try_acquire(self.client, bytes).ok_or(refusal),
+        }
+    }
+
+    /// Waits for `bytes` of the `replies` budget.
+    ///
+    /// # Errors
+    /// The wait was too long.
+    pub(super) async fn reply(&self, bytes: usize) -> Result<Charge, Status> {
+        self.wait(&self.budgets.replies, bytes).await
+    }
+
+    /// Charges an encoded reply, once there is room. For a reply that is small, or that its handler
+    /// has made under a charge. The call may have had its effect, so it is not refused.
+    pub(super) async fn whole(&self, message: Bytes) -> Bytes {
+        let (replies, bytes) = (&self.budgets.replies, Self::reply_bytes(message.len()));
+        let charge = match bytes <= SMALL_BYTES_MAX {
+            true => replies.acquire(self.client, bytes).await,
+            // Waiting would leave the bytes uncharged.
+            false => replies.force(self.client, bytes),
+        };
+        charge.attach(message)
+    }
+
+    /// The charge for a reply, or a piece of one, of `bytes`.
+    pub(crate) fn reply_bytes(bytes: usize) -> usize {
+        bytes + REPLY_OVERHEAD_BYTES
+    }
+
+    /// Waits for the room to hold a reply message of `bytes` whole, with its JSON or gzip form.
+    ///
+    /// # Errors
+    /// The message is too large for this member's memory, or the wait was too long. The call
+    /// may have had its effect.
+    pub(crate) async fn transcoding(&self, bytes: usize) -> Result<Charge, Status> {
+        let (bytes, factor) = (Self::reply_bytes(bytes), 3);
+        let bytes_max = self.transcoding_bytes_max / factor;
+        if bytes > bytes_max {
+            return Err(status::too_large_to_transcode(bytes, bytes_max));
+        }
+        let waited = self.wait(&self.budgets.transcoding, bytes * factor).await;
+        waited.map_err(|_refusal| status::timed_out())
+    }
+
+    /// A buffer that holds nothing yet.
+    pub(crate) fn buffered(&self) -> Buffered {
+        Buffered {
+            meter: self.clone(),
+            charge: None,
+        }
+    }
+
+    /// Waits for the client to do its part, while the caller holds bytes of `budget`.
+    ///
+    /// # Errors
+    /// That took `--client-stall-timeout`, or a sixth of it while others waited for `budget`.
+    pub(super) async fn unless_stalled<T>(
+        &self,
+        budget: &Budget,
+        progress: impl Future<Output = T>,
+    ) -> Result<T, Status> {
+        let (mut progress, started) = (pin!(progress), Instant::now());
+        loop {
+            if let Ok(result) = timeout(self.contended_timeout(), &mut progress).await {
+                return Ok(result);
+            }
+            if budget.is_contended() || started.elapsed() >= self.stall_timeout {
+                return Err(status::client_stalled(started.elapsed()));
+            }
+        }
+    }
+
+    /// Closes the connections that leave replies in h2's buffers while others need the room.
+    /// Nothing less frees those buffers. Never returns.
+    pub(super) async fn evict_stalled(self) {
+        loop {
+            tokio::time::sleep(self.contended_timeout()).await;
+            for budget in self.budgets.all() {
+                let stalled = budget.take_stalled().into_iter();
+                let closed = stalled.filter_map(|id| self.budgets.connections.evict(id));
+                let closed: Vec<_> = closed.collect();
+                if let Some(first) = closed.first() {
+                    tracing::warn!(
+                        budget = budget.name(),
+                        count = closed.len(),
+                        first,
+                        "closed client connections that took no replies while others waited"
+                    );
+                }
+            }
+        }
+    }
+
+    fn contended_timeout(&self) -> Duration {
+        (self.stall_timeout / 6).max(Duration::from_millis(10))
+    }
+
+    async fn wait(&self, budget: &Budget, bytes: usize) -> Result<Charge, Status> {
+        // Most charges are granted at once, and need no timer.
+        let mut acquire = pin!(budget.acquire(self.client, bytes));
+        if let std::task::Poll::Ready(charge) = futures_util::poll!(&mut acquire) {
+            return Ok(charge);
+        }
+        let waited = Box::pin(timeout(self.stall_timeout, acquire)).await;
+        waited.map_err(|_elapsed| status::too_many_requests())
+    }
+
+    fn try_calls(&self, bytes: usize) -> Result<Charge, Status> {
+        let charge = self.budgets.calls.try_acquire(self.client, bytes);
+        charge.ok_or_else(status::too_many_requests)
+    }
+}
+
+impl Buffered {
+    /// Makes the charge cover a buffer of `bytes`. It never shrinks.
+    ///
+    /// # Errors
+    /// The client has its share of the `calls` budget.
+    pub(crate) fn cover(&mut self, bytes: usize) -> Result<(), Status> {
+        let covered = self
+            .charge
+            .as_ref()
+            .map_or(FREE_MESSAGE_BYTES, Charge::bytes);
+        if bytes > covered {
+            // Buffers grow by doubling.
+            self.charge = None;
+            self.charge = Some(self.meter.try_calls(bytes.next_power_of_two())?);
+        }
+        Ok(())
+    }
+}
