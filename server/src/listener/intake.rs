@@ -30,10 +30,10 @@ use super::frames::FrameFilter;
 /// Frames read in one turn of the task: some 500 calls, whose replies leave in one write.
 pub(super) const TURN_FRAMES_MAX: usize = 1024;
 /// Bytes read in one turn that has passed the bulk gate, [`FRAME_COST_BYTES`] included.
-const BULK_TURN_BYTES_MAX: usize = 512 << 10;
+pub(super) const BULK_TURN_BYTES_MAX: usize = 512 << 10;
 /// The same for any other turn: some 40 small calls. A turn that reads and writes this much makes
 /// the next one a bulk turn.
-const LIGHT_TURN_BYTES_MAX: usize = 32 << 10;
+pub(super) const LIGHT_TURN_BYTES_MAX: usize = 32 << 10;
 /// What a frame counts as, beside its bytes.
 const FRAME_COST_BYTES: usize = 256;
 /// Frames read since h2 last had nothing left to write. A queued reset takes about 500 bytes.
@@ -68,8 +68,8 @@ struct Counts {
     read_bytes: usize,
     /// Bytes written in the current turn.
     written_bytes: usize,
-    /// The current turn has not passed the bulk gate.
-    is_light: bool,
+    /// The limit of `read_bytes`.
+    read_bytes_max: usize,
     /// Frames read in earlier turns, since one ended with nothing left to write.
     blocked: usize,
     /// The socket did not take h2's last write.
@@ -79,10 +79,11 @@ struct Counts {
 }
 
 impl Pace {
-    /// Begins a turn of the task.
-    pub(super) fn begin_turn(&self, is_bulk: bool) {
+    /// Begins a turn of the task, which may read `bytes_max`.
+    pub(super) fn begin_turn(&self, bytes_max: usize) {
         let mut counts = self.0.lock();
-        (counts.read_bytes, counts.written_bytes, counts.is_light) = (0, 0, !is_bulk);
+        (counts.read_bytes, counts.written_bytes) = (0, 0);
+        counts.read_bytes_max = bytes_max;
     }
 
     /// Whether the current turn has moved more than a light one may.
@@ -108,12 +109,8 @@ impl Pace {
         let mut counts = self.0.lock();
         counts.turn += frames;
         counts.read_bytes += bytes + frames * FRAME_COST_BYTES;
-        let bytes_max = match counts.is_light {
-            true => LIGHT_TURN_BYTES_MAX,
-            false => BULK_TURN_BYTES_MAX,
-        };
         counts.is_paused = counts.turn >= TURN_FRAMES_MAX
-            || counts.read_bytes >= bytes_max
+            || counts.read_bytes >= counts.read_bytes_max
             || counts.blocked >= BLOCKED_FRAMES_MAX;
         !counts.is_paused
     }
@@ -233,7 +230,7 @@ mod tests {
         let mut intake = Intake::new(socket, pace.clone());
         let mut reply = vec![0; 65 << 10];
         for _ in 0..BLOCKED_FRAMES_MAX / 16 {
-            pace.begin_turn(false);
+            pace.begin_turn(LIGHT_TURN_BYTES_MAX);
             assert!(pace.admits_more(32, 0));
             assert!(intake.write_all(&reply).now_or_never().is_none());
             pace.end_turn();

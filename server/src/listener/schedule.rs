@@ -4,7 +4,7 @@
 //! turn of every busy connection. Two rules bound that wait:
 //!
 //! - A turn is short. `intake` limits what it reads, and [`Sliced`] puts off the streams that
-//!   have not run when its time is over.
+//!   have not run when its time is over. Nothing more is read until each new stream has run.
 //! - A connection whose last turn reached a limit, and a TLS handshake, pass a [`BulkGate`] before
 //!   each turn. The gate lets a few of them at a time into the run queue, first come first served.
 
@@ -45,7 +45,26 @@ pub(super) struct Entrance {
 }
 
 /// A stream that runs only while its connection's turn has time left.
-pub(super) struct Sliced(pub(super) BoxFuture<'static, ()>);
+pub(super) struct Sliced {
+    stream: BoxFuture<'static, ()>,
+    /// Dropped when the stream first runs.
+    backlog: Option<Backlog>,
+}
+
+/// Counts the streams of a connection that have not run yet, by their clones of it.
+#[derive(Clone, Default)]
+pub(super) struct Backlog(Arc<()>);
+
+impl Backlog {
+    pub(super) fn add(&self, stream: BoxFuture<'static, ()>) -> Sliced {
+        let backlog = Some(self.clone());
+        Sliced { stream, backlog }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
+}
 
 impl BulkGate {
     /// A gate for a runtime of `threads_count` threads.
@@ -117,7 +136,10 @@ impl Future for Sliced {
                 context.waker().wake_by_ref();
                 Poll::Pending
             }
-            _ => self.0.as_mut().poll(context),
+            _ => {
+                self.backlog = None;
+                self.stream.as_mut().poll(context)
+            }
         }
     }
 }
@@ -156,7 +178,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stream_is_put_off_when_the_time_of_the_turn_is_over() {
-        let run = || Sliced(Box::pin(async {})).now_or_never();
+        let run = || Backlog::default().add(Box::pin(async {})).now_or_never();
         assert_eq!(with_slice(run), (Some(()), false));
         let late = || {
             let _ = tokio::time::advance(SLICE).now_or_never();

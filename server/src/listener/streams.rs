@@ -22,8 +22,8 @@ use tokio::io::AsyncWrite;
 
 use super::{
     cork::Cork,
-    intake::Pace,
-    schedule::{BulkGate, Entrance, Sliced, with_slice},
+    intake::{BULK_TURN_BYTES_MAX, LIGHT_TURN_BYTES_MAX, Pace},
+    schedule::{Backlog, BulkGate, Entrance, Sliced, with_slice},
     turn::Turn,
 };
 
@@ -63,6 +63,7 @@ struct Members<C, T> {
     cork: Cork<T>,
     queue: StreamQueue,
     streams: FuturesUnordered<Sliced>,
+    backlog: Backlog,
 }
 
 impl<C, T> WithStreams<C, T> {
@@ -80,6 +81,7 @@ impl<C, T> WithStreams<C, T> {
             cork,
             queue,
             streams: FuturesUnordered::new(),
+            backlog: Backlog::default(),
         };
         Self {
             members,
@@ -109,8 +111,13 @@ where
             let connection = Pin::new(&mut self.connection).poll(context);
             // Also when the connection has ended: each stream holds the queue, and left in
             // there it would keep itself for ever.
-            self.streams
-                .extend(self.queue.opened.lock().drain(..).map(Sliced));
+            self.streams.extend(
+                self.queue
+                    .opened
+                    .lock()
+                    .drain(..)
+                    .map(|it| self.backlog.add(it)),
+            );
             if connection.is_ready() {
                 return connection;
             }
@@ -154,7 +161,11 @@ where
             true => ready!(entrance.poll_enter(context)),
             false => None,
         };
-        pace.begin_turn(*is_bulk);
+        pace.begin_turn(match (members.backlog.is_empty(), *is_bulk) {
+            (false, _) => 0,
+            (true, false) => LIGHT_TURN_BYTES_MAX,
+            (true, true) => BULK_TURN_BYTES_MAX,
+        });
         let (polled, is_late) =
             with_slice(|| turn.run(context, members, Members::poll_round, Members::uncork));
         *is_bulk = pace.was_bulk() || (is_late && *was_late);
