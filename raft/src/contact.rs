@@ -7,14 +7,14 @@
 //! if it was heard of within an election timeout, and this member itself only
 //! if a quorum answered it within that time.
 //!
-//! This changes what is shown, never what consensus decides.
+//! A follower also loses contact when the leader's process is gone: see [`crate::failover`].
 
 use std::time::Duration;
 
 use openraft::alias::InstantOf;
 use openraft::type_config::TypeConfigExt;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::types::TypeConfig;
 
@@ -29,6 +29,12 @@ type Heard = (u64, InstantOf<TypeConfig>);
 pub(crate) struct Contact {
     silence_max: Duration,
     heard: Mutex<Option<Heard>>,
+    /// The leader before the one in `heard`.
+    previous: Mutex<Option<Heard>>,
+    /// The member in `heard`, if one of its connections has closed since its last message.
+    closed: watch::Sender<Option<u64>>,
+    /// The last term in which this member released the leader's lease.
+    released: Mutex<Option<u64>>,
     /// The term that this member was last seen to lead, and since when.
     led: Mutex<Option<(u64, InstantOf<TypeConfig>)>>,
     /// Told when a member is heard of that was not the last time.
@@ -40,6 +46,9 @@ impl Contact {
         Self {
             silence_max,
             heard: Mutex::new(None),
+            previous: Mutex::new(None),
+            closed: watch::Sender::new(None),
+            released: Mutex::new(None),
             led: Mutex::new(None),
             news: Notify::new(),
         }
@@ -48,10 +57,63 @@ impl Contact {
     /// A member acted as leader: it sent entries or a heartbeat.
     pub(crate) fn note(&self, member: u64) {
         let known = self.is_recent(member);
-        *self.heard.lock() = Some((member, TypeConfig::now()));
+        let before = self.heard.lock().replace((member, TypeConfig::now()));
+        if before.is_some_and(|(who, _)| who != member) {
+            *self.previous.lock() = before;
+        }
+        self.closed
+            .send_if_modified(|closed| closed.take().is_some());
         if !known {
             self.news.notify_one();
         }
+    }
+
+    /// A connection has closed on which `member` had acted as leader.
+    pub(crate) fn note_closed(&self, member: u64) {
+        if self.is_recent(member) {
+            self.closed.send_replace(Some(member));
+        }
+    }
+
+    /// Resolves to the leader while a connection from it is closed and nothing has come since.
+    pub(crate) async fn disconnected(&self) -> u64 {
+        let mut closed = self.closed.subscribe();
+        loop {
+            let member = *closed.borrow_and_update();
+            if let Some(member) = member.filter(|member| self.is_recent(*member)) {
+                return member;
+            }
+            // The sender lives in `self`.
+            let _ = closed.changed().await;
+        }
+    }
+
+    /// Ends the contact to `member`, unless a message from it has come since its connection closed.
+    pub(crate) fn lose(&self, member: u64) -> bool {
+        let is_lost = *self.closed.borrow() == Some(member);
+        if is_lost {
+            *self.heard.lock() = None;
+            self.news.notify_one();
+        }
+        is_lost
+    }
+
+    /// This member has released the lease of the leader of `term`.
+    pub(crate) fn note_release(&self, term: u64) {
+        *self.released.lock() = Some(term);
+    }
+
+    /// Whether the lease of `leader` was released by mistake: it is in contact again. openraft
+    /// never renews a released lease, so the caller must refuse votes in its place.
+    pub(crate) fn is_back(&self, leader: u64, term: u64) -> bool {
+        *self.released.lock() == Some(term) && self.is_recent(leader)
+    }
+
+    /// When `member`, a recent leader, will have been silent for an election timeout.
+    pub(crate) fn silent_at(&self, member: u64) -> InstantOf<TypeConfig> {
+        let leaders = [*self.heard.lock(), *self.previous.lock()];
+        let last = leaders.into_iter().flatten().find(|(id, _)| *id == member);
+        last.map_or_else(TypeConfig::now, |(_, at)| at + self.silence_max)
     }
 
     /// The member was heard of in its role as leader not long ago.

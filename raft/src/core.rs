@@ -24,6 +24,7 @@ use crate::config::Config;
 use crate::contact::Contact;
 use crate::disk_watch;
 use crate::error::{Error, StopReason};
+use crate::failover;
 use crate::followers::Followers;
 use crate::forward::Proposal;
 use crate::heartbeats;
@@ -251,6 +252,7 @@ impl<S: StateMachine> Core<S> {
         tokio::spawn(purge_loop(Arc::clone(self)));
         tokio::spawn(disk_watch::watch(Arc::clone(self)));
         tokio::spawn(heartbeats::send(Arc::clone(self)));
+        tokio::spawn(failover::run(Arc::clone(self)));
         tokio::spawn(probes::run(Arc::clone(self)));
         tokio::spawn(announce::leaders(Arc::clone(&self.shared)));
         tokio::spawn(expire_loop(Arc::clone(self)));

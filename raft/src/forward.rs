@@ -22,7 +22,7 @@ use crate::repair;
 use crate::rpc::Forwarded;
 use crate::stages::Trace;
 use crate::state_machine::StateMachine;
-use crate::transport::frame::Kind;
+use crate::transport::frame::{Frame, Kind};
 use crate::transport::{Class, LinkError};
 use crate::types::{Callback, Data, TypeConfig};
 
@@ -105,10 +105,9 @@ impl<S: StateMachine> Core<S> {
                 Attempt::Retry(reason) => tracing::trace!(reason, "proposal waits for a leader"),
             }
             tokio::select! {
-                () = self.leader_change(wait) => {}
+                next = self.back_off(wait) => wait = next,
                 () = proposal.reply.closed() => return,
             }
-            wait = (wait * 2).min(RETRY_MAX);
         }
     }
 
@@ -125,10 +124,8 @@ impl<S: StateMachine> Core<S> {
         };
         failpoint!("raft-forward-before-send", |text| Attempt::Retry(text));
         let link = self.link(leader, Class::Bulk);
-        match link
-            .call(Kind::Propose, Bytes::new(), vec![data.bytes])
-            .await
-        {
+        let call = link.call(Kind::Propose, Bytes::new(), vec![data.bytes]);
+        match self.unless_replaced(leader, call).await {
             Ok(frame) if frame.kind == Kind::ProposeReply => {
                 match Forwarded::decode(frame.payload) {
                     Ok(Forwarded::Done(_)) => Attempt::Done(Ok(())),
@@ -176,12 +173,39 @@ impl<S: StateMachine> Core<S> {
         }
     }
 
-    /// Waits until the leader changes, but no longer than `limit`.
-    pub(crate) async fn leader_change(&self, limit: Duration) {
+    /// Waits until the leader changes, but no longer than `wait`. Returns the next wait, which
+    /// is short again for a new leader.
+    pub(crate) async fn back_off(&self, wait: Duration) -> Duration {
         let mut leadership = self.shared.leadership.subscribe();
         let before = *leadership.borrow_and_update();
         let changed = leadership.wait_for(|now| now.leader.is_some() && *now != before);
-        let _ = TypeConfig::timeout(limit, changed).await;
+        match TypeConfig::timeout(wait, changed).await.is_ok() {
+            true => RETRY_MIN,
+            false => (wait * 2).min(RETRY_MAX),
+        }
+    }
+
+    /// Awaits a call to `leader`, and gives it up once that member is silent and another one
+    /// leads. The link would wait for twice as long as the election takes. A leader that has
+    /// handed over is not silent yet, and still answers.
+    pub(crate) async fn unless_replaced(
+        &self,
+        leader: u64,
+        call: impl Future<Output = Result<Frame, LinkError>>,
+    ) -> Result<Frame, LinkError> {
+        let replaced = async {
+            let mut leadership = self.shared.leadership.subscribe();
+            // The sender lives in `self`.
+            let _ = leadership
+                .wait_for(|now| now.leader.is_some_and(|now| now != leader))
+                .await;
+            TypeConfig::sleep_until(self.contact.silent_at(leader)).await;
+        };
+        tokio::select! {
+            biased;
+            answer = call => answer,
+            () = replaced => Err(LinkError::Lost("the leader was replaced".into())),
+        }
     }
 
     /// Runs rare requests, each in its own task.
@@ -229,10 +253,9 @@ impl<S: StateMachine> Core<S> {
                 return;
             }
             tokio::select! {
-                () = self.leader_change(wait) => {}
+                next = self.back_off(wait) => wait = next,
                 () = reply.closed() => return,
             }
-            wait = (wait * 2).min(RETRY_MAX);
         }
     }
 
@@ -251,7 +274,8 @@ impl<S: StateMachine> Core<S> {
             .leader
             .filter(|leader| *leader != self.shared.member_id)?;
         let link = self.link(leader, Class::Control);
-        match link.call(Kind::Request, Bytes::new(), vec![payload]).await {
+        let call = link.call(Kind::Request, Bytes::new(), vec![payload]);
+        match self.unless_replaced(leader, call).await {
             Ok(frame) if frame.kind == Kind::RequestReply => {
                 match Forwarded::decode(frame.payload) {
                     Ok(Forwarded::Done(bytes)) => Some(Ok(bytes)),
@@ -289,4 +313,4 @@ const BATCH_MAX: usize = 1024;
 /// until a quorum has answered the new leader once.
 pub(crate) const RETRY_MIN: Duration = Duration::from_millis(1);
 /// Longest wait between two attempts; a change of the leader ends it early.
-pub(crate) const RETRY_MAX: Duration = Duration::from_millis(50);
+const RETRY_MAX: Duration = Duration::from_millis(50);

@@ -16,6 +16,7 @@ use quoin_failpoint::failpoint;
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::core::Core;
+use crate::node::Leadership;
 use crate::repair;
 use crate::rpc::{self, AppendRequest, Forwarded, SnapshotBegin, SnapshotReply};
 use crate::snapshot::{Receiver, WINDOW_CHUNKS_MAX, install};
@@ -53,6 +54,7 @@ impl<S: StateMachine> Service for Incoming<S> {
             outbox,
             streams: HashMap::new(),
             slots: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            has_led: false,
         }
     }
 }
@@ -64,6 +66,16 @@ pub(crate) struct PeerSession<S: StateMachine> {
     outbox: Outbox,
     streams: HashMap<u64, Feed>,
     slots: Arc<Semaphore>,
+    /// The peer has acted as leader on this connection.
+    has_led: bool,
+}
+
+impl<S: StateMachine> Drop for PeerSession<S> {
+    fn drop(&mut self) {
+        if self.has_led {
+            self.core.contact.note_closed(self.peer);
+        }
+    }
 }
 
 /// Where the frames of a stream go.
@@ -82,6 +94,7 @@ impl<S: StateMachine> Session for PeerSession<S> {
             frame.kind,
             Kind::Append | Kind::Heartbeat | Kind::SnapshotChunk
         ) {
+            self.has_led = true;
             self.core.contact.note(self.peer);
         }
         match frame.kind {
@@ -269,6 +282,11 @@ async fn answer<S: StateMachine>(
         Kind::Vote | Kind::PreVote => {
             let request = rpc::decode_vote_request(payload).map_err(|error| text(&error))?;
             check_candidate(core, &request.vote)?;
+            let Leadership { leader, term, .. } = core.leadership();
+            let is_led = leader.is_some_and(|leader| core.contact.is_back(leader, term));
+            if is_led && !request.leadership_transfer {
+                return Err("the leader is in contact".into());
+            }
             let response = if frame.kind == Kind::Vote {
                 core.raft.vote(request).await
             } else {

@@ -18,6 +18,7 @@ mod contact;
 mod core;
 mod disk_watch;
 mod error;
+mod failover;
 mod followers;
 mod forward;
 #[doc(hidden)]

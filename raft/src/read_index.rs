@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::core::Core;
 use crate::error::ReadIndexError;
-use crate::forward::{RETRY_MAX, RETRY_MIN};
+use crate::forward::RETRY_MIN;
 use crate::log_store::entry_codec::Reader;
 use crate::rpc::Forwarded;
 use crate::state_machine::StateMachine;
@@ -65,8 +65,7 @@ impl<S: StateMachine> Core<S> {
                         let refused = ReadIndexError::Refused(reason.clone());
                         let _ = request.reply.send(Err(refused));
                     }
-                    self.leader_change(wait).await;
-                    wait = (wait * 2).min(RETRY_MAX);
+                    wait = self.back_off(wait).await;
                 }
             }
         }
@@ -109,6 +108,7 @@ impl<S: StateMachine> Core<S> {
         let link = self.link(leader, Class::Control);
         let head = Bytes::copy_from_slice(&readers_count.to_le_bytes());
         let call = link.call(Kind::ReadIndex, head, Vec::new());
+        let call = self.unless_replaced(leader, call);
         let answer = TypeConfig::timeout(self.config.election_timeout * 2, call).await;
         let frame = answer.map_err(|_| "the leader did not answer")?;
         let frame = frame.map_err(|error| error.to_string())?;

@@ -149,7 +149,12 @@ impl Plan {
         let (proposer, coalescer) = Proposer::new(
             self.parts.registry.clone(),
             node.entry_pool().clone(),
-            propose_fn(node.clone(), stores.backend.clone()),
+            crate::proposal::failing_lost_entries(
+                propose_fn(node.clone(), stores.backend.clone()),
+                self.parts.registry.clone(),
+                self.parts.applied.clone(),
+                limits.timeout,
+            ),
             leader.clone(),
             limits,
         );

@@ -55,6 +55,16 @@ impl Applied {
         // The sender lives in `self`, so the channel cannot close meanwhile.
         let _ = receiver.wait_for(|applied| *applied >= index).await;
     }
+
+    /// Waits until an entry of a term later than `term` is applied. Cancel safe.
+    pub(crate) async fn wait_for_term_after(&self, term: u64) {
+        // As above; the term is stored before the index is announced.
+        let _ = self
+            .index
+            .subscribe()
+            .wait_for(|_| self.term() > term)
+            .await;
+    }
 }
 
 #[cfg(test)]

@@ -23,8 +23,8 @@ use super::{
     stages::{EntryTimes, Passage, StageMetrics, Times},
 };
 
-/// Who waits for one command.
-pub(crate) type Waiter = oneshot::Sender<Answer>;
+/// Who waits for one command. It gets `None` if the entry was lost with its leader.
+pub(crate) type Waiter = oneshot::Sender<Option<Answer>>;
 
 /// What a waiting request is told.
 #[derive(Debug)]
@@ -54,6 +54,8 @@ struct Shared {
     waiting: Mutex<HashMap<u64, Batch>>,
     /// Outcomes handed over and not yet fanned out.
     done: Mutex<Vec<Done>>,
+    /// Numbers of the batches that [`Registry::fail`] has handed over.
+    lost: Mutex<Vec<u64>>,
     /// Wakes the fan-out task.
     wake: Notify,
     /// Age of an entry from which all its requests are told its times.
@@ -119,6 +121,7 @@ impl Registry {
             next: AtomicU64::new(first),
             waiting: Mutex::default(),
             done: Mutex::default(),
+            lost: Mutex::default(),
             wake: Notify::new(),
             slow_from,
             stages: StageMetrics::default(),
@@ -215,6 +218,12 @@ impl Registry {
         self.shared.wake.notify_one();
     }
 
+    /// Tells the requests of a batch that it was lost, unless it has been completed before.
+    pub(super) fn fail(&self, id: BatchId) {
+        self.shared.lost.lock().push(id.number);
+        self.shared.wake.notify_one();
+    }
+
     /// Requests that wait.
     pub(crate) fn pending_count(&self) -> usize {
         let waiting = self.shared.waiting.lock();
@@ -231,11 +240,19 @@ impl Registry {
     }
 
     fn fan_out_ready(&self) {
+        // Taken first and handled last: an earlier completion wins.
+        let lost = std::mem::take(&mut *self.shared.lost.lock());
         let done = std::mem::take(&mut *self.shared.done.lock());
         for entry in done {
             let batch = self.shared.waiting.lock().remove(&entry.number);
             if let Some(batch) = batch {
                 self.answer(batch, entry);
+            }
+        }
+        for number in lost {
+            let batch = self.shared.waiting.lock().remove(&number);
+            for waiter in batch.into_iter().flat_map(|batch| batch.waiters) {
+                let _ = waiter.send(None);
             }
         }
     }
@@ -254,11 +271,11 @@ impl Registry {
             left -= 1;
             let is_last = left == 0;
             // A request that gave up has dropped its receiver.
-            let _ = waiter.send(Answer {
+            let _ = waiter.send(Some(Answer {
                 reply,
                 times: (is_slow || is_last).then(|| Arc::clone(&times)),
                 is_last,
-            });
+            }));
         }
     }
 }
@@ -289,6 +306,7 @@ mod tests {
         let replies = vec![Ok(Outcome::Done), Err(ApplyError::Compacted)];
         registry.complete(id, replies, Passage::begin(Stages::default()));
         let (first, second) = (first_reply.await.unwrap(), second_reply.await.unwrap());
+        let (first, second) = (first.unwrap(), second.unwrap());
         assert!(first.reply.is_ok());
         assert_eq!(second.reply.unwrap_err(), ApplyError::Compacted);
         // The last one stands for the entry.
@@ -311,7 +329,7 @@ mod tests {
         registry.complete(id, replies, Passage::begin(Stages::default()));
         registry.fan_out_ready();
         for reply in [&mut first_reply, &mut second_reply] {
-            assert!(reply.try_recv().unwrap().times.is_some());
+            assert!(reply.try_recv().unwrap().unwrap().times.is_some());
         }
     }
 

@@ -18,6 +18,8 @@ mod asking;
 mod changes;
 mod clients;
 mod disk;
+#[cfg(test)]
+mod failover;
 mod hosts;
 mod judge;
 mod leases;

@@ -50,6 +50,9 @@ pub(super) enum Fault {
     Heal,
     /// All connections between two members break.
     Reset,
+    /// A member's connections with the leader break, and its dials to it are refused until the
+    /// next cut or healing; the leader's dials too if it `is_mutual`.
+    Refuse { is_mutual: bool },
     /// Open connections of the leader lose what is written to them for a while.
     Discard { time: u64 },
     /// The network as a whole.
@@ -200,7 +203,10 @@ fn disk(random: &mut Random) -> Fault {
 fn network(random: &mut Random) -> Fault {
     let number = random.number();
     match number % 6 {
-        0 => Fault::Reset,
+        0 if number.is_multiple_of(12) => Fault::Reset,
+        0 => Fault::Refuse {
+            is_mutual: number % 24 == 6,
+        },
         3 => Fault::Discard {
             time: 1 + number % DISCARD_MAX,
         },

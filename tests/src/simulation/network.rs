@@ -53,6 +53,8 @@ struct Inner {
     hosts: BTreeMap<u64, mpsc::UnboundedSender<Connection>>,
     /// Directions that are cut, by sender and receiver.
     cut: BTreeSet<(u64, u64)>,
+    /// Dials that are refused although their target runs, by dialler and target.
+    refused: BTreeSet<(u64, u64)>,
 }
 
 /// One direction of a connection.
@@ -133,6 +135,7 @@ impl Network {
             dials: Vec::new(),
             hosts: BTreeMap::new(),
             cut: BTreeSet::new(),
+            refused: BTreeSet::new(),
         })))
     }
 
@@ -215,9 +218,16 @@ impl Network {
         }
     }
 
-    /// Cuts exactly these directions.
+    /// Refuses the dials of `from` to `to`, as a firewall does, until the next `set_cut`.
+    pub(super) fn refuse(&self, from: u64, to: u64) {
+        self.0.lock().refused.insert((from, to));
+    }
+
+    /// Cuts exactly these directions, and refuses no dial.
     pub(super) fn set_cut(&self, cut: BTreeSet<(u64, u64)>) {
-        self.0.lock().cut = cut;
+        let mut inner = self.0.lock();
+        inner.cut = cut;
+        inner.refused.clear();
     }
 
     /// Changes the weather.
@@ -304,7 +314,8 @@ impl Inner {
         self.dials = waiting;
         let due: Vec<Dial> = due;
         for dial in due {
-            match self.hosts.get(&dial.to).cloned() {
+            let is_refused = self.refused.contains(&(dial.from, dial.to));
+            match self.hosts.get(&dial.to).filter(|_| !is_refused).cloned() {
                 Some(host) => self.open(dial, host, later),
                 None => later.refused.push(dial),
             }

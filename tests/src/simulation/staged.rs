@@ -14,7 +14,7 @@ use super::world::World;
 const DEADLINE: u64 = 30_000;
 
 /// Three members, one of which leads and has applied something.
-fn led(seed: u64) -> World {
+pub(super) fn led(seed: u64) -> World {
     let settings = Settings {
         is_calm: true,
         ..Settings::default()

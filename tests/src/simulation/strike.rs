@@ -73,6 +73,12 @@ impl World {
                     self.network.reset(*one, *other);
                 }
             }
+            Fault::Refuse { is_mutual } => {
+                let (leader, other) = (self.victims(Victim::Leader), self.victims(Victim::Any));
+                if let (Some(leader), Some(other)) = (leader.first(), other.first()) {
+                    self.refuse(*leader, *other, is_mutual);
+                }
+            }
             Fault::Discard { time } => {
                 let (one, other) = (self.victims(Victim::Leader), self.victims(Victim::Any));
                 if let (Some(one), Some(other)) = (one.first(), other.first()) {
@@ -91,6 +97,16 @@ impl World {
             Fault::Transfer => self.transfer(),
             fault => self.strike_disk(fault),
         }
+    }
+
+    /// See [`Fault::Refuse`].
+    pub(super) fn refuse(&self, leader: u64, other: u64, is_mutual: bool) {
+        self.record.note("refuse", &[leader, other]);
+        self.network.refuse(other, leader);
+        if is_mutual {
+            self.network.refuse(leader, other);
+        }
+        self.network.reset(leader, other);
     }
 
     fn strike_disk(&mut self, fault: Fault) {

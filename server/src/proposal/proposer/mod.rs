@@ -265,7 +265,7 @@ impl Proposer {
             started,
         });
         match tokio::time::timeout_at(deadline, reply).await {
-            Ok(Ok(answer)) => {
+            Ok(Ok(Some(answer))) => {
                 undecided.decided();
                 if let (true, Some(times)) = (answer.is_last, &answer.times) {
                     let stages = self.registry.stages();
@@ -273,6 +273,9 @@ impl Proposer {
                 }
                 Ok((answer.reply, answer.times))
             }
+            Ok(Ok(None)) => Err(ProposalError::TimedOut {
+                leader_changed: true,
+            }),
             Ok(Err(_dropped)) => Err(ProposalError::Stopped),
             Err(_elapsed) => Err(self.timed_out(started)),
         }

@@ -1,0 +1,88 @@
+//! How long writes wait when the leader is lost, and that broken links depose no leader.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use quoin_proto::etcdserverpb::{LeaseGrantRequest, LeaseGrantResponse};
+use quoin_raft::storage::Loss;
+
+use super::staged::led;
+use super::world::World;
+
+/// Lets `time` milliseconds pass.
+fn pass(world: &mut World, time: u64) {
+    world.run_until(world.record.now() + time, |_| false);
+    assert_eq!(world.record.violation(), None);
+}
+
+/// The leader and its term, as `member` knows them.
+fn leadership(world: &World, member: u64) -> (Option<u64>, u64) {
+    let status = world.members[&member].node().unwrap().status();
+    (status.leader, status.term)
+}
+
+/// Milliseconds from the crash of the leader until a follower's client, which writes without a
+/// pause and has no timeout, gets a write acknowledged that it began after the crash.
+fn failover(seed: u64, is_silent: bool) -> u64 {
+    let mut world = led(seed);
+    let leader = world.leader().unwrap().id;
+    let follower = &world.members[&((leader + seed % 2) % 3 + 1)];
+    let (follower_id, client) = (
+        follower.id,
+        follower.running().unwrap().client(Some("root")),
+    );
+    let acknowledged = Arc::new(AtomicU64::new(0));
+    let (begun, record) = (Arc::clone(&acknowledged), world.record.clone());
+    follower.spawn(async move {
+        loop {
+            let (now, request) = (record.now(), LeaseGrantRequest { id: 0, ttl: 60 });
+            let grant = client.unary("/etcdserverpb.Lease/LeaseGrant", request);
+            if let Ok(LeaseGrantResponse { .. }) = grant.await {
+                begun.store(now, Ordering::Relaxed);
+            }
+        }
+    });
+    pass(&mut world, 300 + 17 * seed);
+    let (crashed, (_, term)) = (world.record.now(), leadership(&world, follower_id));
+    world.crash(leader, Loss::Mix, is_silent, 60_000);
+    let is_served = |_: &World| acknowledged.load(Ordering::Relaxed) > crashed;
+    assert!(world.run_until(crashed + 30_000, is_served));
+    assert_eq!(world.record.violation(), None);
+    assert_eq!(leadership(&world, follower_id).1, term + 1, "a split vote");
+    world.record.now() - crashed
+}
+
+#[test]
+fn a_leader_whose_process_is_gone_is_replaced_at_once() {
+    let times: Vec<_> = (0..6).map(|seed| failover(seed, false)).collect();
+    assert!(times.iter().all(|time| *time < 430), "{times:?}");
+}
+
+/// Simulated disks and late timers take up to 300 ms of it.
+#[test]
+fn a_silent_leader_is_replaced_soon_after_the_election_timeout() {
+    let times: Vec<_> = (0..6).map(|seed| failover(seed, true)).collect();
+    assert!(times.iter().all(|time| *time < 1500), "{times:?}");
+}
+
+#[test]
+fn members_whose_dials_are_refused_depose_no_healthy_leader() {
+    for (seed, is_mutual) in [(0, true), (2, false)] {
+        let mut world = led(seed);
+        pass(&mut world, 300);
+        let leader = world.leader().unwrap().id;
+        let before = leadership(&world, leader);
+        // In turn, so that the second one asks a member that has released the lease before.
+        for follower in (1..=3).filter(|id| *id != leader) {
+            world.refuse(leader, follower, is_mutual);
+            pass(&mut world, 300);
+            if is_mutual {
+                assert_eq!(leadership(&world, follower).0, None);
+            }
+            pass(&mut world, 2200);
+            world.network.set_cut([].into());
+            pass(&mut world, 500);
+            assert!((1..=3).all(|id| leadership(&world, id) == before));
+        }
+    }
+}
