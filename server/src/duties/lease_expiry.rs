@@ -1,19 +1,20 @@
-//! The leader revokes leases that ran out, and checkpoints long ones.
+//! The leader revokes leases that ran out, and checkpoints remaining times.
 //!
-//! Source: etcd 3.7: expired leases are looked for every 500 ms, at most 500
-//! per look, 16 revocations in flight; checkpoints every five minutes.
+//! It looks every 500 ms, as etcd 3.7 does, and then works in steps until nothing is due. Each
+//! lease is revoked by a command of its own, and so in a revision of its own. The next step
+//! begins when the last one is applied, so a client's write waits behind one step at most.
 
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use quoin_proto::{
     etcdserverpb::LeaseCheckpoint,
     quoinpb::{LeaseCheckpoints, LeaseExpiry, command::Request},
 };
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::{
     lease::Lessor,
@@ -23,10 +24,8 @@ use crate::{
 
 /// Pause between two looks for expired leases.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// Leases revoked per look.
-const REVOKE_COUNT_MAX: usize = 500;
-/// Revocations in flight.
-const IN_FLIGHT_COUNT_MAX: usize = 16;
+/// Leases revoked in one step: two entries, which leaves two of those in flight to clients.
+const REVOKE_COUNT_MAX: usize = 1024;
 /// Checkpoints in one proposal.
 const CHECKPOINT_COUNT_MAX: usize = 1000;
 /// Pause before a new leader asks again whether it has applied everything.
@@ -34,108 +33,166 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Follows leadership and does the leader's part. Runs until dropped.
 ///
-/// A new leader gives every lease a fresh start of `election_timeout` plus its
-/// time to live, since it cannot know what was renewed with its predecessor.
-/// So does one that leads again, whether or not it noticed the leader between.
+/// A new leader gives every lease `election_timeout` plus what it has left by the log, since it
+/// cannot know what else was renewed with its predecessor. So does one that leads again, whether
+/// or not it noticed the leader between.
 pub(crate) async fn run(
     member_id: u64,
     lessor: Lessor,
     proposer: Proposer,
     gate: ReadGate,
-    mut leader: watch::Receiver<LeaderView>,
+    leader: watch::Receiver<LeaderView>,
     election_timeout: Duration,
     metrics: Arc<Metrics>,
 ) {
-    loop {
-        let LeaderView {
-            leader: now, term, ..
-        } = *leader.borrow_and_update();
-        let moved = leader.wait_for(|view| (view.leader, view.term) != (now, term));
-        lessor.demote();
-        let moved = if now == Some(member_id) {
-            let lead = async {
-                catch_up(&gate).await;
-                lessor.promote(term, Instant::now(), election_timeout);
-                keep_time(&lessor, &proposer, term, &metrics).await;
+    let duty = Duty {
+        lessor,
+        proposer,
+        gate,
+        metrics,
+        checkpoints_due: Notify::new(),
+    };
+    tokio::select! {
+        biased;
+        () = duty.follow(member_id, leader.clone(), election_timeout) => {}
+        () = duty.checkpoint(leader) => {}
+    }
+}
+
+struct Duty {
+    lessor: Lessor,
+    proposer: Proposer,
+    gate: ReadGate,
+    metrics: Arc<Metrics>,
+    /// Notified by the look that finds checkpoints due.
+    checkpoints_due: Notify,
+}
+
+impl Duty {
+    async fn follow(&self, own: u64, mut views: watch::Receiver<LeaderView>, extend: Duration) {
+        loop {
+            let LeaderView { leader, term, .. } = *views.borrow_and_update();
+            let moved = views.wait_for(|view| (view.leader, view.term) != (leader, term));
+            self.lessor.demote();
+            self.lessor.note_no_leader(Instant::now());
+            let work = async {
+                match leader {
+                    Some(leader) if leader == own => self.lead(term, extend).await,
+                    Some(_) => self.lessor.note_leader(Instant::now()),
+                    None => {}
+                }
+                std::future::pending().await
             };
-            tokio::select! {
+            let has_moved = tokio::select! {
                 biased;
                 moved = moved => moved.is_ok(),
                 // Dropped half way where leadership ends: what it proposed
                 // counts in its own term only.
-                () = lead => true,
+                () = work => true,
+            };
+            if !has_moved {
+                return;
             }
-        } else {
-            moved.await.is_ok()
-        };
-        if !moved {
+        }
+    }
+
+    /// The leader's part in one term.
+    async fn lead(&self, term: u64, extend: Duration) {
+        // What earlier leaders committed may take long to apply after a restart, and until then
+        // nobody can renew a lease.
+        while self.gate.pass().await.is_err() {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        self.lessor.promote(term, Instant::now(), extend);
+        self.lessor.note_leader(Instant::now());
+        loop {
+            let now = Instant::now();
+            let expired = self.lessor.expired(now, REVOKE_COUNT_MAX);
+            if self.lessor.has_due_checkpoints(now) {
+                self.checkpoints_due.notify_one();
+            }
+            // As of the look: what has come due since waits for the next one, and shares its entry.
+            if self.revoke_all(expired, term).await && self.lessor.is_behind(now) {
+                tokio::task::yield_now().await;
+            } else {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Returns whether all are revoked. The others are found again by a later look.
+    async fn revoke_all(&self, ids: Vec<i64>, term: u64) -> bool {
+        let revocations = ids.into_iter().map(|id| self.revoke(id, term));
+        let mut revocations: FuturesUnordered<_> = revocations.collect();
+        let mut failures = Vec::new();
+        while let Some(result) = revocations.next().await {
+            failures.extend(result.err());
+        }
+        if let Some((id, error)) = failures.first() {
+            let (lease_id, count) = (format!("{id:016x}"), failures.len());
+            tracing::warn!(lease_id, count, %error, "failed to revoke lease");
+        }
+        failures.is_empty()
+    }
+
+    async fn revoke(&self, id: i64, term: u64) -> Result<(), (i64, ProposalError)> {
+        // Meanwhile its owner may have revoked it, and granted one with the same id.
+        if !self.lessor.has_run_out(id) {
+            return Ok(());
+        }
+        let request = Request::LeaseExpiry(LeaseExpiry { id, term });
+        match self.proposer.propose(request).await {
+            Ok(_) => self.metrics.lease.expired_total.inc(),
+            // Its client was quicker.
+            Err(ProposalError::Apply(ApplyError::LeaseNotFound)) => {}
+            Err(error) => return Err((id, error)),
+        }
+        Ok(())
+    }
+
+    /// Replicates checkpoints. A step ends with its term, not with a loss of the quorum: until
+    /// then it may still reach the log, and must keep the turn.
+    async fn checkpoint(&self, mut views: watch::Receiver<LeaderView>) {
+        loop {
+            self.checkpoints_due.notified().await;
+            let term = views.borrow().term;
+            let steps = async {
+                let now = Instant::now();
+                while self.lessor.leads_in(term) && self.lessor.has_due_checkpoints(now) {
+                    self.checkpoint_step(term).await;
+                    tokio::task::yield_now().await;
+                }
+            };
+            tokio::select! {
+                biased;
+                _ = views.wait_for(|view| view.term != term) => {}
+                () = steps => {}
+            }
+        }
+    }
+
+    async fn checkpoint_step(&self, term: u64) {
+        let _turn = self.lessor.checkpoint_turn().write().await;
+        let now = Instant::now();
+        let due = self.lessor.due_checkpoints(now, CHECKPOINT_COUNT_MAX);
+        if due.is_empty() {
             return;
         }
-    }
-}
-
-/// Waits until what earlier leaders committed is applied. That may take long after a
-/// restart, and until then nobody can renew a lease.
-async fn catch_up(gate: &ReadGate) {
-    while gate.pass().await.is_err() {
-        tokio::time::sleep(RETRY_PAUSE).await;
-    }
-}
-
-/// The leader's part in one term.
-async fn keep_time(lessor: &Lessor, proposer: &Proposer, term: u64, metrics: &Metrics) {
-    loop {
-        revoke_expired(lessor, proposer, term, metrics).await;
-        checkpoint_due(lessor, proposer, term).await;
-        tokio::time::sleep(LOOK_INTERVAL).await;
-    }
-}
-
-async fn revoke_expired(lessor: &Lessor, proposer: &Proposer, term: u64, metrics: &Metrics) {
-    let expired = lessor.expired(Instant::now(), REVOKE_COUNT_MAX);
-    stream::iter(expired)
-        .for_each_concurrent(IN_FLIGHT_COUNT_MAX, |id| {
-            revoke(lessor, proposer, id, term, metrics)
-        })
-        .await;
-}
-
-async fn revoke(lessor: &Lessor, proposer: &Proposer, id: i64, term: u64, metrics: &Metrics) {
-    // Others were first in the queue: meanwhile its owner may have revoked it, and granted
-    // one with the same id.
-    if !lessor.has_run_out(id) {
-        return;
-    }
-    match proposer
-        .propose(Request::LeaseExpiry(LeaseExpiry { id, term }))
-        .await
-    {
-        Ok(_) => metrics.lease.expired_total.inc(),
-        // Its client was quicker.
-        Err(ProposalError::Apply(ApplyError::LeaseNotFound)) => {}
-        Err(error) => {
-            // The lease is found again by a later look.
-            tracing::warn!(lease_id = format!("{id:016x}"), %error, "failed to revoke lease");
+        let checkpoints = due
+            .into_iter()
+            .map(|due| LeaseCheckpoint {
+                id: due.id,
+                remaining_ttl: due.remaining_ttl,
+            })
+            .collect();
+        let request = Request::LeaseCheckpoint(LeaseCheckpoints { checkpoints, term });
+        if let Err(error) = self.proposer.propose(request).await {
+            tracing::warn!(%error, "failed to checkpoint leases");
+            if matches!(error, ProposalError::TimedOut { .. }) {
+                // The proposer offers an entry for up to one more timeout.
+                tokio::time::sleep(self.proposer.timeout()).await;
+            }
         }
-    }
-}
-
-async fn checkpoint_due(lessor: &Lessor, proposer: &Proposer, term: u64) {
-    let _turn = lessor.checkpoint_turn().write().await;
-    let due = lessor.due_checkpoints(Instant::now(), CHECKPOINT_COUNT_MAX);
-    if due.is_empty() {
-        return;
-    }
-    let checkpoints = due
-        .into_iter()
-        .map(|due| LeaseCheckpoint {
-            id: due.id,
-            remaining_ttl: due.remaining_ttl,
-        })
-        .collect();
-    let request = Request::LeaseCheckpoint(LeaseCheckpoints { checkpoints, term });
-    if let Err(error) = proposer.propose(request).await {
-        tracing::warn!(%error, "failed to checkpoint leases");
     }
 }
 

@@ -3,13 +3,11 @@
 //! `grant`, `revoke`, `checkpoint`, `attach`, `detach`, `track` and `recover`
 //! are called at apply, on every member, in log order. The rest is the leader's:
 //! between `promote` and `demote` leases have deadlines. A lease granted while
-//! leading gets its deadline at the leader's next look, so that apply needs no
-//! clock; the looks are half a second apart.
+//! leading gets its deadline at the leader's next look; the looks are half a second apart.
 //!
-//! One lock on all of it, held for one call; `expired`, `due_checkpoints`, `promote` and
-//! `track` are the only ones that touch more than one lease, and `track` lets others have
-//! the lock in between. Limits: leases and keys are bounded by what the log accepts; what a
-//! look returns, by its argument.
+//! One lock on all of it, which apply takes on the Raft thread. No call holds it for more than a
+//! bounded number of leases or keys: `ids`, `keys` and `track` release it in between, and a look
+//! does one step of the work. Limits: leases and keys are bounded by what the log accepts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -18,16 +16,16 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use quoin_failpoint::planted;
 use tokio::sync::RwLock;
 
 use crate::mvcc::Event;
 
-use super::expiry_queue::ExpiryQueue;
+use super::clock::LedClock;
 use super::state::Lease;
+use super::timers::{Leases, Promotion, Timers, after};
 use super::{
-    Config, DueCheckpoint, GrantError, Granted, LeaseInfo, LeaseNotFound, LeaseRow, RecoverError,
-    Remaining, RenewError, Renewal, Revoked, record,
+    Config, DueCheckpoint, GrantError, Granted, LEASES_PER_TURN, LeaseInfo, LeaseNotFound,
+    LeaseRow, RecoverError, Remaining, RenewError, Renewal, Revoked, record,
 };
 
 /// All leases of a member. Clones share them.
@@ -58,20 +56,27 @@ impl Lessor {
         &self,
         rows: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> Result<(), RecoverError> {
+        let led = self.inner.lock().clock.read(Instant::now());
         let mut leases = BTreeMap::new();
         for (key, value) in rows {
             let stored = record::decode(&key, &value)?;
-            let ttl = stored.ttl.clamp(1, TTL_SECONDS_MAX);
-            let remaining_ttl = stored.remaining_ttl.clamp(0, ttl);
-            leases.insert(stored.id, Lease::new(ttl, remaining_ttl));
+            let mut lease = Lease::new(stored.ttl.clamp(1, TTL_SECONDS_MAX));
+            lease.set_checkpoint(stored.remaining_ttl, led);
+            leases.insert(stored.id, lease);
         }
         let mut inner = self.inner.lock();
-        inner.forget_time();
-        if inner.leads_in.is_some() {
-            inner.without_deadline.extend(leases.keys());
-        }
-        inner.leases = leases;
-        inner.orphans.clear();
+        let mut timers = Timers::default();
+        let at = Instant::now();
+        let promotion = inner.timers.promotion();
+        timers.set_promotion(promotion.map(|old| Promotion { at, led, ..old }));
+        let replaced = (
+            std::mem::replace(&mut inner.leases, leases),
+            std::mem::replace(&mut inner.timers, timers),
+            std::mem::take(&mut inner.orphans),
+        );
+        // Freeing a million leases takes too long for the lock.
+        drop(inner);
+        drop(replaced);
         Ok(())
     }
 
@@ -100,12 +105,10 @@ impl Lessor {
             return Err(GrantError::Exists);
         }
         let ttl = ttl.max(1);
-        let mut lease = Lease::new(ttl, 0);
+        let mut lease = Lease::new(ttl);
         lease.keys = inner.orphans.remove(&id).unwrap_or_default();
+        inner.timers.restart(id, &mut lease);
         inner.leases.insert(id, lease);
-        if inner.leads_in.is_some() {
-            inner.without_deadline.push(id);
-        }
         Ok(Granted {
             ttl,
             row: LeaseRow::of(id, ttl, 0),
@@ -117,9 +120,12 @@ impl Lessor {
     /// # Errors
     /// There is no such lease.
     pub fn revoke(&self, id: i64) -> Result<Revoked, LeaseNotFound> {
-        let lease = self.inner.lock().leases.remove(&id).ok_or(LeaseNotFound)?;
+        let mut inner = self.inner.lock();
+        let mut lease = inner.leases.remove(&id).ok_or(LeaseNotFound)?;
+        inner.timers.remove(id, &mut lease);
+        drop(inner);
         Ok(Revoked {
-            keys: lease.shared_keys(),
+            keys: lease.keys.into_iter().map(Bytes::from).collect(),
             row: LeaseRow::removal(id),
         })
     }
@@ -129,20 +135,19 @@ impl Lessor {
     /// # Errors
     /// There is no such lease.
     pub fn checkpoint(&self, id: i64, remaining_ttl: i64) -> Result<LeaseRow, LeaseNotFound> {
-        let mut inner = self.inner.lock();
+        let inner = &mut *self.inner.lock();
         let lease = inner.leases.get_mut(&id).ok_or(LeaseNotFound)?;
         let had_less = lease.remaining_ttl > 0;
-        lease.remaining_ttl = remaining_ttl.clamp(0, lease.ttl);
-        lease.is_checkpoint_open = false;
-        let row = LeaseRow::of(id, lease.ttl, lease.remaining_ttl);
+        lease.set_checkpoint(remaining_ttl, inner.clock.read(Instant::now()));
+        // A late clearing must not hide a checkpoint that is still on its way.
+        if lease.remaining_ttl > 0 || self.checkpoint_turn.try_read().is_ok() {
+            lease.is_checkpoint_open = false;
+        }
         if had_less && lease.remaining_ttl == 0 {
             // A renewal that an earlier leader confirmed: time began before it came here.
-            lease.forget_time();
-            if inner.leads_in.is_some() {
-                inner.without_deadline.push(id);
-            }
+            inner.timers.restart(id, lease);
         }
-        Ok(row)
+        Ok(LeaseRow::of(id, lease.ttl, lease.remaining_ttl))
     }
 
     /// Attaches a key to a lease.
@@ -192,23 +197,44 @@ impl Lessor {
 
     /// The replicated part of a lease.
     pub fn info(&self, id: i64) -> Option<LeaseInfo> {
-        let inner = self.inner.lock();
-        let lease = inner.leases.get(&id)?;
+        let times = |lease: &Lease| (lease.ttl, lease.remaining_ttl);
+        let (ttl, remaining_ttl) = self.inner.lock().leases.get(&id).map(times)?;
         Some(LeaseInfo {
-            ttl: lease.ttl,
-            remaining_ttl: lease.remaining_ttl,
-            keys: lease.shared_keys(),
+            ttl,
+            remaining_ttl,
+            keys: self.keys(id),
         })
     }
 
-    /// Keys attached to a lease in ascending order; none if it does not exist.
+    /// Keys attached to a lease in ascending order; none if it does not exist. Of many keys,
+    /// one that is attached or detached meanwhile may be there or not.
     pub fn keys(&self, id: i64) -> Vec<Bytes> {
-        self.inner
-            .lock()
-            .leases
-            .get(&id)
-            .map(Lease::shared_keys)
-            .unwrap_or_default()
+        let mut keys = Vec::with_capacity(self.keys_count(id));
+        self.for_each_key(id, |key| keys.push(Bytes::copy_from_slice(key)));
+        keys
+    }
+
+    /// Calls `visit`, under the lock, for what [`Lessor::keys`] returns.
+    pub fn for_each_key(&self, id: i64, mut visit: impl FnMut(&[u8])) {
+        let mut inner = self.inner.lock();
+        let mut from: Box<[u8]> = Box::default();
+        while let Some(lease) = inner.leases.get(&id) {
+            let bounds = (Bound::Included(&*from), Bound::Unbounded);
+            let mut rest = lease.keys.range::<[u8], _>(bounds);
+            let mut bytes = 0;
+            for key in rest.by_ref().take(CHANGES_PER_TURN) {
+                visit(key);
+                bytes += key.len();
+                if bytes >= KEY_BYTES_PER_TURN {
+                    break;
+                }
+            }
+            let Some(next) = rest.next().cloned() else {
+                return;
+            };
+            from = next;
+            MutexGuard::bump(&mut inner);
+        }
     }
 
     /// The first key at or after `from` that is attached to a lease.
@@ -225,16 +251,23 @@ impl Lessor {
         inner.leases.get(&id).map_or(0, |lease| lease.keys.len())
     }
 
-    /// Ids of all leases: by deadline on the leader, else by number.
+    /// Ids of all leases: by deadline on the leader, else by number. Of many leases, one that is
+    /// granted or revoked meanwhile may be there or not.
     pub fn ids(&self) -> Vec<i64> {
-        let inner = self.inner.lock();
-        let mut ids: Vec<_> = inner
-            .leases
-            .iter()
-            .map(|(id, lease)| (lease.deadline, *id))
-            .collect();
+        let mut ids = Vec::with_capacity(self.leases_count());
+        let mut inner = self.inner.lock();
+        let mut from = i64::MIN;
+        loop {
+            let mut rest = inner.leases.range(from..);
+            let step = rest.by_ref().take(LEASES_PER_TURN);
+            ids.extend(step.map(|(id, lease)| (inner.timers.deadline(lease), *id)));
+            let Some((next, _)) = rest.next() else { break };
+            from = *next;
+            MutexGuard::bump(&mut inner);
+        }
+        drop(inner);
         ids.sort_unstable_by_key(|(deadline, id)| (deadline.is_none(), *deadline, *id));
-        ids.into_iter().map(|(_, id)| id).collect()
+        ids.iter().map(|(_, id)| *id).collect()
     }
 
     /// Leases there are.
@@ -248,24 +281,34 @@ impl Lessor {
     /// quorum again.
     pub fn promote(&self, term: u64, now: Instant, extend: Duration) {
         let mut inner = self.inner.lock();
-        inner.forget_time();
-        inner.leads_in = Some(term);
-        let ids: Vec<i64> = inner.leases.keys().copied().collect();
-        for id in ids {
-            inner.start(id, now, extend, &self.config);
-        }
+        let promotion = Promotion {
+            term,
+            at: now,
+            extend,
+            led: inner.clock.read(now),
+            previous_run: inner.clock.last_run,
+        };
+        inner.timers.set_promotion(Some(promotion));
     }
 
     /// Stops keeping time: leases no longer expire here.
     pub fn demote(&self) {
-        let mut inner = self.inner.lock();
-        inner.forget_time();
-        inner.leads_in = None;
+        self.inner.lock().timers.set_promotion(None);
+    }
+
+    /// A member leads, this one or another: from `now` on checkpointed times run down.
+    pub fn note_leader(&self, now: Instant) {
+        self.inner.lock().clock.start(now);
+    }
+
+    /// The leader is gone or replaced: checkpointed times stand still.
+    pub fn note_no_leader(&self, now: Instant) {
+        self.inner.lock().clock.stop(now);
     }
 
     /// Whether this member keeps time in `term`.
     pub fn leads_in(&self, term: u64) -> bool {
-        self.inner.lock().leads_in == Some(term)
+        self.inner.lock().timers.term() == Some(term)
     }
 
     /// Starts a lease's time afresh.
@@ -274,13 +317,14 @@ impl Lessor {
     /// The lease is unknown or ran out, or this member does not lead.
     pub fn renew(&self, id: i64, now: Instant) -> Result<Renewal, RenewError> {
         let mut inner = self.inner.lock();
-        let term = inner.leads_in;
+        let term = inner.timers.term();
         let lease = inner.timed(id, now, &self.config)?;
         // Somebody may have looked later than `now` already.
         if lease.has_expired(now) || lease.ran_out_in == term {
             return Err(RenewError::Expired);
         }
-        lease.deadline = Some(after(now, lease.ttl));
+        lease.deadline = Some(after(now, lease.whole_ttl()));
+        lease.needs_checkpoint = false;
         Ok(Renewal {
             ttl: lease.ttl,
             clears_checkpoint: lease.remaining_ttl > 0 || lease.is_checkpoint_open,
@@ -308,33 +352,15 @@ impl Lessor {
     }
 
     /// Up to `leases_max` leases that ran out and are to be revoked. One that
-    /// is not revoked in time is named again.
+    /// is not revoked in time is named again. One step: see [`Lessor::is_behind`].
     pub fn expired(&self, now: Instant, leases_max: usize) -> Vec<i64> {
-        let mut inner = self.inner.lock();
-        inner.start_new_ones(now, &self.config);
-        let term = inner.leads_in;
-        let mut expired = Vec::new();
-        while expired.len() < leases_max
-            && let Some((when, id)) = inner.expiry_queue.pop_due(now)
-        {
-            let Some(lease) = inner.leases.get_mut(&id) else {
-                continue;
-            };
-            if lease.expiry_entry != Some(when) {
-                continue;
-            }
-            let next_look = match lease.deadline {
-                Some(deadline) if deadline > now => deadline,
-                _ => {
-                    lease.ran_out_in = term;
-                    expired.push(id);
-                    now + self.config.expired_retry_interval
-                }
-            };
-            lease.expiry_entry = Some(next_look);
-            inner.expiry_queue.push(next_look, id);
-        }
-        expired
+        let Inner { leases, timers, .. } = &mut *self.inner.lock();
+        timers.expired(leases, now, leases_max, &self.config)
+    }
+
+    /// Whether [`Lessor::expired`] has more to do, and is to be called again at once.
+    pub fn is_behind(&self, now: Instant) -> bool {
+        self.inner.lock().timers.is_behind(now)
     }
 
     /// Whether the lease was named as one to revoke and still is: one that was revoked and
@@ -342,7 +368,8 @@ impl Lessor {
     pub fn has_run_out(&self, id: i64) -> bool {
         let inner = self.inner.lock();
         let lease = inner.leases.get(&id);
-        inner.leads_in.is_some() && lease.is_some_and(|lease| lease.ran_out_in == inner.leads_in)
+        let term = inner.timers.term();
+        term.is_some() && lease.is_some_and(|lease| lease.ran_out_in == term)
     }
 
     /// The order of remaining times in the log. Whoever replicates
@@ -353,57 +380,30 @@ impl Lessor {
         &self.checkpoint_turn
     }
 
-    /// Up to `leases_max` remaining times that are to be replicated; none unless
-    /// checkpoints are configured.
+    /// Up to `leases_max` remaining times that are to be replicated: periodically if checkpoints
+    /// are configured, and when leaders change faster than a lease runs out. One step: see
+    /// [`Lessor::has_due_checkpoints`].
     pub fn due_checkpoints(&self, now: Instant, leases_max: usize) -> Vec<DueCheckpoint> {
-        let interval = self.config.checkpoint_interval;
-        let mut inner = self.inner.lock();
-        inner.start_new_ones(now, &self.config);
-        let mut due = Vec::new();
-        while due.len() < leases_max
-            && let Some((when, id)) = inner.checkpoint_queue.pop_due(now)
-        {
-            let Some(lease) = inner.leases.get_mut(&id) else {
-                continue;
-            };
-            if lease.checkpoint_entry != Some(when) {
-                continue;
-            }
-            let full = Duration::from_secs(lease.ttl.unsigned_abs());
-            let left = lease
-                .deadline
-                .map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
-            let elapsed = full.saturating_sub(left);
-            let next_look = if elapsed < interval {
-                // Renewed since: its time to be replicated comes later.
-                now + (interval - elapsed)
-            } else {
-                let remaining_ttl = seconds_up(left);
-                if remaining_ttl > 0 && remaining_ttl != lease.remaining_ttl {
-                    lease.is_checkpoint_open = true;
-                    due.push(DueCheckpoint { id, remaining_ttl });
-                }
-                now + interval
-            };
-            lease.checkpoint_entry = Some(next_look);
-            inner.checkpoint_queue.push(next_look, id);
-        }
-        due
+        let inner = &mut *self.inner.lock();
+        let times = (now, inner.clock.read(now));
+        let Inner { leases, timers, .. } = inner;
+        timers.due_checkpoints(leases, times, leases_max, &self.config)
+    }
+
+    /// Whether [`Lessor::due_checkpoints`] has something to do.
+    pub fn has_due_checkpoints(&self, now: Instant) -> bool {
+        self.inner.lock().timers.has_due_checkpoints(now)
     }
 }
 
 /// What the lock protects.
 #[derive(Debug, Default)]
 struct Inner {
-    leases: BTreeMap<i64, Lease>,
+    leases: Leases,
     /// Keys that name leases which do not exist. There are some in data of etcd.
     orphans: BTreeMap<i64, BTreeSet<Box<[u8]>>>,
-    /// The term in which this member keeps time, while it does.
-    leads_in: Option<u64>,
-    /// Granted while leading, and not looked at since.
-    without_deadline: Vec<i64>,
-    expiry_queue: ExpiryQueue,
-    checkpoint_queue: ExpiryQueue,
+    timers: Timers,
+    clock: LedClock,
 }
 
 impl Inner {
@@ -430,85 +430,11 @@ impl Inner {
 
     /// The lease, with its deadline, on the leader.
     fn timed(&mut self, id: i64, now: Instant, config: &Config) -> Result<&mut Lease, RenewError> {
-        if self.leads_in.is_none() {
-            return Err(RenewError::NotLeader);
-        }
-        self.start_new_ones(now, config);
-        self.leases.get_mut(&id).ok_or(RenewError::NotFound)
+        self.timers.term().ok_or(RenewError::NotLeader)?;
+        let lease = self.leases.get_mut(&id).ok_or(RenewError::NotFound)?;
+        self.timers.start(id, lease, now, config);
+        Ok(lease)
     }
-
-    /// Gives leases that were granted since the last look their deadlines.
-    fn start_new_ones(&mut self, now: Instant, config: &Config) {
-        for id in std::mem::take(&mut self.without_deadline) {
-            self.start(id, now, Duration::ZERO, config);
-        }
-    }
-
-    /// Gives a lease its deadline and puts it into the queues.
-    fn start(&mut self, id: i64, now: Instant, extend: Duration, config: &Config) {
-        let Some(lease) = self.leases.get_mut(&id) else {
-            return;
-        };
-        if lease.deadline.is_some() {
-            return;
-        }
-        let ttl = lease.replicated_ttl();
-        let ttl = if planted!("lease-restarted-short") {
-            1
-        } else {
-            ttl
-        };
-        let ran_out = lease.ran_out_in.is_some() && lease.ran_out_in == self.leads_in;
-        let deadline = if ran_out {
-            now
-        } else {
-            after(now + extend, ttl)
-        };
-        lease.deadline = Some(deadline);
-        lease.expiry_entry = Some(deadline);
-        self.expiry_queue.push(deadline, id);
-        let interval = config.checkpoint_interval;
-        if config.has_checkpoints && Duration::from_secs(lease.ttl.unsigned_abs()) > interval {
-            lease.checkpoint_entry = Some(now + interval);
-            self.checkpoint_queue.push(now + interval, id);
-        }
-        self.tidy();
-    }
-
-    /// Keeps the queues about as long as there are leases.
-    fn tidy(&mut self) {
-        let leases = &self.leases;
-        self.expiry_queue.tidy(leases.len(), |when, id| {
-            let lease = leases.get(&id);
-            lease.is_some_and(|lease| lease.expiry_entry == Some(when))
-        });
-        self.checkpoint_queue.tidy(leases.len(), |when, id| {
-            let lease = leases.get(&id);
-            lease.is_some_and(|lease| lease.checkpoint_entry == Some(when))
-        });
-    }
-
-    /// Forgets the leader's part.
-    fn forget_time(&mut self) {
-        self.without_deadline.clear();
-        self.expiry_queue.clear();
-        self.checkpoint_queue.clear();
-        for lease in self.leases.values_mut() {
-            lease.forget_time();
-        }
-    }
-}
-
-/// `now` plus a TTL. TTLs are at most [`TTL_SECONDS_MAX`], 285 years, which
-/// every 64-bit clock can hold; should one not, a year stands for "very long".
-fn after(now: Instant, ttl: i64) -> Instant {
-    now.checked_add(Duration::from_secs(ttl.unsigned_abs()))
-        .unwrap_or(now + A_YEAR)
-}
-
-fn seconds_up(duration: Duration) -> i64 {
-    let whole = duration.as_secs() + u64::from(duration.subsec_nanos() > 0);
-    i64::try_from(whole).unwrap_or(i64::MAX)
 }
 
 /// Longest TTL that is granted, in seconds. Source: observed etcd behaviour.
@@ -518,4 +444,5 @@ pub const TTL_SECONDS_MAX: i64 = 9_000_000_000;
 /// millisecond.
 const CHANGES_PER_TURN: usize = 256;
 
-const A_YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+/// Bytes of keys that are copied before whoever waits for the lock has a turn.
+const KEY_BYTES_PER_TURN: usize = 256 << 10;

@@ -105,6 +105,12 @@ pub(super) struct Lease {
     pub(super) remaining_ttl: i64,
     /// Copies, so that no storage is held through them.
     pub(super) keys: BTreeSet<Box<[u8]>>,
+    /// When `remaining_ttl` is used up, by this member's `LedClock`; unused without a checkpoint.
+    pub(super) checkpoint_ends: Duration,
+    /// The epoch of `Timers` in which `deadline` and `needs_checkpoint` were set.
+    pub(super) epoch: u64,
+    /// This leader is to checkpoint it at once, unless it is renewed first.
+    pub(super) needs_checkpoint: bool,
     /// When it expires; only on the leader.
     pub(super) deadline: Option<Instant>,
     /// The last term in which this member named it as one to revoke. In that term it is
@@ -113,18 +119,21 @@ pub(super) struct Lease {
     /// A remaining time was named to be replicated, and has not been since: it may follow
     /// a renewal.
     pub(super) is_checkpoint_open: bool,
-    /// Time of its one valid entry in the expiry queue.
+    /// Time of its entry in the expiry queue.
     pub(super) expiry_entry: Option<Instant>,
-    /// Time of its one valid entry in the checkpoint queue.
+    /// Time of its entry in the checkpoint queue.
     pub(super) checkpoint_entry: Option<Instant>,
 }
 
 impl Lease {
-    pub(super) fn new(ttl: i64, remaining_ttl: i64) -> Self {
+    pub(super) fn new(ttl: i64) -> Self {
         Self {
             ttl,
-            remaining_ttl,
+            remaining_ttl: 0,
             keys: BTreeSet::new(),
+            checkpoint_ends: Duration::ZERO,
+            epoch: 0,
+            needs_checkpoint: false,
             deadline: None,
             ran_out_in: None,
             is_checkpoint_open: false,
@@ -133,30 +142,32 @@ impl Lease {
         }
     }
 
-    /// The replicated time left: the checkpoint's, else all of it.
-    pub(super) fn replicated_ttl(&self) -> i64 {
-        if self.remaining_ttl > 0 {
-            self.remaining_ttl
-        } else {
-            self.ttl
+    pub(super) fn whole_ttl(&self) -> Duration {
+        Duration::from_secs(self.ttl.unsigned_abs())
+    }
+
+    /// Takes over a replicated remaining time while the `LedClock` shows `led`; 0 clears it.
+    pub(super) fn set_checkpoint(&mut self, remaining_ttl: i64, led: Duration) {
+        let remaining_ttl = remaining_ttl.clamp(0, self.ttl);
+        let ends = led + Duration::from_secs(remaining_ttl.unsigned_abs());
+        // Without a renewal between them both checkpoints hold, and each was rounded up.
+        self.checkpoint_ends = match self.remaining_ttl > 0 {
+            true => ends.min(self.checkpoint_ends),
+            false => ends,
+        };
+        self.remaining_ttl = remaining_ttl;
+    }
+
+    /// What is left by replicated knowledge while the `LedClock` shows `led`, with `extend` on
+    /// top: the rest of the checkpoint's time, else the whole TTL.
+    pub(super) fn left(&self, led: Duration, extend: Duration) -> Duration {
+        match self.remaining_ttl > 0 {
+            true => (self.checkpoint_ends + extend).saturating_sub(led),
+            false => self.whole_ttl() + extend,
         }
     }
 
     pub(super) fn has_expired(&self, now: Instant) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= now)
-    }
-
-    pub(super) fn shared_keys(&self) -> Vec<Bytes> {
-        self.keys
-            .iter()
-            .map(|key| Bytes::copy_from_slice(key))
-            .collect()
-    }
-
-    /// Forgets the leader's times; what it proposed may still come.
-    pub(super) fn forget_time(&mut self) {
-        self.deadline = None;
-        self.expiry_entry = None;
-        self.checkpoint_entry = None;
     }
 }

@@ -358,8 +358,8 @@ fn leases_that_were_revoked_long_before_their_time_take_no_room() {
         lessor.expired(now, 500);
         lessor.revoke(id).unwrap();
     }
-    let entries_count = format!("{lessor:?}").matches("Reverse").count();
-    assert!(entries_count < 2500, "{entries_count} entries");
+    let entries_count = format!("{lessor:?}").matches("(Instant").count();
+    assert_eq!(entries_count, 0);
 }
 
 /// Without a quorum a leader is none for a while, and what it proposed is in its log.
@@ -426,4 +426,92 @@ fn a_renewal_that_is_applied_after_an_election_counts() {
     assert_eq!(lessor.remaining(1, now).unwrap().seconds, 100);
     lessor.checkpoint(1, 0).unwrap();
     assert_eq!(lessor.remaining(1, now).unwrap().seconds, 999);
+}
+
+#[test]
+fn a_promotion_starts_many_leases_in_steps_and_each_from_the_same_moment() {
+    let lessor = lessor();
+    let count = i64::try_from(3 * LEASES_PER_TURN).unwrap();
+    (1..=count).for_each(|id| drop(lessor.grant(id, 10)));
+    let now = Instant::now();
+    for term in 1..=2 {
+        let now = now + seconds(term * 100);
+        lessor.promote(term, now, EXTEND);
+        assert!(lessor.expired(now, 500).is_empty());
+        assert!(lessor.is_behind(now));
+        // The scan has not reached the last one.
+        let later = now + seconds(5);
+        assert_eq!(lessor.remaining(count, later).unwrap().seconds, 5);
+        while lessor.is_behind(later) {
+            assert!(lessor.expired(later, 500).is_empty());
+        }
+        let (over, mut expired) = (now + seconds(11), Vec::new());
+        while lessor.is_behind(over) {
+            expired.extend(lessor.expired(over, 500));
+        }
+        assert!(expired.into_iter().eq(1..=count));
+        assert!(lessor.ids().into_iter().eq(1..=count));
+    }
+}
+
+#[test]
+fn many_keys_are_listed_whole_and_in_order() {
+    let lessor = lessor();
+    lessor.grant(1, 10).unwrap();
+    let keys: Vec<Bytes> = (0..1000).map(|key| format!("{key:04}").into()).collect();
+    keys.iter().for_each(|key| lessor.attach(key, 1).unwrap());
+    assert_eq!(lessor.keys(1), keys);
+}
+
+/// Makes the lessor the leader of `term` at `now`, after a gap without any leader.
+fn elect(lessor: &Lessor, term: u64, now: Instant, gap: Duration) {
+    lessor.demote();
+    lessor.note_no_leader(now - gap);
+    lessor.promote(term, now, EXTEND);
+    lessor.note_leader(now);
+    for due in lessor.due_checkpoints(now, 1000) {
+        lessor.checkpoint(due.id, due.remaining_ttl).unwrap();
+    }
+}
+
+#[test]
+fn an_abandoned_lease_ends_while_leaders_keep_changing() {
+    let lessor = lessor();
+    lessor.grant(1, 10).unwrap();
+    lessor.grant(2, 10).unwrap();
+    // Ahead of the real clock, which `checkpoint` reads: it sees the start of each term.
+    let start = Instant::now() + seconds(3600);
+    let ended = (0..100).find(|term| {
+        let now = start + Duration::from_millis(500 * term);
+        elect(&lessor, term + 1, now, Duration::ZERO);
+        if lessor.renew(2, now).unwrap().clears_checkpoint {
+            lessor.checkpoint(2, 0).unwrap();
+        }
+        !lessor.expired(now, 500).is_empty()
+    });
+    // The second leader checkpoints it; then its TTL and one extension pass.
+    assert_eq!(ended, Some(1 + 2 * 11));
+    assert!(lessor.has_run_out(1) && !lessor.has_run_out(2));
+}
+
+#[test]
+fn checkpointed_time_runs_down_only_under_a_leader_and_is_stored() {
+    let lessor = lessor();
+    lessor.grant(1, 10).unwrap();
+    let start = Instant::now() + seconds(3600);
+    let stored = || lessor.info(1).unwrap().remaining_ttl;
+    elect(&lessor, 1, start, Duration::ZERO);
+    elect(&lessor, 2, start + seconds(100), Duration::ZERO);
+    assert_eq!(stored(), 0, "one change after a long term costs nothing");
+    elect(&lessor, 3, start + seconds(101), Duration::ZERO);
+    assert_eq!(stored(), 10);
+    let now = start + seconds(504);
+    elect(&lessor, 4, now, seconds(400));
+    assert_eq!(stored(), 7);
+    assert_eq!(lessor.remaining(1, now).unwrap().seconds, 7);
+    // A renewal that this leader confirms just before it dies.
+    assert!(lessor.renew(1, now).unwrap().clears_checkpoint);
+    lessor.checkpoint(1, 0).unwrap();
+    elect(&lessor, 5, now, Duration::ZERO);
+    assert_eq!(lessor.remaining(1, now).unwrap().seconds, 10);
 }

@@ -16,6 +16,7 @@
 mod apart;
 mod asking;
 mod changes;
+mod churn;
 mod clients;
 mod disk;
 #[cfg(test)]

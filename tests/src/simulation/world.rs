@@ -143,6 +143,9 @@ impl World {
             self.record
                 .violated(|| "no write was acknowledged after all faults were healed".into());
         }
+        if self.seed % CHURNED_SEEDS == 2 && !settings.is_calm {
+            self.end_under_churn();
+        }
         self.clients.end();
         let ended = self.record.now() + LAST_ANSWERS;
         self.run_until(ended + RECOVERY_MAX, |world| {
@@ -450,6 +453,8 @@ fn slack(seed: u64) -> Duration {
 const SCATTERED_SEEDS: u64 = 4;
 /// One seed in so many enables authentication and changes permissions (`tenants`).
 const AUTHENTICATED_SEEDS: u64 = 3;
+/// In one seed of so many the leader keeps changing while the clients end (`churn`).
+const CHURNED_SEEDS: u64 = 5;
 /// Milliseconds after which the oracle forgets what no member can hold any more.
 const FORGET_EVERY: u64 = 1000;
 /// Milliseconds without trouble in which clients go on.
