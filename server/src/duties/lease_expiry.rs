@@ -203,7 +203,7 @@ mod tests {
     use super::*;
     use crate::{
         lease::Config,
-        proposal::{Applied, Limits, Registry},
+        proposal::{Applied, Limits, Outcome, Passage, Registry, frame::FrameReader},
     };
 
     const OWN: u64 = 7;
@@ -216,24 +216,30 @@ mod tests {
         }
     }
 
-    /// A proposer whose proposals never come to an end.
-    fn proposer(leader: watch::Receiver<LeaderView>) -> Proposer {
+    /// A proposer whose entries are applied at once; only expiries have an effect.
+    fn proposer(lessor: Lessor, leader: watch::Receiver<LeaderView>) -> Proposer {
         let limits = Limits {
             request_bytes_max: 1 << 20,
             timeout: Duration::from_secs(3600),
             election_timeout: Duration::from_secs(1),
         };
         let pool = EntryPool::new(quoin_raft::Metrics::shared());
-        let propose = Arc::new(|_| -> std::pin::Pin<Box<dyn Future<Output = _> + Send>> {
-            Box::pin(std::future::pending())
+        let registry = Registry::new(OWN, 1, Duration::MAX);
+        tokio::spawn(registry.clone().fan_out());
+        let completing = registry.clone();
+        let propose: crate::proposal::ProposeFn = Arc::new(move |frame| {
+            let reader = FrameReader::open(frame).unwrap();
+            let (id, mut replies) = (reader.id(), Vec::new());
+            for command in reader {
+                if let Some(Request::LeaseExpiry(expiry)) = command.unwrap().request {
+                    lessor.revoke(expiry.id).unwrap();
+                }
+                replies.push(Ok(Outcome::Done));
+            }
+            completing.complete(id, replies, Passage::begin(quoin_raft::Stages::default()));
+            Box::pin(std::future::ready(Ok(())))
         });
-        let (proposer, task) = Proposer::new(
-            Registry::new(OWN, 1, Duration::MAX),
-            pool,
-            propose,
-            leader,
-            limits,
-        );
+        let (proposer, task) = Proposer::new(registry, pool, propose, leader, limits);
         tokio::spawn(task);
         proposer
     }
@@ -249,7 +255,7 @@ mod tests {
         tokio::spawn(run(
             OWN,
             lessor.clone(),
-            proposer(leader_view.clone()),
+            proposer(lessor.clone(), leader_view.clone()),
             ReadGate::new(read_index, applied),
             leader_view,
             extend,
@@ -285,6 +291,22 @@ mod tests {
         until(|| left().is_ok_and(|seconds| seconds > 1400)).await;
         leader.send_replace(view(OWN + 1, 4));
         until(|| !lessor.leads_in(3)).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_look_revokes_all_that_ran_out() {
+        let lessor = Lessor::new(Config::new(Duration::from_secs(1)));
+        for id in 1..=5000 {
+            lessor.grant(id, 1).unwrap();
+            lessor.checkpoint(id, 1).unwrap();
+        }
+        // Their time has run out under the previous leader.
+        let now = Instant::now();
+        lessor.note_leader(now);
+        lessor.note_no_leader(now + Duration::from_secs(10));
+        let _leader = start(&lessor, Applied::new(2, 1), Duration::ZERO);
+        tokio::time::sleep(LOOK_INTERVAL / 2).await;
+        assert_eq!(lessor.leases_count(), 0);
     }
 
     /// After a restart, with much of the log still to apply.

@@ -71,15 +71,21 @@ impl Context {
         check: impl Fn(Option<&Identity>) -> Result<(), auth::Error>,
     ) -> Result<Option<Identity>, Status> {
         match self.authorize(call, &check) {
-            Err(_) if self.has_leader() => {
-                // Boxed, to keep the future of every permitted call small.
-                let barrier = tokio::time::timeout(CATCH_UP_TIMEOUT, self.gate.pass());
-                // Without a quorum the local state decides.
-                let _ = Box::pin(barrier).await;
-                self.authorize(call, &check)
-            }
+            Err(_) if self.catch_up_for_auth().await => self.authorize(call, &check),
             decided => decided,
         }
+    }
+
+    /// Passes the read barrier after a refusal. Returns whether a second check is worth while.
+    pub(super) async fn catch_up_for_auth(&self) -> bool {
+        if !self.has_leader() {
+            return false;
+        }
+        // Boxed, to keep the future of every permitted call small.
+        let barrier = tokio::time::timeout(CATCH_UP_TIMEOUT, self.gate.pass());
+        // Without a quorum the local state decides.
+        let _ = Box::pin(barrier).await;
+        true
     }
 
     /// The caller, who must be a user. Writes ask this before they propose, so that a caller
@@ -132,7 +138,7 @@ impl Context {
     ///
     /// # Errors
     /// As [`Self::authorize`].
-    pub(super) async fn authorize_leases(
+    pub(super) fn authorize_leases(
         &self,
         call: &Call,
         leases: &[i64],
@@ -143,6 +149,6 @@ impl Context {
             let check_one = |lease: &i64| self.auth.check_lease(user, *lease, mode, next_key);
             leases.iter().try_for_each(check_one)
         };
-        self.authorize_settled(call, check).await.map(drop)
+        self.authorize(call, check).map(drop)
     }
 }

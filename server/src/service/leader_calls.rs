@@ -30,6 +30,7 @@ use tokio::{
 
 use super::{
     Reconfigurer,
+    beside::{self, Lane},
     reconfigure_call::{ReconfigureCall, Reconfigured, encode_answer},
     status,
 };
@@ -296,6 +297,14 @@ impl LeaderCalls {
                     leading.clear_checkpoint(request.id, term).await?;
                 }
                 response.encode_to_vec().into()
+            }
+            LeaderCall::TimeToLive(request) if request.keys => {
+                let calls = self.clone();
+                let list = move || calls.time_to_live(&request).map(|it| it.encode_to_vec());
+                let listed = beside::run(Lane::Walk, list).await;
+                listed
+                    .map_err(|status| status.message().to_owned())??
+                    .into()
             }
             LeaderCall::TimeToLive(request) => self.time_to_live(&request)?.encode_to_vec().into(),
             LeaderCall::Digests => self.agreement.ring().encode(),

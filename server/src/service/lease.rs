@@ -8,7 +8,7 @@ use quoin_proto::{
     etcdserverpb::{
         LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
         LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse,
-        LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+        LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
     },
     quoinpb::command::Request as CommandRequest,
     server::etcdserverpb::lease_server::Lease,
@@ -16,12 +16,8 @@ use quoin_proto::{
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Call, Context, leader_calls::LeaderCall, quota, status};
-use crate::{
-    auth::{Access, Identity, Mode},
-    lease,
-    proposal::Outcome,
-};
+use super::{Call, Context, leader_calls::LeaderCall, lease_lists, quota, status};
+use crate::{auth::Mode, lease, proposal::Outcome};
 
 /// Renewals of one stream that are under way at once: hundreds per second, even if each takes
 /// a tenth of one.
@@ -150,11 +146,7 @@ impl Lease for LeaseService {
         if keys {
             // Known here too, and perhaps more than members take from each other at once.
             self.context.linearize().await?;
-            response.keys = self.context.lessor.keys(id);
-            // Checks the very keys that are returned, not those that the lease has by now.
-            let reads = || response.keys.iter().map(|key| Access::read(key, &[]));
-            let check = |user: Option<&Identity>| self.context.auth.check(user, reads());
-            self.context.authorize(&caller, check)?;
+            response.keys = lease_lists::keys(&self.context, &caller, id).await?;
         }
         response.header = Some(self.context.current_header());
         Ok(Response::new(response))
@@ -164,11 +156,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
-        let (call, ids) = (Call::of(&request), self.context.lessor.ids());
-        self.context
-            .authorize_leases(&call, &ids, Mode::Read)
-            .await?;
-        let leases = ids.into_iter().map(|id| LeaseStatus { id }).collect();
+        let leases = lease_lists::leases(&self.context, &Call::of(&request)).await?;
         Ok(Response::new(LeaseLeasesResponse {
             header: Some(self.context.current_header()),
             leases,
@@ -205,9 +193,11 @@ async fn renew(
     request: LeaseKeepAliveRequest,
 ) -> Result<LeaseKeepAliveResponse, Status> {
     context.check_sound()?;
-    if context.auth.is_enforced() {
-        // Boxed: each renewal's future is allocated, and without authentication it stays small.
-        Box::pin(context.authorize_leases(call, &[request.id], Mode::Write)).await?;
+    let authorize = || context.authorize_leases(call, &[request.id], Mode::Write);
+    if context.auth.is_enforced() && authorize().is_err() {
+        // Boxed: each renewal's future is allocated, and without a refusal it stays small.
+        Box::pin(context.catch_up_for_auth()).await;
+        authorize()?;
     }
     let header = Some(context.current_header());
     let reply = context.ask_leader(&LeaderCall::KeepAlive(request)).await?;

@@ -25,6 +25,7 @@ mod kv;
 mod leader_calls;
 mod lease;
 mod lease_id;
+mod lease_lists;
 mod loopback;
 mod maintenance;
 mod meter;
