@@ -1,6 +1,13 @@
 //! Facts about client connections, established by the listener and read by the layers above.
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -12,6 +19,9 @@ use super::budget::Client;
 pub const STREAM_WINDOW_BYTES: usize = 256 << 10;
 /// Bytes of a reply that h2 buffers before it asks for more.
 pub const SEND_BUFFER_BYTES: usize = 128 << 10;
+
+/// A connection that takes this much between two looks has not stalled.
+const PROGRESS_BYTES: usize = 32 << 10;
 
 /// The remote end of a client connection. The listener builds it once, after the TLS handshake.
 #[derive(Debug, Clone, Default)]
@@ -40,6 +50,8 @@ struct Table {
 struct Row {
     remote: Option<SocketAddr>,
     evicted: CancellationToken,
+    /// Since the last `evict_stalled`.
+    written_bytes: Arc<AtomicUsize>,
     /// Charges that had to wait or were refused, by budget.
     held_back: BTreeMap<&'static str, u64>,
 }
@@ -51,6 +63,8 @@ pub struct OpenConnection {
     pub id: u64,
     /// Cancelled when the listener is to close the connection.
     pub evicted: CancellationToken,
+    /// The listener adds the bytes that it writes to the connection.
+    pub written_bytes: Arc<AtomicUsize>,
     connections: Connections,
 }
 
@@ -71,7 +85,9 @@ impl Connections {
         let (mut table, evicted) = (self.0.lock(), CancellationToken::new());
         table.last_id += 1;
         let id = table.last_id;
+        let written_bytes = Arc::default();
         let row = Row {
+            written_bytes: Arc::clone(&written_bytes),
             remote,
             evicted: evicted.clone(),
             held_back: BTreeMap::new(),
@@ -80,15 +96,23 @@ impl Connections {
         OpenConnection {
             id,
             evicted,
+            written_bytes,
             connections: self.clone(),
         }
     }
 
-    /// Has the listener close a connection. Returns its name, if it was open.
-    pub fn evict(&self, id: u64) -> Option<String> {
-        let row = self.0.lock().rows.remove(&id)?;
-        row.evicted.cancel();
-        Some(name(id, row.remote))
+    /// Has the listener close those of `suspects` that have taken next to nothing since the last
+    /// call, and returns their names. A slow client may need longer for one large piece.
+    pub fn evict_stalled(&self, suspects: &BTreeSet<u64>) -> Vec<String> {
+        let mut evicted = Vec::new();
+        for (id, row) in &self.0.lock().rows {
+            let written_bytes = row.written_bytes.swap(0, Ordering::Relaxed);
+            if written_bytes < PROGRESS_BYTES && suspects.contains(id) {
+                row.evicted.cancel();
+                evicted.push(name(*id, row.remote));
+            }
+        }
+        evicted
     }
 
     /// The `count` highest counts of open connections, highest first.
@@ -123,4 +147,21 @@ impl Drop for OpenConnection {
 
 fn name(id: u64, remote: Option<SocketAddr>) -> String {
     remote.map_or_else(|| format!("unix-{id}"), |remote| remote.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suspect_is_spared_for_as_long_as_it_takes_bytes() {
+        let connections = Connections::default();
+        let [idle, slow, stalled] = [(); 3].map(|()| connections.open(None));
+        let suspects = BTreeSet::from([slow.id, stalled.id]);
+        slow.written_bytes.store(PROGRESS_BYTES, Ordering::Relaxed);
+        assert_eq!(connections.evict_stalled(&suspects), ["unix-3"]);
+        drop(stalled);
+        assert_eq!(connections.evict_stalled(&suspects), ["unix-2"]);
+        assert!(slow.evicted.is_cancelled() && !idle.evicted.is_cancelled());
+    }
 }

@@ -134,8 +134,9 @@ impl Caller {
         });
         let mut objects = Objects::new(limited.fuse().boxed(), bytes_max, meter);
         let first = objects.next().await?;
-        while must_drain && objects.chunks.try_next().await?.is_some() {}
-        Ok((first.unwrap_or(Bytes::from_static(b"{}")), objects.buffered))
+        let (mut chunks, buffered) = (objects.chunks, objects.buffered);
+        while must_drain && buffered.more(chunks.try_next()).await??.is_some() {}
+        Ok((first.unwrap_or(Bytes::from_static(b"{}")), buffered))
     }
 
     /// A gRPC body with one message per object of the input. An error goes to `failure` and
@@ -188,15 +189,19 @@ impl Objects {
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        let mut bytes = self.unread.len();
         loop {
+            let bytes = self.splitter.held_bytes() + self.unread.len();
             self.buffered.cover(bytes)?;
             consume_budget().await;
             if let Some(object) = self.splitter.next(&mut self.unread)? {
                 return Ok(Some(object));
             }
-            match self.chunks.try_next().await? {
-                Some(chunk) => (bytes, self.unread) = (bytes + chunk.len(), chunk),
+            let chunk = match self.splitter.held_bytes() {
+                0 => self.chunks.try_next().await,
+                _ => self.buffered.more(self.chunks.try_next()).await?,
+            };
+            match chunk? {
+                Some(chunk) => self.unread = chunk,
                 None => return self.splitter.finish().map(|()| None),
             }
         }

@@ -38,6 +38,11 @@ enum Place {
 }
 
 impl Splitter {
+    /// Bytes held of an object that is not complete.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.object.len()
+    }
+
     /// A splitter for objects of at most `bytes_max` bytes each.
     pub(super) fn new(bytes_max: usize) -> Self {
         Self {

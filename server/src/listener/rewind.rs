@@ -6,6 +6,8 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
@@ -30,6 +32,8 @@ pub(super) struct Rewind<T> {
     /// The connection's place under the limit. It is kept with the stream, because a stream that
     /// is upgraded to a WebSocket outlives the connection's task.
     pub(super) permit: Option<OwnedSemaphorePermit>,
+    /// Counts the bytes that the stream takes, for [`crate::base::connection::Connections`].
+    pub(super) written_bytes: Arc<AtomicUsize>,
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Rewind<T> {
@@ -44,6 +48,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Rewind<T> {
             read_count: 0,
             inner,
             permit: None,
+            written_bytes: Arc::default(),
         };
         loop {
             let (read, rest) = stream.prefix.split_at_mut(stream.read_count);
@@ -66,6 +71,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Rewind<T> {
             }
             stream.read_count += count;
         }
+    }
+}
+
+impl<T> Rewind<T> {
+    fn counted(&self, count: usize) -> usize {
+        self.written_bytes.fetch_add(count, Ordering::Relaxed);
+        count
     }
 }
 
@@ -96,7 +108,9 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Rewind<T> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().inner).poll_write(context, bytes)
+        let this = self.get_mut();
+        let written = Pin::new(&mut this.inner).poll_write(context, bytes);
+        written.map_ok(|count| this.counted(count))
     }
 
     fn poll_write_vectored(
@@ -104,7 +118,9 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Rewind<T> {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().inner).poll_write_vectored(context, slices)
+        let this = self.get_mut();
+        let written = Pin::new(&mut this.inner).poll_write_vectored(context, slices);
+        written.map_ok(|count| this.counted(count))
     }
 
     fn is_write_vectored(&self) -> bool {

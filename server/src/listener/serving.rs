@@ -278,6 +278,7 @@ impl<G: GrpcService> Accept<G> {
             };
             if let Some(mut opened) = opened {
                 opened.stream.permit = Some(permit);
+                opened.stream.written_bytes = Arc::clone(&open.written_bytes);
                 tokio::select! {
                     biased;
                     () = connection::serve(opened, handlers, tasks) => {}

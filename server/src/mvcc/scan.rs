@@ -127,6 +127,22 @@ impl Scan {
         }
     }
 
+    /// Whether the next step reads every value of the range, to sort by them.
+    pub fn has_values_to_sort(&self) -> bool {
+        let query = &self.query;
+        let is_by_value = query.sort_target == SortTarget::Value && !query.is_in_key_order();
+        is_by_value && !query.count_only && self.sorted.is_none()
+    }
+
+    /// Goes back to the first pair. Returns the bytes of the sorted list, which is kept.
+    pub fn rewind(&mut self) -> usize {
+        (self.rest, self.returned_count) = (None, 0);
+        self.more &= self.sorted.is_some();
+        self.sorted
+            .as_ref()
+            .map_or(0, |sorted| size_of_val(&sorted[..]))
+    }
+
     pub(super) fn read_from(
         &mut self,
         index: &RwLock<TreeIndex>,
@@ -230,6 +246,7 @@ impl Scan {
                 let mut sorted = sort::revisions(self, index, source)?;
                 self.more = sorted.len() > self.query.pairs_max();
                 sorted.truncate(self.query.pairs_max());
+                sorted.shrink_to_fit();
                 Arc::clone(self.sorted.insert(Arc::new(sorted)))
             }
         };

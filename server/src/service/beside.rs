@@ -26,6 +26,8 @@ pub(super) enum Lane {
     Disk,
     /// A hash of everything.
     Hash,
+    /// A read in the order of values, whose first step reads them all.
+    Sort,
     /// Compression or decompression of one message.
     Gzip,
 }
@@ -34,6 +36,7 @@ static WALKS: Semaphore = Semaphore::const_new(4);
 static SHORT_READS: Semaphore = Semaphore::const_new(4);
 static DISK_READS: Semaphore = Semaphore::const_new(16);
 static HASHES: Semaphore = Semaphore::const_new(1);
+static SORTS: Semaphore = Semaphore::const_new(1);
 static GZIPS: Semaphore = Semaphore::const_new(4);
 
 /// Reads the newest state: here, unless it `is_long`, the thread has no time left for
@@ -89,6 +92,7 @@ pub(super) async fn run<T: Send + 'static>(
         Lane::Short => &SHORT_READS,
         Lane::Disk => &DISK_READS,
         Lane::Hash => &HASHES,
+        Lane::Sort => &SORTS,
         Lane::Gzip => &GZIPS,
     };
     let place = places.acquire().await;

@@ -111,7 +111,13 @@ fn convert(source: Source, bytes_max: usize, direction: Direction) -> Body {
                     break Frame::data(converted);
                 }
                 tokio::task::coop::consume_budget().await;
-                match source.frame().await.transpose()?.map(Frame::into_data) {
+                let frame = match &direction {
+                    Direction::In(buffered) if !buffer.is_empty() => {
+                        buffered.more(source.frame()).await?
+                    }
+                    _ => source.frame().await,
+                };
+                match frame.transpose()?.map(Frame::into_data) {
                     Some(Ok(chunk)) => buffer.extend_from_slice(&chunk),
                     Some(Err(trailers)) => break trailers,
                     None if buffer.len() < PREFIX_BYTES => return Ok(None),

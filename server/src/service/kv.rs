@@ -15,7 +15,7 @@ use quoin_proto::{
 use tonic::{Request, Response, Status};
 
 use super::{
-    Call, Context, Meter,
+    Buffered, Call, Context, Meter,
     beside::{self, Lane},
     keys_reply::{self, Sent},
     quota,
@@ -26,7 +26,6 @@ use super::{
 };
 use crate::{
     apply::{self, Tally},
-    base::budget::Charge,
     cluster::Feature,
     mvcc::ReadTransaction,
     proposal::{
@@ -46,7 +45,7 @@ pub(super) struct Txn {
     /// Reported after the caller is authorized.
     validity: Result<(), Status>,
     /// For the decoded form, if it has many parts.
-    _charge: Option<Charge>,
+    _charge: Option<Buffered>,
 }
 
 /// Reads locally, once linearizable; writes through the log.
@@ -250,15 +249,9 @@ impl KvService {
         if parts_count <= INLINE_PARTS_MAX {
             return decode(None);
         }
-        // The call holds a charge of this budget already, so it must not wait for another.
-        let bytes = parts_count * size_of::<RequestOp>();
-        let charge = self
-            .context
-            .budgets
-            .requests
-            .try_acquire(call.client(), bytes);
-        let charge = charge.ok_or_else(status::too_many_requests)?;
-        Box::pin(beside::run(Lane::Short, move || decode(Some(charge)))).await?
+        let mut buffered = self.meter(call).buffered();
+        buffered.cover(parts_count * size_of::<RequestOp>())?;
+        Box::pin(beside::run(Lane::Short, move || decode(Some(buffered)))).await?
     }
 
     /// KV.Txn.

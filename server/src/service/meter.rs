@@ -128,8 +128,13 @@ impl Meter {
         if bytes > bytes_max {
             return Err(status::too_large_to_transcode(bytes, bytes_max));
         }
-        let waited = self.wait(&self.budgets.transcoding, bytes * factor).await;
-        waited.map_err(|_refusal| status::timed_out())
+        // The reply waits meanwhile, and its client must not come to look stalled.
+        let acquire = self
+            .budgets
+            .transcoding
+            .acquire(self.client, bytes * factor);
+        let waited = timeout(self.contended_timeout() * 3 / 4, acquire).await;
+        waited.map_err(|_elapsed| status::no_room_to_transcode())
     }
 
     /// A buffer that holds nothing yet.
@@ -165,18 +170,15 @@ impl Meter {
     pub(super) async fn evict_stalled(self) {
         loop {
             tokio::time::sleep(self.contended_timeout()).await;
-            for budget in self.budgets.all() {
-                let stalled = budget.take_stalled().into_iter();
-                let closed = stalled.filter_map(|id| self.budgets.connections.evict(id));
-                let closed: Vec<_> = closed.collect();
-                if let Some(first) = closed.first() {
-                    tracing::warn!(
-                        budget = budget.name(),
-                        count = closed.len(),
-                        first,
-                        "closed client connections that took no replies while others waited"
-                    );
-                }
+            let budgets = self.budgets.all().into_iter();
+            let suspects = budgets.flat_map(Budget::take_stalled).collect();
+            let closed = self.budgets.connections.evict_stalled(&suspects);
+            if let Some(first) = closed.first() {
+                tracing::warn!(
+                    count = closed.len(),
+                    first,
+                    "closed client connections that took no replies while others waited"
+                );
             }
         }
     }
@@ -202,6 +204,17 @@ impl Meter {
 }
 
 impl Buffered {
+    /// Waits for more of a message that has begun.
+    ///
+    /// # Errors
+    /// The buffer is charged, and the client has stalled.
+    pub(crate) async fn more<T>(&self, next: impl Future<Output = T>) -> Result<T, Status> {
+        match self.charge {
+            Some(_) => (self.meter.unless_stalled(&self.meter.budgets.calls, next)).await,
+            None => Ok(next.await),
+        }
+    }
+
     /// Makes the charge cover a buffer of `bytes`. It never shrinks.
     ///
     /// # Errors

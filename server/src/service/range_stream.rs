@@ -59,6 +59,11 @@ pub(crate) fn open(context: Context, call: Call, request: RangeRequest) -> Range
     };
     Box::pin(stream::unfold(Some(cursor), |cursor| async move {
         let mut cursor = cursor?;
+        if cursor.first.is_some() {
+            // tonic polls ahead to fill its buffer, and may then not be polled for long. This
+            // makes it hand the buffer over before the next chunk takes a charge and a lane.
+            tokio::task::yield_now().await;
+        }
         match cursor.next_chunk().await {
             Ok((response, last)) => {
                 let item = raw::RangeStreamResponse {

@@ -276,6 +276,18 @@ pub(crate) fn too_large_to_transcode(bytes: usize, bytes_max: usize) -> Status {
     ))
 }
 
+/// Other replies fill the `transcoding` budget. As at a timeout, a write may have taken effect.
+pub(crate) fn no_room_to_transcode() -> Status {
+    Status::unavailable("quoin: no room to hold the reply as JSON or gzip; try again later")
+}
+
+/// A watch response cannot be completed. At `Unavailable`, etcd's clients resume their watchers.
+pub(crate) fn watch_interrupted(reason: &dyn std::error::Error) -> Status {
+    Status::unavailable(format!(
+        "quoin: {reason}; watch again from behind the last revision received"
+    ))
+}
+
 /// The client stopped in the middle of a request or a reply. Not `Unavailable`, at which etcd's
 /// clients may send a write again.
 pub(crate) fn client_stalled(time: std::time::Duration) -> Status {

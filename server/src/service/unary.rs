@@ -77,15 +77,11 @@ where
         // Boxed, to keep the future of a small call small.
         charge = Box::pin(async move {
             let charge = meter.request(length).await?;
-            while !framed.is_whole() {
+            while !framed.has_ended {
                 let goal = framed.bytes().len() + PROGRESS_BYTES;
                 let read = async {
-                    while framed.bytes().len() < goal && !framed.is_whole() {
-                        if !framed.read(body.as_mut()).await? {
-                            return Err(status::message_cut_off());
-                        }
-                    }
-                    Ok(())
+                    while framed.bytes().len() < goal && framed.read(body.as_mut()).await? {}
+                    Ok::<_, Status>(())
                 };
                 meter
                     .unless_stalled(&meter.budgets.requests, read)

@@ -43,7 +43,7 @@ pub(super) struct Pass {
     reads: Arc<Reads>,
     /// The reads that are finished.
     pub(super) measured: Vec<Measured>,
-    /// The read after those, once it has begun.
+    /// The read after those, once it has begun; at the end, the last one.
     current: Option<(Scan, Measured)>,
     /// Encoded pairs that do not make a chunk yet.
     partial: Vec<u8>,
@@ -65,6 +65,19 @@ impl Pass {
             chunk_bytes_max: 0,
             kept: Some(Vec::new()),
         }
+    }
+
+    /// A second pass over the same pairs. If it takes over the first pass's only sort, it comes
+    /// with the bytes of that list.
+    pub(super) fn again(&mut self) -> (Self, Option<usize>) {
+        let mut again = Self::new(Arc::clone(&self.reads));
+        let only = self.current.take().filter(|_| self.reads.reads.len() == 1);
+        let list_bytes = only.map(|(mut scan, _)| {
+            let bytes = scan.rewind();
+            again.current = Some((scan, Measured::default()));
+            bytes
+        });
+        (again, list_bytes)
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -119,6 +132,20 @@ impl Pass {
         meter: &Meter,
         work: impl FnOnce(&mut Self, &ReadTransaction) -> Result<T, mvcc::Error> + Send + 'static,
     ) -> Result<(Self, T), Status> {
+        let mut left = self.reads.reads[self.measured.len()..]
+            .iter()
+            .map(|read| &read.scan);
+        let current = self
+            .current
+            .as_ref()
+            .and_then(|(scan, _)| left.next().and(Some(scan)));
+        if current
+            .into_iter()
+            .chain(left)
+            .any(Scan::has_values_to_sort)
+        {
+            return self.offload(store, Lane::Sort, work).await;
+        }
         let turn = meter.budgets.scans.acquire(meter.client, SCAN_STEP_BYTES);
         let turn = turn.await;
         let work = move |pass: &mut Self, view: &ReadTransaction| {
@@ -211,7 +238,9 @@ impl Pass {
                     totals,
                     ..*measured
                 });
-                self.current = None;
+                if !self.is_done() {
+                    self.current = None;
+                }
             }
         }
         self.partial.shrink_to_fit();

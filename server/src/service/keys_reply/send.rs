@@ -93,7 +93,6 @@ async fn send_pairs(
         bytes => Some(meter.reply(bytes).await?),
     };
     let mut pass = Pass::new(Arc::clone(&reads)).measure(store, meter).await?;
-    drop(sorting);
     if !pass.is_done() {
         return Err(status::reply_too_large(pass.bytes));
     }
@@ -106,9 +105,17 @@ async fn send_pairs(
         }
         Some(kept) => Chunks::Kept(kept.into_iter()),
         None => {
-            let bytes = pass.bytes.min(CHUNKS_IN_FLIGHT * pass.chunk_bytes_max) + sort_bytes;
-            let charge = meter.reply(Meter::reply_bytes(bytes)).await?;
-            Chunks::Unread(Pass::new(reads), charge)
+            let (again, list_bytes) = pass.again();
+            let window_bytes = pass.bytes.min(CHUNKS_IN_FLIGHT * pass.chunk_bytes_max);
+            let bytes = Meter::reply_bytes(window_bytes + list_bytes.unwrap_or(sort_bytes));
+            let charge = match sorting.filter(|charge| charge.bytes() >= bytes) {
+                Some(mut charge) => {
+                    charge.shrink_to(bytes);
+                    charge
+                }
+                None => meter.reply(bytes).await?,
+            };
+            Chunks::Unread(again, charge)
         }
     };
     let (sender, pieces) = mpsc::channel(1);
