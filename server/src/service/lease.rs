@@ -137,30 +137,15 @@ impl Lease for LeaseService {
         &self,
         request: Request<LeaseTimeToLiveRequest>,
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
-        let caller = Call::of(&request);
-        let LeaseTimeToLiveRequest { id, keys } = request.into_inner();
-        let call = LeaderCall::TimeToLive(LeaseTimeToLiveRequest { id, keys: false });
-        let reply = self.context.ask_leader(&call).await?;
-        let mut response =
-            LeaseTimeToLiveResponse::decode(reply).map_err(|error| status::internal(&error))?;
-        if keys {
-            // Known here too, and perhaps more than members take from each other at once.
-            self.context.linearize().await?;
-            response.keys = lease_lists::keys(&self.context, &caller, id).await?;
-        }
-        response.header = Some(self.context.current_header());
-        Ok(Response::new(response))
+        let (call, request) = (Call::of(&request), request.into_inner());
+        lease_lists::time_to_live(&self.context, &call, request, Response::new).await
     }
 
     async fn lease_leases(
         &self,
         request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
-        let leases = lease_lists::leases(&self.context, &Call::of(&request)).await?;
-        Ok(Response::new(LeaseLeasesResponse {
-            header: Some(self.context.current_header()),
-            leases,
-        }))
+        lease_lists::leases(&self.context, &Call::of(&request), Response::new).await
     }
 }
 

@@ -1,53 +1,80 @@
 //! The lists of the lease service: all leases, and the keys of one.
 //!
-//! Either may have a million items. So it is charged to the reply budget first, and then built and
-//! checked against the caller's permissions off the serving thread.
+//! Either may have a million items. So it is charged to the reply budget first, and then built,
+//! checked against the caller's permissions and encoded off the serving thread.
 
 use bytes::Bytes;
-use quoin_proto::etcdserverpb::LeaseStatus;
+use prost::Message;
+use quoin_proto::etcdserverpb::{
+    LeaseLeasesResponse, LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+};
 use tonic::Status;
 
 use super::{
     Call, Context,
     beside::{self, Lane},
+    leader_calls::LeaderCall,
+    status,
 };
 use crate::auth::{Access, Identity, Mode};
 
 /// Items from which a list queues with the long reads.
 const LONG_COUNT: usize = 4096;
-/// Memory per lease while the list is sorted: its deadline and id, and the id in the list.
-const LEASE_BYTES: usize = 32;
-/// Memory per key beyond its bytes: its handle, and the allocator's overhead.
-const KEY_OVERHEAD_BYTES: usize = size_of::<Bytes>() + 16;
+/// Memory per lease: its deadline and id while the list is sorted, its id, and its encoding.
+const LEASE_BYTES: usize = 24 + 8 + 13;
+/// Memory per key beyond its two copies: its handle, the allocator's overhead, and its tag.
+const KEY_OVERHEAD_BYTES: usize = size_of::<Bytes>() + 16 + 4;
 
-/// All leases.
+/// Lease.LeaseLeases. `finish` encodes the reply.
 ///
 /// # Errors
-/// The caller may not read some key of some lease.
-pub(super) async fn leases(context: &Context, call: &Call) -> Result<Vec<LeaseStatus>, Status> {
+/// The caller may not read some key of some lease, or the reply budget had no room in time.
+pub(super) async fn leases<T: Send + 'static>(
+    context: &Context,
+    call: &Call,
+    finish: fn(LeaseLeasesResponse) -> T,
+) -> Result<T, Status> {
     let count = context.lessor.leases_count();
-    let list = |context: &Context, call: &Call| {
+    let list = move |context: &Context, call: &Call| {
         let ids = context.lessor.ids();
         context.authorize_leases(call, &ids, Mode::Read)?;
-        Ok(ids.into_iter().map(|id| LeaseStatus { id }).collect())
+        Ok(finish(LeaseLeasesResponse {
+            header: Some(context.current_header()),
+            leases: ids.into_iter().map(|id| LeaseStatus { id }).collect(),
+        }))
     };
-    match build(context, call, count, count * LEASE_BYTES, list).await {
-        Err(_) if context.catch_up_for_auth().await => {
-            build(context, call, count, count * LEASE_BYTES, list).await
-        }
-        decided => decided,
+    let first = build(context, call, count, count * LEASE_BYTES, list).await;
+    if first.is_err() && context.auth.is_enforced() && context.catch_up_for_auth().await {
+        return build(context, call, count, count * LEASE_BYTES, list).await;
     }
+    first
 }
 
-/// The keys of a lease. The caller has passed the read barrier.
+/// Lease.LeaseTimeToLive. `finish` encodes the reply.
 ///
 /// # Errors
-/// The caller may not read one of them.
-pub(super) async fn keys(context: &Context, call: &Call, id: i64) -> Result<Vec<Bytes>, Status> {
+/// No leader answered, the caller may not read one of the keys that it asks for, or the reply
+/// budget had no room in time.
+pub(super) async fn time_to_live<T: Send + 'static>(
+    context: &Context,
+    call: &Call,
+    LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
+    finish: fn(LeaseTimeToLiveResponse) -> T,
+) -> Result<T, Status> {
+    let question = LeaderCall::TimeToLive(LeaseTimeToLiveRequest { id, keys: false });
+    let reply = context.ask_leader(&question).await?;
+    let mut response =
+        LeaseTimeToLiveResponse::decode(reply).map_err(|error| status::internal(&error))?;
+    if !keys {
+        response.header = Some(context.current_header());
+        return Ok(finish(response));
+    }
+    // The keys are known here too, and may be more than members take from each other at once.
+    context.linearize().await?;
     let (lessor, count) = (context.lessor.clone(), context.lessor.keys_count(id));
     let measure = move || {
         let mut bytes = 0;
-        lessor.for_each_key(id, |key| bytes += key.len() + KEY_OVERHEAD_BYTES);
+        lessor.for_each_key(id, |key| bytes += 2 * key.len() + KEY_OVERHEAD_BYTES);
         bytes
     };
     let bytes = beside::run(lane(count), measure).await?;
@@ -57,7 +84,11 @@ pub(super) async fn keys(context: &Context, call: &Call, id: i64) -> Result<Vec<
         let reads = || keys.iter().map(|key| Access::read(key, &[]));
         let check = |user: Option<&Identity>| context.auth.check(user, reads());
         context.authorize(call, check)?;
-        Ok(keys)
+        Ok(finish(LeaseTimeToLiveResponse {
+            header: Some(context.current_header()),
+            keys,
+            ..response
+        }))
     };
     build(context, call, count, bytes, list).await
 }
@@ -70,7 +101,7 @@ async fn build<T: Send + 'static>(
     bytes: usize,
     list: impl FnOnce(&Context, &Call) -> Result<T, Status> + Send + 'static,
 ) -> Result<T, Status> {
-    let charge = context.budgets.replies.acquire(call.client(), bytes).await;
+    let charge = context.meter.of(call.client()).reply(bytes).await?;
     let (context, call) = (context.clone(), call.clone());
     // The work keeps the charge, because it goes on when the call is cancelled.
     let work = move || (list(&context, &call), charge);

@@ -30,6 +30,8 @@ pub(super) enum Handler {
     Txn,
     Watch,
     Grant,
+    TimeToLive,
+    Leases,
     KeepAlive,
     Generated(ServiceName),
 }
@@ -115,7 +117,7 @@ impl Method {
 /// Every method.
 #[rustfmt::skip]
 pub static METHODS: &[Method] = {
-    use Handler::{DeleteRange, Grant, KeepAlive, Put, Range, Txn, Watch};
+    use Handler::{DeleteRange, Grant, KeepAlive, Leases, Put, Range, TimeToLive, Txn, Watch};
     use Permission::{PerMessage, PerRequest, Public, Root, User};
     use ServiceName::{Auth, Cluster, Election, Health, Kv, Lease, Lock, Maintenance, Repair};
     &[
@@ -132,8 +134,8 @@ pub static METHODS: &[Method] = {
         method("/etcdserverpb.Lease/LeaseGrant", Grant, User),
         tonic("/etcdserverpb.Lease/LeaseRevoke", Lease, User),
         method("/etcdserverpb.Lease/LeaseKeepAlive", KeepAlive, PerMessage).streaming(),
-        tonic("/etcdserverpb.Lease/LeaseTimeToLive", Lease, User),
-        tonic("/etcdserverpb.Lease/LeaseLeases", Lease, User),
+        method("/etcdserverpb.Lease/LeaseTimeToLive", TimeToLive, User),
+        method("/etcdserverpb.Lease/LeaseLeases", Leases, User),
 
         tonic("/etcdserverpb.Cluster/MemberAdd", Cluster, Root),
         tonic("/etcdserverpb.Cluster/MemberRemove", Cluster, Root),

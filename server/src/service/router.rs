@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body::Body as HttpBody;
 use http_body_util::{BodyExt as _, Full};
 use prost::Message;
-use quoin_proto::etcdserverpb::RangeRequest;
+use quoin_proto::etcdserverpb::{LeaseLeasesRequest, RangeRequest};
 use quoin_proto::server::{
     etcdserverpb::{
         auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
@@ -49,6 +49,7 @@ use super::{
     health::{DefragCalls, HealthService},
     kv::KvService,
     lease::LeaseService,
+    lease_lists,
     maintenance::MaintenanceService,
     methods::{Handler, METHODS, Method, Permission, ServiceName},
     repair::RepairService,
@@ -247,6 +248,9 @@ impl Router {
                 let reply = services.context.meter.of(call.client()).whole(reply).await;
                 Ok(unary::succeeded(ReplyBody::whole(reply)))
             }
+            Handler::TimeToLive | Handler::Leases => {
+                Box::pin(self.serve_lease_list(method, call, request)).await
+            }
             Handler::Watch => {
                 services.admit(method, &mut call).await?;
                 let requests = services.receive_stream(&call, request, "watch");
@@ -266,6 +270,29 @@ impl Router {
                 Box::pin(self.serve_generated(method, service, call, request)).await
             }
         }
+    }
+
+    /// Answers LeaseTimeToLive or LeaseLeases, whose lists are encoded where they are built.
+    async fn serve_lease_list<B>(
+        &self,
+        method: &Method,
+        mut call: Call,
+        request: Request<B>,
+    ) -> Result<Response<ReplyBody>, Status>
+    where
+        B: HttpBody<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
+    {
+        let (services, context) = (&*self.services, &self.services.context);
+        let reply = if method.handler == Handler::Leases {
+            let (LeaseLeasesRequest {}, _) = services.receive(method, &mut call, request).await?;
+            lease_lists::leases(context, &call, |reply| unary::framed(&reply)).await?
+        } else {
+            let (message, _) = services.receive(method, &mut call, request).await?;
+            lease_lists::time_to_live(context, &call, message, |reply| unary::framed(&reply))
+                .await?
+        };
+        let reply = context.meter.of(call.client()).whole(reply).await;
+        Ok(unary::succeeded(ReplyBody::whole(reply)))
     }
 
     async fn serve_generated<B>(
