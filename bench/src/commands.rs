@@ -10,6 +10,7 @@ use crate::{
     connection::Access,
     flags::{Command, LoadFlags, RangeFlags, ReadyFlags, WatchFlags},
     load::{self, Options},
+    overload,
     progress::{note, print},
     ready,
     workload::{
@@ -70,6 +71,7 @@ pub fn run(command: Command) -> Result<()> {
         Command::Ready(flags) => local(starts(flags))?,
         Command::Compare(flags) => local(session::run(flags.resolved()))?,
         Command::Compaction(flags) => local(compaction::run(&flags))?,
+        Command::Overload(flags) => local(overload::run(&flags))?,
     }
 }
 
@@ -116,7 +118,10 @@ fn fill(options: &Options, keys: Keys, value_bytes: usize) -> Result<()> {
 }
 
 /// Runs `work` on this thread, where connections can be driven.
-fn local<T>(work: impl Future<Output = T>) -> Result<T> {
+///
+/// # Errors
+/// No runtime can be made.
+pub fn local<T>(work: impl Future<Output = T>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();

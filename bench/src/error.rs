@@ -28,6 +28,13 @@ pub enum Error {
         /// The first failure seen.
         problem: String,
     },
+    /// A call that was needed has no reply.
+    #[error(transparent)]
+    Call(#[from] crate::connection::Failure),
+    /// A server returned something else than what was written, or a load did not have its
+    /// intended effect.
+    #[error("{0}")]
+    Check(String),
     /// A flag makes no sense or names something that is not there.
     #[error("{0}")]
     Flags(String),
@@ -35,6 +42,11 @@ pub enum Error {
 
 /// Result with the benchmark's error.
 pub type Result<T> = std::result::Result<T, Error>;
+
+/// Fails with [`Error::Check`] unless `holds`.
+pub(crate) fn ensure(holds: bool, problem: impl FnOnce() -> String) -> Result<()> {
+    holds.then_some(()).ok_or_else(|| Error::Check(problem()))
+}
 
 impl Error {
     /// Names what was attempted when an I/O call failed.

@@ -38,6 +38,8 @@ pub enum Command {
     Compare(CompareFlags),
     /// Put beside a compaction of a large history, and without.
     Compaction(CompactionFlags),
+    /// Run heavy clients beside a light one, on Quoin and etcd; fails if Quoin misses a bound.
+    Overload(OverloadFlags),
 }
 
 /// Flags of every load.
@@ -236,6 +238,36 @@ pub struct CompactionFlags {
     pub seconds: f64,
 }
 
+/// Flags of `overload`.
+#[derive(Args, Clone, Debug)]
+pub struct OverloadFlags {
+    /// The etcd binary; without it, looked for in PATH and in the cache folder.
+    #[arg(long)]
+    pub etcd: Option<PathBuf>,
+    /// Run Quoin alone.
+    #[arg(long, conflicts_with = "etcd")]
+    pub no_etcd: bool,
+    /// The Quoin binary; without it, built first if necessary.
+    #[arg(long)]
+    pub quoin: Option<PathBuf>,
+    /// Run only these loads, by name or by number from 1 to 8; may be repeated.
+    #[arg(long, value_delimiter = ',')]
+    pub only: Vec<String>,
+    /// Size of every load, as a multiple of its usual size; 0.001 to 100.
+    #[arg(long, default_value_t = 1.0, value_parser = scale)]
+    pub scale: f64,
+    /// Pass this flag to Quoin, and put each member of either system into a memory cgroup of
+    /// this size, such as 512MiB. Needs a writable cgroup hierarchy.
+    #[arg(long, value_name = "SIZE", value_parser = mebibytes)]
+    pub memory_limit: Option<u64>,
+    /// End a system's run of a load when a member has grown by this much.
+    #[arg(long, value_name = "SIZE", default_value = "3GiB", value_parser = mebibytes)]
+    pub stop_at: u64,
+    /// File of the report.
+    #[arg(long, default_value = "docs/benchmarks/overload.md")]
+    pub output: PathBuf,
+}
+
 /// Flags of `compare`.
 #[derive(Args, Clone, Debug)]
 pub struct CompareFlags {
@@ -312,6 +344,22 @@ fn value_bytes(text: &str) -> Result<usize, String> {
     Err(format!("a value has {least} to {most} bytes"))
 }
 
+fn scale(text: &str) -> Result<f64, String> {
+    let scale = text.parse::<f64>().ok();
+    let scale = scale.filter(|scale| (0.001..=100.0).contains(scale));
+    scale.ok_or_else(|| "a scale is a number from 0.001 to 100".to_owned())
+}
+
+/// A size such as `512MiB` or `3GiB`, in mebibytes.
+fn mebibytes(text: &str) -> Result<u64, String> {
+    let sized = |unit: &str, shift: u32| {
+        let number = text.strip_suffix(unit)?.parse::<u32>().ok()?;
+        (number > 0).then(|| u64::from(number) << shift)
+    };
+    let size = sized("MiB", 0).or_else(|| sized("GiB", 10));
+    size.ok_or_else(|| "a size is a whole number of MiB or GiB, such as 512MiB".to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -321,6 +369,22 @@ mod tests {
         assert_eq!(value_bytes("16"), Ok(16));
         assert_eq!(value_bytes("1048576"), Ok(1 << 20));
         assert!(value_bytes("15").is_err() && value_bytes("x").is_err());
+    }
+
+    #[test]
+    fn sizes_have_a_unit_and_scales_a_range() {
+        assert_eq!(
+            (mebibytes("512MiB"), mebibytes("3GiB")),
+            (Ok(512), Ok(3072))
+        );
+        assert!(
+            ["512", "0MiB", "-1GiB", "MiB"]
+                .map(mebibytes)
+                .iter()
+                .all(Result::is_err)
+        );
+        assert_eq!(scale("0.1"), Ok(0.1));
+        assert!(["0", "NaN", "101"].map(scale).iter().all(Result::is_err));
     }
 
     #[test]

@@ -7,17 +7,19 @@
 //! runtimes; [`recorder`] keeps one histogram per thread. [`workload`] says
 //! what a client does, [`arrivals`] when. [`usage`] reads what each server
 //! process spent. [`compare`] starts two systems in turn and [`report`] writes
-//! what came out.
+//! what came out. [`overload`] runs heavy clients beside a light one.
 
 pub mod arrivals;
 pub mod commands;
 pub mod compaction;
 pub mod compare;
 pub mod connection;
+pub mod dataset;
 pub mod error;
 pub mod flags;
 pub mod load;
 pub mod machine;
+pub mod overload;
 pub mod progress;
 pub mod random;
 pub mod ready;

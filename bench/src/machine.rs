@@ -44,14 +44,10 @@ impl Machine {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let processors = std::thread::available_parallelism().map_or(0, usize::from);
         let model = first_value(&read("/proc/cpuinfo"), "model name");
-        let memory_kib: u64 = first_value(&read("/proc/meminfo"), "MemTotal")
-            .split(' ')
-            .next()
-            .and_then(|number| number.parse().ok())
-            .unwrap_or(0);
+        let memory_bytes = memory_bytes("MemTotal").unwrap_or(0);
         Ok(Self {
             processor: format!("{model}, {processors} CPUs"),
-            memory: format!("{:.1} GiB", memory_kib as f64 / f64::from(1 << 20)),
+            memory: format!("{:.1} GiB", memory_bytes as f64 / f64::from(1 << 30)),
             kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
             load: load(),
             sync: sync_latency()?,
@@ -65,6 +61,14 @@ impl Machine {
 pub fn load() -> String {
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     load.split(' ').take(3).collect::<Vec<_>>().join(" ")
+}
+
+/// A line of `/proc/meminfo`, such as `MemAvailable`.
+#[must_use]
+pub fn memory_bytes(name: &str) -> Option<u64> {
+    let value = first_value(&fs::read_to_string("/proc/meminfo").ok()?, name);
+    let kib: u64 = value.split(' ').next()?.parse().ok()?;
+    Some(kib << 10)
 }
 
 fn first_value(text: &str, name: &str) -> String {

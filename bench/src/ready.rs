@@ -115,7 +115,10 @@ fn failed(address: SocketAddr, problem: String) -> Error {
 }
 
 /// The revision that the member at `address` answers with.
-async fn ask(address: SocketAddr, serializable: bool) -> std::result::Result<i64, Failure> {
+pub(crate) async fn ask(
+    address: SocketAddr,
+    serializable: bool,
+) -> std::result::Result<i64, Failure> {
     let request = RangeRequest {
         key: "ready".into(),
         count_only: true,

@@ -16,10 +16,18 @@ use crate::{Error, Result};
 /// # Errors
 /// It cannot be reached.
 pub async fn metrics(address: SocketAddr) -> Result<String> {
-    let what = format!("http://{address}/metrics");
+    get(address, "/metrics").await
+}
+
+/// The response to a GET of `path`, with its status line and headers.
+///
+/// # Errors
+/// The member cannot be reached.
+pub async fn get(address: SocketAddr, path: &str) -> Result<String> {
+    let what = format!("http://{address}{path}");
     let stream = TcpStream::connect(address).await;
     let mut stream = stream.map_err(Error::io(what.clone()))?;
-    let request = format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n");
+    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
     let sent = stream.write_all(request.as_bytes()).await;
     sent.map_err(Error::io(what.clone()))?;
     let mut page = Vec::new();

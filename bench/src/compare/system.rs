@@ -11,6 +11,9 @@ use crate::{Error, Result, flags::CompareFlags};
 /// Where the reference server's build puts it, under the user's cache folder.
 const CACHED_ETCD: &str = "quoin-peer/bin/etcd";
 
+/// Name of the reference server in reports.
+const ETCD: &str = "etcd";
+
 /// One of the systems compared.
 #[derive(Clone, Debug)]
 pub struct System {
@@ -28,12 +31,25 @@ impl System {
     /// # Errors
     /// A binary is not there or does not run.
     pub fn both(flags: &CompareFlags) -> Result<[Self; 2]> {
-        let other = match (&flags.baseline, &flags.etcd) {
-            (Some(path), _) => Self::new("baseline", path.clone())?,
-            (None, Some(path)) => Self::new("etcd", path.clone())?,
-            (None, None) => Self::new("etcd", find_etcd()?)?,
+        let other = match &flags.baseline {
+            Some(path) => Self::new("baseline", path.clone())?,
+            None => Self::etcd(flags.etcd.clone())?,
         };
         Ok([other, Self::quoin(flags.quoin.clone())?])
+    }
+
+    /// etcd: this binary, or the one that is installed.
+    ///
+    /// # Errors
+    /// The binary is not there or does not run.
+    pub fn etcd(binary: Option<PathBuf>) -> Result<Self> {
+        Self::new(ETCD, binary.map_or_else(find_etcd, Ok)?)
+    }
+
+    /// False for Quoin and for a baseline, which take Quoin's own flags.
+    #[must_use]
+    pub fn is_etcd(&self) -> bool {
+        self.name == ETCD
     }
 
     /// Quoin: this binary, or the one that is built here.

@@ -17,11 +17,15 @@ pub enum Call {
     LeaseGrant,
     /// Lease.LeaseKeepAlive.
     LeaseKeepAlive,
+    /// KV.DeleteRange.
+    DeleteRange,
+    /// Lease.LeaseLeases.
+    LeaseLeases,
 }
 
 impl Call {
     /// All of them, in the order of their numbers.
-    pub(super) const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 9] = [
         Self::Put,
         Self::Range,
         Self::RangeStream,
@@ -29,6 +33,8 @@ impl Call {
         Self::Watch,
         Self::LeaseGrant,
         Self::LeaseKeepAlive,
+        Self::DeleteRange,
+        Self::LeaseLeases,
     ];
 
     pub(super) const fn path(self) -> &'static str {
@@ -40,6 +46,8 @@ impl Call {
             Self::Watch => "/etcdserverpb.Watch/Watch",
             Self::LeaseGrant => "/etcdserverpb.Lease/LeaseGrant",
             Self::LeaseKeepAlive => "/etcdserverpb.Lease/LeaseKeepAlive",
+            Self::DeleteRange => "/etcdserverpb.KV/DeleteRange",
+            Self::LeaseLeases => "/etcdserverpb.Lease/LeaseLeases",
         }
     }
 }

@@ -8,13 +8,14 @@ use h2::{
     client::{ResponseFuture, SendRequest},
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Uri, Version, header};
+use prost::Message;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
 };
 
 use crate::connection::{
-    Access, Call, Failure, Rows, Stream, failure::check, frames::PREFIX_BYTES, stream::join,
+    Access, Call, Failure, Frames, Rows, Stream, failure::check, frames::PREFIX_BYTES, stream::join,
 };
 
 /// Flow-control window of a stream: more than the largest reply asked for.
@@ -46,16 +47,33 @@ impl Connection {
     /// # Errors
     /// As for [`Self::open`], or the TLS handshake fails.
     pub async fn open_with(address: SocketAddr, access: &Access) -> Result<Self, Failure> {
+        Self::connect(address, access, STREAM_WINDOW_BYTES).await
+    }
+
+    /// Like [`Self::open`], but the server may send only `window_bytes` more on a stream than
+    /// the caller has taken from it.
+    ///
+    /// # Errors
+    /// As for [`Self::open`].
+    pub async fn open_narrow(address: SocketAddr, window_bytes: u32) -> Result<Self, Failure> {
+        Self::connect(address, &Access::PLAIN, window_bytes).await
+    }
+
+    async fn connect(
+        address: SocketAddr,
+        access: &Access,
+        window_bytes: u32,
+    ) -> Result<Self, Failure> {
         let failed = |error: std::io::Error| Failure::Transport(format!("{address}: {error}"));
         let socket = TcpStream::connect(address).await.map_err(failed)?;
         let no_delay = socket.set_nodelay(true);
         no_delay.map_err(|error| Failure::Transport(error.to_string()))?;
         let (scheme, sender) = match &access.tls {
-            None => ("http", handshake(socket).await?),
+            None => ("http", handshake(socket, window_bytes).await?),
             Some(connector) => {
                 let socket = connector.connect(&address.ip().to_string(), socket).await;
                 let socket = socket.map_err(|error| failed(error.into()))?;
-                ("https", handshake(socket).await?)
+                ("https", handshake(socket, window_bytes).await?)
             }
         };
         let uris = Call::ALL.map(|call| {
@@ -90,6 +108,29 @@ impl Connection {
             reply.advance(PREFIX_BYTES);
         }
         Ok(reply)
+    }
+
+    /// Sends `request` and decodes the reply.
+    ///
+    /// # Errors
+    /// The connection is lost, the server refuses, or the reply is no `R`.
+    pub async fn ask<R: Message + Default>(
+        &mut self,
+        call: Call,
+        request: &impl Message,
+    ) -> Result<R, Failure> {
+        let reply = self.unary(call, Frames::single(request)).await?;
+        Ok(R::decode(reply)?)
+    }
+
+    /// Sends the only message of a call and leaves the reply unread.
+    ///
+    /// # Errors
+    /// The connection is lost.
+    pub async fn send(&mut self, call: Call, frame: Bytes) -> Result<Stream, Failure> {
+        let (response, mut sender) = self.start(call).await?;
+        sender.send_data(frame, true)?;
+        Ok(Stream::new(response, sender))
     }
 
     /// Sends one framed message and counts the rows of the reply: of one
@@ -149,10 +190,11 @@ impl Connection {
 /// Starts HTTP/2 on `socket`, and the task that drives it.
 async fn handshake(
     socket: impl AsyncRead + AsyncWrite + Unpin + 'static,
+    window_bytes: u32,
 ) -> Result<SendRequest<Bytes>, Failure> {
     let mut builder = h2::client::Builder::new();
     builder
-        .initial_window_size(STREAM_WINDOW_BYTES)
+        .initial_window_size(window_bytes)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(1 << 20)
         .enable_push(false);

@@ -25,6 +25,12 @@ impl From<h2::Error> for Failure {
     }
 }
 
+impl From<prost::DecodeError> for Failure {
+    fn from(error: prost::DecodeError) -> Self {
+        Self::Transport(error.to_string())
+    }
+}
+
 /// Judges headers or trailers by their `grpc-status`, if they have one.
 pub(super) fn check(headers: &HeaderMap) -> Result<(), Failure> {
     match headers.get("grpc-status") {

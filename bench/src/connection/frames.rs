@@ -29,6 +29,13 @@ impl Frames {
         self.chunk.split().freeze()
     }
 
+    /// `message` behind its gRPC prefix, in an allocation of its own size.
+    #[must_use]
+    pub fn single(message: &impl Message) -> Bytes {
+        let chunk = BytesMut::with_capacity(PREFIX_BYTES + message.encoded_len());
+        Self { chunk }.frame(message)
+    }
+
     /// Plain bytes out of the same chunks.
     pub fn bytes(&mut self, content: &[u8]) -> Bytes {
         self.reserve(content.len());

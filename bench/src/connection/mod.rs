@@ -13,6 +13,7 @@ mod call;
 mod channel;
 mod failure;
 mod frames;
+mod items;
 mod rows;
 mod stream;
 
@@ -21,5 +22,6 @@ pub use call::Call;
 pub use channel::Connection;
 pub use failure::Failure;
 pub use frames::Frames;
+pub use items::Items;
 pub use rows::Rows;
 pub use stream::Stream;

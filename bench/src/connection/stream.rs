@@ -52,6 +52,20 @@ impl Stream {
             if let Some(message) = self.buffered() {
                 return Ok(Some(message));
             }
+            let Some(chunk) = self.chunk().await? else {
+                return Ok(None);
+            };
+            self.rest = join(std::mem::take(&mut self.rest), chunk);
+        }
+    }
+
+    /// The next bytes of the body; `None` at its end. Only bytes that were taken return to the
+    /// server's flow-control window. Not to be mixed with [`Self::next`].
+    ///
+    /// # Errors
+    /// As for [`Self::next`].
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>, Failure> {
+        loop {
             let body = match &mut self.receiver {
                 Receiver::Asked(response) => {
                     self.receiver = Receiver::Open(accept(response).await?);
@@ -63,8 +77,7 @@ impl Stream {
             if let Some(chunk) = body.data().await {
                 let chunk = chunk?;
                 body.flow_control().release_capacity(chunk.len())?;
-                self.rest = join(std::mem::take(&mut self.rest), chunk);
-                continue;
+                return Ok(Some(chunk));
             }
             let trailers = body.trailers().await?;
             self.receiver = Receiver::Ended;
