@@ -281,13 +281,23 @@ pub struct CompareFlags {
     #[arg(long)]
     pub quoin: Option<PathBuf>,
     /// Rounds; each runs both systems, in alternating order.
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 3)]
     pub rounds: usize,
+    /// Rounds of the long works (expiry, cold, loaded), at most --rounds; without it one, or
+    /// with --only all rounds.
+    #[arg(long)]
+    pub long_rounds: Option<usize>,
+    /// Also run the works that are left out by default.
+    #[arg(long)]
+    pub all: bool,
+    /// Add a table with every figure of each work to the report.
+    #[arg(long)]
+    pub details: bool,
     /// Seconds measured for each work in each round.
-    #[arg(long, default_value_t = 3.0)]
+    #[arg(long, default_value_t = 2.0)]
     pub seconds: f64,
     /// Seconds of warm-up before each.
-    #[arg(long, default_value_t = 1.0)]
+    #[arg(long, default_value_t = 0.5)]
     pub warm_up: f64,
     /// Bytes of each value, where a work does not say otherwise.
     #[arg(long, default_value_t = 256, value_parser = value_bytes)]

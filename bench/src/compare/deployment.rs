@@ -10,7 +10,12 @@ use quoin_tests::cluster::{Cluster, Options as ClusterOptions};
 
 use crate::{
     Error, Result,
-    compare::{sample::Sample, security::Security, system::System, work::Work},
+    compare::{
+        sample::Sample,
+        security::Security,
+        system::System,
+        work::{Kind, Work},
+    },
     connection::Access,
     flags::CompareFlags,
     load::{self, Options, Outcome},
@@ -113,6 +118,10 @@ impl Deployment {
         if work.is_step() {
             duration = duration.min(STEP_MAX);
             warm_up = warm_up.min(STEP_MAX / 4);
+        }
+        // A watch work uses so little CPU that a short time would count only a few clock ticks.
+        if matches!(work.kind, Kind::Watch { .. }) {
+            duration *= 2;
         }
         Options {
             endpoints: self.endpoints.clone(),

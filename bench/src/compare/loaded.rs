@@ -23,6 +23,7 @@ use crate::{
         deployment::{Deployment, complete},
         metric::Metric,
         sample::{Sample, per_operation},
+        statistics::Spread,
         work::Work,
     },
     flags::CompareFlags,
@@ -34,6 +35,9 @@ use crate::{
 /// Rest before memory is read: checkpoints and collections that the load began
 /// are over.
 const REST: Duration = Duration::from_secs(5);
+
+/// Members that join, one after another; the median counts.
+const JOINS_COUNT: usize = 3;
 
 /// Loads `keys_count` keys and measures what they cost.
 ///
@@ -69,11 +73,26 @@ pub async fn run(
     sample.set(Metric::Device, device.and_then(per_operation));
     let restart = restart(deployment).await?;
     sample.set(Metric::Restart, Some(restart.as_secs_f64() * 1e3));
-    match join(deployment).await {
-        Ok(join) => sample.set(Metric::Join, Some(join.as_secs_f64() * 1e3)),
-        Err(error) => note(&format!("    no member joined: {error}")),
+    let mut joins = Vec::new();
+    if let Err(error) = join_repeatedly(deployment, &mut joins).await {
+        note(&format!("    join {} failed: {error}", joins.len() + 1));
     }
+    sample.set(Metric::Join, Spread::of(&joins).map(|spread| spread.median));
     Ok(sample)
+}
+
+/// Lets one member after another join, removing the one before; adds each time to `millis`.
+async fn join_repeatedly(deployment: &mut Deployment, millis: &mut Vec<f64>) -> Result<()> {
+    for _ in 0..JOINS_COUNT {
+        if !millis.is_empty() {
+            let cluster = &mut deployment.cluster;
+            let joined = cluster.members_count() - 1;
+            cluster.remove_member(0, joined).await?;
+            cluster.kill(joined)?;
+        }
+        millis.push(join(deployment).await?.as_secs_f64() * 1e3);
+    }
+    Ok(())
 }
 
 /// Adds a member and returns how long it took from the start of its process until

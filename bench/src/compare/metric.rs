@@ -39,11 +39,17 @@ pub enum Metric {
     Restart,
     /// From the start of a new member on an empty directory until it has all data.
     Join,
+    /// From the loss of the leader to the next acknowledged put.
+    Failover,
+    /// Expired leases revoked per second.
+    Expiry,
+    /// Server CPU of a read that misses the cache over that of one that hits it.
+    ColdCost,
 }
 
 impl Metric {
     /// All of them, in the order of the report.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 21] = [
         Self::Throughput,
         Self::Rows,
         Self::P50,
@@ -62,6 +68,9 @@ impl Metric {
         Self::Written,
         Self::Restart,
         Self::Join,
+        Self::Failover,
+        Self::Expiry,
+        Self::ColdCost,
     ];
 
     /// Its name without its unit, for ratios.
@@ -93,6 +102,9 @@ impl Metric {
             Self::Written => "pages dirtied per operation, all members, bytes",
             Self::Restart => "restart of a member until ready, ms",
             Self::Join => "join of a new member until it has the data, ms",
+            Self::Failover => "time to the next acknowledged put, ms",
+            Self::Expiry => "leases revoked, per second",
+            Self::ColdCost => "CPU of a cold read over a cached one, times",
         }
     }
 }

@@ -6,9 +6,13 @@
 //! [`sample`] holds the figures ([`metric`]) that one run of one work gave,
 //! [`reuse`] what its buffer pools did, [`statistics`] makes medians and ratios
 //! of rounds, [`session`] alternates the systems. [`security`] switches on TLS
-//! and authentication for the stages that measure them.
+//! and authentication for the stages that measure them. [`failover`], [`expiry`]
+//! and [`cold`] are works with a procedure of their own.
 
+pub mod cold;
 pub mod deployment;
+pub mod expiry;
+pub mod failover;
 pub mod growth;
 pub mod loaded;
 pub mod metric;

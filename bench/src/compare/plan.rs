@@ -57,6 +57,24 @@ const WATCHED_PUTS_PER_SECOND: f64 = 20.0;
 /// either system can take on a small machine.
 pub const OFFERED: [u32; 8] = [1_000, 2_500, 5_000, 10_000, 15_000, 20_000, 30_000, 40_000];
 
+/// Works that add little to their neighbours; they run only with `--all` or when `--only`
+/// chooses them.
+pub const OPTIONAL: [&str; 9] = [
+    "range-100",
+    "stream-10000",
+    "put-3-64",
+    "put-1-1",
+    "grant",
+    "load-2500",
+    "load-5000",
+    "load-15000",
+    "load-30000",
+];
+
+/// Leases that expire together, and keys of the cold reads; a tenth with `--quick`.
+const LEASES_COUNT: u64 = 100_000;
+const COLD_KEYS_COUNT: u64 = 200_000;
+
 /// Works that share a cluster.
 #[derive(Clone, Debug)]
 pub struct Stage {
@@ -65,6 +83,8 @@ pub struct Stage {
     /// True if idle memory is measured before the first work, which takes a
     /// rest.
     pub is_rested: bool,
+    /// True if the stage runs only in the first `--long-rounds` rounds.
+    pub is_long: bool,
     /// Whether the cluster uses TLS and authentication.
     pub security: Security,
     /// In the order they run.
@@ -78,9 +98,15 @@ pub fn stages(flags: &CompareFlags) -> Vec<Stage> {
     let stage = |members_count, works| Stage {
         members_count,
         is_rested: false,
+        is_long: false,
         security: Security::Plain,
         works,
     };
+    let long = |members_count, work| Stage {
+        is_long: true,
+        ..stage(members_count, vec![work])
+    };
+    let divisor = if flags.quick { 10 } else { 1 };
     vec![
         stage(3, reads(bytes)),
         Stage {
@@ -104,7 +130,10 @@ pub fn stages(flags: &CompareFlags) -> Vec<Stage> {
         ),
         secured(Security::Tls, "tls", "mutual TLS", bytes),
         secured(Security::Token, "token", "mutual TLS and a token", bytes),
-        stage(3, vec![loaded(flags)]),
+        stage(3, failovers(bytes)),
+        long(3, expiry(LEASES_COUNT / divisor)),
+        long(1, cold(COLD_KEYS_COUNT / divisor)),
+        long(3, loaded(flags)),
     ]
 }
 
@@ -132,6 +161,7 @@ fn secured(security: Security, name: &str, title: &str, bytes: usize) -> Stage {
     Stage {
         members_count: 3,
         is_rested: false,
+        is_long: false,
         security,
         works: works.into(),
     }
@@ -245,6 +275,25 @@ fn watches(bytes: usize) -> Vec<Work> {
     ]
 }
 
+fn failovers(bytes: usize) -> Vec<Work> {
+    let failover =
+        |name, title, is_silent| work(name, title, Kind::Failover { is_silent }, 2, bytes);
+    vec![
+        failover("failover-kill", "failover, 3 nodes, leader killed", false),
+        failover("failover-silent", "failover, 3 nodes, leader stopped", true),
+    ]
+}
+
+fn expiry(leases_count: u64) -> Work {
+    let title = format!("expiry of {leases_count} leases, 3 nodes");
+    work("expiry", &title, Kind::Expiry { leases_count }, 1, 16)
+}
+
+fn cold(keys_count: u64) -> Work {
+    let title = "cold range of one key, 1 node, 1000 clients";
+    work("cold", title, Kind::Cold { keys_count }, 1000, 1024)
+}
+
 fn loaded(flags: &CompareFlags) -> Work {
     let keys_count = flags.loaded_keys.max(1);
     work(
@@ -299,7 +348,7 @@ pub(crate) mod tests {
             assert!(earlier.clone().all(|other| other.name != work.name));
             assert!(earlier.clone().all(|other| other.title != work.title));
             assert!(work.connections_count <= work.clients_count);
-            assert!(work.describe().contains("connections"));
+            assert!(!work.is_tabled() || work.describe().contains("connections"));
         }
     }
 

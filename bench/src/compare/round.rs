@@ -5,8 +5,9 @@
 
 use crate::{
     compare::{
+        cold,
         deployment::Deployment,
-        loaded,
+        expiry, failover, loaded,
         metric::Metric,
         plan::Stage,
         reuse::Reuse,
@@ -44,7 +45,12 @@ pub async fn run(
         members_count: stage.members_count,
         ..Round::default()
     };
-    let started = Deployment::start_secured(system, stage.members_count, &[], stage.security);
+    let is_cold = |work: &Work| matches!(work.kind, Kind::Cold { .. });
+    let mut own = Vec::new();
+    if !system.is_etcd() && stage.works.iter().any(is_cold) {
+        own.push(format!("--backend-cache-bytes={}", cold::CACHE_BYTES));
+    }
+    let started = Deployment::start_secured(system, stage.members_count, &own, stage.security);
     let mut deployment = match started.await {
         Ok(deployment) => deployment,
         Err(error) => {
@@ -65,6 +71,9 @@ pub async fn run(
             Kind::Loaded { keys_count } => {
                 loaded::run(&mut deployment, work, keys_count, flags, seed).await
             }
+            Kind::Failover { is_silent } => failover::run(&mut deployment.cluster, is_silent).await,
+            Kind::Expiry { leases_count } => expiry::run(&deployment.cluster, leases_count).await,
+            Kind::Cold { keys_count } => cold::run(&deployment, work, keys_count, flags).await,
             _ => deployment.run(work, flags, seed),
         };
         let sample = sample.map_err(|error| error.to_string());
@@ -80,6 +89,11 @@ pub async fn run(
 fn summary(system: &System, work: &Work, sample: &Result<Sample, String>) -> String {
     let name = system.name;
     match sample {
+        Ok(sample) if sample.value(Metric::Throughput).is_none() => {
+            let figure = |metric: Metric| Some((metric.title(), sample.value(metric)?));
+            let (title, value) = Metric::ALL.into_iter().find_map(figure).unwrap_or_default();
+            format!("{name}: {}: {title}: {value:.0}", work.title)
+        }
         Ok(sample) => {
             let value = |metric| sample.value(metric).unwrap_or(f64::NAN);
             let restart = sample.value(Metric::Restart);

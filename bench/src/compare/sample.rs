@@ -37,6 +37,17 @@ impl Sample {
         }
     }
 
+    /// Of a work that gives one figure and no latencies.
+    #[must_use]
+    pub fn of(metric: Metric, value: Option<f64>) -> Self {
+        let mut sample = Self {
+            recorder: Recorder::new(),
+            values: [None; Metric::ALL.len()],
+        };
+        sample.set(metric, value);
+        sample
+    }
+
     /// Adds or replaces a figure that the load itself does not give.
     pub fn set(&mut self, metric: Metric, value: Option<f64>) {
         if let Some(place) = self.values.get_mut(metric as usize) {
@@ -109,7 +120,9 @@ fn measured(outcome: &Outcome, metric: Metric) -> Option<f64> {
             });
             (!servers.is_empty()).then(|| written.sum::<f64>() / operations)
         }
-        Metric::Restart | Metric::Join => None,
+        Metric::Restart | Metric::Join | Metric::Failover | Metric::Expiry | Metric::ColdCost => {
+            None
+        }
     }
 }
 

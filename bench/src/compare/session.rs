@@ -105,9 +105,10 @@ impl Session {
             )));
         }
         let systems = System::both(&flags)?;
-        let works_count: usize = stages.iter().map(|stage| stage.works.len()).sum();
-        let steps = works_count + usize::from(with_starts);
-        let mut progress = Progress::new(steps * 2 * flags.rounds);
+        let steps = |stage: &Stage| stage.works.len() * rounds_count(stage, &flags);
+        let steps =
+            stages.iter().map(steps).sum::<usize>() + usize::from(with_starts) * flags.rounds;
+        let mut progress = Progress::new(steps * 2);
         let mut session = Self {
             machine: Machine::survey()?,
             load_after: String::new(),
@@ -142,6 +143,9 @@ impl Session {
         };
         let mut parts: [Vec<Round>; 2] = [Vec::new(), Vec::new()];
         for stage in &self.stages {
+            if number >= rounds_count(stage, &self.flags) {
+                continue;
+            }
             for which in order {
                 let (Some(system), Some(part)) = (self.systems.get(which), parts.get_mut(which))
                 else {
@@ -172,6 +176,15 @@ impl Session {
     }
 }
 
+/// Rounds in which a stage runs.
+fn rounds_count(stage: &Stage, flags: &CompareFlags) -> usize {
+    match flags.long_rounds {
+        Some(count) if stage.is_long => count.min(flags.rounds),
+        None if stage.is_long && flags.only.is_empty() => flags.rounds.min(1),
+        _ => flags.rounds,
+    }
+}
+
 /// The works of a stage that were chosen; `None` if there are none.
 fn part(stage: &Stage, chosen: impl Fn(&str) -> bool) -> Option<Stage> {
     let works = stage.works.iter().filter(|work| chosen(&work.name));
@@ -182,7 +195,8 @@ fn part(stage: &Stage, chosen: impl Fn(&str) -> bool) -> Option<Stage> {
 /// True if `--only` chooses the work and `--skip` does not.
 fn is_wanted(plan: &[Stage], flags: &CompareFlags, name: &str) -> bool {
     let is_skipped = !flags.skip.is_empty() && is_chosen(plan, &flags.skip, name);
-    is_chosen(plan, &flags.only, name) && !is_skipped
+    let is_left_out = !flags.all && flags.only.is_empty() && plan::OPTIONAL.contains(&name);
+    is_chosen(plan, &flags.only, name) && !is_skipped && !is_left_out
 }
 
 /// True if `only` names this work, or the start of its name and no other work;
@@ -199,6 +213,23 @@ fn is_chosen(plan: &[Stage], only: &[String], name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn optional_works_and_further_long_rounds_run_when_asked_for() {
+        let mut flags = plan::tests::flags();
+        let plan = plan::stages(&flags);
+        let long = plan.iter().find(|stage| stage.is_long).unwrap();
+        assert!(!is_wanted(&plan, &flags, "grant") && is_wanted(&plan, &flags, "lease"));
+        assert_eq!(
+            (rounds_count(&plan[0], &flags), rounds_count(long, &flags)),
+            (3, 1)
+        );
+        flags.only = vec!["grant".to_owned()];
+        assert!(is_wanted(&plan, &flags, "grant"));
+        assert_eq!(rounds_count(long, &flags), 3);
+        flags.long_rounds = Some(2);
+        assert_eq!(rounds_count(long, &flags), 2);
+    }
 
     #[test]
     fn a_whole_name_chooses_one_work_and_the_start_of_names_several() {

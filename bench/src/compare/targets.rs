@@ -2,6 +2,7 @@
 //!
 //! Rows and bounds are those of the project's goal; the report holds every one
 //! of them against what was measured, missed ones and unmeasured ones too.
+//! The target for puts beside a compaction is in [`crate::compaction`].
 
 use crate::compare::{metric::Metric, statistics::Spread};
 
@@ -19,6 +20,13 @@ pub enum Bound {
 pub enum Evidence {
     /// The ratio of a figure of a work, Quoin over etcd.
     Ratio {
+        /// The work's short name.
+        work: &'static str,
+        /// Its figure.
+        metric: Metric,
+    },
+    /// A figure of a work on Quoin, whatever etcd's is.
+    Own {
         /// The work's short name.
         work: &'static str,
         /// Its figure.
@@ -67,10 +75,12 @@ impl Target {
 }
 
 /// All of them, in the order of the goal.
-pub const TARGETS: [Target; 23] = [
-    ratio("put-3-1000", Metric::CpuAll, Bound::AtMost(0.25)),
-    ratio("put-3-1000", Metric::Throughput, Bound::AtLeast(3.0)),
-    ratio("put-3-1000", Metric::P99, Bound::AtMost(0.33)),
+pub const TARGETS: [Target; 31] = [
+    ratio("put-3-1000", Metric::CpuAll, Bound::AtMost(0.15)),
+    ratio("put-3-1000", Metric::Throughput, Bound::AtLeast(4.0)),
+    ratio("put-3-1000", Metric::P99, Bound::AtMost(0.25)),
+    ratio("put-3-1000", Metric::ResidentLeader, Bound::AtMost(0.6)),
+    ratio("put-3-1000", Metric::Device, Bound::AtMost(0.7)),
     ratio("put-3-1", Metric::P50, Bound::AtMost(0.4)),
     ratio("put-1-1000", Metric::Throughput, Bound::AtLeast(2.5)),
     ratio("put-1-1000", Metric::P99, Bound::AtMost(0.33)),
@@ -82,6 +92,12 @@ pub const TARGETS: [Target; 23] = [
     ratio("watch-1000", Metric::P99, Bound::AtMost(0.33)),
     ratio("watch-100", Metric::CpuAll, Bound::AtMost(0.33)),
     ratio("lease", Metric::Throughput, Bound::AtLeast(3.0)),
+    ratio("mixed", Metric::CpuAll, Bound::AtMost(0.2)),
+    ratio("mixed", Metric::ResidentLeader, Bound::AtMost(0.6)),
+    ratio("failover-kill", Metric::Failover, Bound::AtMost(0.333)),
+    ratio("failover-silent", Metric::Failover, Bound::AtMost(1.0)),
+    own("expiry", Metric::Expiry, Bound::AtLeast(50_000.0)),
+    own("cold", Metric::ColdCost, Bound::AtMost(3.0)),
     ratio("loaded", Metric::ResidentLeader, Bound::AtMost(0.5)),
     ratio("loaded", Metric::Restart, Bound::AtMost(0.33)),
     ratio("loaded", Metric::Join, Bound::AtMost(0.5)),
@@ -105,18 +121,28 @@ const fn ratio(work: &'static str, metric: Metric, bound: Bound) -> Target {
     }
 }
 
+const fn own(work: &'static str, metric: Metric, bound: Bound) -> Target {
+    Target {
+        evidence: Evidence::Own { work, metric },
+        bound,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compare::plan::{stages, tests::flags};
+    use crate::compare::plan::{OPTIONAL, stages, tests::flags};
 
     #[test]
     fn every_target_rests_on_a_work_of_the_plan() {
         let stages = stages(&flags());
         for target in TARGETS {
-            if let Evidence::Ratio { work: name, .. } = target.evidence {
+            if let Evidence::Ratio { work: name, .. } | Evidence::Own { work: name, .. } =
+                target.evidence
+            {
                 let mut works = stages.iter().flat_map(|stage| &stage.works);
                 assert!(works.any(|work| work.name == name), "{name}");
+                assert!(!OPTIONAL.contains(&name), "{name}");
             }
         }
     }

@@ -1,9 +1,12 @@
 //! One work of the comparison: what is done, by whom and how often.
 
 use crate::{
-    compare::plan::{
-        EVENTS_COUNT, KEYS_READ_COUNT, KEYS_WRITTEN_COUNT, LEASE_SECONDS, MIXED_VALUE_BYTES,
-        MIXED_WATCHERS_COUNT, OBJECTS_COUNT, WATCHERS_COUNT,
+    compare::{
+        cold, failover,
+        plan::{
+            EVENTS_COUNT, KEYS_READ_COUNT, KEYS_WRITTEN_COUNT, LEASE_SECONDS, MIXED_VALUE_BYTES,
+            MIXED_WATCHERS_COUNT, OBJECTS_COUNT, WATCHERS_COUNT,
+        },
     },
     workload::{
         Workload,
@@ -52,6 +55,21 @@ pub enum Kind {
         /// Keys.
         keys_count: u64,
     },
+    /// The leader is lost; see [`failover`].
+    Failover {
+        /// Stopped with SIGSTOP instead of killed.
+        is_silent: bool,
+    },
+    /// Many leases end together; see [`super::expiry`].
+    Expiry {
+        /// Leases.
+        leases_count: u64,
+    },
+    /// Reads that miss the cache; see [`cold`].
+    Cold {
+        /// Keys.
+        keys_count: u64,
+    },
 }
 
 /// One work of the comparison.
@@ -80,7 +98,9 @@ impl Work {
         let written = Keys::new(Prefix::Written, KEYS_WRITTEN_COUNT);
         let (value_bytes, ttl_seconds) = (self.value_bytes, LEASE_SECONDS);
         match self.kind {
-            Kind::Put => Workload::Put(Puts::new(written, value_bytes, false)),
+            Kind::Put | Kind::Failover { .. } => {
+                Workload::Put(Puts::new(written, value_bytes, false))
+            }
             Kind::Range {
                 rows,
                 serializable,
@@ -106,7 +126,8 @@ impl Work {
             Kind::CatchUp => Workload::CatchUp(CatchUps {
                 prefix: Prefix::History,
             }),
-            Kind::Grant => Workload::Grant(Grants { ttl_seconds }),
+            Kind::Cold { keys_count } => cold::reads(keys_count),
+            Kind::Grant | Kind::Expiry { .. } => Workload::Grant(Grants { ttl_seconds }),
             Kind::KeepAlive => Workload::KeepAlive(KeepAlives { ttl_seconds }),
             Kind::Mixed => {
                 let objects = Keys::new(Prefix::Object, OBJECTS_COUNT);
@@ -142,6 +163,12 @@ impl Work {
     #[must_use]
     pub const fn is_step(&self) -> bool {
         matches!(self.kind, Kind::Put) && self.rate.is_some()
+    }
+
+    /// True if the work has a throughput and latencies to set beside those of others.
+    #[must_use]
+    pub const fn is_tabled(&self) -> bool {
+        !self.is_step() && !matches!(self.kind, Kind::Failover { .. } | Kind::Expiry { .. })
     }
 
     /// How it is run, in words.
@@ -183,6 +210,18 @@ impl Work {
                 "{clients} write {keys_count} new keys once each; memory after a rest; then all \
                  members are stopped, which ends the count of bytes written; the restart is that \
                  of one follower while the others serve"
+            ),
+            Kind::Failover { .. } => format!(
+                "the median of {} trials in each round",
+                failover::TRIALS_COUNT
+            ),
+            Kind::Expiry { .. } => "each lease has one key; all end within one second".to_owned(),
+            Kind::Cold { keys_count } => format!(
+                "{clients}, {loop_kind}; reads of {keys_count} keys of {} bytes against reads of \
+                 {} of them; Quoin's block cache is set to {} MiB",
+                self.value_bytes,
+                cold::CACHED_KEYS_COUNT,
+                cold::CACHE_BYTES >> 20
             ),
             _ => format!("{clients}, {loop_kind}"),
         }

@@ -114,6 +114,11 @@ impl Monitor {
         Ok(())
     }
 
+    /// The largest growth of a member so far.
+    pub(super) fn growth_bytes(&self) -> u64 {
+        self.state().growth_bytes()
+    }
+
     /// Why the members were stopped, if they were.
     pub(super) fn alarm(&self) -> Option<String> {
         self.state().alarm.clone()

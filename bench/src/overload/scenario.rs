@@ -151,7 +151,7 @@ impl Scenario {
         let (down, up) = (scale.min(1.0), scale.max(1.0));
         let (clients_count, items_count, value_bytes) = match load {
             Load::SparseList => (3, times(35_000, scale) * LARGE_PER_SMALL, 4096),
-            Load::StalledReaders => (times(50, up), times(48_800, down), 4096),
+            Load::StalledReaders => (times(50, up), times(195_000, down), 1024),
             Load::TxnReads => (times(5, up), times(48_800, down), 4096),
             Load::LeaseLists => (50, times(200_000, scale), 0),
             Load::MassDelete => (10, times(500_000, scale), 256),
@@ -199,8 +199,8 @@ impl Scenario {
                 items / LARGE_PER_SMALL
             ),
             Load::StalledReaders => format!(
-                "{clients} clients ask for {megabytes:.0} MB and stop reading; then three read on \
-                 and the others hang up"
+                "{clients} clients ask for {megabytes:.0} MB in turn and stop reading; then three \
+                 read on and the others hang up"
             ),
             Load::TxnReads => format!(
                 "{clients} clients read {megabytes:.0} MB inside a Txn, then inside one that also \

@@ -34,6 +34,11 @@ const REST_SECONDS: f64 = 2.0;
 /// Seconds that the measurement goes on after the load, to see late elections and growth.
 const AFTER_SECONDS: f64 = 1.0;
 
+/// A stall ends after a step in which no member's growth rose by [`STEADY_BYTES`].
+const STALL_STEP_SECONDS: f64 = 3.0;
+const STALL_STEPS_MAX: usize = 10;
+const STEADY_BYTES: u64 = 8 << 20;
+
 /// Time between two looks at the monitor's alarm.
 const LOOK: Duration = Duration::from_millis(20);
 
@@ -139,6 +144,18 @@ impl Trial<'_> {
             .get_or_init(|| Measuring { since, term, light });
         note("    set-up done, the load begins");
         Ok(leader)
+    }
+
+    /// Waits while clients read nothing, until the members stop growing. A fixed time would
+    /// favour a server that is slow to build its replies.
+    pub(super) async fn stall(&self) {
+        for _ in 0..STALL_STEPS_MAX {
+            let before = self.monitor.growth_bytes();
+            sleep(self.scenario.pause(STALL_STEP_SECONDS)).await;
+            if self.monitor.growth_bytes() < before + STEADY_BYTES {
+                return;
+            }
+        }
     }
 
     async fn run_load(&self) -> Result<()> {

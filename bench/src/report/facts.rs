@@ -2,13 +2,7 @@
 
 use std::fmt::{Result, Write};
 
-use crate::{
-    compare::{
-        plan::{KEYS_READ_COUNT, KEYS_WRITTEN_COUNT},
-        session::Session,
-    },
-    flags::CompareFlags,
-};
+use crate::{compare::session::Session, flags::CompareFlags};
 
 /// Writes the command, the machine, and what holds for every figure.
 pub(super) fn write(page: &mut String, session: &Session) -> Result {
@@ -37,18 +31,12 @@ pub(super) fn write(page: &mut String, session: &Session) -> Result {
     for (name, value) in rows {
         writeln!(page, "| {name} | {value} |")?;
     }
-    let (value_bytes, other) = (flags.value_bytes, etcd.name);
     writeln!(
         page,
-        "\nBoth systems run in turn on this machine, alternating which goes first, every round \
-         on fresh\ndirectories and with the same flags; members, clients and disk share it. \
-         Unless said otherwise, values\nhave {value_bytes} bytes and keys 16; puts and \
-         transactions spread over {KEYS_WRITTEN_COUNT} keys, reads over {KEYS_READ_COUNT}.\n\
-         Related works run after each other on one cluster. Connections are spread over all \
-         members, the\nfirst one to the leader. Ratios are Quoin over {other}, paired by round: \
-         the median, and in parentheses\nleast and greatest. Below 1 Quoin is lower, which is \
-         better for all but throughput. CPU is user and\nsystem time of the server processes from \
-         `/proc`.\n"
+        "\nRatios are Quoin over {}, paired by round: the median, and in parentheses the least \
+         and the greatest.\nBelow 1 Quoin is lower, which is better for all but throughput. The \
+         works and the method are in\n[README.md](README.md).\n",
+        etcd.name
     )
 }
 
@@ -72,6 +60,11 @@ fn command(flags: &CompareFlags) -> String {
         ));
     }
     command.push_str(&format!(" --value-bytes {value_bytes}"));
+    if let Some(count) = flags.long_rounds {
+        command.push_str(&format!(" --long-rounds {count}"));
+    }
+    command.push_str(if flags.all { " --all" } else { "" });
+    command.push_str(if flags.details { " --details" } else { "" });
     if let Some(gib) = flags.growth {
         command.push_str(&format!(" --growth {gib}"));
     }
@@ -100,7 +93,7 @@ mod tests {
         flags.etcd = Some("somewhere/etcd".into());
         flags.only = vec!["put".to_owned()];
         let shown = command(&flags);
-        assert!(shown.contains("--rounds 5") && shown.ends_with("--only put"));
+        assert!(shown.contains("--rounds 3") && shown.ends_with("--only put"));
         assert!(!shown.contains("somewhere"));
         flags.quick = true;
         let shown = command(&flags.resolved());

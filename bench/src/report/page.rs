@@ -3,7 +3,7 @@
 use std::fmt::{Result, Write};
 
 use crate::{
-    compare::session::Session,
+    compare::{session::Session, work::Work},
     report::{LATENCIES, facts, growth, starts, sweep, verdicts, works},
 };
 
@@ -21,15 +21,20 @@ fn write_page(page: &mut String, session: &Session) -> Result {
     writeln!(page, "# Quoin beside {}\n", other.name)?;
     facts::write(page, session)?;
     verdicts::write(page, session)?;
-    works::write_ratios(page, session)?;
+    works::write_summary(page, session)?;
+    works::write_failures(page, session)?;
     sweep::write(page, session)?;
     growth::write(page, session)?;
     starts::write(page, session)?;
-    if session.works().any(|work| !work.is_step()) {
+    if session.works().any(Work::is_tabled) {
         writeln!(
             page,
             "## Latency\n\n![Latency by percentile]({LATENCIES})\n"
         )?;
+    }
+    // Without etcd there are no targets, which hold some figures that the summary lacks.
+    if !session.flags.details && session.flags.baseline.is_none() {
+        return Ok(());
     }
     for work in session.works().filter(|work| !work.is_step()) {
         works::write(page, session, work)?;
@@ -69,6 +74,7 @@ mod tests {
         let samples = stage.works.iter().map(|work| {
             let mut sample = sample(Duration::from_millis(millis), 3);
             sample.set(Metric::Restart, Some(millis as f64));
+            sample.set(Metric::ColdCost, Some(millis as f64));
             sample.set(Metric::Join, Some(2.0 * millis as f64));
             (work.name.clone(), Ok(sample))
         });
@@ -107,25 +113,29 @@ mod tests {
 
     #[test]
     fn a_page_holds_every_target_against_what_was_measured() {
-        let page = render(&session(|plan| plan));
+        let mut detailed = session(|plan| plan);
+        assert!(render(&detailed).lines().count() < 140);
+        detailed.flags.details = true;
+        let page = render(&detailed);
         let row = |start: &str| {
             let mut lines = page.lines();
             let found = lines.find(|line| line.starts_with(start));
             found.unwrap_or_default().to_owned()
         };
-        let p99 = row("| put, 3 nodes, 1000 clients | latency p99 |");
+        let p99 = row("| put, 3 nodes, 1000 clients | latency p99, ms |");
         assert!(
-            p99.ends_with("| <= 0.33 | 0.100 (0.100-0.100) | met |"),
+            p99.ends_with("| 10.0 | 1.00 | <= 0.25 | 0.100 | met |"),
             "{p99}"
         );
-        let throughput = row("| put, 3 nodes, 1000 clients | throughput |");
+        let throughput = row("| put, 3 nodes, 1000 clients | throughput, per second |");
         assert!(
-            throughput.ends_with("| 1.000 (1.000-1.000) | **MISSED** |"),
+            throughput.ends_with("| 1.000 | **MISSED** |"),
             "{throughput}"
         );
-        assert!(row("| 10000 |").contains("| 1.00 (1.00-1.00) |"));
-        assert!(row("| restart of a member").contains("| 10.0 (10.0-10.0) |"));
-        assert!(row("| join of a new member").contains("| 20.0 (20.0-20.0) |"));
+        assert!(row("| 10000 |").contains("| 10.0 | 1.00 |"));
+        assert!(row("| cold range").ends_with("| <= 3 | own: 1.00 | met |"));
+        assert!(row("| restart of a member").contains("| 10.0 |"));
+        assert!(row("| join of a new member").contains("| 20.0 |"));
         let names: Vec<_> = plots(&session(|plan| plan))
             .into_iter()
             .map(|(name, _)| name)
@@ -147,6 +157,7 @@ mod tests {
     #[test]
     fn growth_is_held_against_its_own_beginning() {
         let mut session = session(|_| Vec::new());
+        session.flags.growth = Some(10);
         assert!(render(&session).contains("| >= 0.8 | - | not measured |"));
         let sample = sample(Duration::from_millis(1), 1);
         session.growth = Some(Growth {
@@ -162,7 +173,7 @@ mod tests {
             join: None,
         });
         let page = render(&session);
-        assert!(page.contains("| >= 0.8 | 1.000 (1.000-1.000) | met |"));
+        assert!(page.contains("| >= 0.8 | 1.000 | met |"));
         assert!(page.contains("2.0 GB") && page.contains("100 bytes for each key"));
         assert!(page.contains("answers: 3.00 s") && page.contains("after -."));
     }

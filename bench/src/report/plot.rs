@@ -24,7 +24,7 @@ const POINTS_COUNT: u32 = 160;
 
 /// The plot as SVG; `None` without a work to show.
 pub(super) fn render(session: &Session) -> Option<String> {
-    let works: Vec<_> = session.works().filter(|work| !work.is_step()).collect();
+    let works: Vec<_> = session.works().filter(|work| work.is_tabled()).collect();
     if works.is_empty() {
         return None;
     }

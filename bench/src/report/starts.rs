@@ -11,7 +11,10 @@ use crate::{
 /// pools serve.
 pub(super) fn write(page: &mut String, session: &Session) -> Result {
     write_starts(page, session)?;
-    write_reuse(page, session)
+    if session.flags.details {
+        write_reuse(page, session)?;
+    }
+    Ok(())
 }
 
 fn write_starts(page: &mut String, session: &Session) -> Result {

@@ -4,7 +4,7 @@ use std::fmt::{Result, Write};
 
 use crate::{
     compare::{metric::Metric, session::Session, work::Work},
-    report::{SWEEP, series::Series, text::value, works::write_failures},
+    report::{SWEEP, series::Series, text::median},
 };
 
 /// Figures of each step, in the order of the columns.
@@ -43,14 +43,10 @@ pub(super) fn write(page: &mut String, session: &Session) -> Result {
         let series = Series::of(session, step);
         write!(page, "| {} |", step.rate.unwrap_or_default())?;
         for (metric, _) in COLUMNS {
-            let of = |which| value(series.spread(which, metric));
+            let of = |which| median(series.spread(which, metric));
             write!(page, " {} | {} |", of(0), of(1))?;
         }
         writeln!(page)?;
     }
-    writeln!(page)?;
-    for step in steps {
-        write_failures(page, session, &Series::of(session, step))?;
-    }
-    Ok(())
+    writeln!(page)
 }

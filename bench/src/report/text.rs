@@ -11,9 +11,17 @@ pub(super) fn value(spread: Option<Spread>) -> String {
         || NOTHING.to_owned(),
         |spread| {
             let [median, min, max] = [spread.median, spread.min, spread.max].map(number);
+            if min == max {
+                return median;
+            }
             format!("{median} ({min}-{max})")
         },
     )
+}
+
+/// A median alone.
+pub(super) fn median(spread: Option<Spread>) -> String {
+    spread.map_or_else(|| NOTHING.to_owned(), |spread| number(spread.median))
 }
 
 /// A ratio with its spread.
@@ -31,6 +39,9 @@ fn decimals(spread: Option<Spread>, count: usize) -> String {
         || NOTHING.to_owned(),
         |spread| {
             let Spread { median, min, max } = spread;
+            if min == max {
+                return format!("{median:.count$}");
+            }
             format!("{median:.count$} ({min:.count$}-{max:.count$})")
         },
     )

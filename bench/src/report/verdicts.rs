@@ -8,7 +8,10 @@ use crate::{
         statistics::Spread,
         targets::{Bound, Evidence, TARGETS, Target, Verdict},
     },
-    report::{series::Series, text::judged},
+    report::{
+        series::Series,
+        text::{judged, median, value},
+    },
 };
 
 /// The row that has nothing of etcd in it.
@@ -17,8 +20,8 @@ const GROWTH: &str = "put on 10 GB against put on nothing, of our own";
 /// Writes the table of targets, without those of works that the flags leave out.
 pub(super) fn write(page: &mut String, session: &Session) -> Result {
     let is_wanted = |target: &Target| match target.evidence {
-        Evidence::Ratio { work, .. } => session.wants(work),
-        Evidence::Growth { .. } => session.wants(session::GROWTH),
+        Evidence::Ratio { work, .. } | Evidence::Own { work, .. } => session.wants(work),
+        Evidence::Growth { .. } => session.flags.growth.is_some() && session.wants(session::GROWTH),
     };
     let targets: Vec<Target> = TARGETS.into_iter().filter(is_wanted).collect();
     // Targets are ratios to etcd.
@@ -28,19 +31,25 @@ pub(super) fn write(page: &mut String, session: &Session) -> Result {
     writeln!(page, "## Targets\n")?;
     writeln!(
         page,
-        "Ratios to etcd; the median over {} rounds decides.\n",
-        session.flags.rounds
+        "A target is a ratio to etcd, or Quoin's own figure where it says so. The median decides.\n"
     )?;
-    writeln!(page, "| work | figure | target | measured | |")?;
-    writeln!(page, "| --- | --- | ---: | ---: | --- |")?;
+    writeln!(
+        page,
+        "| work | figure | etcd | Quoin | target | measured | |"
+    )?;
+    writeln!(page, "| --- | --- | ---: | ---: | ---: | ---: | --- |")?;
     for target in targets {
         let (work, figure) = names(session, &target);
         let measured = measured(session, &target);
+        let [etcd, quoin] = [0, 1].map(|which| median(figure_of(session, &target, which)));
+        let shown = match target.evidence {
+            Evidence::Own { .. } => format!("own: {}", value(measured)),
+            _ => judged(measured),
+        };
         writeln!(
             page,
-            "| {work} | {figure} | {} | {} | {} |",
+            "| {work} | {figure} | {etcd} | {quoin} | {} | {shown} | {} |",
             bound(target.bound),
-            judged(measured),
             verdict(target.judge(measured)),
         )?;
     }
@@ -49,9 +58,9 @@ pub(super) fn write(page: &mut String, session: &Session) -> Result {
 
 fn names(session: &Session, target: &Target) -> (String, &'static str) {
     match target.evidence {
-        Evidence::Ratio { work, metric } => {
+        Evidence::Ratio { work, metric } | Evidence::Own { work, metric } => {
             let planned = session.planned(work).map(|work| work.title.clone());
-            (planned.unwrap_or_else(|| work.to_owned()), metric.name())
+            (planned.unwrap_or_else(|| work.to_owned()), metric.title())
         }
         Evidence::Growth { metric } => (GROWTH.to_owned(), metric.name()),
     }
@@ -63,7 +72,18 @@ fn measured(session: &Session, target: &Target) -> Option<Spread> {
             let work = session.planned(work)?;
             Series::of(session, work).ratio(metric)
         }
+        Evidence::Own { .. } => figure_of(session, target, 1),
         Evidence::Growth { metric } => session.growth.as_ref()?.ratio(metric),
+    }
+}
+
+/// The target's figure on one system, in its own unit.
+fn figure_of(session: &Session, target: &Target, which: usize) -> Option<Spread> {
+    match target.evidence {
+        Evidence::Ratio { work, metric } | Evidence::Own { work, metric } => {
+            Series::of(session, session.planned(work)?).spread(which, metric)
+        }
+        Evidence::Growth { .. } => None,
     }
 }
 

@@ -6,30 +6,32 @@ use crate::{
     compare::{metric::Metric, session::Session, work::Work},
     report::{
         series::Series,
-        text::{NOTHING, ratio, value},
+        text::{NOTHING, median, ratio, value},
     },
 };
 
-/// Figures of the table of ratios, with short titles.
-const SUMMARY: [(Metric, &str); 9] = [
-    (Metric::Throughput, "throughput"),
-    (Metric::P50, "p50"),
-    (Metric::P99, "p99"),
-    (Metric::CpuAll, "CPU/op, all members"),
-    (Metric::CpuLeader, "CPU/op, leader"),
-    (Metric::CpuFollower, "CPU/op, follower"),
-    (Metric::ResidentLeader, "memory, leader"),
-    (Metric::ResidentPeak, "peak memory"),
-    (Metric::Device, "written/op"),
+/// Figures of the summary, with short titles.
+const SUMMARY: [(Metric, &str); 6] = [
+    (Metric::Throughput, "per second"),
+    (Metric::P50, "p50, ms"),
+    (Metric::P99, "p99, ms"),
+    (Metric::CpuAll, "CPU/op, us"),
+    (Metric::ResidentLeader, "leader, MiB"),
+    (Metric::Device, "written/op, bytes"),
 ];
 
-/// Writes the ratios of every work.
-pub(super) fn write_ratios(page: &mut String, session: &Session) -> Result {
-    let mut works = session.works().filter(|work| !work.is_step()).peekable();
+/// Writes the main figures of every work in one table.
+pub(super) fn write_summary(page: &mut String, session: &Session) -> Result {
+    let mut works = session.works().filter(|work| work.is_tabled()).peekable();
     if works.peek().is_none() {
         return Ok(());
     }
-    writeln!(page, "## Ratios\n")?;
+    let [other, _] = &session.systems;
+    writeln!(
+        page,
+        "## Figures\n\nEach cell has the medians of {} and of Quoin, then the median ratio.\n",
+        other.name
+    )?;
     let titles: Vec<_> = SUMMARY.iter().map(|(_, title)| *title).collect();
     writeln!(page, "| work | {} |", titles.join(" | "))?;
     writeln!(page, "| --- |{}", " ---: |".repeat(titles.len()))?;
@@ -37,7 +39,12 @@ pub(super) fn write_ratios(page: &mut String, session: &Session) -> Result {
         let series = Series::of(session, work);
         write!(page, "| {} |", work.title)?;
         for (metric, _) in SUMMARY {
-            write!(page, " {} |", ratio(series.ratio(metric)))?;
+            let [other, quoin] = [0, 1].map(|which| median(series.spread(which, metric)));
+            match series.ratio(metric) {
+                Some(ratio) => write!(page, " {other} / {quoin}, **{:.2}** |", ratio.median)?,
+                None if other == quoin => write!(page, " {NOTHING} |")?,
+                None => write!(page, " {other} / {quoin} |")?,
+            }
         }
         writeln!(page)?;
     }
@@ -60,25 +67,27 @@ pub(super) fn write(page: &mut String, session: &Session, work: &Work) -> Result
         let ratio = ratio(series.ratio(metric));
         writeln!(page, "| {} | {etcd} | {quoin} | {ratio} |", metric.title())?;
     }
-    writeln!(page)?;
-    write_failures(page, session, &series)
+    writeln!(page)
 }
 
-/// Writes what went wrong in one work, if anything did.
-pub(super) fn write_failures(page: &mut String, session: &Session, series: &Series<'_>) -> Result {
-    for (which, system) in session.systems.iter().enumerate() {
-        let (count, first) = series.errors(which);
-        if count > 0 {
-            let first = first.unwrap_or_default();
-            writeln!(
-                page,
-                "{}: {count} failures, the first: {first}\n",
-                system.name
-            )?;
-        }
-        if let Some(problem) = series.problems.get(which).copied().flatten() {
-            writeln!(page, "{}: no result: {problem}\n", system.name)?;
+/// Writes what went wrong in any work, if anything did.
+pub(super) fn write_failures(page: &mut String, session: &Session) -> Result {
+    let mut lines = Vec::new();
+    for work in session.works() {
+        let series = Series::of(session, work);
+        for (which, system) in session.systems.iter().enumerate() {
+            let name = format!("- {}, {}", work.title, system.name);
+            if let (count @ 1.., first) = series.errors(which) {
+                let first = first.unwrap_or_default();
+                lines.push(format!("{name}: {count} failures, the first: {first}"));
+            }
+            if let Some(problem) = series.problems.get(which).copied().flatten() {
+                lines.push(format!("{name}: no result: {problem}"));
+            }
         }
     }
-    Ok(())
+    if lines.is_empty() {
+        return Ok(());
+    }
+    writeln!(page, "## Failures\n\n{}\n", lines.join("\n"))
 }

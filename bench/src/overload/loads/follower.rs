@@ -31,9 +31,6 @@ use crate::{
     workload::keys::Prefix,
 };
 
-/// A member may buffer this many bytes of writes, so a smaller load need not make it lag.
-const BUFFERED_BYTES_MAX: u64 = 512 << 20;
-
 /// Time between two reads of the follower's revision.
 const LOOK: Duration = Duration::from_millis(200);
 
@@ -77,8 +74,11 @@ pub(super) async fn run(trial: &Trial<'_>) -> Result<()> {
         .remark
         .replace(Some(format!("{remark}; it caught up in {seconds:.1} s")));
     check(follower, &set, written).await?;
-    let has_lagged = lag > revision / 10 || scenario.data_bytes() < BUFFERED_BYTES_MAX;
-    ensure(has_lagged, || "the follower did not lag".to_owned())
+    // A follower that applies everything keeps it in memory, which shows as growth. But the load
+    // says nothing if the backend kept up, as when the kernel lets writes past the limit.
+    ensure(disk_rate < put_rate / 2.0 || scenario.scale < 0.1, || {
+        "the follower's backend did not fall behind".to_owned()
+    })
 }
 
 /// Puts each key once, on a fixed schedule; returns those that were acknowledged.

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use quoin_proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseStatus, PutRequest, RequestOp, TxnRequest, request_op::Request,
 };
+use tokio::time::sleep;
 
 use crate::{
     Result,
@@ -25,8 +26,9 @@ const SMALL_BYTES: (usize, u64) = (100, 132);
 /// Seconds that a slow reader takes for its reply.
 const SLOW_SECONDS: f64 = 3.0;
 
-/// Seconds for which stalled clients read nothing.
-pub(super) const STALL_SECONDS: f64 = 5.0;
+/// Seconds over which readers arrive. Readers in lockstep would share cached blocks, which hides
+/// what each of them costs.
+const ARRIVAL_SECONDS: f64 = 4.0;
 
 /// Stalled readers that read their reply in the end.
 const RESUMING_COUNT: usize = 3;
@@ -59,9 +61,11 @@ pub(super) async fn sparse(trial: &Trial<'_>) -> Result<()> {
     let leader = trial.begin().await?;
     let seconds = scenario.pause(SLOW_SECONDS).as_secs_f64();
     let pace = Pace::Slow((small_count * SMALL_BYTES.1) as f64 / seconds);
-    all((0..scenario.clients_count).map(|_| {
+    let gap = ARRIVAL_SECONDS / scenario.clients_count as f64;
+    all((0..scenario.clients_count).map(|index| {
         let (set, heavy) = (small.clone(), trial.heavy.clone());
         async move {
+            sleep(scenario.pause(gap * index as f64)).await;
             let reply = Reply::ask(leader, Call::Range, &set.range(), PAIRS, pace).await?;
             heavy.record(reply.expect_all(&set).await).map(drop)
         }
@@ -73,17 +77,27 @@ pub(super) async fn sparse(trial: &Trial<'_>) -> Result<()> {
 pub(super) async fn stalled(trial: &Trial<'_>) -> Result<()> {
     let (set, leader) = filled(trial).await?;
     let mut replies = Vec::new();
-    for _ in 0..trial.scenario.clients_count {
+    let clients_count = trial.scenario.clients_count;
+    for _ in 0..clients_count {
+        sleep(trial.scenario.pause(ARRIVAL_SECONDS / clients_count as f64)).await;
         replies.push(Reply::ask(leader, Call::Range, &set.range(), PAIRS, Pace::Fast).await?);
     }
-    tokio::time::sleep(trial.scenario.pause(STALL_SECONDS)).await;
+    trial.stall().await;
     trial
         .heavy
         .abandon(replies.len().saturating_sub(RESUMING_COUNT) as u64);
     replies.truncate(RESUMING_COUNT);
     all(replies.into_iter().map(|reply| {
         let (set, heavy) = (set.clone(), trial.heavy.clone());
-        async move { heavy.record(reply.expect_all(&set).await).map(drop) }
+        async move {
+            // A server may end the call of a reader that took nothing; the client asks again.
+            if !heavy.record(reply.expect_all(&set).await)? {
+                let again =
+                    Reply::ask(leader, Call::Range, &set.range(), PAIRS, Pace::Fast).await?;
+                heavy.record(again.expect_all(&set).await)?;
+            }
+            Ok(())
+        }
     }))
     .await
 }

@@ -16,10 +16,7 @@ use crate::{
     dataset::{self, Checklist, Dataset, all},
     error::ensure,
     overload::{
-        loads::{
-            lists::STALL_SECONDS,
-            reply::{Pace, Reply},
-        },
+        loads::reply::{Pace, Reply},
         trial::Trial,
     },
     ready,
@@ -83,7 +80,7 @@ pub(super) async fn stalled(trial: &Trial<'_>) -> Result<()> {
     dataset::send_all(leader, Call::DeleteRange, count, DELETES_IN_FLIGHT, frame).await?;
     let leader = trial.begin().await?;
     let watchers = watch(trial, leader, &set, first_revision).await?;
-    tokio::time::sleep(trial.scenario.pause(STALL_SECONDS)).await;
+    trial.stall().await;
     read_all(trial, watchers, &set).await
 }
 
