@@ -73,26 +73,38 @@ pub async fn run(
     sample.set(Metric::Device, device.and_then(per_operation));
     let restart = restart(deployment).await?;
     sample.set(Metric::Restart, Some(restart.as_secs_f64() * 1e3));
-    let mut joins = Vec::new();
-    if let Err(error) = join_repeatedly(deployment, &mut joins).await {
-        note(&format!("    join {} failed: {error}", joins.len() + 1));
-    }
-    sample.set(Metric::Join, Spread::of(&joins).map(|spread| spread.median));
+    let joins = Spread::of(&join_repeatedly(deployment).await);
+    sample.set(Metric::Join, joins.map(|spread| spread.median));
     Ok(sample)
 }
 
-/// Lets one member after another join, removing the one before; adds each time to `millis`.
-async fn join_repeatedly(deployment: &mut Deployment, millis: &mut Vec<f64>) -> Result<()> {
-    for _ in 0..JOINS_COUNT {
-        if !millis.is_empty() {
-            let cluster = &mut deployment.cluster;
-            let joined = cluster.members_count() - 1;
-            cluster.remove_member(0, joined).await?;
-            cluster.kill(joined)?;
+/// Lets one member after another join and leave; returns the milliseconds of each join.
+///
+/// An etcd member now and then never serves after it joins. That costs a minute, so a failure is
+/// followed by another attempt only while there is no figure.
+async fn join_repeatedly(deployment: &mut Deployment) -> Vec<f64> {
+    let mut millis = Vec::new();
+    for attempt in 0..JOINS_COUNT {
+        let joined = async {
+            if attempt > 0 {
+                let cluster = &mut deployment.cluster;
+                let last = cluster.members_count() - 1;
+                cluster.remove_member(0, last).await?;
+                cluster.kill(last)?;
+            }
+            join(deployment).await
+        };
+        match joined.await {
+            Ok(time) => millis.push(time.as_secs_f64() * 1e3),
+            Err(error) => {
+                note(&format!("    no member joined: {error}"));
+                if !millis.is_empty() {
+                    break;
+                }
+            }
         }
-        millis.push(join(deployment).await?.as_secs_f64() * 1e3);
     }
-    Ok(())
+    millis
 }
 
 /// Adds a member and returns how long it took from the start of its process until
