@@ -80,7 +80,7 @@ pub(crate) fn recover(
             return Err(Error::corruption(directory, 0, "spare segments but no log"));
         }
         let length = config.first_segment_bytes.max(HEADER_BYTES);
-        let segment = create_segment(storage, config, FIRST_SEQUENCE, length, || true)?;
+        let segment = create_segment(storage, config, FIRST_SEQUENCE, length, false, || true)?;
         add(&metrics.segments_created, 1);
         segments.push(Arc::new(segment));
     }

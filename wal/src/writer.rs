@@ -37,6 +37,8 @@ pub(crate) struct Writer {
     is_next_requested: bool,
     /// Records of the last group.
     last_records_count: usize,
+    /// Moving average of the frames' lengths.
+    usual_frame_bytes: usize,
     zeros: Vec<u8>,
 }
 
@@ -50,6 +52,7 @@ impl Writer {
             written: recovered.state.clone(),
             is_next_requested: false,
             last_records_count: 0,
+            usual_frame_bytes: 0,
             zeros: Vec::new(),
         }
     }
@@ -170,6 +173,7 @@ impl Writer {
             self.written.apply(effect);
         }
         self.count(length, group);
+        self.usual_frame_bytes = (7 * self.usual_frame_bytes + length) / 8;
         self.request_next();
         u32::try_from(base)
             .map_err(|_| Error::corruption(&self.segment.path, base, "segment too long"))
@@ -275,7 +279,8 @@ impl Writer {
     fn request_next(&mut self) {
         if !self.is_next_requested && self.offset > self.segment.extent() / REQUEST_FRACTION {
             self.is_next_requested = true;
-            self.shared.preallocator.request();
+            let is_sparse = self.usual_frame_bytes >= SPARSE_FRAME_BYTES;
+            self.shared.preallocator.request(is_sparse);
         }
     }
 }
@@ -304,6 +309,9 @@ impl Drop for ExitGuard {
 
 /// Zeros written ahead when a segment is shorter than full length.
 const EXTEND_BYTES: u64 = 1 << 20;
+/// With frames this long the next segment is not zeroed. Zeros save each sync the few
+/// pages that record an allocation, and cost as many bytes as the frame itself.
+const SPARSE_FRAME_BYTES: usize = 24 << 10;
 /// The next segment is asked for when this part of the current one is used:
 /// early enough to zero a whole one at the pace set, and never on an idle log.
 const REQUEST_FRACTION: u64 = 4;

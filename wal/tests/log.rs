@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use quoin_wal::storage::{FaultyStorage, FileStorage, MemoryStorage, Storage};
-use quoin_wal::{Config, Error, Log, LogIdentity, Position, Recovery};
+use quoin_wal::{Config, Entry, Error, Log, LogIdentity, Position, Recovery};
 
 use harness::{Waiter, append, entries, entry, small_config};
 
@@ -89,6 +89,33 @@ fn an_entry_is_readable_before_it_is_durable_and_from_disk_after_the_tail() {
         assert_eq!(log.read(1..200, usize::MAX).unwrap(), entries(1..200, 1));
         assert!(log.metrics().segment_reads.load(Ordering::Relaxed) > 0);
     });
+}
+
+#[test]
+fn segments_for_long_frames_are_not_zeroed_and_read_back_whole() {
+    use std::os::unix::fs::MetadataExt;
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = small_config(directory.path());
+    (config.segment_bytes, config.first_segment_bytes) = (1 << 20, 1 << 20);
+    let long = |index| Entry {
+        payload: vec![index as u8; 100 << 10].into(),
+        ..entry(index, 1)
+    };
+    let (log, _) = Log::open(Arc::new(FileStorage), config.clone()).unwrap();
+    // Ten fill the first segment.
+    let written: Vec<Entry> = (1..=12).map(long).collect();
+    for entry in &written {
+        log.append(std::slice::from_ref(entry), Box::new(|_| ()));
+        log.durable().wait_for(entry.index).unwrap();
+    }
+    log.close().unwrap();
+    drop(log);
+    let second = std::fs::metadata(directory.path().join("0000000000000002.wal")).unwrap();
+    assert_eq!(second.len(), 1 << 20);
+    // Other systems may fill a hole.
+    assert!(!cfg!(target_os = "linux") || second.blocks() * 512 < 512 << 10);
+    let (log, _) = Log::open(Arc::new(FileStorage), config).unwrap();
+    assert_eq!(log.read(1..13, usize::MAX).unwrap(), written);
 }
 
 #[test]
@@ -265,7 +292,7 @@ fn a_purge_beyond_the_end_empties_the_log_and_moves_on() {
 fn a_record_larger_than_a_segment_is_kept() {
     on_every_storage(|storage, config| {
         let (log, _) = Log::open(Arc::clone(&storage), config.clone()).unwrap();
-        let large = quoin_wal::Entry {
+        let large = Entry {
             index: 2,
             term: 1,
             kind: 9,

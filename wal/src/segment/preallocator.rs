@@ -1,7 +1,8 @@
 //! Prepares the next segment ahead of the writer, and takes purged ones back.
 //!
 //! One background thread, so that the writer never creates, zeroes or renames.
-//! A new file is zeroed at a pace (volumes slow every sync after a burst); a
+//! A new file is zeroed at a pace (volumes slow every sync after a burst), or
+//! left sparse if the writer's frames are long. A
 //! purged segment is renamed to a spare and reused without zeroing. A segment
 //! has its final name, a synced header and a synced directory entry before the
 //! writer gets it. Any I/O failure here poisons the log.
@@ -42,6 +43,8 @@ struct Plan {
     ready: VecDeque<Arc<Segment>>,
     /// The writer will soon need one.
     wanted: bool,
+    /// A new file is not to be zeroed.
+    is_sparse: bool,
     /// The writer waits for one.
     urgent: bool,
     /// Numbers of spare files, at most `spare_segments_count`.
@@ -94,6 +97,7 @@ impl Preallocator {
             next_sequence,
             ready,
             wanted: false,
+            is_sparse: false,
             urgent: false,
             spares,
             retired: VecDeque::new(),
@@ -110,9 +114,10 @@ impl Preallocator {
         }
     }
 
-    /// Asks for a segment to be prepared unless one is ready.
-    pub(crate) fn request(&self) {
+    /// Asks for a segment to be prepared unless one is ready; a sparse one is not zeroed.
+    pub(crate) fn request(&self, is_sparse: bool) {
         let mut plan = self.plan.lock();
+        plan.is_sparse = is_sparse;
         if plan.ready.is_empty() {
             plan.wanted = true;
             self.changed.notify_all();
@@ -227,9 +232,15 @@ impl Preallocator {
             None => {
                 let length = self.config.segment_bytes;
                 add(&self.metrics.segments_created, 1);
-                create_segment(&*self.storage, &self.config, sequence, length, || {
-                    self.pause()
-                })?
+                let is_sparse = self.plan.lock().is_sparse;
+                create_segment(
+                    &*self.storage,
+                    &self.config,
+                    sequence,
+                    length,
+                    is_sparse,
+                    || self.pause(),
+                )?
             }
         };
         let mut plan = self.plan.lock();
@@ -312,7 +323,8 @@ impl Preallocator {
 }
 
 /// Creates a segment of zeros. `keep_zeroing` is asked after every chunk but
-/// the last; when it says no, the segment is used at the length it has.
+/// the last; when it says no, the segment is used at the length it has. Of a
+/// sparse one only the last page is written.
 ///
 /// # Errors
 /// I/O.
@@ -321,6 +333,7 @@ pub(crate) fn create_segment(
     config: &Config,
     sequence: u64,
     length: u64,
+    is_sparse: bool,
     keep_zeroing: impl Fn() -> bool,
 ) -> Result<Segment, Error> {
     let path = config
@@ -334,6 +347,9 @@ pub(crate) fn create_segment(
     write_header(&*file, config, sequence, &path)?;
     let zeros = vec![0; ZERO_CHUNK_BYTES];
     let mut extent = HEADER_BYTES;
+    if is_sparse {
+        extent = extent.max(length.saturating_sub(HEADER_BYTES));
+    }
     loop {
         let chunk = usize::try_from(length.saturating_sub(extent)).unwrap_or(usize::MAX);
         let bytes = zeros.get(..chunk.min(ZERO_CHUNK_BYTES)).unwrap_or_default();
