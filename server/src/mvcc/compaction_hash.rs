@@ -52,7 +52,11 @@ impl CompactionHasher {
                 is_complete = false;
                 return ControlFlow::Break(());
             }
+            let turn = bytes / TURN_BYTES;
             bytes += encoded.len() + RECORD_COST_BYTES;
+            if bytes / TURN_BYTES != turn {
+                std::thread::yield_now();
+            }
             let is_alive = || {
                 let alive = index.read().alive_at(record::key_of(encoded), last);
                 alive.is_some_and(|change| change.revision() == revision)
@@ -71,5 +75,8 @@ impl CompactionHasher {
 pub(super) const HASHES_KEPT: usize = 10;
 /// Read per step: the installation of a snapshot may have to wait for one.
 const STEP_BYTES: usize = 8 << 20;
+/// Hashed before the processor is offered to other threads, about 0.1 ms: one that wakes
+/// up for a put would otherwise wait for the end of this thread's time slice.
+const TURN_BYTES: usize = 256 << 10;
 /// Charged per record for its index lookup, so that a step of small records is short too.
 const RECORD_COST_BYTES: usize = 256;
