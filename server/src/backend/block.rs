@@ -363,11 +363,24 @@ impl KeyRow {
         &self,
         f: &mut dyn FnMut(RecordInfo, Bytes),
     ) -> Result<(), &'static str> {
-        let mut rest = self.infos.clone();
+        let infos = &self.infos;
+        self.for_each_borrowed(|info, bytes| f(info.shared_with(infos), infos.slice_ref(bytes)))
+    }
+
+    /// As `for_each`, with slices of `bytes()`.
+    ///
+    /// # Errors
+    ///
+    /// What is wrong with an info, in words.
+    pub(super) fn for_each_borrowed(
+        &self,
+        mut f: impl FnMut(RecordInfo<&[u8]>, &[u8]),
+    ) -> Result<(), &'static str> {
+        let mut rest = &self.infos[..];
         for revision in self.shape.revisions(&self.entry) {
-            let before = rest.clone();
-            let info = RecordInfo::decode(revision, &mut rest)?;
-            f(info, before.slice(..before.len() - rest.len()));
+            let before = rest;
+            let info = RecordInfo::decode_borrowed(revision, &mut rest)?;
+            f(info, &before[..before.len() - rest.len()]);
         }
         if rest.has_remaining() {
             return Err("key row has bytes behind its last info");

@@ -99,5 +99,5 @@ impl<'a> BlockWriter<'a> {
     }
 }
 
-/// Handed to the engine at once.
-const GROUP_BYTES: usize = 4 << 20;
+/// Handed to the engine at once, while the blocks are still in the processor's cache.
+const GROUP_BYTES: usize = 256 << 10;

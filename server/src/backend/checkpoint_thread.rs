@@ -151,8 +151,19 @@ impl Shared {
     }
 
     pub(super) fn is_checkpoint_due(&self) -> bool {
-        let due_bytes = self.config.checkpoint_bytes.min(self.config.hot_bytes_max);
-        self.unwritten_bytes.load(Ordering::Acquire) >= due_bytes.max(1)
+        self.unwritten_bytes.load(Ordering::Acquire) >= self.checkpoint_due_bytes()
+    }
+
+    /// Records in memory that start a checkpoint: few, to save memory, but several times
+    /// what a checkpoint may write besides them. That is all pages of the small tables,
+    /// and the engine's allocator state, which grows with the files.
+    pub(super) fn checkpoint_due_bytes(&self) -> usize {
+        let worthwhile = 4 * self.space.pages_bytes() + self.space.disk_bytes() / 256;
+        let worthwhile = usize::try_from(worthwhile).unwrap_or(usize::MAX);
+        let config = &self.config;
+        // The other half of the hot limit takes the writes during the checkpoint.
+        let most = config.checkpoint_bytes.min(config.hot_bytes_max / 2);
+        worthwhile.max(config.checkpoint_bytes_min).min(most).max(1)
     }
 
     /// Records the failure that ends the thread and tells everybody.

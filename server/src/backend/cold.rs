@@ -122,6 +122,18 @@ impl ColdStore {
         self.cache.block(entry.id)
     }
 
+    /// The block, if the engine has it without waiting. Damage is left to `block` to report.
+    pub(super) fn try_fetch_block(&self, entry: &BlockEntry) -> Option<Block> {
+        if parts_count(entry.block_bytes as usize) > 1 {
+            return None;
+        }
+        let (id, part) = (entry.id, 0);
+        let bytes = self.engine().ok()?.try_read_block(RowKey { id, part })?;
+        let block = Block::parse(bytes, entry).ok()?;
+        self.cache.insert(id, block.clone());
+        Some(block)
+    }
+
     /// The block from the engine, leaving the cache alone.
     ///
     /// # Errors
@@ -224,14 +236,27 @@ impl ColdStore {
 
 impl Drop for ColdStore {
     fn drop(&mut self) {
-        // Closed before its files go.
-        self.engine = None;
-        if *self.is_obsolete.get_mut()
-            && let Err(error) = self.opener.remove(&self.path)
-            && error.kind() != std::io::ErrorKind::NotFound
-        {
-            // Harmless: the next start removes what CURRENT does not name.
-            tracing::warn!(path = %self.path.display(), %error, "cannot remove old state");
+        let engine = self.engine.take();
+        if !*self.is_obsolete.get_mut() {
+            return;
+        }
+        let (opener, path) = (Arc::clone(&self.opener), self.path.clone());
+        let remove = move || {
+            // Closed before its files go.
+            drop(engine);
+            if let Err(error) = opener.remove(&path)
+                && error.kind() != std::io::ErrorKind::NotFound
+            {
+                // Harmless: the next start removes what CURRENT does not name.
+                tracing::warn!(path = %path.display(), %error, "cannot remove old state");
+            }
+        };
+        // The last view may end on the Raft thread, and removing gigabytes takes seconds.
+        match tokio::runtime::Handle::try_current() {
+            Ok(runtime) if self.disk_bytes() > INLINE_REMOVAL_BYTES_MAX => {
+                drop(runtime.spawn_blocking(remove));
+            }
+            _ => remove(),
         }
     }
 }
@@ -260,5 +285,7 @@ fn parts_count(bytes: usize) -> u32 {
     bytes.div_ceil(PART_BYTES_MAX).max(1) as u32
 }
 
+/// Files that a thread of a runtime removes itself: some milliseconds.
+const INLINE_REMOVAL_BYTES_MAX: u64 = 16 << 20;
 /// Largest value handed to an engine.
 const PART_BYTES_MAX: usize = BLOCK_BYTES_MAX;

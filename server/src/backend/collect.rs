@@ -8,14 +8,14 @@
 //! Marks that arrive while a plan is carried out are carried over to the new
 //! blocks. Owned by a mutex; every call is short except over very large runs.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
 use super::block::{BLOCK_BYTES_MAX, BlockEntry, Shape};
-use super::dead_marks::{DeadMarks, block_key};
+use super::dead_marks::{DeadMarks, DeadRecords, block_key};
 use super::directory::Directory;
 use super::inventory::Tally;
 use super::meta::Grave;
@@ -238,12 +238,15 @@ impl Collector {
         self.marks.rows()
     }
 
-    /// Revisions that are marked dead, in blocks and not yet in blocks.
-    pub(super) fn dead_revisions(&mut self) -> HashSet<Revision> {
-        self.marks();
-        let mut dead = self.marks.revisions();
-        dead.extend(&self.pending);
-        dead
+    /// The records that are marked dead now.
+    pub(super) fn dead_records(&self) -> DeadRecords {
+        let marked = self.blocks.values().filter(|life| life.dead.count > 0);
+        DeadRecords {
+            in_blocks: marked
+                .map(|life| (life.entry.id, life.dead.clone()))
+                .collect(),
+            in_memory: self.pending.clone(),
+        }
     }
 
     /// Marks a record dead, wherever it is now.

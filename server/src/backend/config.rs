@@ -35,8 +35,10 @@ pub struct Config {
     pub block_cache_bytes_max: usize,
     /// Cache inside the engine, below the block cache.
     pub engine_cache_bytes_max: usize,
-    /// Records in memory that start a checkpoint.
+    /// Records in memory that start a checkpoint of the largest state.
     pub checkpoint_bytes: usize,
+    /// The same for a small state, whose checkpoints have little fixed cost.
+    pub checkpoint_bytes_min: usize,
     /// Longest time a change stays out of the engine.
     pub checkpoint_interval: Duration,
     /// How often garbage is looked for while there is some.
@@ -65,8 +67,12 @@ impl Config {
             identity,
             hot_bytes_max: HOT_BYTES_MAX,
             block_cache_bytes_max: BLOCK_CACHE_BYTES_MAX,
-            engine_cache_bytes_max: ENGINE_CACHE_BYTES_MAX,
+            engine_cache_bytes_max: match engine {
+                EngineKind::Sled => SLED_CACHE_BYTES_MAX,
+                EngineKind::Redb | EngineKind::Memory => ENGINE_CACHE_BYTES_MAX,
+            },
             checkpoint_bytes: CHECKPOINT_BYTES,
+            checkpoint_bytes_min: CHECKPOINT_BYTES_MIN,
             checkpoint_interval: CHECKPOINT_INTERVAL,
             collect_interval: COLLECT_INTERVAL,
             space_bytes_per_second: SPACE_BYTES_PER_SECOND,
@@ -113,10 +119,15 @@ impl Durability for Unlogged {
 const HOT_BYTES_MAX: usize = 128 << 20;
 /// About two thousand blocks.
 const BLOCK_CACHE_BYTES_MAX: usize = 64 << 20;
-/// The engine serves exact reads only; the block cache above does the keeping.
-const ENGINE_CACHE_BYTES_MAX: usize = 16 << 20;
+/// The block cache above does the keeping. Half of this is redb's write buffer, which holds
+/// a small checkpoint: what overflows is read back for its checksum and written again.
+const ENGINE_CACHE_BYTES_MAX: usize = 2 * CHECKPOINT_BYTES_MIN;
+/// sled caches whole leaves of several blocks.
+const SLED_CACHE_BYTES_MAX: usize = 16 << 20;
 /// Large enough to fill blocks, small enough to keep a flush short.
 const CHECKPOINT_BYTES: usize = 32 << 20;
+/// A commit's own pages and syncs are a few percent of this.
+const CHECKPOINT_BYTES_MIN: usize = 4 << 20;
 /// A checkpoint that only collects is small; more often, its flushes would be felt.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
 /// A gigabyte in about a minute, a small part of what a disk does.

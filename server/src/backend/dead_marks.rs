@@ -12,12 +12,12 @@
 //! harm: dead stays dead. All marks of one `discard` call become durable in one
 //! commit.
 
-use std::collections::{BTreeSet, HashSet};
-use std::ops::ControlFlow;
+use std::collections::{BTreeSet, HashMap};
 
 use bytes::{Bytes, BytesMut};
 use prost::encoding::{decode_varint, encode_varint};
 
+use super::collect::DeadSet;
 use super::row_table::RowTable;
 use super::table::Table;
 use crate::base::revision::Revision;
@@ -68,17 +68,15 @@ impl DeadMarks {
     pub(super) fn take_unwritten(&mut self) -> BTreeSet<(Table, Bytes)> {
         std::mem::take(&mut self.unwritten)
     }
+}
 
-    /// Every marked revision.
-    pub(super) fn revisions(&self) -> HashSet<Revision> {
-        let mut all = HashSet::new();
-        self.rows.for_each_from(&Bytes::new(), &mut |_, value| {
-            // Our own bytes, or checked by `decode` when they were loaded.
-            all.extend(decode(value).unwrap_or_default());
-            ControlFlow::Continue(())
-        });
-        all
-    }
+/// The dead records of one view, at a bit for each record in a block.
+#[derive(Debug)]
+pub(super) struct DeadRecords {
+    /// By block id.
+    pub(super) in_blocks: HashMap<u64, DeadSet>,
+    /// Those that no checkpoint has reached.
+    pub(super) in_memory: BTreeSet<Revision>,
 }
 
 /// The row key of a block.
@@ -146,7 +144,10 @@ mod tests {
         marks.set(block.clone(), std::iter::empty());
         assert!(marks.take_unwritten().is_empty());
         marks.set(block.clone(), std::iter::once(Revision::new(3, 0)));
-        assert_eq!((marks.revisions().len(), marks.blocks()), (1, vec![first]));
+        assert_eq!(
+            (marks.rows().rows_count(), marks.blocks()),
+            (1, vec![first])
+        );
         assert_eq!(marks.take_unwritten().len(), 1);
         marks.set(block.clone(), std::iter::empty());
         assert_eq!(

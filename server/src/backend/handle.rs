@@ -166,14 +166,10 @@ impl Backend {
     /// A key row could not be read or is corrupt.
     pub fn for_each_record_info(&self, f: &mut dyn FnMut(RecordInfo)) -> Result<(), Error> {
         let (view, dead) = {
-            let mut collector = self.shared().collector.lock();
-            (self.shared().view.load_full(), collector.dead_revisions())
+            let collector = self.shared().collector.lock();
+            (self.shared().view.load_full(), collector.dead_records())
         };
-        view.for_each_record_info(&mut |info| {
-            if !dead.contains(&info.revision) {
-                f(info);
-            }
-        })
+        view.for_each_record_info(&dead, f)
     }
 
     /// Begins the batch of one Raft entry; waits while another one is open.

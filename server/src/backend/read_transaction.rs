@@ -7,6 +7,7 @@
 
 use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use bytes::Bytes;
 
@@ -26,8 +27,30 @@ pub struct ReadTransaction {
     view: Arc<View>,
     /// Fail rather than wait for the disk.
     in_memory: bool,
+    /// Blocks that may still be fetched from the system's page cache if `in_memory`.
+    fetches_left: Allowance,
     /// Whether scans put the blocks they read into the cache.
     fills_cache: bool,
+}
+
+/// A count that goes down to zero; a clone has its own.
+#[derive(Debug, Default)]
+struct Allowance(AtomicU8);
+
+impl Allowance {
+    fn take(&self) -> bool {
+        let order = Ordering::Relaxed;
+        (self
+            .0
+            .fetch_update(order, order, |left| left.checked_sub(1)))
+        .is_ok()
+    }
+}
+
+impl Clone for Allowance {
+    fn clone(&self) -> Self {
+        Self(self.0.load(Ordering::Relaxed).into())
+    }
 }
 
 impl ReadTransaction {
@@ -35,6 +58,7 @@ impl ReadTransaction {
         Self {
             view,
             in_memory: false,
+            fetches_left: Allowance::default(),
             fills_cache: true,
         }
     }
@@ -47,16 +71,23 @@ impl ReadTransaction {
     }
 
     /// The same version, but reads of records fail with [`Error::NotInMemory`]
-    /// where they would have to wait for the disk.
+    /// where they would have to wait for the disk, or fetch more than a few blocks.
     #[must_use]
     pub fn in_memory(mut self) -> Self {
         self.in_memory = true;
+        self.fetches_left = Allowance(FETCHES_MAX.into());
         self
     }
 
     fn block(&self, cold: &ColdStore, entry: &BlockEntry) -> Result<Block, Error> {
         if self.in_memory {
-            return cold.cached_block(entry).ok_or(Error::NotInMemory);
+            let fetch = || {
+                self.fetches_left
+                    .take()
+                    .then(|| cold.try_fetch_block(entry))?
+            };
+            let block = cold.cached_block(entry).or_else(fetch);
+            return block.ok_or(Error::NotInMemory);
         }
         cold.block(entry)
     }
@@ -207,3 +238,6 @@ impl ReadTransaction {
         self.view.tables.table(table).rows_count()
     }
 }
+
+/// Blocks that an `in_memory` view fetches at most: about 0.1 ms of its thread.
+const FETCHES_MAX: u8 = 8;

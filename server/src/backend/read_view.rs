@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::dead_marks::DeadRecords;
 use super::digest::Digest;
 use super::directory::Directory;
 use super::engine::EngineTable;
@@ -91,24 +92,35 @@ impl View {
 }
 
 impl View {
-    /// Calls `f` with the info of every record, dead ones included, in revision
-    /// order.
+    /// Calls `f` with the info of every record that is not `dead`, in revision order.
     ///
     /// # Errors
     ///
     /// A key row could not be read or is corrupt.
-    pub(super) fn for_each_record_info(&self, f: &mut dyn FnMut(RecordInfo)) -> Result<(), Error> {
+    pub(super) fn for_each_record_info(
+        &self,
+        dead: &DeadRecords,
+        f: &mut dyn FnMut(RecordInfo),
+    ) -> Result<(), Error> {
         if let Some(cold) = &self.directory.cold {
             for entry in self.directory.blocks() {
-                cold.key_row(entry)?
-                    .for_each(&mut |info, _| f(info))
-                    .map_err(|reason| cold.corrupt(EngineTable::KeyRow, entry.id, reason))?;
+                let (row, dead) = (cold.key_row(entry)?, dead.in_blocks.get(&entry.id));
+                let mut ordinal = 0;
+                row.for_each_borrowed(|info, _| {
+                    if !dead.is_some_and(|dead| dead.contains(ordinal)) {
+                        f(info.shared_with(row.bytes()));
+                    }
+                    ordinal += 1;
+                })
+                .map_err(|reason| cold.corrupt(EngineTable::KeyRow, entry.id, reason))?;
             }
         }
         self.segments
             .for_each_after(self.checkpointed, self.last_revision(), &mut |hot| {
                 // Our own bytes, encoded in this process: decoding them cannot fail.
-                if let Ok(info) = RecordInfo::decode(hot.revision, &mut hot.info()) {
+                if !dead.in_memory.contains(&hot.revision)
+                    && let Ok(info) = RecordInfo::decode(hot.revision, &mut hot.info())
+                {
                     f(info);
                 }
                 Ok(ControlFlow::Continue(()))

@@ -12,11 +12,11 @@ use crate::base::revision::Revision;
 
 /// One record without its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RecordInfo {
+pub struct RecordInfo<Key = Bytes> {
     /// Names the record.
     pub revision: Revision,
     /// The key it is about.
-    pub key: Bytes,
+    pub key: Key,
     /// Main revision that created the key's current life; 0 for a tombstone.
     pub create_revision: i64,
     /// Number of changes in this life; 0 for a tombstone.
@@ -53,6 +53,32 @@ impl RecordInfo {
     ///
     /// What is wrong with the bytes, in words.
     pub(super) fn decode(revision: Revision, input: &mut Bytes) -> Result<Self, &'static str> {
+        let mut rest = &input[..];
+        let info = RecordInfo::decode_borrowed(revision, &mut rest)?.shared_with(input);
+        let length = input.len() - rest.len();
+        input.advance(length);
+        Ok(info)
+    }
+}
+
+impl<'a> RecordInfo<&'a [u8]> {
+    /// The same info with a key that shares `source`, in which it lies.
+    pub(super) fn shared_with(self, source: &Bytes) -> RecordInfo {
+        RecordInfo {
+            revision: self.revision,
+            key: source.slice_ref(self.key),
+            create_revision: self.create_revision,
+            version: self.version,
+            lease: self.lease,
+            tombstone: self.tombstone,
+        }
+    }
+
+    /// As [`RecordInfo::decode`], without counting references.
+    pub(super) fn decode_borrowed(
+        revision: Revision,
+        input: &mut &'a [u8],
+    ) -> Result<Self, &'static str> {
         // Above, the place within a request has 32 bits.
         if revision.main < 0 || u32::try_from(revision.sub).is_err() {
             return Err("record info belongs to no possible revision");
@@ -72,7 +98,8 @@ impl RecordInfo {
         if key_len > input.len() as u64 {
             return Err("record info has a truncated key");
         }
-        let key = input.split_to(key_len as usize);
+        let (key, rest) = input.split_at(key_len as usize);
+        *input = rest;
         let tombstone = flags & FLAG_TOMBSTONE != 0;
         Ok(Self {
             revision,

@@ -121,7 +121,7 @@ impl Recycling {
         self.credit_bytes = self.credit_bytes.saturating_sub(bytes);
         self.uncommitted_bytes += bytes;
         if self.uncommitted_bytes < COMMIT_BYTES {
-            return Ok(());
+            return engine.settle();
         }
         self.commit_partial()?;
         self.target.engine()?.maintain()

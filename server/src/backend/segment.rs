@@ -204,7 +204,7 @@ impl Arena {
 
 /// Size of an arena: see the file header.
 const ARENA_BYTES: usize = 1 << 20;
-/// A checkpoint's worth of arenas, so that steady load allocates none.
-const RETIRED_ARENAS_MAX: usize = 40;
+/// The arenas of two small checkpoints, so that steady load allocates none.
+const RETIRED_ARENAS_MAX: usize = 8;
 /// A segment is full at this size; it can go when all of it is checkpointed.
 pub(super) const SEGMENT_BYTES: usize = 1 << 20;

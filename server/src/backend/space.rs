@@ -52,6 +52,10 @@ impl Space {
         self.pages_bytes.store(bytes, Ordering::Relaxed);
     }
 
+    pub(super) fn pages_bytes(&self) -> u64 {
+        self.pages_bytes.load(Ordering::Relaxed)
+    }
+
     /// Called by whoever has changed the collector, before it is unlocked.
     pub(super) fn note_collector(&self, collector: &Collector) {
         self.live_bytes

@@ -106,9 +106,14 @@ impl Staging {
             self.check_space(payload.len())?;
             self.handle_frame(kind, payload)?;
             self.offset += bytes as u64;
+            let settled = self.uncommitted_bytes / SETTLE_BYTES;
             self.uncommitted_bytes += bytes;
             if self.uncommitted_bytes >= COMMIT_BYTES {
                 self.commit(None)?;
+            } else if self.uncommitted_bytes / SETTLE_BYTES != settled {
+                let was_committable = std::mem::take(&mut self.is_committable);
+                self.cold.engine()?.settle()?;
+                self.is_committable = was_committable;
             }
         }
         Ok(())
@@ -292,7 +297,7 @@ impl Staging {
         let key_row = payload.split_to(key_row_len);
         let row =
             KeyRow::parse(self.next_id, key_row.clone()).map_err(|reason| self.refused(reason))?;
-        row.for_each(&mut |_, _| {})
+        row.for_each_borrowed(|_, _| {})
             .map_err(|reason| self.refused(reason))?;
         Block::parse(payload.clone(), &row.entry).map_err(|reason| self.refused(reason))?;
         if row.entry.first <= self.last_record || row.entry.last.main > self.position.revision {
@@ -469,5 +474,7 @@ const MANIFEST_REST_BYTES: usize = MANIFEST_HEADER_BYTES - 4;
 const RECORD_HEADER_BYTES: usize = 24;
 /// A frame is at most one record with its key row; far above any request limit.
 const FRAME_BYTES_MAX: usize = 1 << 30;
+/// A small part of the engine's write buffer, so that few pages leave it unsettled.
+const SETTLE_BYTES: usize = 512 << 10;
 /// Bounds what the engine holds back while receiving.
 const COMMIT_BYTES: usize = 32 << 20;

@@ -10,6 +10,7 @@
 mod contract;
 mod memory;
 mod redb;
+mod redb_nowait;
 mod redb_uncached;
 mod sled;
 mod sled_metadata;
@@ -149,11 +150,23 @@ pub(super) trait Engine: Debug + Send + Sync {
     /// Makes all changes since the last commit and `meta` durable, atomically.
     fn commit(&self, meta: &[u8]) -> Result<(), Error>;
 
+    /// Lets the engine finish the changes so far while it has them in memory. They may become
+    /// durable without a commit, so this is only for a state that `CURRENT` does not name.
+    fn settle(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
     /// The meta row of the last commit.
     fn meta(&self) -> Result<Option<Bytes>, Error>;
 
     /// One committed row.
     fn read(&self, table: EngineTable, key: RowKey) -> Result<Option<Bytes>, Error>;
+
+    /// A committed part of a block, if it can be had without waiting for the disk or for
+    /// the writer. `None` says nothing about the row: ask `read`.
+    fn try_read_block(&self, _key: RowKey) -> Option<Bytes> {
+        None
+    }
 
     /// All committed rows of a table, in key order.
     fn scan(&self, table: EngineTable, f: &mut RowVisitor<'_>) -> Result<(), Error>;

@@ -4,9 +4,12 @@
 //! `quick_repair` (without it, opening after a crash walks the whole file). The
 //! file is created inside a state directory that nothing names yet (see
 //! `state_directory`), which covers that redb's own creation is not atomic.
-//! Reads open a short read transaction each. `compact` needs the database for
-//! itself, so a reclaim stalls cold reads; it runs on request only.
+//! Reads open a short read transaction each; those that must not wait share one
+//! between commits. `compact` needs the database for itself, so a reclaim stalls
+//! cold reads; it runs on request only.
 
+use std::fs::File;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,10 +17,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use redb::{
-    CompactionMode, Database, DatabaseError, Durability, ReadableDatabase, ReadableTable,
-    TableDefinition, WriteTransaction,
+    CompactionMode, Database, DatabaseError, Durability, ReadOnlyTable, ReadableDatabase,
+    ReadableTable, TableDefinition, WriteTransaction,
 };
 
+use super::redb_nowait::{self, NowaitFile};
 use super::redb_uncached::UncachedFile;
 use super::{Change, Engine, EngineTable, OpenEngine, RowKey, RowVisitor};
 use crate::backend::error::Error;
@@ -40,11 +44,11 @@ impl OpenEngine for RedbOpener {
 
     fn create(&self, directory: &Path) -> Result<Arc<dyn Engine>, Error> {
         std::fs::create_dir_all(directory).map_err(Error::io("create", directory))?;
-        let database = Database::builder()
-            .set_cache_size(self.cache_bytes_max)
-            .create(directory.join(FILE_NAME))
-            .map_err(failed("create"))?;
-        let engine = RedbEngine::with_tables(database)?;
+        let mut options = File::options();
+        options.read(true).write(true).create(true).truncate(false);
+        let file = options.open(directory.join(FILE_NAME));
+        let file = file.map_err(failed("create"))?;
+        let engine = self.engine_on(file, false, "create")?.with_tables()?;
         sync_directory(directory)?;
         Ok(Arc::new(engine))
     }
@@ -80,12 +84,36 @@ impl OpenEngine for RedbOpener {
 
 impl RedbOpener {
     fn open_file(&self, directory: &Path, verifies: bool) -> Result<Arc<dyn Engine>, Error> {
+        let path = directory.join(FILE_NAME);
+        let file = File::options().read(true).write(true).open(path);
+        let file = file.map_err(failed("open"))?;
+        if file.metadata().map_err(failed("open"))?.len() == 0 {
+            // redb would make a new database of it.
+            let empty = io::Error::new(io::ErrorKind::InvalidData, "the file is empty");
+            return Err(failed("open")(empty));
+        }
+        let engine = self.engine_on(file, verifies, "open")?;
+        engine.share_blocks();
+        Ok(Arc::new(engine))
+    }
+
+    fn engine_on(
+        &self,
+        file: File,
+        verifies: bool,
+        operation: &'static str,
+    ) -> Result<RedbEngine, Error> {
+        let file = NowaitFile::new(file).map_err(failed(operation))?;
+        let has_nowait = Arc::clone(&file.is_supported);
         let database = Database::builder()
             .set_cache_size(self.cache_bytes_max)
             .set_check_integrity_on_open(verifies)
-            .open(directory.join(FILE_NAME))
-            .map_err(failed("open"))?;
-        Ok(Arc::new(RedbEngine::new(database)))
+            .create_with_backend(file)
+            .map_err(failed(operation))?;
+        Ok(RedbEngine {
+            has_nowait,
+            ..RedbEngine::new(database)
+        })
     }
 }
 
@@ -99,7 +127,7 @@ pub(in crate::backend) fn redb_on(
         .create_with_backend(storage)
         .map_err(failed("open"))?;
     let engine = if is_new {
-        RedbEngine::with_tables(database)?
+        RedbEngine::new(database).with_tables()?
     } else {
         RedbEngine::new(database)
     };
@@ -108,6 +136,12 @@ pub(in crate::backend) fn redb_on(
 
 #[derive(Debug)]
 struct RedbEngine {
+    /// The blocks of the last commit, for `try_read_block`: beginning a transaction can
+    /// wait for the writer. Absent during a commit, so that it keeps no page from reuse.
+    /// Dropped before `database`.
+    blocks: RwLock<Option<ReadOnlyTable<&'static [u8], &'static [u8]>>>,
+    /// Whether the storage is a `NowaitFile` that works.
+    has_nowait: Arc<AtomicBool>,
     /// Shared by reads and the writer; taken exclusively by `reclaim`.
     database: RwLock<Database>,
     transaction: Mutex<Transaction>,
@@ -127,6 +161,8 @@ impl std::fmt::Debug for Transaction {
 impl RedbEngine {
     fn new(database: Database) -> Self {
         Self {
+            blocks: RwLock::default(),
+            has_nowait: Arc::default(),
             database: RwLock::new(database),
             transaction: Mutex::default(),
             is_failed: AtomicBool::new(false),
@@ -134,16 +170,25 @@ impl RedbEngine {
     }
 
     /// A new engine: all tables exist afterwards, so that reads need no exception.
-    fn with_tables(database: Database) -> Result<Self, Error> {
-        let engine = Self::new(database);
-        let transaction = engine.begin()?;
+    fn with_tables(self) -> Result<Self, Error> {
+        let transaction = self.begin()?;
         for definition in [BLOCKS, KEY_ROWS, PAGES, META] {
             transaction
                 .open_table(definition)
                 .map_err(failed("create a table"))?;
         }
         transaction.commit().map_err(failed("commit"))?;
-        Ok(engine)
+        Ok(self)
+    }
+
+    /// Opens `blocks` at the last commit. If that fails, the next `read` reports why.
+    fn share_blocks(&self) {
+        if self.has_nowait.load(Ordering::Relaxed) {
+            let database = self.database.read();
+            let open = || database.begin_read().ok()?.open_table(BLOCKS).ok();
+            let blocks = contained::run(open).ok().flatten();
+            *self.blocks.write() = blocks;
+        }
     }
 
     fn begin(&self) -> Result<WriteTransaction, Error> {
@@ -231,11 +276,27 @@ impl Engine for RedbEngine {
         let Some(transaction) = self.transaction.lock().0.take() else {
             return Ok(());
         };
+        *self.blocks.write() = None;
         let result = transaction.commit().map_err(failed("commit"));
-        if result.is_err() {
-            self.is_failed.store(true, Ordering::Release);
+        match result {
+            Ok(()) => self.share_blocks(),
+            Err(_) => self.is_failed.store(true, Ordering::Release),
         }
         result
+    }
+
+    /// A commit without a sync computes the checksums of the buffered pages, so each is
+    /// written once when it leaves the buffer.
+    fn settle(&self) -> Result<(), Error> {
+        let Some(mut transaction) = self.transaction.lock().0.take() else {
+            return Ok(());
+        };
+        *self.blocks.write() = None;
+        transaction.set_quick_repair(false);
+        let relaxed = transaction.set_durability(Durability::None);
+        let result = (relaxed.map_err(failed("commit")))
+            .and_then(|()| transaction.commit().map_err(failed("commit")));
+        result.inspect_err(|_| self.is_failed.store(true, Ordering::Release))
     }
 
     fn meta(&self) -> Result<Option<Bytes>, Error> {
@@ -244,6 +305,17 @@ impl Engine for RedbEngine {
 
     fn read(&self, table: EngineTable, key: RowKey) -> Result<Option<Bytes>, Error> {
         self.read_row(rows_of(table), &key.to_bytes())
+    }
+
+    fn try_read_block(&self, key: RowKey) -> Option<Bytes> {
+        if !self.has_nowait.load(Ordering::Relaxed) {
+            return None;
+        }
+        let blocks = self.blocks.try_read()?;
+        redb_nowait::attempt(|| {
+            let value = blocks.as_ref()?.get(key.to_bytes().as_slice()).ok()??;
+            Some(Bytes::copy_from_slice(value.value()))
+        })
     }
 
     fn scan(&self, table: EngineTable, f: &mut RowVisitor<'_>) -> Result<(), Error> {
@@ -270,10 +342,12 @@ impl Engine for RedbEngine {
     }
 
     fn reclaim(&self) -> Result<(), Error> {
+        *self.blocks.write() = None;
         self.database
             .write()
             .compact(CompactionMode::Balanced)
             .map_err(failed("compact"))?;
+        self.share_blocks();
         Ok(())
     }
 }

@@ -161,7 +161,7 @@ fn the_move_ends_though_more_is_written_than_a_step_copies() {
         let (in_hook, count) = (Arc::clone(&hook), Arc::clone(&steps));
         opener.set(move |call| {
             let (backend, entries) = &*in_hook;
-            if let (Call::Write, Some(backend)) = (call, &*backend.lock())
+            if let (Call::Commit, Some(backend)) = (call, &*backend.lock())
                 && count.fetch_add(1, Ordering::Relaxed) < STEPS_MAX
             {
                 // Ten million bytes.

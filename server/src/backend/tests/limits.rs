@@ -50,7 +50,8 @@ fn a_directory_of_another_member_is_refused() {
 
 #[test]
 fn a_read_that_must_not_wait_for_the_disk_says_where_it_would_have_to() {
-    for kind in KINDS {
+    // redb can read from the page cache without waiting: see `cold`.
+    for kind in [EngineKind::Memory, EngineKind::Sled] {
         let place = Place::new(kind);
         let backend = place.open();
         commit(&backend, 1, 10);

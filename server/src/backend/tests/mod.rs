@@ -3,6 +3,7 @@
 //! Every suite runs over all engines. `model` holds what the backend should
 //! answer; `crash` kills a child process and an engine's disk under it.
 
+mod cold;
 mod crash;
 mod damage;
 mod defragment;
@@ -61,6 +62,7 @@ impl Place {
         let mut config = Config::new(self.directory.path(), self.kind, IDENTITY);
         config.checkpoint_interval = std::time::Duration::from_secs(3600);
         config.collect_interval = config.checkpoint_interval;
+        config.checkpoint_bytes_min = config.checkpoint_bytes;
         config.space_bytes_per_second = 0;
         config.block_cache_bytes_max = 1 << 20;
         config

@@ -1,0 +1,127 @@
+//! Reads from redb that give up instead of waiting for the disk.
+//!
+//! Handing a read to another thread costs more than copying a block from the system's
+//! page cache. Inside [`attempt`], this storage backend reads with `RWF_NOWAIT`, so the
+//! thread that serves connections can try first. redb closes the database after any error
+//! of its backend, so a read that would wait leaves it by unwinding; redb holds no
+//! exclusive lock and has changed nothing when it reads a page for a read transaction.
+
+use std::cell::Cell;
+use std::fs::File;
+use std::io;
+use std::ops::Bound;
+use std::panic::resume_unwind;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use redb::backends::FileBackend;
+use redb::{BackendError, StorageBackend};
+
+use crate::base::contained;
+
+thread_local! {
+    static MUST_NOT_WAIT: Cell<bool> = const { Cell::new(false) };
+}
+
+/// redb's own file backend, except for reads inside [`attempt`].
+#[derive(Debug)]
+pub(super) struct NowaitFile {
+    backend: FileBackend,
+    file: File,
+    /// Cleared when the system or the file system turns out not to have such reads.
+    pub(super) is_supported: Arc<AtomicBool>,
+}
+
+/// Runs `read`; `None` if it would have waited for the disk, or redb panicked at a page.
+pub(super) fn attempt<T>(read: impl FnOnce() -> Option<T>) -> Option<T> {
+    MUST_NOT_WAIT.set(true);
+    let result = contained::run(read);
+    MUST_NOT_WAIT.set(false);
+    result.ok().flatten()
+}
+
+impl NowaitFile {
+    /// Takes over a file that is open for reading and writing.
+    pub(super) fn new(file: File) -> io::Result<Self> {
+        Ok(Self {
+            backend: FileBackend::new(file.try_clone()?),
+            file,
+            is_supported: Arc::new(AtomicBool::new(true)),
+        })
+    }
+}
+
+impl StorageBackend for NowaitFile {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        if !MUST_NOT_WAIT.get() {
+            return self.backend.read(offset, out);
+        }
+        match read_cached(&self.file, offset, out) {
+            Ok(count) if count == out.len() => return Ok(()),
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => {
+                self.is_supported.store(false, Ordering::Relaxed);
+            }
+            _ => {}
+        }
+        // Unlike a panic, this does not call the panic hook.
+        resume_unwind(Box::new(()))
+    }
+
+    fn len(&self) -> Result<u64, BackendError> {
+        self.backend.len()
+    }
+
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        self.backend.set_len(len)
+    }
+
+    fn sync_data(&self) -> Result<(), BackendError> {
+        self.backend.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        self.backend.write(offset, data)
+    }
+
+    fn close(&self) -> Result<(), BackendError> {
+        self.backend.close()
+    }
+
+    fn try_lock_range(&self, start: Edge, end: Edge) -> Result<bool, BackendError> {
+        self.backend.try_lock_range(start, end)
+    }
+
+    fn try_lock_shared_range(&self, start: Edge, end: Edge) -> Result<bool, BackendError> {
+        self.backend.try_lock_shared_range(start, end)
+    }
+
+    fn lock_range(&self, start: Edge, end: Edge) -> Result<(), BackendError> {
+        self.backend.lock_range(start, end)
+    }
+
+    fn lock_shared_range(&self, start: Edge, end: Edge) -> Result<(), BackendError> {
+        self.backend.lock_shared_range(start, end)
+    }
+
+    fn unlock_range(&self, start: Edge, end: Edge) -> Result<(), BackendError> {
+        self.backend.unlock_range(start, end)
+    }
+
+    fn query_lock_range(&self, start: Edge, end: Edge) -> Result<bool, BackendError> {
+        self.backend.query_lock_range(start, end)
+    }
+}
+
+type Edge = Bound<u64>;
+
+#[cfg(target_os = "linux")]
+fn read_cached(file: &File, offset: u64, out: &mut [u8]) -> io::Result<usize> {
+    use rustix::io::{ReadWriteFlags, preadv2};
+    let buffers = &mut [io::IoSliceMut::new(out)];
+    Ok(preadv2(file, buffers, offset, ReadWriteFlags::NOWAIT)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn read_cached(_: &File, _: u64, _: &mut [u8]) -> io::Result<usize> {
+    Err(io::ErrorKind::Unsupported.into())
+}
