@@ -307,7 +307,13 @@ impl Router {
     {
         let services = &*self.services;
         let (mut head, body) = request.into_parts();
-        let (message, _charge) = services.receive_framed(&call, body).await?;
+        let (message, mut charge) = services.receive_framed(&call, body).await?;
+        // A lock waits for as long as it is held, and its inner calls need `requests` too.
+        let mut buffered = services.context.meter.of(call.client()).buffered();
+        if method.is_lasting() {
+            buffered.cover(message.len())?;
+            drop(charge.take());
+        }
         services.admit(method, &mut call).await?;
         let (replies, client) = (services.context.budgets.replies.clone(), call.client());
         let is_defrag = method.path == "/etcdserverpb.Maintenance/Defragment";
