@@ -140,9 +140,7 @@ impl Lessor {
         let had_less = lease.remaining_ttl > 0;
         lease.set_checkpoint(remaining_ttl, inner.clock.read(Instant::now()));
         // A late clearing must not hide a checkpoint that is still on its way.
-        if lease.remaining_ttl > 0 || self.checkpoint_turn.try_read().is_ok() {
-            lease.is_checkpoint_open = false;
-        }
+        lease.is_checkpoint_open &= lease.remaining_ttl == 0;
         if had_less && lease.remaining_ttl == 0 {
             // A renewal that an earlier leader confirmed: time began before it came here.
             inner.timers.restart(id, lease);
@@ -331,6 +329,30 @@ impl Lessor {
         })
     }
 
+    /// Awaits `clear`, which replicates that a renewal has ended the lease's checkpoint. The lease
+    /// does not run out meanwhile, since its client waits. Returns whether the renewal still holds.
+    ///
+    /// # Errors
+    /// Those of `clear`.
+    pub async fn clear_checkpoint<E>(
+        &self,
+        id: i64,
+        term: u64,
+        clear: impl Future<Output = Result<(), E>>,
+    ) -> Result<bool, E> {
+        let _clearing = Clearing::begin(self, id);
+        let _turn = self.checkpoint_turn.read().await;
+        clear.await?;
+        let mut inner = self.inner.lock();
+        let leads = inner.timers.term() == Some(term);
+        let Some(lease) = inner.leases.get_mut(&id).filter(|_| leads) else {
+            return Ok(false);
+        };
+        // The turn has kept new checkpoints out, and earlier ones are before the clearing.
+        lease.is_checkpoint_open = false;
+        Ok(lease.ran_out_in != Some(term))
+    }
+
     /// How much of a lease is left.
     ///
     /// # Errors
@@ -354,8 +376,15 @@ impl Lessor {
     /// Up to `leases_max` leases that ran out and are to be revoked. One that
     /// is not revoked in time is named again. One step: see [`Lessor::is_behind`].
     pub fn expired(&self, now: Instant, leases_max: usize) -> Vec<i64> {
-        let Inner { leases, timers, .. } = &mut *self.inner.lock();
-        timers.expired(leases, now, leases_max, &self.config)
+        let inner = &mut *self.inner.lock();
+        let is_renewing = |id| inner.clearings.contains_key(&id);
+        (inner.timers).expired(
+            &mut inner.leases,
+            now,
+            leases_max,
+            is_renewing,
+            &self.config,
+        )
     }
 
     /// Whether [`Lessor::expired`] has more to do, and is to be called again at once.
@@ -404,6 +433,27 @@ struct Inner {
     orphans: BTreeMap<i64, BTreeSet<Box<[u8]>>>,
     timers: Timers,
     clock: LedClock,
+    /// The number of renewals that wait in [`Lessor::clear_checkpoint`], by lease.
+    clearings: BTreeMap<i64, usize>,
+}
+
+/// Counts a renewal in [`Inner::clearings`] until it is dropped.
+struct Clearing<'a>(&'a Lessor, i64);
+
+impl<'a> Clearing<'a> {
+    fn begin(lessor: &'a Lessor, id: i64) -> Self {
+        *lessor.inner.lock().clearings.entry(id).or_default() += 1;
+        Self(lessor, id)
+    }
+}
+
+impl Drop for Clearing<'_> {
+    fn drop(&mut self) {
+        let clearings = &mut self.0.inner.lock().clearings;
+        if let Some(count @ 2..) = clearings.remove(&self.1) {
+            clearings.insert(self.1, count - 1);
+        }
+    }
 }
 
 impl Inner {

@@ -399,6 +399,38 @@ fn a_renewal_clears_a_checkpoint_that_is_on_its_way() {
     assert!(!clears(now + seconds(301)));
 }
 
+#[tokio::test]
+async fn a_lease_outlives_a_slow_clearing_and_a_revoked_one_is_not_confirmed() {
+    let (lessor, now) = (checkpointing(), Instant::now());
+    lessor.promote(1, now, EXTEND);
+    lessor.grant(1, 10).unwrap();
+    lessor.checkpoint(1, 5).unwrap();
+    assert!(lessor.renew(1, now).unwrap().clears_checkpoint);
+    let slow = async {
+        assert!(lessor.expired(now + seconds(20), 500).is_empty());
+        lessor.checkpoint(1, 0).map(drop)
+    };
+    assert_eq!(lessor.clear_checkpoint(1, 1, slow).await, Ok(true));
+    lessor.expired(now + seconds(20), 500);
+    assert_eq!(lessor.expired(now + seconds(30), 500), [1]);
+    let late = lessor.clear_checkpoint(1, 1, async { Ok::<_, ()>(()) });
+    assert_eq!(late.await, Ok(false));
+    let revoked = async { lessor.revoke(1).map(drop) };
+    assert_eq!(lessor.clear_checkpoint(1, 1, revoked).await, Ok(false));
+}
+
+#[test]
+fn a_clearing_that_nobody_awaits_does_not_hide_a_checkpoint_behind_it() {
+    let (lessor, now) = (checkpointing(), Instant::now());
+    lessor.promote(1, now, EXTEND);
+    lessor.grant(1, 1000).unwrap();
+    lessor.due_checkpoints(now, 1000);
+    assert_eq!(lessor.due_checkpoints(now + seconds(300), 1000).len(), 1);
+    lessor.checkpoint(1, 0).unwrap();
+    let renewal = lessor.renew(1, now + seconds(301)).unwrap();
+    assert!(renewal.clears_checkpoint);
+}
+
 /// The clock is read before the lock is taken: another look may come between.
 #[test]
 fn a_lease_that_was_named_is_not_renewed_by_an_earlier_clock() {

@@ -159,6 +159,7 @@ impl Timers {
         leases: &mut Leases,
         now: Instant,
         leases_max: usize,
+        is_renewing: impl Fn(i64) -> bool,
         config: &Config,
     ) -> Vec<i64> {
         self.start_some(leases, now, config);
@@ -173,6 +174,7 @@ impl Timers {
             self.start(id, lease, now, config);
             let look = match lease.deadline {
                 Some(deadline) if deadline > now => deadline,
+                _ if is_renewing(id) => now + config.expired_retry_interval,
                 _ => {
                     lease.ran_out_in = self.term();
                     expired.push(id);

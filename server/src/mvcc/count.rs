@@ -70,7 +70,7 @@ pub(super) fn query_cost(
 #[derive(Debug, Default)]
 pub(super) struct RecentCounts(Mutex<VecDeque<RecentCount>>);
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct RecentCount {
     main: i64,
     start: Bytes,
@@ -86,7 +86,7 @@ impl RecentCounts {
         counts.find(|count| count.surrounds(range, main)).cloned()
     }
 
-    fn insert(&self, range: &KeyRange, main: i64, alive_count: usize) {
+    fn insert(&self, range: &KeyRange, main: i64, alive_count: usize, from: Option<&RecentCount>) {
         // Copied: the keys are slices of a request.
         let copy = |key: &[u8]| (key.len() <= KEY_BYTES_MAX).then(|| Bytes::copy_from_slice(key));
         let end = match range.end() {
@@ -97,7 +97,8 @@ impl RecentCounts {
             return;
         };
         let mut counts = self.0.lock();
-        counts.retain(|count| !count.surrounds(range, main));
+        // Only the count that this one follows from: another list may be further behind.
+        counts.retain(|count| Some(count) != from);
         counts.truncate(RECENT_COUNTS_MAX - 1);
         counts.push_front(RecentCount {
             main,
@@ -142,7 +143,7 @@ fn count(index: &RwLock<TreeIndex>, range: &KeyRange, main: i64, keys_max: usize
         && counted.visited_count < keys_max
         && let Some(counts) = index.read().recent_counts(main)
     {
-        counts.insert(range, main, counted.alive_count);
+        counts.insert(range, main, counted.alive_count, earlier.as_ref());
     }
     counted
 }

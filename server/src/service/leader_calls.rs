@@ -293,8 +293,15 @@ impl LeaderCalls {
                 }
                 let (response, clears_checkpoint) = self.keep_alive(&request)?;
                 if clears_checkpoint {
-                    let _turn = self.lessor.checkpoint_turn().read().await;
-                    leading.clear_checkpoint(request.id, term).await?;
+                    let clear = leading.clear_checkpoint(request.id, term);
+                    if !self
+                        .lessor
+                        .clear_checkpoint(request.id, term, clear)
+                        .await?
+                    {
+                        // The caller asks again, and learns what became of the lease.
+                        return Err(NOT_PRIMARY.to_owned());
+                    }
                 }
                 response.encode_to_vec().into()
             }

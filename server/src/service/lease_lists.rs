@@ -79,7 +79,15 @@ pub(super) async fn time_to_live<T: Send + 'static>(
     };
     let bytes = beside::run(lane(count), measure).await?;
     let list = move |context: &Context, call: &Call| {
-        let keys = context.lessor.keys(id);
+        let mut keys = context.lessor.keys(id);
+        // A revocation may have cut the list short.
+        let (ttl, granted_ttl) = match context.lessor.contains(id) {
+            true => (response.ttl, response.granted_ttl),
+            false => {
+                keys.clear();
+                (-1, 0)
+            }
+        };
         // Checks the very keys that are returned, not those that the lease has by now.
         let reads = || keys.iter().map(|key| Access::read(key, &[]));
         let check = |user: Option<&Identity>| context.auth.check(user, reads());
@@ -87,6 +95,8 @@ pub(super) async fn time_to_live<T: Send + 'static>(
         Ok(finish(LeaseTimeToLiveResponse {
             header: Some(context.current_header()),
             keys,
+            ttl,
+            granted_ttl,
             ..response
         }))
     };

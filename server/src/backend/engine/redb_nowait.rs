@@ -56,9 +56,10 @@ impl StorageBackend for NowaitFile {
         if !MUST_NOT_WAIT.get() {
             return self.backend.read(offset, out);
         }
+        use io::ErrorKind::{Interrupted, OutOfMemory, WouldBlock};
         match read_cached(&self.file, offset, out) {
             Ok(count) if count == out.len() => return Ok(()),
-            Err(error) if error.kind() != io::ErrorKind::WouldBlock => {
+            Err(error) if !matches!(error.kind(), WouldBlock | Interrupted | OutOfMemory) => {
                 self.is_supported.store(false, Ordering::Relaxed);
             }
             _ => {}
