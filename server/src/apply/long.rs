@@ -5,13 +5,17 @@
 //! whole or not at all, so it cannot be divided. Instead Raft is told, and has
 //! it applied beside the thread that sends heartbeats. The judgement may be
 //! wrong without harm: it decides where an entry is applied, not what it does.
-//! Reads of that kind run beside the thread that serves their connection.
+//! Any record that an entry reads may be on disk, so such a read counts for many keys.
+//! Long reads run beside the thread that serves their connection.
 
 use std::cell::Cell;
 
 use bytes::Bytes;
+use prost::Message;
 use quoin_proto::{
-    etcdserverpb::{RangeRequest, RequestOp, TxnRequest, request_op},
+    etcdserverpb::{
+        DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest, compare::CompareTarget, request_op,
+    },
     quoinpb::command::Request,
 };
 
@@ -23,17 +27,17 @@ use crate::{
     proposal::{frame::FrameReader, nesting::decode_command},
 };
 
-/// Whether the commands of this frame together walk over [`LONG_KEYS_COUNT`] keys
-/// or more.
+/// Whether the commands of this frame together cost as much as [`LONG_KEYS_COUNT`] deletions.
 pub(super) fn is_long(frame: &Bytes, store: &Store, lessor: &Lessor) -> bool {
-    if store.indexed_keys_count() < LONG_KEYS_COUNT {
-        return false;
-    }
     // A frame that cannot be read is reported where it is applied.
     let Ok(reader) = FrameReader::open(frame.clone()) else {
         return false;
     };
-    let judge = Judge::new(store, lessor, LONG_KEYS_COUNT);
+    let judge = Judge {
+        record_cost: RECORD_COST,
+        has_leases: lessor.leases_count() > 0,
+        ..Judge::new(store, lessor, LONG_KEYS_COUNT)
+    };
     reader.encoded().any(|command| judge.command(&command))
 }
 
@@ -66,6 +70,28 @@ struct Judge<'a> {
     lessor: &'a Lessor,
     /// Keys that may still be walked over before the whole is long.
     left: Cell<usize>,
+    /// Puts so far: a later range may walk over their keys, which the store does not have yet.
+    puts_count: Cell<usize>,
+    /// What reading a record counts for.
+    record_cost: usize,
+    /// A key may have a lease, which is in its record and is read when the key is changed.
+    has_leases: bool,
+}
+
+/// Of an encoded command, only what decides the cost of a put; key and value are skipped.
+#[derive(Clone, Copy, PartialEq, Message)]
+struct PutCommand {
+    #[prost(message, optional, tag = "1")]
+    put: Option<PutFlags>,
+}
+
+/// The flags of a `PutRequest`.
+#[derive(Clone, Copy, PartialEq, Message)]
+struct PutFlags {
+    #[prost(bool, tag = "5")]
+    ignore_value: bool,
+    #[prost(bool, tag = "6")]
+    ignore_lease: bool,
 }
 
 impl<'a> Judge<'a> {
@@ -74,6 +100,9 @@ impl<'a> Judge<'a> {
             store,
             lessor,
             left: Cell::new(keys_count),
+            puts_count: Cell::new(0),
+            record_cost: 0,
+            has_leases: false,
         }
     }
 
@@ -84,12 +113,16 @@ impl<'a> Judge<'a> {
     }
 
     fn command(&self, encoded: &Bytes) -> bool {
-        let may_be = encoded.first().is_some_and(|tag| LONG_TAGS.contains(tag));
-        if !may_be {
-            return false;
+        match encoded.first() {
+            Some(&PUT_TAG) => {
+                let command = PutCommand::decode(&encoded[..]).unwrap_or_default();
+                return self.put(command.put.unwrap_or_default());
+            }
+            Some(tag) if LONG_TAGS.contains(tag) => {}
+            _ => return self.spend(1),
         }
         match decode_command(encoded.clone()).map(|command| command.request) {
-            Ok(Some(Request::DeleteRange(delete))) => self.range(&delete.key, &delete.range_end),
+            Ok(Some(Request::DeleteRange(delete))) => self.delete(&delete),
             Ok(Some(Request::Txn(txn))) => self.txn(&txn),
             Ok(Some(Request::LeaseRevoke(revoke))) => self.lease(revoke.id),
             Ok(Some(Request::LeaseExpiry(expiry))) => self.lease(expiry.id),
@@ -100,8 +133,10 @@ impl<'a> Judge<'a> {
     fn txn(&self, txn: &TxnRequest) -> bool {
         let mut compares = txn.compare.iter();
         let mut operations = txn.success.iter().chain(&txn.failure);
-        compares.any(|compare| self.range(&compare.key, &compare.range_end))
-            || operations.any(|operation| self.operation(operation))
+        compares.any(|compare| {
+            let reads = self.has_leases || compare.target() == CompareTarget::Value;
+            self.range(&compare.key, &compare.range_end, reads)
+        }) || operations.any(|operation| self.operation(operation))
     }
 
     fn operation(&self, operation: &RequestOp) -> bool {
@@ -109,23 +144,47 @@ impl<'a> Judge<'a> {
             Some(request_op::Request::RequestRange(range)) if range.range_end.is_empty() => {
                 self.spend(1)
             }
-            Some(request_op::Request::RequestRange(range)) => {
-                self.spend(self.store.range_cost(&range_query(range), self.left.get()))
-            }
-            Some(request_op::Request::RequestDeleteRange(delete)) => {
-                self.range(&delete.key, &delete.range_end)
-            }
+            Some(request_op::Request::RequestRange(range)) => self.walk(
+                self.store.range_cost(&range_query(range), self.left.get()),
+                false,
+            ),
+            Some(request_op::Request::RequestDeleteRange(delete)) => self.delete(delete),
             Some(request_op::Request::RequestTxn(nested)) => self.txn(nested),
-            Some(request_op::Request::RequestPut(_)) | None => false,
+            Some(request_op::Request::RequestPut(put)) => self.put(PutFlags {
+                ignore_value: put.ignore_value,
+                ignore_lease: put.ignore_lease,
+            }),
+            None => false,
         }
     }
 
-    fn range(&self, key: &Bytes, range_end: &Bytes) -> bool {
-        self.spend(keys_in(self.store, key, range_end, self.left.get()))
+    fn put(&self, flags: PutFlags) -> bool {
+        self.puts_count.set(self.puts_count.get() + 1);
+        if flags.ignore_value {
+            // It also writes a value that may be far larger than the command.
+            return self.walk(KEPT_VALUE_RECORDS, true);
+        }
+        self.walk(1, self.has_leases || flags.ignore_lease)
+    }
+
+    fn delete(&self, delete: &DeleteRangeRequest) -> bool {
+        self.range(&delete.key, &delete.range_end, self.has_leases)
+    }
+
+    fn range(&self, key: &Bytes, range_end: &Bytes, reads_records: bool) -> bool {
+        let stored_count = keys_in(self.store, key, range_end, self.left.get());
+        let new_count = self.puts_count.get() * usize::from(!range_end.is_empty());
+        self.walk(stored_count + new_count, reads_records)
+    }
+
+    /// Even a walk that meets no key costs a search.
+    fn walk(&self, keys_count: usize, reads_records: bool) -> bool {
+        let key_cost = 1 + self.record_cost * usize::from(reads_records);
+        self.spend((keys_count * key_cost).max(1))
     }
 
     fn lease(&self, id: i64) -> bool {
-        self.spend(self.lessor.keys_count(id))
+        self.walk(self.lessor.keys_count(id), false)
     }
 }
 
@@ -133,23 +192,28 @@ impl<'a> Judge<'a> {
 /// shortest election timeout.
 const LONG_KEYS_COUNT: usize = 10_000;
 
+/// Keys that the read of a record counts for: some 150 us if its block is on disk.
+const RECORD_COST: usize = 75;
+
+/// Reads that a put with `ignore_value` counts for: a megabyte copied and digested.
+const KEPT_VALUE_RECORDS: usize = 8;
+
 /// Keys from which a read is long: a millisecond to walk over, some four with
 /// their values. Many such reads may come at once, and each of them holds up the
 /// heartbeats; but a hand-over costs CPU, and most lists are shorter.
 pub(crate) const LONG_READ_KEYS_COUNT: usize = 16 * 1024;
 
-/// First bytes of the encoded commands that may be long: protobuf's tag of the
+/// First byte of an encoded put.
+const PUT_TAG: u8 = 1 << 3 | 2;
+
+/// First bytes of the other encoded commands that may be long: protobuf's tag of the
 /// field, which is the only one a command has.
 const LONG_TAGS: [u8; 4] = [2 << 3 | 2, 3 << 3 | 2, 6 << 3 | 2, 11 << 3 | 2];
 
 #[cfg(test)]
 mod tests {
-    use prost::Message;
     use quoin_proto::quoinpb::Command;
-    use quoin_proto::{
-        etcdserverpb::{DeleteRangeRequest, LeaseRevokeRequest},
-        quoinpb::LeaseExpiry,
-    };
+    use quoin_proto::{etcdserverpb::LeaseRevokeRequest, quoinpb::LeaseExpiry};
 
     use super::*;
 

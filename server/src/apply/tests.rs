@@ -262,7 +262,7 @@ fn what_walks_over_very_many_keys_is_long() {
     };
     let revoke = |id| Request::LeaseRevoke(LeaseRevokeRequest { id });
     let all = delete(key(0), "many0");
-    let some = delete(key(1), "many0");
+    let some = delete(key(9900), "many0");
     let is_long = |request: Request| {
         let log_id = LogId { index: 9, term: 1 };
         let payload = Payload::Normal(frame(vec![put("a", 0), request]));
@@ -522,4 +522,41 @@ fn commands_behind_the_switch_in_one_entry_are_checked() {
     bed.apply_frame(entry, 1).unwrap();
     assert_eq!((bed.store.revision(), bed.store.compact_revision()), (5, 2));
     assert_eq!(bed.lessor.keys(9), ["z"]);
+}
+
+#[test]
+fn an_entry_is_long_by_the_sum_of_its_walks_and_of_the_records_that_it_may_read() {
+    let mut bed = Bed::new();
+    let put = |number: usize| PutRequest {
+        key: format!("k{number:03}").into(),
+        ..PutRequest::default()
+    };
+    let puts = |count: usize, change: fn(&mut PutRequest)| -> Vec<Request> {
+        let mut puts: Vec<_> = (0..count).map(put).collect();
+        puts.iter_mut().for_each(change);
+        puts.into_iter().map(Request::Put).collect()
+    };
+    let deletes = |count: usize| {
+        let delete = DeleteRangeRequest {
+            key: "k".into(),
+            range_end: "l".into(),
+            prev_kv: false,
+        };
+        vec![Request::DeleteRange(delete); count]
+    };
+    let judge = |bed: &Bed, requests| long::is_long(&frame(requests), &bed.store, &bed.lessor);
+    // Keys that the same entry writes, and then keys of a small store.
+    assert!(judge(&bed, [puts(500, |_| {}), deletes(20)].concat()));
+    bed.apply(puts(500, |_| {}), 1);
+    assert!(judge(&bed, deletes(20)));
+    assert!(!judge(&bed, deletes(19)));
+
+    assert!(!judge(&bed, puts(1000, |_| {})));
+    assert!(judge(&bed, puts(10_000, |_| {})));
+    assert!(judge(&bed, puts(200, |put| put.ignore_lease = true)));
+    assert!(judge(&bed, puts(20, |put| put.ignore_value = true)));
+    bed.lessor.grant(1, 100).unwrap();
+    assert!(judge(&bed, puts(200, |_| {})));
+    assert!(judge(&bed, deletes(1)));
+    assert!(!judge(&bed, puts(100, |_| {})));
 }
