@@ -7,6 +7,9 @@
 //! completed proposal is visible to local reads. A checkpoint is what openraft
 //! calls "building a snapshot": only its position is used, to know how far the
 //! log may be purged.
+//!
+//! Under backpressure from the state machine the worker waits between two entries. It holds one
+//! chunk of entries meanwhile; later ones stay in the log and are read back.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::TypeConfigExt;
@@ -232,22 +235,32 @@ impl<S: StateMachine> Applier<S> {
 
     /// Applies the first of `entries`; returns how many.
     async fn apply_some(&mut self, entries: &[Entry]) -> io::Result<usize> {
-        let long_at = {
-            let machine = self.machine.lock();
-            let mut ignored = Arc::clone(&self.membership);
-            let mut is_long = |entry: &Entry| machine.is_long(&committed(entry, &mut ignored));
-            entries.iter().position(&mut is_long)
+        self.wait_out_backpressure().await?;
+        let count = self.apply_turn(entries)?;
+        let (0, Some(long)) = (count, entries.first()) else {
+            return Ok(count);
         };
-        match (long_at, entries.first()) {
-            (Some(0), Some(entry)) => {
-                let before = &mut Arc::clone(&self.membership);
-                self.apply_aside(committed(entry, before)).await?;
-                self.note_applied(std::slice::from_ref(entry));
-                Ok(1)
-            }
-            (Some(long_at), _) => self.apply_turn(entries.get(..long_at).unwrap_or(entries)),
-            (None, _) => self.apply_turn(entries),
-        }
+        let before = &mut Arc::clone(&self.membership);
+        self.apply_aside(committed(long, before)).await?;
+        self.note_applied(std::slice::from_ref(long));
+        Ok(1)
+    }
+
+    async fn wait_out_backpressure(&self) -> io::Result<()> {
+        let Some(relieved) = self.machine.lock().backpressure() else {
+            return Ok(());
+        };
+        let mut stop = self.shared.stop.subscribe();
+        self.shared.is_apply_paused.store(true, Ordering::Relaxed);
+        let result = tokio::select! {
+            biased;
+            result = relieved => result.map_err(io::Error::other),
+            _ = stop.wait_for(Option::is_some) => Err(io::Error::other(
+                "stopped while apply waited for the disk; the next start replays the log",
+            )),
+        };
+        self.shared.is_apply_paused.store(false, Ordering::Relaxed);
+        result
     }
 
     /// Applies one entry on a blocking thread.
@@ -261,36 +274,31 @@ impl<S: StateMachine> Applier<S> {
             .map_err(io::Error::other)
     }
 
-    /// Applies the first of `entries`, for one turn; returns how many.
+    /// Applies the first of `entries`, for one turn; returns how many, which is 0 only if the
+    /// first one is long. Each entry is judged against the state that the one before has left.
     fn apply_turn(&mut self, entries: &[Entry]) -> io::Result<usize> {
         failpoint!("raft-apply-before-turn", |text| Err(io::Error::other(text)));
         let began = TypeConfig::now();
         let mut count = 0;
         let mut membership = Arc::clone(&self.membership);
-        let shared = Arc::clone(&self.shared);
-        let mut turn = entries
-            .iter()
-            .take_while(|_| {
-                let goes_on = count == 0 || began.elapsed() < TURN;
-                count += usize::from(goes_on);
-                goes_on
-            })
-            .map(|entry| {
-                let entry = committed(entry, &mut membership);
-                if matches!(entry.payload, Payload::Membership { .. }) {
-                    // Who waits for this entry goes on before the turn is over.
-                    *shared.applied_membership.write() = Arc::clone(&membership);
-                }
-                entry
-            });
-        self.machine
-            .lock()
-            .apply(&mut turn)
-            .map_err(io::Error::other)?;
-        debug_assert!(
-            turn.next().is_none(),
-            "the state machine left entries unapplied"
-        );
+        let mut machine = self.machine.lock();
+        for entry in entries {
+            if count > 0 && (began.elapsed() >= TURN || machine.backpressure().is_some()) {
+                break;
+            }
+            let entry = committed(entry, &mut membership);
+            if machine.is_long(&entry) {
+                break;
+            }
+            if matches!(entry.payload, Payload::Membership { .. }) {
+                // Who waits for this entry goes on before the turn is over.
+                *self.shared.applied_membership.write() = Arc::clone(&membership);
+            }
+            let applied = machine.apply(&mut std::iter::once(entry));
+            applied.map_err(io::Error::other)?;
+            count += 1;
+        }
+        drop(machine);
         failpoint!("raft-apply-after-turn");
         self.note_applied(entries.get(..count).unwrap_or_default());
         Ok(count)
@@ -334,12 +342,16 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Applier<S> {
     where
         T: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
-        let mut chunks = entries.ready_chunks(CHUNK_ENTRIES_MAX);
+        let mut entries = entries.fuse();
         let mut batch = Vec::new();
         let mut responders = Vec::new();
-        while let Some(chunk) = chunks.next().await {
-            for item in chunk {
+        while let Some(first) = entries.next().await {
+            let (mut first, mut bytes) = (Some(first), 0);
+            while bytes < CHUNK_BYTES_MAX
+                && let Some(item) = first.take().or_else(|| entries.next().now_or_never()?)
+            {
                 let (entry, responder) = item?;
+                bytes += entry.body.bytes.len().max(ENTRY_BYTES_MIN);
                 if self.is_installed(&entry) {
                     // Only a leader has responders, and it is not repaired.
                     responder
@@ -362,6 +374,9 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Applier<S> {
                 }
             }
             batch.clear();
+            if bytes >= CHUNK_BYTES_MAX {
+                tokio::task::yield_now().await;
+            }
         }
         Ok(())
     }
@@ -550,8 +565,10 @@ fn applied_of(meta: &SnapshotMeta) -> Applied {
     }
 }
 
-/// Entries taken from the stream at once.
-const CHUNK_ENTRIES_MAX: usize = 256;
+/// Bytes of entries taken from the stream at once.
+const CHUNK_BYTES_MAX: usize = 4 << 20;
+/// A smaller entry counts as this much, so that a chunk has at most 256.
+const ENTRY_BYTES_MIN: usize = CHUNK_BYTES_MAX / 256;
 /// How long entries are applied before others get the raft thread; an entry that
 /// is not long is never divided.
 const TURN: Duration = Duration::from_millis(10);

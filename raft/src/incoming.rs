@@ -7,6 +7,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -228,6 +229,18 @@ fn check_sender<S: StateMachine>(
     }
 }
 
+/// openraft queues a command for apply each time that more is committed. While apply waits for
+/// the disk, that queue would grow and at last stop the core; a later request brings the commit.
+fn without_commit_if_paused<S: StateMachine>(
+    core: &Core<S>,
+    mut request: AppendRequest,
+) -> AppendRequest {
+    if core.shared.is_apply_paused.load(Ordering::Relaxed) {
+        request.leader_commit = None;
+    }
+    request
+}
+
 async fn append_stream<S: StateMachine>(
     core: &Arc<Core<S>>,
     id: u64,
@@ -238,7 +251,7 @@ async fn append_stream<S: StateMachine>(
     let input = stream::unfold(feed, |(core, mut requests)| async move {
         let request = requests.recv().await?;
         core.stages.appends_allowed().await;
-        Some((request, (core, requests)))
+        Some((without_commit_if_paused(&core, request), (core, requests)))
     });
     // Polling openraft's stream after its end panics.
     let mut results = Box::pin(core.raft.stream_append(input).fuse());
@@ -269,7 +282,7 @@ async fn answer<S: StateMachine>(
         Kind::Heartbeat => {
             let request = rpc::decode_append(payload).map_err(|error| text(&error))?;
             check_leader(core, &request.vote)?;
-            let input = stream::iter([request]);
+            let input = stream::iter([without_commit_if_paused(core, request)]);
             let mut results = Box::pin(core.raft.stream_append(input).fuse());
             // An answer waits until entries are durable here. Behind a disk that hangs, those
             // that the leader has given up on would pile up.

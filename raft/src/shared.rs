@@ -26,6 +26,8 @@ pub(crate) struct Shared {
     pub(crate) ended: watch::Sender<bool>,
     /// Shown index of the last applied entry; 0 for none.
     pub(crate) applied: AtomicU64,
+    /// Apply waits because the state machine asks for backpressure.
+    pub(crate) is_apply_paused: AtomicBool,
     /// The newest membership in the log.
     pub(crate) membership: RwLock<Arc<Membership>>,
     /// The membership that is applied.
@@ -60,6 +62,7 @@ impl Shared {
             stop: watch::channel(None).0,
             ended: watch::channel(false).0,
             applied: AtomicU64::new(0),
+            is_apply_paused: AtomicBool::new(false),
             membership: RwLock::default(),
             applied_membership: RwLock::default(),
             is_learner: AtomicBool::new(false),

@@ -93,6 +93,14 @@ pub trait StateMachine: Send + 'static {
         false
     }
 
+    /// `Some` while the state holds so much in memory that no entry may be applied; the future
+    /// resolves when that is over, and its error stops the member. Appends, votes and heartbeats
+    /// go on meanwhile. Relief must not depend on another call of this trait. Asked before every
+    /// entry, so it must be quick.
+    fn backpressure(&self) -> Option<BoxFuture<'static, Result<(), StateMachineError>>> {
+        None
+    }
+
     /// Makes the applied state durable; resolves with what is durable. Must
     /// never cover an entry above the durable index of the log. The log is
     /// purged up to the result (less what is kept for slow followers).

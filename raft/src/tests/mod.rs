@@ -1,6 +1,7 @@
 //! Whole members in one process: election, proposals, reads, restarts,
 //! snapshots and faults, over memory and over TCP.
 
+mod backpressure;
 mod cluster;
 mod disk;
 mod durability;

@@ -42,6 +42,8 @@ pub(crate) struct Disk {
     pub(crate) fails_installs: Arc<AtomicBool>,
     /// The next snapshot that is read has a flipped bit.
     pub(crate) damages_next: Arc<AtomicBool>,
+    /// True while the register asks for backpressure.
+    pub(crate) is_saturated: tokio::sync::watch::Sender<bool>,
 }
 
 /// Keeps who comes to it until it is opened.
@@ -103,6 +105,16 @@ fn is_long(payload: &Payload) -> bool {
 impl StateMachine for Register {
     fn is_long(&self, entry: &Committed) -> bool {
         is_long(&entry.payload)
+    }
+
+    fn backpressure(&self) -> Option<BoxFuture<'static, Result<(), StateMachineError>>> {
+        let mut saturated = self.disk.is_saturated.subscribe();
+        let is_saturated = *saturated.borrow();
+        let relieved = async move {
+            saturated.wait_for(|is| !is).await.unwrap();
+            Ok(())
+        };
+        is_saturated.then(|| relieved.boxed())
     }
 
     fn applied(&self) -> Applied {
