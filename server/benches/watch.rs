@@ -21,8 +21,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use divan::Bencher;
 use divan::counter::ItemsCount;
+use quoin_server::base::budget::Client;
 use quoin_server::base::key_range::KeyRange;
-use quoin_server::watch::{Body, Config, Create, Hub, WatchStream};
+use quoin_server::watch::{Body, Config, Create, Hub, Published, WatchStream};
 use tokio::runtime::Runtime;
 
 use place::{Place, key};
@@ -67,11 +68,14 @@ impl Bed {
         let place = Place::new();
         let hub = Hub::new(Arc::new(place.store.clone()), Config::default());
         let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
             .build()
             .unwrap();
         let running = hub.clone();
         runtime.spawn(async move { running.run().await });
-        let streams = (0..streams_count).map(|_| hub.stream()).collect();
+        let streams = (0..streams_count)
+            .map(|_| hub.stream(Client::INTERNAL))
+            .collect();
         Self {
             place,
             hub,
@@ -100,7 +104,7 @@ impl Bed {
     fn change(&mut self, told_count: usize) {
         let commits = self.place.put(std::iter::once(1));
         let commits = commits.into_iter();
-        let events = commits.map(|commit| (commit.revision, Arc::from(commit.events)));
+        let events = commits.map(|mut commit| Published::take(commit.revision, &mut commit.events));
         self.hub.publish(events.collect());
         self.runtime.block_on(async {
             for stream in &mut self.streams {

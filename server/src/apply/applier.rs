@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use quoin_failpoint::{failpoint, planted};
 use quoin_proto::{
     etcdserverpb::{
@@ -27,13 +28,13 @@ use crate::{
     backend::{self, Table},
     cluster,
     lease::{GrantError, LeaseRow, Lessor},
-    mvcc::{Event, WriteTransaction},
+    mvcc::WriteTransaction,
     proposal::{
         Applied, ApplyError, Envelope, Outcome, Passage, Registry, Reply,
         frame::{FrameError, FrameReader, has_auth_command},
     },
     telemetry::metrics::Metrics,
-    watch::{self, Hub},
+    watch::{self, Hub, Published},
 };
 
 /// The applier's outputs and local settings; the services share them.
@@ -90,7 +91,7 @@ pub(super) struct EntryContext<'a> {
     /// There are watchers, who are shown the changes.
     is_watched: bool,
     /// Changes so far, per revision, if there are watchers.
-    pub(super) commits: Vec<(i64, Arc<[Event]>)>,
+    pub(super) commits: Vec<Published>,
     /// Somebody here waits: replies are worth building.
     pub(super) reply: bool,
     /// Somebody here waits, and this member is over its quota.
@@ -109,7 +110,7 @@ impl EntryContext<'_> {
         self.tx.end_into(|revision, events| {
             lessor.track(events);
             if is_watched && !events.is_empty() {
-                commits.push((revision, events.drain(..).collect()));
+                commits.push(Published::take(revision, events));
             }
             revision
         })
@@ -555,10 +556,11 @@ impl quoin_raft::StateMachine for Applier {
                 || (has_auth_command(frame) && state.auth.state().is_large()))
     }
 
-    fn checkpoint(
-        &mut self,
-    ) -> futures_util::future::BoxFuture<'static, Result<quoin_raft::Applied, StateMachineError>>
-    {
+    fn backpressure(&self) -> Option<BoxFuture<'static, Result<(), StateMachineError>>> {
+        snapshot::backpressure(&self.state.backend)
+    }
+
+    fn checkpoint(&mut self) -> BoxFuture<'static, Result<quoin_raft::Applied, StateMachineError>> {
         snapshot::checkpoint(&self.state.backend)
     }
 

@@ -50,6 +50,17 @@ pub(super) fn checkpoint(
     })
 }
 
+/// The wait for a checkpoint, if apply has got too far ahead of them. The backend starts that
+/// checkpoint by itself, and it waits only for log entries that are appended already.
+pub(super) fn backpressure(
+    backend: &Backend,
+) -> Option<BoxFuture<'static, Result<(), StateMachineError>>> {
+    let backend = backend.over_apply_limit().then(|| backend.clone())?;
+    Some(Box::pin(async move {
+        backend.wait_below_hot_limit().await.map_err(failed)
+    }))
+}
+
 /// A snapshot on its way out.
 struct Outgoing {
     applied: quoin_raft::Applied,

@@ -1,7 +1,8 @@
 //! The bound on records that are in memory alone, because no checkpoint has them yet.
 //!
-//! Above it this member's own proposals wait. Apply never does: a leader whose apply stands
-//! still answers nobody, and one that is elected with a log far ahead of its state neither.
+//! Above it this member's own proposals wait. A quarter above it apply waits too, which bounds
+//! what other members' proposals add. The margin lets the entries through that were under way, so
+//! that reads go on while a member only holds back its own clients.
 
 use std::sync::atomic::Ordering;
 
@@ -13,6 +14,14 @@ impl Backend {
     pub fn over_hot_limit(&self) -> bool {
         let shared = self.shared();
         shared.unwritten_bytes.load(Ordering::Acquire) > shared.config.hot_bytes_max
+    }
+
+    /// Whether they exceed it by so much that apply must wait for
+    /// [`Self::wait_below_hot_limit`].
+    pub fn over_apply_limit(&self) -> bool {
+        let shared = self.shared();
+        let bytes_max = shared.config.hot_bytes_max;
+        shared.unwritten_bytes.load(Ordering::Acquire) > bytes_max.saturating_add(bytes_max / 4)
     }
 
     /// Waits until records waiting for a checkpoint are within `hot_bytes_max`.

@@ -176,7 +176,21 @@ impl ReadTransaction {
         f: &mut dyn FnMut(Revision, &Bytes) -> ControlFlow<()>,
     ) -> Result<(), Error> {
         let after = Revision::new(mains.start().saturating_sub(1), i64::MAX);
-        let to = Revision::new(*mains.end(), i64::MAX).min(self.view.last_revision());
+        self.scan_after(after, *mains.end(), f)
+    }
+
+    /// Like [`Self::scan`], from behind `after` to the end of main revision `last_main`.
+    ///
+    /// # Errors
+    ///
+    /// A block could not be read or is corrupt.
+    pub fn scan_after(
+        &self,
+        after: Revision,
+        last_main: i64,
+        f: &mut dyn FnMut(Revision, &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), Error> {
+        let to = Revision::new(last_main, i64::MAX).min(self.view.last_revision());
         if self.scan_cold(after, to, f)?.is_break() {
             return Ok(());
         }

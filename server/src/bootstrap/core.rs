@@ -64,7 +64,8 @@ impl Plan {
         let parts = Parts {
             hub: Hub::new(
                 Arc::new(stores.store.clone()),
-                crate::watch::Config::new(config.max_request_bytes),
+                crate::watch::Config::new(config.max_request_bytes)
+                    .within(&config.memory, &budgets),
             ),
             registry: Registry::new(
                 identity.member_id,
@@ -202,8 +203,7 @@ impl Plan {
     }
 }
 
-/// Offers an entry once the hot tier has room: past its bound, proposals are
-/// slowed down and apply never is.
+/// Offers an entry once the hot tier has room: past its bound, proposals wait before apply does.
 fn propose_fn(node: Node, backend: crate::backend::Backend) -> crate::proposal::ProposeFn {
     Arc::new(move |frame| {
         let (node, backend) = (node.clone(), backend.clone());
@@ -298,6 +298,14 @@ fn spawn_duties(
     tasks.spawn_until_stopped(
         "auth warning",
         duties::warn_of_suspended_auth(context.auth.clone()),
+    );
+    tasks.spawn_until_stopped(
+        "lagging leader",
+        duties::hand_over_when_lagging(
+            context.node.clone(),
+            context.backend.clone(),
+            config.election_timeout,
+        ),
     );
     tasks.spawn_until_stopped("agreement", agreement::duty(config, context).run());
     tasks.spawn_until_stopped(

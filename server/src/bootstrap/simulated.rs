@@ -281,6 +281,10 @@ impl StateMachine for Observed {
         self.applier.removed_members()
     }
 
+    fn backpressure(&self) -> Option<BoxFuture<'static, Result<(), StateMachineError>>> {
+        self.applier.backpressure()
+    }
+
     fn is_long(&self, entry: &Committed) -> bool {
         self.applier.is_long(entry)
     }

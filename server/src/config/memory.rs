@@ -36,8 +36,11 @@ pub struct MemoryConfig {
     pub requests_bytes: usize,
     /// Replies that clients have not taken.
     pub replies_bytes: usize,
-    /// Watchers and their events.
+    /// Events that wait to be sent to watchers. The hub's caches and the frames that the
+    /// transport holds are sized from it, and take up to one and a half times as much.
     pub watch_bytes: usize,
+    /// Watch streams, their watchers and the keys that these name.
+    pub watchers_bytes: usize,
     /// Replies that are buffered whole, for JSON or gzip.
     pub transcoding_bytes: usize,
     /// `--client-stall-timeout`: how long a client may take nothing of a reply that has begun,
@@ -59,6 +62,7 @@ impl MemoryConfig {
             requests_bytes: share(32, 64),
             replies_bytes: share(16, 128),
             watch_bytes: share(16, 128),
+            watchers_bytes: share(8, 1024),
             transcoding_bytes: share(16, 256),
             stall_timeout,
         }
@@ -68,6 +72,8 @@ impl MemoryConfig {
     pub fn budgets(&self) -> Budgets {
         let connections = Connections::default();
         let budget = |name, lanes| Budget::named(name, lanes, connections.clone());
+        // Only a watcher with very long keys is a large charge.
+        let long_keys = self.watchers_bytes / 8;
         let split = |bytes: usize| [bytes / 4, bytes - bytes / 4];
         // One processor is left to Raft and the connections.
         let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
@@ -77,6 +83,7 @@ impl MemoryConfig {
             requests: budget("requests", split(self.requests_bytes)),
             replies: budget("replies", split(self.replies_bytes)),
             watch: budget("watch", split(self.watch_bytes)),
+            watchers: budget("watchers", [self.watchers_bytes - long_keys, long_keys]),
             transcoding: budget("transcoding", split(self.transcoding_bytes)),
             scans: budget("scans", [0, scans_count * SCAN_STEP_BYTES]),
             proposals: budget("proposals", [PROPOSALS_BYTES, 0]),

@@ -11,6 +11,7 @@ mod auth_warning;
 mod auto_compaction;
 mod hashing;
 mod initial_check;
+mod lagging_leader;
 mod lease_expiry;
 mod publish;
 
@@ -19,5 +20,6 @@ pub(crate) use auth_warning::run as warn_of_suspended_auth;
 pub(crate) use auto_compaction::run as run_auto_compaction;
 pub(crate) use hashing::HashChecks;
 pub(crate) use initial_check::InitialCheck;
+pub(crate) use lagging_leader::run as hand_over_when_lagging;
 pub(crate) use lease_expiry::run as run_lease_expiry;
 pub(crate) use publish::{decide_version, publish_attributes};

@@ -4,7 +4,8 @@
 //! the range holds few keys, their revisions come from the index and nothing
 //! else is read; otherwise records are scanned by revision, and only the key of
 //! each is looked at before the test. An answer is bounded by revisions, bytes
-//! and what it looks at, and always ends between two main revisions.
+//! and what it looks at. It ends between two main revisions, unless the caller has set a limit for
+//! one revision and can go on inside it.
 
 use std::ops::ControlFlow;
 
@@ -59,16 +60,32 @@ pub struct Changes {
     pub next: i64,
 }
 
+impl ReadTransaction {
+    /// Like [`Self::changes`], but begins at change `from_sub` of the first revision, and ends
+    /// inside a revision once that has taken `revision_bytes_max` or a long scan. Also returns the
+    /// change of [`Changes::next`] at which to go on.
+    ///
+    /// # Errors
+    /// As [`Self::changes`].
+    pub fn changes_from(
+        &self,
+        query: &ChangesQuery<'_>,
+        from_sub: i64,
+        revision_bytes_max: usize,
+    ) -> Result<(Changes, i64), Error> {
+        // An empty query has the bounds checked.
+        let range = &KeyRange::Until {
+            start: Bytes::new(),
+            end: Bytes::new(),
+        };
+        self.changes(&ChangesQuery { range, ..*query })?;
+        Answer::new(query, from_sub, Some(revision_bytes_max)).collect(self)
+    }
+}
+
 /// Runs a query whose bounds were checked.
 pub(super) fn run(view: &ReadTransaction, query: &ChangesQuery<'_>) -> Result<Changes, Error> {
-    let mut answer = Answer::new(query);
-    if query.from <= query.to && !query.range.is_empty() {
-        match earliest_from_index(view, query) {
-            Some(earliest) => answer.read(view, &earliest)?,
-            None => answer.scan(view)?,
-        }
-    }
-    answer.finish()
+    Ok(Answer::new(query, 0, None).collect(view)?.0)
 }
 
 /// The earliest wanted revisions, if the range holds few enough keys.
@@ -136,27 +153,51 @@ struct Answer<'a> {
     revisions: Vec<(i64, Vec<Event>)>,
     bytes: usize,
     scanned_count: usize,
+    /// The first change that is wanted.
+    from: Revision,
+    /// `None` if revisions must stay whole.
+    revision_bytes_max: Option<usize>,
+    /// The part of `bytes` that belongs to the last revision.
+    revision_bytes: usize,
     next: i64,
+    next_sub: i64,
     failure: Option<Error>,
 }
 
 impl<'a> Answer<'a> {
-    fn new(query: &'a ChangesQuery<'a>) -> Self {
+    fn new(query: &'a ChangesQuery<'a>, from_sub: i64, revision_bytes_max: Option<usize>) -> Self {
         Self {
             query,
             revisions: Vec::new(),
             bytes: 0,
             scanned_count: 0,
+            from: Revision::new(query.from, from_sub),
+            revision_bytes_max,
+            revision_bytes: 0,
             next: query.to.saturating_add(1),
+            next_sub: 0,
             failure: None,
         }
+    }
+
+    fn collect(mut self, view: &ReadTransaction) -> Result<(Changes, i64), Error> {
+        let query = self.query;
+        if query.from <= query.to && !query.range.is_empty() {
+            match earliest_from_index(view, query) {
+                Some(earliest) => self.read(view, &earliest)?,
+                None => self.scan(view)?,
+            }
+        }
+        let next_sub = self.next_sub;
+        Ok((self.finish()?, next_sub))
     }
 
     /// Takes the records that the index named. They are read in growing numbers, since
     /// a few large ones fill the answer.
     fn read(&mut self, view: &ReadTransaction, earliest: &Earliest) -> Result<(), Error> {
         self.next = earliest.to.saturating_add(1);
-        let mut left = earliest.revisions.as_slice();
+        let revisions = &earliest.revisions;
+        let mut left = &revisions[revisions.partition_point(|revision| *revision < self.from)..];
         let mut count = 1;
         while !left.is_empty() {
             let (some, rest) = left.split_at(left.len().min(count));
@@ -173,10 +214,11 @@ impl<'a> Answer<'a> {
 
     /// Takes what matches of everything stored.
     fn scan(&mut self, view: &ReadTransaction) -> Result<(), Error> {
-        let mut scanned_main = 0;
+        let (mut scanned_main, mut scanned_before) = (0, 0);
         let query = self.query;
+        let after = Revision::new(self.from.main, self.from.sub - 1);
         view.records
-            .scan(query.from..=query.to, &mut |revision, encoded| {
+            .scan_after(after, query.to, &mut |revision, encoded| {
                 self.scanned_count += 1;
                 if revision.main != scanned_main {
                     let is_exhausted = self.scanned_count > RECORDS_SCANNED_MAX;
@@ -186,7 +228,11 @@ impl<'a> Answer<'a> {
                     if is_exhausted || self.is_full_before(revision.main) {
                         return ControlFlow::Break(());
                     }
-                    scanned_main = revision.main;
+                    (scanned_main, scanned_before) = (revision.main, self.scanned_count);
+                } else if self.scanned_count - scanned_before > RECORDS_SCANNED_MAX
+                    && self.revision_bytes_max.is_some()
+                {
+                    return self.end_before(revision);
                 }
                 let key = record::key_of(encoded);
                 if !query.range.contains(key) || !(query.wanted)(key) {
@@ -210,8 +256,26 @@ impl<'a> Answer<'a> {
         is_full
     }
 
-    fn take(&mut self, revision: Revision, encoded: Bytes) -> ControlFlow<()> {
-        self.bytes += encoded.len();
+    fn end_before(&mut self, revision: Revision) -> ControlFlow<()> {
+        (self.next, self.next_sub) = (revision.main, revision.sub);
+        ControlFlow::Break(())
+    }
+
+    fn take(&mut self, revision: Revision, mut encoded: Bytes) -> ControlFlow<()> {
+        let mut bytes = encoded.len();
+        if let Some(revision_bytes_max) = self.revision_bytes_max {
+            let last = self.revisions.last();
+            if last.is_none_or(|(main, _)| *main != revision.main) {
+                self.revision_bytes = 0;
+            } else if self.revision_bytes >= revision_bytes_max {
+                return self.end_before(revision);
+            }
+            // The limits are then limits of memory: a slice would keep its whole block alive.
+            encoded = Bytes::copy_from_slice(&encoded);
+            bytes += size_of::<Event>();
+            self.revision_bytes += bytes;
+        }
+        self.bytes += bytes;
         let event = match Event::from_record(revision, encoded) {
             Ok(event) => event,
             Err(failure) => {

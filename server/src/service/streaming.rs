@@ -31,13 +31,35 @@ pub(crate) struct Messages {
     left: Option<Framed>,
 }
 
+/// The next bytes of a reply whose service frames its messages itself.
+#[derive(Debug)]
+pub(crate) struct Encoded(pub(super) Bytes);
+
+/// An item of a streamed reply.
+pub(super) trait IntoFrame {
+    /// Its bytes on the wire.
+    fn into_frame(self) -> Bytes;
+}
+
+impl<M: Message> IntoFrame for M {
+    fn into_frame(self) -> Bytes {
+        framed(&self)
+    }
+}
+
+impl IntoFrame for Encoded {
+    fn into_frame(self) -> Bytes {
+        self.0
+    }
+}
+
 /// A reply of as many messages as there will be.
 pub(super) fn reply<M, S>(messages: S) -> Response<ReplyBody>
 where
-    M: Message,
+    M: IntoFrame,
     S: Stream<Item = Result<M, Status>> + Send + 'static,
 {
-    let left = messages.map(|message| message.map(|message| framed(&message)));
+    let left = messages.map(|message| message.map(M::into_frame));
     succeeded(ReplyBody::Messages(Messages {
         left: Some(Box::pin(left)),
     }))

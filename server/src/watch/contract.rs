@@ -9,6 +9,7 @@ use tempfile::TempDir;
 
 use crate::backend::{Backend, EngineKind, Identity, Unlogged};
 use crate::base::key_range::{KeyRange, KeyRangeUnion};
+use crate::base::revision::Revision;
 use crate::mvcc::{self, CompactionProgress, Event, Previous};
 
 use super::history::{ChangesLimits, History, HistoryError};
@@ -102,7 +103,12 @@ impl Subject for Stored {
 const UNLIMITED: ChangesLimits = ChangesLimits {
     revisions_max: usize::MAX,
     bytes_max: usize::MAX,
+    revision_bytes_max: usize::MAX,
 };
+
+fn at(main: i64) -> Revision {
+    Revision::new(main, 0)
+}
 
 fn all_keys() -> KeyRangeUnion {
     KeyRangeUnion::new(&[KeyRange::all()])
@@ -125,19 +131,21 @@ fn read_all(
     limits: ChangesLimits,
 ) -> Vec<(i64, Vec<(Bytes, Bytes)>)> {
     let to = history.revision();
-    let mut all = Vec::new();
-    let mut next = from;
-    while next <= to {
+    let mut all: Vec<(i64, Vec<_>)> = Vec::new();
+    let mut next = at(from);
+    while next.main <= to {
         let answer = history.changes(next, to, keys, limits).unwrap();
-        assert!(answer.next > next && answer.next <= to + 1);
-        assert!(
-            answer
-                .revisions
-                .iter()
-                .all(|(main, _)| (next..answer.next).contains(main))
-        );
+        assert!(answer.next > next && answer.next <= at(to + 1));
+        assert!(answer.next.sub == 0 || limits.revision_bytes_max < usize::MAX);
+        let mut events = answer.revisions.iter().flat_map(|(_, events)| events);
+        assert!(events.all(|event| (next..answer.next).contains(&event.revision)));
         assert!(answer.revisions.len() <= limits.revisions_max);
-        all.extend(plain(&answer.revisions));
+        for (main, events) in plain(&answer.revisions) {
+            match all.last_mut() {
+                Some((last, begun)) if *last == main => begun.extend(events),
+                _ => all.push((main, events)),
+            }
+        }
         next = answer.next;
     }
     all
@@ -164,7 +172,7 @@ fn obeys_the_contract(subject: &dyn Subject) {
         plain(&published)
     );
     let read = history
-        .changes(2, 5, &all_keys(), UNLIMITED)
+        .changes(at(2), 5, &all_keys(), UNLIMITED)
         .unwrap()
         .revisions;
     for ((_, read), (_, published)) in read.iter().zip(&published) {
@@ -182,13 +190,24 @@ fn obeys_the_contract(subject: &dyn Subject) {
         let limits = ChangesLimits {
             revisions_max: 1000,
             bytes_max,
+            ..UNLIMITED
         };
         assert_eq!(read_all(history, 2, &all_keys(), limits), plain(&published));
     }
     let limits = ChangesLimits {
         revisions_max: 1,
         bytes_max: 1000,
+        ..UNLIMITED
     };
+    assert_eq!(read_all(history, 2, &all_keys(), limits), plain(&published));
+
+    // But for one that is too large, which is read on from where it was cut.
+    let limits = ChangesLimits {
+        revision_bytes_max: 1,
+        ..UNLIMITED
+    };
+    let cut = history.changes(at(2), 5, &all_keys(), limits).unwrap();
+    assert_eq!(cut.next, Revision::new(2, 1));
     assert_eq!(read_all(history, 2, &all_keys(), limits), plain(&published));
 
     let value = |key: &str, revision: i64| {
@@ -207,7 +226,7 @@ fn obeys_the_contract(subject: &dyn Subject) {
         read_all(history, 4, &all_keys(), UNLIMITED),
         plain(&published[2..])
     );
-    let refused = history.changes(3, 5, &all_keys(), UNLIMITED);
+    let refused = history.changes(at(3), 5, &all_keys(), UNLIMITED);
     assert!(matches!(refused, Err(HistoryError::Compacted)));
     assert!(matches!(
         history.key_value(b"a", 3),
@@ -226,15 +245,33 @@ fn the_store_obeys_the_contract() {
     obeys_the_contract(&Stored::new());
 }
 
+/// A range of many keys is scanned, and not looked up in the index.
+#[test]
+fn the_store_reads_a_revision_of_many_keys_in_parts() {
+    let subject = Stored::new();
+    let keys: Vec<String> = (0..3000).map(|number| format!("k{number:04}")).collect();
+    let changes: Vec<Change<'_>> = keys.iter().map(|key| (key.as_str(), Some("1"))).collect();
+    let (revision, events) = subject.write(&changes);
+    let limits = ChangesLimits {
+        revision_bytes_max: 10_000,
+        ..UNLIMITED
+    };
+    let history = subject.history();
+    let first = history.changes(at(2), 2, &all_keys(), limits).unwrap();
+    assert!((1..1000).contains(&first.next.sub));
+    let whole = plain(&[(revision, events.to_vec())]);
+    assert_eq!(read_all(history, 2, &all_keys(), limits), whole);
+}
+
 #[test]
 fn an_answer_about_no_keys_is_empty_and_complete() {
     let subject = Stored::new();
     subject.write(&[("a", Some("1"))]);
     for history in [subject.history(), MemoryHistory::new().history()] {
         let answer = history
-            .changes(2, 2, &KeyRangeUnion::default(), UNLIMITED)
+            .changes(at(2), 2, &KeyRangeUnion::default(), UNLIMITED)
             .unwrap();
-        assert_eq!((answer.next, answer.revisions.len()), (3, 0));
+        assert_eq!((answer.next, answer.revisions.len()), (at(3), 0));
     }
 }
 
@@ -285,7 +322,7 @@ proptest! {
                 Bytes::from_static(KEYS[range_end].as_bytes()),
             );
             let keys = KeyRangeUnion::new([&range, &KeyRange::One(Bytes::from_static(b"b"))]);
-            let limits = ChangesLimits { revisions_max, bytes_max: 60 };
+            let limits = ChangesLimits { revisions_max, bytes_max: 60, revision_bytes_max: 30 };
             prop_assert_eq!(
                 read_all(&*memory, from, &keys, limits),
                 read_all(&stored.store, from, &keys, limits)

@@ -3,17 +3,21 @@
 //! Each event has at most two encodings as `mvccpb.Event`: as it is, and with
 //! the previous pair. Each is made when the first watcher needs it and then
 //! shared. The previous pair is looked up by whoever may block; until that has
-//! happened, the second encoding is simply not there.
+//! happened, the second encoding is simply not there. A tiny deletion may have a huge previous
+//! pair, so the second encodings are kept only within a [`PreviousLimit`].
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{encode_varint, encoded_len_varint};
 use quoin_failpoint::planted;
 
+use crate::base::key_range::KeyRange;
 use crate::mvcc::{Event, EventKind};
 
 use super::history::{History, HistoryError};
+use super::inbox::Published;
 
 /// One revision and everything that changed in it.
 #[derive(Debug)]
@@ -24,8 +28,33 @@ pub(super) struct RevisionEvents {
     events: Arc<[Event]>,
     /// Parallel to `events`.
     encodings: Box<[Encodings]>,
-    /// Bytes of the records: what the revision weighs in a bounded queue.
+    /// Memory of the events and their plain encodings: what the revision weighs in the ring.
     pub(super) bytes: usize,
+    /// Of a revision too large to be kept: a range around its keys. It has no events here.
+    pub(super) omitted: Option<KeyRange>,
+    limit: Arc<PreviousLimit>,
+}
+
+/// Bounds the encodings with previous pairs that a set of revisions keeps.
+#[derive(Debug)]
+pub(super) struct PreviousLimit {
+    bytes: AtomicUsize,
+    bytes_max: usize,
+}
+
+impl PreviousLimit {
+    pub(super) fn new(bytes_max: usize) -> Arc<Self> {
+        let bytes = AtomicUsize::new(0);
+        Arc::new(Self { bytes, bytes_max })
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.bytes() < self.bytes_max
+    }
 }
 
 #[derive(Debug, Default)]
@@ -35,18 +64,22 @@ struct Encodings {
 }
 
 impl RevisionEvents {
-    pub(super) fn new(revision: i64, events: Arc<[Event]>) -> Self {
-        let bytes = events
-            .iter()
-            .map(|event| event.key.len() + event.record.len())
-            .sum();
-        let encodings = events.iter().map(|_| Encodings::default()).collect();
+    pub(super) fn new(published: Published, limit: &Arc<PreviousLimit>) -> Self {
+        let encodings = published.events.iter().map(|_| Encodings::default());
         Self {
-            revision,
-            events,
-            encodings,
-            bytes,
+            revision: published.revision,
+            encodings: encodings.collect(),
+            events: published.events,
+            bytes: 2 * published.bytes,
+            omitted: published.omitted,
+            limit: Arc::clone(limit),
         }
+    }
+
+    /// Whether a key of `range` may have changed in events that were omitted.
+    pub(super) fn omits(&self, range: &KeyRange) -> bool {
+        let omitted = self.omitted.as_ref();
+        omitted.is_some_and(|omitted| overlap(omitted, range))
     }
 
     pub(super) fn events(&self) -> &[Event] {
@@ -62,7 +95,7 @@ impl RevisionEvents {
     /// The event with the previous pair, if that was looked up already or is
     /// known not to exist.
     pub(super) fn with_previous(&self, index: usize) -> Option<Bytes> {
-        if is_creation(&self.events[index], self.revision) {
+        if is_creation(&self.events[index]) {
             return Some(self.plain(index));
         }
         self.encodings[index].with_previous.get().cloned()
@@ -74,29 +107,74 @@ impl RevisionEvents {
             return known;
         }
         let event = &self.events[index];
-        let before = self.revision - 1 - i64::from(planted!("watch-previous-too-old"));
-        let encoded = match history.key_value(&event.key, before) {
-            Ok(Some(previous)) => encode(event, Some(&previous)),
-            Ok(None) | Err(HistoryError::Compacted) => self.plain(index),
-            Err(error) => {
+        let found = previous_revision(event).map(|before| history.key_value(&event.key, before));
+        let previous = match found {
+            Some(Ok(previous)) => previous,
+            None | Some(Err(HistoryError::Compacted)) => None,
+            Some(Err(error)) => {
                 tracing::error!(revision = self.revision, %error, "previous pair is unreadable");
-                self.plain(index)
+                None
             }
         };
-        self.encodings[index]
-            .with_previous
-            .get_or_init(|| encoded)
-            .clone()
+        self.keep(index, previous.as_ref())
+    }
+
+    /// Looks the previous pair up if that needs no disk; returns whether it did.
+    pub(super) fn resolve_previous_in_memory(&self, index: usize, history: &dyn History) -> bool {
+        let event = &self.events[index];
+        let found = previous_revision(event)
+            .and_then(|before| history.key_value_in_memory(&event.key, before));
+        let kept = found.map(|previous| self.keep(index, previous.as_ref()));
+        kept.is_some()
+    }
+
+    /// Whether encodings with previous pairs are still kept.
+    pub(super) fn has_room_for_previous(&self) -> bool {
+        self.limit.has_room()
+    }
+
+    /// Encodes an event with its previous pair, and keeps the result within the limit.
+    fn keep(&self, index: usize, previous: Option<&Bytes>) -> Bytes {
+        let encoded = encode(&self.events[index], previous);
+        if !self.limit.has_room() {
+            return encoded;
+        }
+        let counted = || {
+            self.limit.bytes.fetch_add(encoded.len(), Ordering::Relaxed);
+            encoded
+        };
+        let kept = &self.encodings[index].with_previous;
+        kept.get_or_init(counted).clone()
     }
 }
 
+impl Drop for RevisionEvents {
+    fn drop(&mut self) {
+        let kept = self.encodings.iter();
+        let kept = kept.filter_map(|encodings| encodings.with_previous.get());
+        let bytes = kept.map(Bytes::len).sum();
+        self.limit.bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+}
+
+/// Whether two ranges, neither of them empty, share a key.
+pub(super) fn overlap(one: &KeyRange, other: &KeyRange) -> bool {
+    one.contains(other.start()) || other.contains(one.start())
+}
+
+/// The revision at which an event's previous pair is read, if it can have one.
+pub(super) fn previous_revision(event: &Event) -> Option<i64> {
+    let before = || event.revision.main - 1 - i64::from(planted!("watch-previous-too-old"));
+    (!is_creation(event)).then(before)
+}
+
 /// A put of a key that did not exist has no previous pair.
-fn is_creation(event: &Event, revision: i64) -> bool {
-    event.kind == EventKind::Put && event.create_revision == revision
+fn is_creation(event: &Event) -> bool {
+    event.kind == EventKind::Put && event.create_revision == event.revision.main
 }
 
 /// Encodes `mvccpb.Event`: type = 1, kv = 2, prev_kv = 3.
-fn encode(event: &Event, previous: Option<&Bytes>) -> Bytes {
+pub(super) fn encode(event: &Event, previous: Option<&Bytes>) -> Bytes {
     const TYPE_TAG: u8 = 1 << 3;
     const KV_TAG: u8 = (2 << 3) | 2;
     const PREV_KV_TAG: u8 = (3 << 3) | 2;
@@ -128,6 +206,10 @@ mod tests {
     use super::super::testing::{MemoryHistory, pair};
     use super::*;
 
+    fn share(revision: i64, events: Arc<[Event]>) -> RevisionEvents {
+        RevisionEvents::new((revision, events).into(), &PreviousLimit::new(usize::MAX))
+    }
+
     fn decode(bytes: Bytes) -> mvccpb::Event {
         mvccpb::Event::decode(bytes).unwrap()
     }
@@ -138,7 +220,7 @@ mod tests {
         history.put("k", "one");
         let (_, put) = history.put("k", "two");
         let (_, delete) = history.delete("k");
-        let put = RevisionEvents::new(3, put);
+        let put = share(3, put);
         let event = decode(put.plain(0));
         assert_eq!(event.r#type(), mvccpb::event::EventType::Put);
         assert_eq!(event.kv, Some(pair("k", "two", 2, 3, 2)));
@@ -147,7 +229,7 @@ mod tests {
         assert_eq!(event.kv, Some(pair("k", "two", 2, 3, 2)));
         assert_eq!(event.prev_kv, Some(pair("k", "one", 2, 2, 1)));
 
-        let delete = RevisionEvents::new(4, delete);
+        let delete = share(4, delete);
         let event = decode(delete.resolve_previous(0, &*history));
         assert_eq!(event.r#type(), mvccpb::event::EventType::Delete);
         assert_eq!(event.kv, Some(pair("k", "", 0, 4, 0)));
@@ -159,7 +241,7 @@ mod tests {
         let history = MemoryHistory::new();
         history.put("k", "one");
         let (revision, events) = history.put("k", "two");
-        let shared = RevisionEvents::new(revision, events);
+        let shared = share(revision, events);
         assert_eq!(shared.with_previous(0), None);
         assert_eq!(shared.plain(0).as_ptr(), shared.plain(0).as_ptr());
         let resolved = shared.resolve_previous(0, &*history);
@@ -173,11 +255,11 @@ mod tests {
     fn a_creation_and_a_compacted_predecessor_have_no_previous_pair() {
         let history = MemoryHistory::new();
         let (revision, created) = history.put("k", "one");
-        let created = RevisionEvents::new(revision, created);
+        let created = share(revision, created);
         assert_eq!(created.with_previous(0), Some(created.plain(0)));
         let (revision, changed) = history.put("k", "two");
         history.compact(revision);
-        let changed = RevisionEvents::new(revision, changed);
+        let changed = share(revision, changed);
         assert_eq!(decode(changed.resolve_previous(0, &*history)).prev_kv, None);
     }
 }

@@ -7,7 +7,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::event::RevisionEvents;
+use super::event::{PreviousLimit, RevisionEvents};
+use super::inbox::Published;
 
 /// Consecutive recent revisions within bounds of count and bytes.
 #[derive(Debug)]
@@ -16,6 +17,8 @@ pub(super) struct EventRing {
     bytes: usize,
     revisions_max: usize,
     bytes_max: usize,
+    /// Of the revisions here, and of those on their way here.
+    previous: Arc<PreviousLimit>,
 }
 
 impl EventRing {
@@ -25,7 +28,13 @@ impl EventRing {
             bytes: 0,
             revisions_max,
             bytes_max,
+            previous: PreviousLimit::new(bytes_max),
         }
+    }
+
+    /// Makes a revision shareable, to be pushed once it is dispatched.
+    pub(super) fn share(&self, published: Published) -> Arc<RevisionEvents> {
+        Arc::new(RevisionEvents::new(published, &self.previous))
     }
 
     /// Adds the next revision and drops the oldest ones past the bounds.
@@ -37,7 +46,16 @@ impl EventRing {
         );
         self.bytes += events.bytes;
         self.revisions.push_back(events);
-        while self.revisions.len() > self.revisions_max || self.bytes > self.bytes_max {
+        self.trim();
+    }
+
+    /// Drops the oldest revisions past the bounds. Half of the room for previous pairs is kept
+    /// free for those of new revisions.
+    pub(super) fn trim(&mut self) {
+        while self.revisions.len() > self.revisions_max
+            || self.bytes > self.bytes_max
+            || self.previous.bytes() > self.bytes_max / 2
+        {
             let Some(oldest) = self.revisions.pop_front() else {
                 break;
             };
@@ -70,8 +88,7 @@ mod tests {
     fn filled(count: usize, ring: &mut EventRing) {
         let history = MemoryHistory::new();
         for _ in 0..count {
-            let (revision, events) = history.put("key", "0123456789");
-            ring.push(Arc::new(RevisionEvents::new(revision, events)));
+            ring.push(ring.share(history.put("key", "0123456789").into()));
         }
     }
 
@@ -96,9 +113,9 @@ mod tests {
 
     #[test]
     fn it_is_bounded_by_bytes() {
-        let mut ring = EventRing::new(1000, 100);
+        let mut ring = EventRing::new(1000, 1000);
         filled(10, &mut ring);
-        assert!(ring.bytes <= 100);
+        assert!(ring.bytes <= 1000);
         assert!(ring.since(11).unwrap().len() == 1);
         assert!(ring.revisions.len() < 5);
     }

@@ -4,8 +4,6 @@
 //! more, unless a single event is that large. Fragments repeat header and watch
 //! id; all but the last are marked. A revision may be split.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 use prost::encoding::encoded_len_varint;
 
@@ -13,26 +11,21 @@ use prost::encoding::encoded_len_varint;
 /// flags. An upper bound of their encoding.
 const HEAD_BYTES: usize = 64;
 
-/// Cuts `events` into runs whose responses stay below `limit_bytes`.
-pub(super) fn split(events: Vec<Bytes>, limit_bytes: usize) -> VecDeque<Vec<Bytes>> {
-    let mut runs = VecDeque::new();
-    if HEAD_BYTES + events.iter().map(encoded_bytes).sum::<usize>() < limit_bytes {
-        runs.push_back(events);
-        return runs;
-    }
-    let mut run = Vec::new();
-    let mut bytes = HEAD_BYTES;
-    for event in events {
-        let more = encoded_bytes(&event);
-        if !run.is_empty() && bytes + more >= limit_bytes {
-            runs.push_back(std::mem::take(&mut run));
-            bytes = HEAD_BYTES;
+/// Whether a response with so many bytes of events stays below `limit_bytes`.
+pub(super) fn fits(events_bytes: usize, limit_bytes: usize) -> bool {
+    HEAD_BYTES + events_bytes < limit_bytes
+}
+
+/// Bytes of as many of the first `events` as fit into one response, and of at least one.
+pub(super) fn first_run(events: &[Bytes], limit_bytes: usize) -> usize {
+    let mut bytes = 0;
+    for more in events.iter().map(encoded_bytes) {
+        if bytes > 0 && !fits(bytes + more, limit_bytes) {
+            break;
         }
         bytes += more;
-        run.push(event);
     }
-    runs.push_back(run);
-    runs
+    bytes
 }
 
 /// Bytes of one event as a field of the response.
@@ -45,14 +38,18 @@ mod tests {
     use super::*;
 
     fn sizes(events: &[usize], limit: usize) -> Vec<Vec<usize>> {
-        let events = events
-            .iter()
-            .map(|size| Bytes::from(vec![0; *size]))
-            .collect();
-        split(events, limit)
-            .into_iter()
-            .map(|run| run.iter().map(Bytes::len).collect())
-            .collect()
+        let events: Vec<Bytes> = events.iter().map(|size| vec![0; *size].into()).collect();
+        let (mut runs, mut left) = (Vec::new(), events.as_slice());
+        while !left.is_empty() {
+            let (mut run, mut bytes) = (Vec::new(), first_run(left, limit));
+            while bytes > 0 {
+                bytes -= encoded_bytes(&left[0]);
+                run.push(left[0].len());
+                left = &left[1..];
+            }
+            runs.push(run);
+        }
+        runs
     }
 
     #[test]

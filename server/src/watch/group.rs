@@ -17,6 +17,7 @@ use parking_lot::RwLock;
 use crate::base::interval_map::IntervalMap;
 use crate::base::key_range::KeyRange;
 use crate::base::sharded_map::ShardedMap;
+use crate::mvcc::Event;
 
 use super::watcher::Watcher;
 
@@ -33,6 +34,8 @@ pub(super) struct Group {
 #[derive(Debug, Default)]
 pub(super) struct WatcherSet {
     watchers: Vec<Arc<Watcher>>,
+    /// Those among them that want previous pairs.
+    previous_count: usize,
 }
 
 impl Group {
@@ -74,6 +77,23 @@ impl Group {
             .for_each_around(key, |set| set.watchers.iter().for_each(&mut f));
     }
 
+    /// Whether a watcher wants the previous pair of `event`. Adds its effort to `visits`.
+    pub(super) fn wants_previous_of(&self, event: &Event, visits: &mut usize) -> bool {
+        let mut is_wanted = false;
+        let mut look = |set: &WatcherSet| {
+            *visits += 1;
+            if !is_wanted && set.previous_count > 0 {
+                is_wanted = set.watchers.iter().any(|watcher| {
+                    *visits += 1;
+                    watcher.wish.previous && watcher.lets_through(event)
+                });
+            }
+        };
+        self.keys.with(&event.key, |set| look(set));
+        self.ranges.read().for_each_around(&event.key, &mut look);
+        is_wanted
+    }
+
     /// Runs `f` on every watcher.
     pub(super) fn for_each(&self, mut f: impl FnMut(&Arc<Watcher>)) {
         self.keys
@@ -100,6 +120,7 @@ impl WatcherSet {
         watcher
             .position
             .store(self.watchers.len(), Ordering::Relaxed);
+        self.previous_count += usize::from(watcher.wish.previous);
         self.watchers.push(Arc::clone(watcher));
     }
 
@@ -112,6 +133,7 @@ impl WatcherSet {
             .is_some_and(|other| std::ptr::eq(Arc::as_ptr(other), watcher));
         debug_assert!(is_there, "a watcher is removed once, from its own set");
         if is_there {
+            self.previous_count -= usize::from(watcher.wish.previous);
             self.watchers.swap_remove(position);
             if let Some(moved) = self.watchers.get(position) {
                 moved.position.store(position, Ordering::Relaxed);

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use crate::base::key_range::KeyRangeUnion;
+use crate::base::{key_range::KeyRangeUnion, revision::Revision};
 use crate::mvcc::{self, ChangesQuery};
 
 /// Changes by revision. Implementations are shared by all threads.
@@ -20,15 +20,15 @@ pub trait History: Send + Sync + 'static {
     /// The changes of the keys in `keys`, from revision `from` up to and
     /// including `to`, oldest first.
     ///
-    /// May stop early, after about as much as `limits` say, but never inside a
-    /// revision and never without having moved on.
+    /// May stop early, after about as much as `limits` say, but never without having moved
+    /// on, and inside a revision only if that is very large.
     ///
     /// # Errors
     ///
     /// `Compacted` where `from` is below the compact revision.
     fn changes(
         &self,
-        from: i64,
+        from: Revision,
         to: i64,
         keys: &KeyRangeUnion,
         limits: ChangesLimits,
@@ -40,6 +40,11 @@ pub trait History: Send + Sync + 'static {
     ///
     /// `Compacted` where `revision` is no longer readable.
     fn key_value(&self, key: &[u8], revision: i64) -> Result<Option<Bytes>, HistoryError>;
+
+    /// [`History::key_value`], if that can be answered without waiting for a disk.
+    fn key_value_in_memory(&self, _key: &[u8], _revision: i64) -> Option<Option<Bytes>> {
+        None
+    }
 }
 
 /// How much one call of [`History::changes`] may return.
@@ -49,13 +54,15 @@ pub struct ChangesLimits {
     pub revisions_max: usize,
     /// Bytes of their records.
     pub bytes_max: usize,
+    /// Bytes of the records of one revision, after which the answer ends inside it.
+    pub revision_bytes_max: usize,
 }
 
 /// An answer of [`History::changes`].
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// Everything wanted below this revision is in `revisions`; above `from`.
-    pub next: i64,
+    /// Everything wanted below this is in `revisions`; above `from`.
+    pub next: Revision,
     /// The events of each revision that has any, oldest first.
     pub revisions: Vec<(i64, Vec<mvcc::Event>)>,
 }
@@ -83,34 +90,39 @@ impl History for mvcc::Store {
 
     fn changes(
         &self,
-        from: i64,
+        from: Revision,
         to: i64,
         keys: &KeyRangeUnion,
         limits: ChangesLimits,
     ) -> Result<Changes, HistoryError> {
         let Some(range) = keys.hull() else {
             return Ok(Changes {
-                next: to + 1,
+                next: Revision::new(to + 1, 0),
                 revisions: Vec::new(),
             });
         };
         let query = ChangesQuery {
-            from,
+            from: from.main,
             to,
             range: &range,
             wanted: &|key| keys.contains(key),
             revisions_max: limits.revisions_max,
             bytes_max: limits.bytes_max,
         };
-        let found = self.read().changes(&query)?;
+        let view = self.read();
+        let (found, sub) = view.changes_from(&query, from.sub, limits.revision_bytes_max)?;
         Ok(Changes {
-            next: found.next,
+            next: Revision::new(found.next, sub),
             revisions: found.revisions,
         })
     }
 
     fn key_value(&self, key: &[u8], revision: i64) -> Result<Option<Bytes>, HistoryError> {
         Ok(self.read().key_value(key, revision)?)
+    }
+
+    fn key_value_in_memory(&self, key: &[u8], revision: i64) -> Option<Option<Bytes>> {
+        self.read().in_memory().key_value(key, revision).ok()
     }
 }
 

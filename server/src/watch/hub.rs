@@ -4,34 +4,42 @@
 //! worker task takes everything published since its last turn, hands it to the
 //! live watchers and wakes each stream at most once. What may block (reads for
 //! laggards, lookups of previous pairs) runs on blocking threads, one read at a
-//! time, while live events go on.
+//! time, while live events go on. With very many watchers the worker's steps run on a blocking
+//! thread too, and streams put off what needs the worker's locks until the step has ended.
 //!
 //! Task ownership: [`Hub::run`] is the worker; it is spawned by whoever made
 //! the hub and ends after [`Hub::close`].
 
-use std::collections::VecDeque;
+use std::collections::{VecDeque, hash_map};
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Waker;
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
+use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use crate::base::blocking;
-use crate::mvcc::Event;
+use crate::base::budget::Client;
 
-use super::catch_up::{Findings, Job};
 use super::config::Config;
+use super::eviction::SWEEP_INTERVAL;
 use super::group::Group;
 use super::history::History;
-use super::inbox::Inbox;
+use super::inbox::{Inbox, Published};
 use super::metrics::{Metrics, MetricsSnapshot};
-use super::queue::StreamQueue;
+use super::queue::{QueueLimits, StreamQueue};
+use super::sending::Resumed;
 use super::stream::WatchStream;
 use super::watcher::{Mode, Watcher};
 use super::worker::Worker;
+
+/// Watchers from which the worker's steps are offloaded: a pass over them takes milliseconds.
+const OFFLOADED_WATCHERS_MIN: usize = 32 << 10;
 
 /// Fan-out of changes to watch streams. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -52,6 +60,13 @@ pub(super) struct Shared {
     pub(super) ready: Mutex<VecDeque<Arc<Watcher>>>,
     /// Streams whose progress request waits for a revision to be handed out.
     pub(super) progress_waiting: Mutex<Vec<(i64, Arc<StreamQueue>)>>,
+    /// Streams whose transfer needs a piece; taken by the worker.
+    pub(super) pieces_wanted: Mutex<VecDeque<Arc<StreamQueue>>>,
+    /// Watchers of streams that are gone, for the worker to close a few at a time.
+    abandoned: Mutex<Vec<hash_map::IntoValues<i64, Arc<Watcher>>>>,
+    /// `Some` during an offloaded step, with the tasks that wait for its end.
+    offloaded: Mutex<Option<Vec<Waker>>>,
+    pub(super) limits: Arc<QueueLimits>,
     pub(super) metrics: Arc<Metrics>,
     /// Wakes the worker.
     wake: Notify,
@@ -64,6 +79,11 @@ impl Hub {
     pub fn new(history: Arc<dyn History>, config: Config) -> Self {
         let revision = history.revision();
         let inbox = Inbox::new(revision, config.inbox_revisions_max, config.inbox_bytes_max);
+        let limits = QueueLimits {
+            responses_max: config.stream_responses_max,
+            bytes_max: config.stream_bytes_max.into(),
+            fragment_bytes: config.fragment_bytes,
+        };
         let shared = Shared {
             history,
             config,
@@ -72,6 +92,10 @@ impl Hub {
             inbox: Mutex::new(inbox),
             ready: Mutex::default(),
             progress_waiting: Mutex::default(),
+            pieces_wanted: Mutex::default(),
+            abandoned: Mutex::default(),
+            offloaded: Mutex::default(),
+            limits: Arc::new(limits),
             metrics: Arc::default(),
             wake: Notify::new(),
             closed: CancellationToken::new(),
@@ -83,7 +107,7 @@ impl Hub {
 
     /// Announces changes that are visible to readers by now: each revision with
     /// its events, in order. Called by apply once per Raft entry; never waits.
-    pub fn publish(&self, commits: Vec<(i64, Arc<[Event]>)>) {
+    pub fn publish(&self, commits: Vec<impl Into<Published>>) {
         let is_awaited = self.shared.inbox.lock().publish(commits);
         if is_awaited {
             self.shared.wake.notify_one();
@@ -115,41 +139,48 @@ impl Hub {
         }
     }
 
-    /// Opens a stream without watchers.
+    /// Opens a stream without watchers, whose memory is charged to `client`.
     #[must_use]
-    pub fn stream(&self) -> WatchStream {
-        WatchStream::new(Arc::clone(&self.shared))
+    pub fn stream(&self, client: Client) -> WatchStream {
+        WatchStream::new(Arc::clone(&self.shared), client)
     }
 
     /// Hands published changes out until [`Hub::close`]. Run it exactly once.
     pub async fn run(&self) {
-        let mut worker = Worker::new(Arc::clone(&self.shared));
-        let mut reading: Option<JoinHandle<Findings>> = None;
+        let mut worker = Box::new(Worker::new(Arc::clone(&self.shared)));
+        let (mut reading, mut loading) = (None, None);
+        let mut closed = pin!(self.shared.closed.cancelled());
+        let mut sweeps = tokio::time::interval(SWEEP_INTERVAL);
+        sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut has_work = false;
         loop {
             tokio::select! {
                 biased;
-                () = self.shared.closed.cancelled() => break,
+                () = &mut closed => break,
+                _ = sweeps.tick(), if worker.wants_sweeps() => worker.sweep(),
                 findings = finished(&mut reading) => worker.finish_job(findings),
+                read = finished(&mut loading) => worker.finish_piece_job(read),
                 () = self.shared.wake.notified() => {}
+                () = std::future::ready(()), if has_work => {}
             }
-            loop {
-                self.step(&mut worker).await;
-                if let Some(job) = worker.next_job() {
-                    reading = Some(self.spawn_read(job));
-                }
-                if !worker.has_work() {
-                    break;
-                }
+            worker = self.step(worker).await;
+            if let Some(job) = worker.next_job() {
+                reading = Some(self.spawn_read(move |history| job.run(history)));
+            }
+            if let Some(job) = worker.next_piece_job() {
+                loading = Some(self.spawn_read(move |history| job.run(history)));
+            }
+            has_work = worker.has_work();
+            if has_work {
                 tokio::task::yield_now().await;
-                // Those who wait for a read do not wait until nobody else lags.
-                if reading.as_ref().is_some_and(JoinHandle::is_finished) {
-                    break;
-                }
             }
         }
+        // Not cancellable; what they find is of no use any more.
         if let Some(reading) = reading {
-            // Not cancellable; its findings are of no use any more.
             drop(reading.await);
+        }
+        if let Some(loading) = loading {
+            drop(loading.await);
         }
     }
 
@@ -171,19 +202,42 @@ impl Hub {
     }
 
     /// Hands out what was published, then lets laggards catch up.
-    async fn step(&self, worker: &mut Worker) {
-        let batch = worker.take_batch();
-        if let Some(lookups) = worker.lookups(&batch) {
-            let history = Arc::clone(&self.shared.history);
-            joined(blocking::spawn(move || lookups.run(&*history))).await;
+    async fn step(&self, mut worker: Box<Worker>) -> Box<Worker> {
+        if self.shared.watchers_count() >= OFFLOADED_WATCHERS_MIN {
+            return self.offloaded_step(worker).await;
         }
-        worker.dispatch(batch);
+        if let Some(lookups) = worker.prepare() {
+            joined(self.spawn_read(move |history| lookups.run(history))).await;
+        }
+        worker.dispatch();
         worker.catch_up();
+        worker
     }
 
-    fn spawn_read(&self, job: Job) -> JoinHandle<Findings> {
+    async fn offloaded_step(&self, mut worker: Box<Worker>) -> Box<Worker> {
+        *self.shared.offloaded.lock() = Some(Vec::new());
+        let step = self.spawn_read(move |history| {
+            if let Some(lookups) = worker.prepare() {
+                lookups.run(history);
+            }
+            worker.dispatch();
+            worker.catch_up();
+            worker
+        });
+        let worker = joined(step).await;
+        let waiting = self.shared.offloaded.lock().take();
+        waiting.into_iter().flatten().for_each(Waker::wake);
+        // They go before the next step.
+        tokio::task::yield_now().await;
+        worker
+    }
+
+    fn spawn_read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&dyn History) -> T + Send + 'static,
+    ) -> JoinHandle<T> {
         let history = Arc::clone(&self.shared.history);
-        blocking::spawn(move || job.run(&*history))
+        blocking::spawn(move || read(&*history))
     }
 
     #[cfg(test)]
@@ -210,7 +264,7 @@ impl Shared {
         if is_live {
             watcher.set_mode(Mode::Live);
         } else {
-            self.metrics.slow_watchers.fetch_add(1, Ordering::Relaxed);
+            watcher.stream.start_behind(watcher);
         }
         self.group.insert(watcher);
         drop(processed);
@@ -229,10 +283,61 @@ impl Shared {
         self.metrics.watchers.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Gives lagging watchers back to the worker.
-    pub(super) fn make_ready(&self, watchers: Vec<Arc<Watcher>>) {
-        if !watchers.is_empty() {
-            self.ready.lock().extend(watchers);
+    /// Ends a watcher for good.
+    pub(super) fn close_watcher(&self, watcher: &Watcher) {
+        // One overtaken by compaction is out of the group already.
+        if watcher.stream.close_watcher(watcher) != Mode::Compacted {
+            self.forget(watcher);
+        }
+    }
+
+    /// Leaves the watchers of a stream that is gone to the worker.
+    pub(super) fn abandon(&self, watchers: hash_map::IntoValues<i64, Arc<Watcher>>) {
+        self.abandoned.lock().push(watchers);
+        self.wake.notify_one();
+    }
+
+    /// Closes up to `count` abandoned watchers.
+    pub(super) fn close_abandoned(&self, mut count: usize) {
+        while count > 0 {
+            let Some(mut watchers) = self.abandoned.lock().pop() else {
+                return;
+            };
+            let closed_count = count.min(watchers.len());
+            (watchers.by_ref().take(closed_count)).for_each(|it| self.close_watcher(&it));
+            count -= closed_count;
+            if watchers.len() > 0 {
+                self.abandoned.lock().push(watchers);
+            }
+        }
+    }
+
+    pub(super) fn has_abandoned(&self) -> bool {
+        !self.abandoned.lock().is_empty()
+    }
+
+    /// Whether an offloaded step holds the worker's locks; if so, its end wakes `waker`.
+    pub(super) fn is_offloaded(&self, waker: &Waker) -> bool {
+        let mut offloaded = self.offloaded.lock();
+        let Some(waiting) = &mut *offloaded else {
+            return false;
+        };
+        waiting.push(waker.clone());
+        true
+    }
+
+    pub(super) fn watchers_count(&self) -> usize {
+        usize::try_from(self.metrics.watchers.load(Ordering::Relaxed)).unwrap_or(0)
+    }
+
+    /// Gives the worker what a poll of `stream` has left for it.
+    pub(super) fn resume(&self, stream: &Arc<StreamQueue>, resumed: Resumed) {
+        if resumed.wants_piece {
+            self.pieces_wanted.lock().push_back(Arc::clone(stream));
+            self.wake.notify_one();
+        }
+        if !resumed.watchers.is_empty() {
+            self.ready.lock().extend(resumed.watchers);
             self.wake.notify_one();
         }
     }
@@ -251,8 +356,8 @@ impl fmt::Debug for Shared {
     }
 }
 
-/// The findings of the read that is out; pending while none is. Cancel safe.
-async fn finished(reading: &mut Option<JoinHandle<Findings>>) -> Findings {
+/// The result of the read that is out; pending while none is. Cancel safe.
+async fn finished<T>(reading: &mut Option<JoinHandle<T>>) -> T {
     match reading {
         Some(handle) => {
             let findings = joined(handle).await;

@@ -8,20 +8,96 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::mvcc::Event;
+use bytes::Bytes;
 
-/// Revisions with their events, oldest first.
-pub(super) type Queued = VecDeque<(i64, Arc<[Event]>)>;
+use crate::base::key_range::KeyRange;
+use crate::mvcc::Event;
 
 /// Events of one revision that are handed out at once; watchers read larger ones
 /// from the store, beside the thread that serves clients.
 const REVISION_EVENTS_MAX: usize = 10_000;
+/// The same in bytes, and the bytes that the worker takes at once.
+const REVISION_BYTES_MAX: usize = 4 << 20;
+
+/// One revision, as apply hands it to the hub.
+#[derive(Debug)]
+pub struct Published {
+    pub(super) revision: i64,
+    /// In order of the sub revision; none if they are `omitted`.
+    pub(super) events: Arc<[Event]>,
+    /// Memory of the above and the below.
+    pub(super) bytes: usize,
+    /// Of a revision too large to be kept: a range around its keys. Only the watchers of that
+    /// range need to read it from the store.
+    pub(super) omitted: Option<KeyRange>,
+}
+
+impl Published {
+    /// Takes the events of a revision out of `events`, unless they are too many to be kept.
+    pub fn take(revision: i64, events: &mut Vec<Event>) -> Self {
+        Self::omitting(revision, events).unwrap_or_else(|| {
+            let events: Arc<[Event]> = events.drain(..).collect();
+            Self::whole(revision, events)
+        })
+    }
+
+    pub(super) fn whole(revision: i64, events: Arc<[Event]>) -> Self {
+        Self {
+            revision,
+            bytes: memory_bytes(&events),
+            events,
+            omitted: None,
+        }
+    }
+
+    /// The summary of a revision that is too large.
+    fn omitting(revision: i64, events: &[Event]) -> Option<Self> {
+        if events.len() <= REVISION_EVENTS_MAX && memory_bytes(events) <= REVISION_BYTES_MAX {
+            return None;
+        }
+        let omitted = hull(events)?;
+        Some(Self {
+            revision,
+            events: Arc::new([]),
+            bytes: size_of::<Self>() + key_bytes(&omitted),
+            omitted: Some(omitted),
+        })
+    }
+}
+
+impl From<(i64, Arc<[Event]>)> for Published {
+    fn from((revision, events): (i64, Arc<[Event]>)) -> Self {
+        Self::omitting(revision, &events).unwrap_or_else(|| Self::whole(revision, events))
+    }
+}
+
+/// The smallest range around the keys of `events`.
+pub(super) fn hull(events: &[Event]) -> Option<KeyRange> {
+    let keys = || events.iter().map(|event| &event.key[..]);
+    // Copies: a key would keep its record's arena.
+    let start = Bytes::copy_from_slice(keys().min()?);
+    let end = Bytes::from([keys().max()?, &[0]].concat());
+    Some(KeyRange::Until { start, end })
+}
+
+/// Bytes of the keys that bound `range`.
+pub(super) fn key_bytes(range: &KeyRange) -> usize {
+    match range {
+        KeyRange::One(key) | KeyRange::From(key) => key.len(),
+        KeyRange::Until { start, end } => start.len() + end.len(),
+    }
+}
+
+fn memory_bytes(events: &[Event]) -> usize {
+    let of_event = |event: &Event| size_of::<Event>() + event.key.len() + event.record.len();
+    events.iter().map(of_event).sum()
+}
 
 /// Published revisions without a hole, ending at `last`.
 #[derive(Debug)]
 pub(super) struct Inbox {
-    queued: Queued,
-    /// Bytes of keys and records in `queued`.
+    queued: VecDeque<Published>,
+    /// Memory of `queued`.
     bytes: usize,
     /// Last revision published.
     last: i64,
@@ -49,8 +125,9 @@ impl Inbox {
     }
 
     /// Adds the next revisions; true if the worker should be woken.
-    pub(super) fn publish(&mut self, commits: Vec<(i64, Arc<[Event]>)>) -> bool {
-        for (revision, events) in commits {
+    pub(super) fn publish(&mut self, commits: Vec<impl Into<Published>>) -> bool {
+        for published in commits.into_iter().map(Into::into) {
+            let revision = published.revision;
             if revision <= self.last {
                 // Part of a snapshot installed meanwhile.
                 continue;
@@ -59,16 +136,12 @@ impl Inbox {
                 self.forget();
             }
             self.last = revision;
-            if self.listeners_count == 0 || events.len() > REVISION_EVENTS_MAX {
+            if self.listeners_count == 0 {
                 self.forget();
                 continue;
             }
-            let bytes: usize = events
-                .iter()
-                .map(|event| event.key.len() + event.record.len())
-                .sum();
-            self.bytes += bytes;
-            self.queued.push_back((revision, events));
+            self.bytes += published.bytes;
+            self.queued.push_back(published);
             if self.bytes > self.bytes_max || self.queued.len() > self.revisions_max {
                 self.forget();
             }
@@ -112,11 +185,29 @@ impl Inbox {
         }
     }
 
-    /// Takes everything: the revisions held, and the last one published, which
-    /// is later than the last one held only where none is held.
-    pub(super) fn take(&mut self) -> (Queued, i64) {
-        self.bytes = 0;
-        (std::mem::take(&mut self.queued), self.last)
+    /// Takes the oldest revisions, up to the one that reaches `events_max`; also returns the
+    /// revision before them, which is the last one published where none is held.
+    pub(super) fn take(&mut self, events_max: usize) -> (Vec<Published>, i64) {
+        let first = self.queued.front();
+        let before = first.map_or(self.last, |first| first.revision - 1);
+        let (mut taken, mut events_count, mut bytes) = (Vec::new(), 0, 0);
+        while events_count < events_max
+            && bytes < REVISION_BYTES_MAX
+            && let Some(published) = self.queued.pop_front()
+        {
+            events_count += published.events.len().max(1);
+            bytes += published.bytes;
+            taken.push(published);
+        }
+        self.bytes -= bytes;
+        (taken, before)
+    }
+
+    /// Whether more than `count` events wait.
+    pub(super) fn holds_more_than(&self, count: usize) -> bool {
+        let counts = self.queued.iter().take(count + 1);
+        let counts = counts.map(|published| published.events.len().max(1));
+        counts.sum::<usize>() > count
     }
 
     /// Whether the store was replaced since this was last asked.
@@ -132,8 +223,6 @@ impl Inbox {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
     use crate::{base::revision::Revision, mvcc::EventKind};
 
@@ -142,11 +231,10 @@ mod tests {
     }
 
     fn held(inbox: &mut Inbox) -> (Vec<i64>, i64) {
-        let (queued, last) = inbox.take();
-        (
-            queued.into_iter().map(|(revision, _)| revision).collect(),
-            last,
-        )
+        let (taken, before) = inbox.take(usize::MAX);
+        let revisions: Vec<i64> = taken.iter().map(|published| published.revision).collect();
+        let last = revisions.last().copied().unwrap_or(before);
+        (revisions, last)
     }
 
     #[test]
@@ -166,7 +254,7 @@ mod tests {
         inbox.add_listener();
         let event = Event {
             kind: EventKind::Delete,
-            key: Bytes::new(),
+            key: "k".into(),
             record: Bytes::new(),
             revision: Revision::new(3, 0),
             create_revision: 0,
@@ -176,7 +264,10 @@ mod tests {
         };
         let many: Arc<[Event]> = vec![event; REVISION_EVENTS_MAX + 1].into();
         assert!(inbox.publish(vec![commit(2), (3, many), commit(4)]));
-        assert_eq!(held(&mut inbox), (vec![4], 4));
+        let (taken, before) = inbox.take(usize::MAX);
+        assert_eq!((taken.len(), before, taken[1].events.len()), (3, 1, 0));
+        let around = KeyRange::new("k".into(), "k\0".into());
+        assert_eq!(taken[1].omitted, Some(around));
     }
 
     #[test]

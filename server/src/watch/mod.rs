@@ -7,6 +7,10 @@
 //! lagging ones, never into lost events; so memory is bounded by [`Config`] and
 //! every watcher sees each matching event once, in order, revisions unbroken.
 //!
+//! Queued events are charged to a budget (`account`) and taken back from streams that do not read
+//! (`eviction`). A large response leaves in chunks (`transfer`), and whatever part of it is not in
+//! memory is read from the store (`piece`, `loader`).
+//!
 //! In reading order: what a client wishes (`watcher`), what is shared between
 //! watchers (`event`, `event_ring`), who wants a key (`group`), what waits for a
 //! client (`queue`), who moves it all (`worker`, `catch_up`), the two ends
@@ -21,10 +25,17 @@ mod event;
 mod event_ring;
 mod fragment;
 mod group;
+mod piece;
+mod transfer;
+
+mod account;
+mod eviction;
 mod queue;
+mod sending;
 
 mod catch_up;
 mod inbox;
+mod loader;
 mod progress;
 mod worker;
 
@@ -42,7 +53,8 @@ mod tests;
 pub use config::Config;
 pub use history::{Changes, ChangesLimits, History, HistoryError};
 pub use hub::Hub;
+pub use inbox::Published;
 pub use metrics::MetricsSnapshot;
-pub use response::{Body, Refusal, Response};
-pub use stream::{HistoryUnreadable, WatchStream};
+pub use response::{Body, Refusal, Response, StreamError};
+pub use stream::WatchStream;
 pub use watcher::Create;

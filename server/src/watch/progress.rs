@@ -17,9 +17,13 @@ use super::watcher::{Mode, Watcher};
 /// Watch id of a mark that speaks for all watchers of a stream.
 const STREAM_ID: i64 = -1;
 
-/// Answers a progress request of a stream with these watchers, now or later.
-/// True if it was postponed.
-pub(super) fn request(shared: &Shared, queue: &Arc<StreamQueue>, watchers: &[&Watcher]) -> bool {
+/// Answers a progress request of a stream, now or later; true if it was postponed.
+/// `latest_start` is the highest start revision of its watchers, if it has any.
+pub(super) fn request(
+    shared: &Shared,
+    queue: &Arc<StreamQueue>,
+    latest_start: Option<i64>,
+) -> bool {
     let processed = shared.processed.read();
     let revision = shared.history.revision();
     if *processed < revision && !planted!("watch-progress-ahead") {
@@ -32,14 +36,14 @@ pub(super) fn request(shared: &Shared, queue: &Arc<StreamQueue>, watchers: &[&Wa
         shared.wake_worker();
         return true;
     }
-    mark_stream(queue, watchers, revision);
+    mark_stream(queue, latest_start, revision);
     false
 }
 
 /// Answers a postponed request.
-pub(super) fn answer(shared: &Shared, queue: &StreamQueue, watchers: &[&Watcher]) {
+pub(super) fn answer(shared: &Shared, queue: &StreamQueue, latest_start: Option<i64>) {
     let processed = shared.processed.read();
-    mark_stream(queue, watchers, *processed);
+    mark_stream(queue, latest_start, *processed);
 }
 
 /// Marks every quiet, caught-up watcher that asked for signs of life. Room is looked for
@@ -59,9 +63,8 @@ pub(super) fn tick(shared: &Shared, queue: &StreamQueue, watchers: &[&Watcher]) 
 
 /// A watcher that compaction has overtaken is not caught up: until the client
 /// cancels it there are no marks, as observed in etcd 3.7.
-fn mark_stream(queue: &StreamQueue, watchers: &[&Watcher], processed: i64) {
-    let is_caught_up = |watcher: &&Watcher| is_caught_up(watcher, processed);
-    if !watchers.is_empty() && watchers.iter().all(is_caught_up) {
+fn mark_stream(queue: &StreamQueue, latest_start: Option<i64>, processed: i64) {
+    if latest_start.is_some_and(|start| start <= processed) && queue.is_all_live() {
         queue.mark_progress(STREAM_ID, processed);
     }
 }

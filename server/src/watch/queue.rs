@@ -2,73 +2,125 @@
 //!
 //! The hub's worker puts responses in, the stream takes them out; both under
 //! one short lock, which also guards mode and `next` of the stream's watchers.
-//! A watcher that finds the queue full is parked here and lags; once the queue
-//! is half empty, as many of the parked ones as find room go back to the worker,
-//! which reads what they missed from ring or store. So the queue holds at most its
+//! A watcher that finds the queue full, or whose events the budget refuses, is parked here and
+//! lags; once the queue is half empty, as many of the parked ones as find room go back to the
+//! worker, which reads what they missed from ring or store. So the queue holds at most its
 //! limits (and one response more, or a progress mark for each watcher), and nothing is
 //! lost or sent twice.
 //!
-//! While any are parked, something is queued or one of the stream's watchers is with
-//! the worker: that is what lets the others go on.
+//! While any are parked, the stream has something to send, waits for the budget, or has a watcher
+//! with the worker: that is what lets the others go on. `sending` and `eviction` have more steps.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::task::{Poll, Waker};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Waker;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use crate::base::budget::Charge;
+use crate::base::revision::Revision;
+
+use super::account::Account;
+use super::catch_up::{Missed, Portion};
 use super::metrics::Metrics;
-use super::response::{Body, Response};
+use super::piece::Piece;
+use super::response::{Body, Response, StreamError};
+use super::transfer::Transfer;
 use super::watcher::{Mode, Watcher};
+
+/// Memory of queued events that is part of a stream's fixed charge. Small events of a stream that
+/// reads never touch the budget, so they pass whoever has exhausted it.
+pub(super) const ALLOWANCE_BYTES: usize = 4 << 10;
 
 /// What waits to be sent on one stream.
 #[derive(Debug)]
 pub(super) struct StreamQueue {
-    state: Mutex<State>,
-    responses_max: usize,
-    bytes_max: usize,
-    metrics: Arc<Metrics>,
+    pub(super) state: Mutex<State>,
+    pub(super) limits: Arc<QueueLimits>,
+    pub(super) metrics: Arc<Metrics>,
 }
 
-#[derive(Debug, Default)]
-struct State {
-    queued: VecDeque<Queued>,
+/// The limits that all queues share.
+#[derive(Debug)]
+pub(super) struct QueueLimits {
+    pub(super) responses_max: usize,
+    /// Event bytes in one queue. The worker lowers it to an equal share while the budget is short.
+    pub(super) bytes_max: AtomicUsize,
+    pub(super) fragment_bytes: usize,
+}
+
+/// Everything that the queue's lock guards.
+#[derive(Debug)]
+pub(super) struct State {
+    /// The response that is being sent in chunks; it goes before `queued`.
+    pub(super) transfer: Option<Box<Transfer>>,
+    pub(super) queued: VecDeque<Queued>,
     /// Event bytes in `queued`.
-    bytes: usize,
-    /// The stream's task, while it waits.
-    waker: Option<Waker>,
-    /// Lagging watchers that wait for room, the longest first.
-    parked: VecDeque<Arc<Watcher>>,
+    pub(super) bytes: usize,
+    /// Memory of the events in `queued` that the allowance covers.
+    uncharged_bytes: usize,
+    pub(super) account: Account,
+    /// The stream's task, while it waits for the queue.
+    pub(super) waker: Option<Waker>,
+    /// Lagging watchers that wait for room, the longest first. Some may be closed by now.
+    pub(super) parked: VecDeque<Arc<Watcher>>,
     /// Responses taken since parked watchers could last go on.
-    taken_count: usize,
+    pub(super) taken_count: usize,
+    /// Watchers in [`Mode::Lagging`].
+    pub(super) lagging_count: usize,
+    /// Watchers in [`Mode::Compacted`].
+    compacted_count: usize,
+    /// Sweeps since the stream was last polled.
+    pub(super) idle_ticks: u32,
+    /// Sweeps since the stream last began a response or a piece.
+    pub(super) held_ticks: u32,
+    /// The worker sweeps this stream.
+    pub(super) is_listed: bool,
+    /// Events were evicted: no others are taken until the stream has sent all that it has.
+    pub(super) is_stalled: bool,
     /// A postponed progress request may be answered now.
-    progress_due: bool,
-    /// The stream is gone: nothing may be added.
+    pub(super) progress_due: bool,
+    /// The stream is gone or has ended: nothing may be added.
     closed: bool,
-    /// A watcher's history could not be read: the stream must end.
-    failed: bool,
+    /// The stream must end after what is queued.
+    pub(super) failure: Option<StreamError>,
 }
 
-/// A response and whom it is for.
+/// An entry of the queue.
 #[derive(Debug)]
-pub(super) struct Queued {
-    pub(super) response: Response,
-    /// None for what is not about a live watcher.
-    pub(super) watcher: Option<Arc<Watcher>>,
+pub(super) enum Queued {
+    /// Anything but events.
+    Reply(Response),
+    Events(Events),
+}
+
+/// What one watcher gets of the revisions `from..=to`.
+#[derive(Debug)]
+pub(super) struct Events {
+    pub(super) watcher: Arc<Watcher>,
+    /// Revision in the header.
+    pub(super) revision: i64,
+    pub(super) from: i64,
+    pub(super) to: i64,
+    /// The events come with their previous pairs.
+    pub(super) previous: bool,
+    /// `None` for an oversized revision, which is read when its turn has come.
+    pub(super) piece: Option<Piece>,
+    /// `None` within the allowance.
+    pub(super) charge: Option<Charge>,
+    /// What it counts for in [`State::bytes`].
     bytes: usize,
 }
 
-/// What the stream finds when it asks for the next response.
-#[derive(Debug)]
-pub(super) enum Next {
-    /// A response, and watchers that have room to catch up again.
-    Response(Queued, Vec<Arc<Watcher>>),
-    /// A postponed progress request is due; it counts as taken.
-    ProgressDue,
-    /// The stream must end.
-    Failed,
+/// What the worker's calls leave for it to do.
+#[derive(Debug, Default)]
+pub(super) struct Effects {
+    /// Streams with something new; woken once per step.
+    pub(super) wakers: Vec<Waker>,
+    /// Streams that hold or want a part of the budget; each is swept.
+    pub(super) listed: Vec<Arc<StreamQueue>>,
 }
 
 /// What became of events offered to a lagging watcher.
@@ -83,11 +135,29 @@ pub(super) enum Offered {
 }
 
 impl StreamQueue {
-    pub(super) fn new(responses_max: usize, bytes_max: usize, metrics: Arc<Metrics>) -> Self {
+    pub(super) fn new(limits: Arc<QueueLimits>, account: Account, metrics: Arc<Metrics>) -> Self {
+        let state = State {
+            transfer: None,
+            queued: VecDeque::new(),
+            bytes: 0,
+            uncharged_bytes: 0,
+            account,
+            waker: None,
+            parked: VecDeque::new(),
+            taken_count: 0,
+            lagging_count: 0,
+            compacted_count: 0,
+            idle_ticks: 0,
+            held_ticks: 0,
+            is_listed: false,
+            is_stalled: false,
+            progress_due: false,
+            closed: false,
+            failure: None,
+        };
         Self {
-            state: Mutex::default(),
-            responses_max,
-            bytes_max,
+            state: Mutex::new(state),
+            limits,
             metrics,
         }
     }
@@ -96,11 +166,9 @@ impl StreamQueue {
     /// requests only while its queue has room.
     pub(super) fn reply(&self, response: Response) {
         let mut state = self.state.lock();
-        state.queued.push_back(Queued {
-            response,
-            watcher: None,
-            bytes: 0,
-        });
+        if !state.closed {
+            state.queued.push_back(Queued::Reply(response));
+        }
         let waker = state.waker.take();
         drop(state);
         if let Some(waker) = waker {
@@ -117,63 +185,70 @@ impl StreamQueue {
         });
     }
 
+    /// Counts a new watcher that starts as a lagging one.
+    pub(super) fn start_behind(&self, watcher: &Watcher) {
+        self.fall_behind_locked(&mut self.state.lock(), watcher, watcher.next());
+    }
+
     /// Gives a live watcher its events of `revision`; without room it lags.
     pub(super) fn offer_live(
-        &self,
-        watcher: Arc<Watcher>,
+        self: &Arc<Self>,
+        watcher: &Arc<Watcher>,
         revision: i64,
         events: Vec<Bytes>,
-        wakers: &mut Vec<Waker>,
+        effects: &mut Effects,
     ) {
-        let mut state = self.state.lock();
-        if watcher.mode() != Mode::Live || revision < watcher.next() {
+        let state = &mut *self.state.lock();
+        if state.closed || watcher.mode() != Mode::Live || revision < watcher.next() {
             return;
         }
-        if self.is_full_locked(&state) {
-            self.fall_behind_locked(&watcher, revision);
-            state.parked.push_back(watcher);
-            return;
+        let portion = Portion::of(revision, events, revision + 1);
+        if !self.push_or_park_locked(state, watcher, revision, portion, effects) {
+            self.fall_behind_locked(state, watcher, revision);
         }
-        self.push_locked(&mut state, watcher, revision, events);
-        wakers.extend(state.waker.take());
     }
 
     /// Takes a live watcher out of the live group: it lacks everything from
     /// `next` on. False if it was not live.
     pub(super) fn fall_behind(&self, watcher: &Watcher, next: i64) -> bool {
-        let _state = self.state.lock();
+        let mut state = self.state.lock();
         if watcher.mode() != Mode::Live {
             return false;
         }
-        self.fall_behind_locked(watcher, next.max(watcher.next()));
+        self.fall_behind_locked(&mut state, watcher, next.max(watcher.next()));
         true
     }
 
-    /// Gives a lagging watcher events it missed; afterwards it lacks
-    /// everything from `next` on.
+    /// Gives a lagging watcher what it missed, under a header with `revision`.
     pub(super) fn offer_missed(
-        &self,
+        self: &Arc<Self>,
         watcher: &Arc<Watcher>,
         revision: i64,
-        events: Vec<Bytes>,
-        next: i64,
-        wakers: &mut Vec<Waker>,
+        portion: Portion,
+        effects: &mut Effects,
     ) -> Offered {
-        let mut state = self.state.lock();
-        if watcher.mode() != Mode::Lagging {
+        let state = &mut *self.state.lock();
+        if state.closed || watcher.mode() != Mode::Lagging {
             return Offered::Gone;
         }
-        if !events.is_empty() {
-            if self.is_full_locked(&state) {
-                state.parked.push_back(Arc::clone(watcher));
-                return Offered::Parked;
-            }
-            self.push_locked(&mut state, Arc::clone(watcher), revision, events);
-            wakers.extend(state.waker.take());
+        let next = portion.next;
+        let is_empty = matches!(&portion.missed, Missed::Events(events) if events.is_empty());
+        if !is_empty && !self.push_or_park_locked(state, watcher, revision, portion, effects) {
+            return Offered::Parked;
         }
         debug_assert!(next > watcher.next());
         watcher.set_next(next);
         Offered::Advanced
+    }
+
+    /// Parks a lagging watcher if the stream cannot pay for what a read would find.
+    pub(super) fn park_if_starved(&self, watcher: &Arc<Watcher>) -> bool {
+        let mut state = self.state.lock();
+        let is_starved = state.is_stalled || state.account.is_waiting();
+        if is_starved && !state.closed {
+            state.parked.push_back(Arc::clone(watcher));
+        }
+        is_starved
     }
 
     /// Puts a lagging watcher that misses nothing into the live group. Answers a parked
@@ -181,11 +256,10 @@ impl StreamQueue {
     pub(super) fn go_live(&self, watcher: &Watcher) -> Option<Arc<Watcher>> {
         let mut state = self.state.lock();
         if watcher.mode() == Mode::Lagging {
-            watcher.set_mode(Mode::Live);
-            self.metrics.slow_watchers.fetch_sub(1, Ordering::Relaxed);
+            self.leave_lagging_locked(&mut state, watcher, Mode::Live);
         }
         if state.queued.is_empty() {
-            state.parked.pop_front()
+            state.unpark(1).pop()
         } else {
             None
         }
@@ -196,31 +270,25 @@ impl StreamQueue {
         &self,
         watcher: &Arc<Watcher>,
         compact_revision: i64,
-        wakers: &mut Vec<Waker>,
+        effects: &mut Effects,
     ) -> Offered {
         let mut state = self.state.lock();
-        if watcher.mode() != Mode::Lagging {
+        if state.closed || watcher.mode() != Mode::Lagging {
             return Offered::Gone;
         }
         if self.is_full_locked(&state) {
             state.parked.push_back(Arc::clone(watcher));
             return Offered::Parked;
         }
-        watcher.set_mode(Mode::Compacted);
-        self.metrics.slow_watchers.fetch_sub(1, Ordering::Relaxed);
-        let body = Body::Compacted { compact_revision };
+        self.leave_lagging_locked(&mut state, watcher, Mode::Compacted);
+        state.compacted_count += 1;
         // Source: etcd 3.7 sends this response with header revision 0.
-        let response = Response {
+        state.queued.push_back(Queued::Reply(Response {
             watch_id: watcher.id,
             revision: 0,
-            body,
-        };
-        state.queued.push_back(Queued {
-            response,
-            watcher: None,
-            bytes: 0,
-        });
-        wakers.extend(state.waker.take());
+            body: Body::Compacted { compact_revision },
+        }));
+        effects.wakers.extend(state.waker.take());
         Offered::Advanced
     }
 
@@ -228,72 +296,38 @@ impl StreamQueue {
     pub(super) fn close_watcher(&self, watcher: &Watcher) -> Mode {
         let mut state = self.state.lock();
         let mode = watcher.mode();
-        if mode == Mode::Lagging {
-            self.metrics.slow_watchers.fetch_sub(1, Ordering::Relaxed);
-            state
-                .parked
-                .retain(|other| !std::ptr::eq(Arc::as_ptr(other), watcher));
+        match mode {
+            Mode::Lagging => self.leave_lagging_locked(&mut state, watcher, Mode::Closed),
+            Mode::Compacted => state.compacted_count -= 1,
+            Mode::Live | Mode::Closed => {}
         }
         watcher.set_mode(Mode::Closed);
+        // In bulk: one search for each cancellation would take quadratic time.
+        if state.parked.len() > 2 * state.lagging_count {
+            state.parked.retain(|parked| parked.mode() == Mode::Lagging);
+        }
         mode
     }
 
-    /// Forgets who waits for room, before all watchers are closed: each would be looked
-    /// for among all the others.
-    pub(super) fn forget_parked(&self) {
-        self.state.lock().parked = VecDeque::new();
-    }
-
     /// Asks the stream to look at its postponed progress request.
-    pub(super) fn make_progress_due(&self, wakers: &mut Vec<Waker>) {
+    pub(super) fn make_progress_due(&self, effects: &mut Effects) {
         let mut state = self.state.lock();
         state.progress_due = true;
-        wakers.extend(state.waker.take());
+        effects.wakers.extend(state.waker.take());
     }
 
     /// Ends the stream after what is queued already.
-    pub(super) fn fail(&self, wakers: &mut Vec<Waker>) {
+    pub(super) fn fail(&self, effects: &mut Effects) {
         let mut state = self.state.lock();
-        state.failed = true;
-        wakers.extend(state.waker.take());
+        state.failure.get_or_insert(StreamError::Unreadable);
+        effects.wakers.extend(state.waker.take());
     }
 
     /// The stream is gone: forgets everything and takes nothing more.
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
-        let events: usize = state.queued.iter().map(Queued::events_count).sum();
-        self.count_pending(events, false);
-        *state = State {
-            closed: true,
-            ..State::default()
-        };
-    }
-
-    /// Takes the next response; remembers `waker` if there is none.
-    pub(super) fn poll_next(&self, waker: &Waker) -> Poll<Next> {
-        let mut state = self.state.lock();
-        if state.progress_due {
-            state.progress_due = false;
-            return Poll::Ready(Next::ProgressDue);
-        }
-        let Some(queued) = state.queued.pop_front() else {
-            if state.failed {
-                return Poll::Ready(Next::Failed);
-            }
-            if state
-                .waker
-                .as_ref()
-                .is_none_or(|known| !known.will_wake(waker))
-            {
-                state.waker = Some(waker.clone());
-            }
-            return Poll::Pending;
-        };
-        state.bytes -= queued.bytes;
-        self.count_pending(queued.events_count(), false);
-        state.taken_count += 1;
-        let unparked = self.unpark_locked(&mut state);
-        Poll::Ready(Next::Response(queued, unparked))
+        self.end_locked(&mut state, StreamError::Interrupted);
+        state.waker = None;
     }
 
     /// Whether the stream should send before it reads further requests.
@@ -301,54 +335,125 @@ impl StreamQueue {
         self.is_full_locked(&self.state.lock())
     }
 
-    fn is_full_locked(&self, state: &State) -> bool {
-        state.queued.len() >= self.responses_max || state.bytes >= self.bytes_max
+    /// Whether nothing waits to be sent.
+    pub(super) fn is_empty(&self) -> bool {
+        let state = self.state.lock();
+        state.transfer.is_none() && state.queued.is_empty()
     }
 
-    /// Those who may go on now. Whoever finds no room has read in vain, so of thousands
-    /// only as many as there is room for, and two for each response taken: that fills
-    /// the queue again.
-    fn unpark_locked(&self, state: &mut State) -> Vec<Arc<Watcher>> {
-        if state.queued.len() > self.responses_max / 2 || state.bytes > self.bytes_max / 2 {
-            return Vec::new();
+    /// Whether no watcher of the stream lags or was overtaken.
+    pub(super) fn is_all_live(&self) -> bool {
+        let state = self.state.lock();
+        state.lagging_count == 0 && state.compacted_count == 0
+    }
+
+    /// Drops everything; the next poll fails with `error`.
+    pub(super) fn end_locked(&self, state: &mut State, error: StreamError) {
+        for queued in std::mem::take(&mut state.queued) {
+            if let Queued::Events(events) = queued {
+                self.uncount_locked(state, &events);
+            }
         }
-        let room = self.responses_max - state.queued.len();
-        let taken_count = std::mem::take(&mut state.taken_count);
-        let count = room.min(2 * taken_count).min(state.parked.len());
-        state.parked.drain(..count).collect()
+        state.transfer = None;
+        state.parked = VecDeque::new();
+        state.account.reset();
+        (state.closed, state.failure) = (true, Some(error));
     }
 
-    fn fall_behind_locked(&self, watcher: &Watcher, next: i64) {
+    pub(super) fn fall_behind_locked(&self, state: &mut State, watcher: &Watcher, next: i64) {
         watcher.set_mode(Mode::Lagging);
         watcher.set_next(next);
+        state.lagging_count += 1;
         self.metrics.slow_watchers.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn push_locked(
-        &self,
+    /// Has the worker sweep this stream.
+    pub(super) fn list_locked(self: &Arc<Self>, state: &mut State, effects: &mut Effects) {
+        if !std::mem::replace(&mut state.is_listed, true) {
+            (state.idle_ticks, state.held_ticks) = (0, 0);
+            effects.listed.push(Arc::clone(self));
+        }
+    }
+
+    /// Accounts for events that have left the queue.
+    pub(super) fn uncount_locked(&self, state: &mut State, events: &Events) {
+        state.bytes -= events.bytes;
+        if let Some(piece) = &events.piece {
+            self.count_pending(piece.events.len(), false);
+            if events.charge.is_none() {
+                state.uncharged_bytes -= piece.memory_bytes();
+            }
+        }
+    }
+
+    fn leave_lagging_locked(&self, state: &mut State, watcher: &Watcher, mode: Mode) {
+        watcher.set_mode(mode);
+        state.lagging_count -= 1;
+        self.metrics.slow_watchers.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    fn is_full_locked(&self, state: &State) -> bool {
+        state.queued.len() >= self.limits.responses_max || state.bytes >= self.bytes_max()
+    }
+
+    pub(super) fn bytes_max(&self) -> usize {
+        self.limits.bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// Queues a portion; false if its watcher was parked instead.
+    fn push_or_park_locked(
+        self: &Arc<Self>,
         state: &mut State,
-        watcher: Arc<Watcher>,
+        watcher: &Arc<Watcher>,
         revision: i64,
-        events: Vec<Bytes>,
-    ) {
-        debug_assert!(!state.closed && !events.is_empty());
-        let bytes = events.iter().map(Bytes::len).sum();
-        self.count_pending(events.len(), true);
-        let body = Body::Events {
-            events,
-            fragment: false,
-        };
-        let response = Response {
-            watch_id: watcher.id,
+        portion: Portion,
+        effects: &mut Effects,
+    ) -> bool {
+        if state.is_stalled || self.is_full_locked(state) {
+            state.parked.push_back(Arc::clone(watcher));
+            return false;
+        }
+        effects.wakers.extend(state.waker.take());
+        let mut events = Events {
+            watcher: Arc::clone(watcher),
             revision,
-            body,
+            from: portion.from,
+            to: portion.next - 1,
+            previous: watcher.wish.previous,
+            piece: None,
+            charge: None,
+            // An oversized revision fills the queue.
+            bytes: self.bytes_max(),
         };
-        state.bytes += bytes;
-        state.queued.push_back(Queued {
-            response,
-            watcher: Some(watcher),
-            bytes,
-        });
+        match portion.missed {
+            Missed::Oversized { has_previous } => {
+                events.from = events.to;
+                events.previous &= has_previous;
+                self.list_locked(state, effects);
+            }
+            Missed::Events(encoded) => {
+                let piece = Piece::new(encoded, Revision::new(portion.next, 0));
+                let memory_bytes = piece.memory_bytes();
+                if state.uncharged_bytes + memory_bytes <= ALLOWANCE_BYTES {
+                    state.uncharged_bytes += memory_bytes;
+                } else {
+                    self.list_locked(state, effects);
+                    let was_waiting = state.account.is_waiting();
+                    events.charge = state.account.pay(memory_bytes);
+                    if events.charge.is_none() {
+                        // The credit will be of the size that the first one to be refused needs.
+                        let place = if was_waiting { state.parked.len() } else { 0 };
+                        state.parked.insert(place, events.watcher);
+                        return false;
+                    }
+                }
+                self.count_pending(piece.events.len(), true);
+                (events.bytes, events.piece) = (piece.bytes, Some(piece));
+            }
+        }
+        state.bytes += events.bytes;
+        state.queued.push_back(Queued::Events(events));
+        true
     }
 
     fn count_pending(&self, events_count: usize, added: bool) {
@@ -360,11 +465,15 @@ impl StreamQueue {
     }
 }
 
-impl Queued {
-    pub(super) fn events_count(&self) -> usize {
-        match &self.response.body {
-            Body::Events { events, .. } => events.len(),
-            _ => 0,
+impl State {
+    /// Takes up to `count` parked watchers, unless they would be parked again at once.
+    pub(super) fn unpark(&mut self, count: usize) -> Vec<Arc<Watcher>> {
+        if self.parked.is_empty() || self.is_stalled || self.account.is_waiting() {
+            return Vec::new();
         }
+        std::iter::from_fn(|| self.parked.pop_front())
+            .filter(|watcher| watcher.mode() == Mode::Lagging)
+            .take(count)
+            .collect()
     }
 }

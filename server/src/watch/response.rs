@@ -38,6 +38,29 @@ pub enum Body {
         /// More fragments of the same response follow.
         fragment: bool,
     },
+    /// Like `Events`, but the events follow as `Chunk`s, with nothing in between.
+    Head {
+        /// Bytes of those chunks together.
+        events_bytes: usize,
+        /// More fragments of the same response follow.
+        fragment: bool,
+    },
+    /// The next bytes of a response's `events` fields, tags and lengths included; cut anywhere.
+    Chunk(Vec<u8>),
+}
+
+/// Why a stream must end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StreamError {
+    /// The store could not read what a watcher needs.
+    #[error("history of a watcher cannot be read")]
+    Unreadable,
+    /// Compaction removed the rest of a half-sent response.
+    #[error("the rest of a watch response was compacted while it was being sent")]
+    Interrupted,
+    /// The client took nothing of a half-sent response for [`super::Config::stall_timeout`].
+    #[error("the client took nothing of a watch response within --client-stall-timeout")]
+    Stalled,
 }
 
 /// Why a watcher was not created.
@@ -49,6 +72,8 @@ pub enum Refusal {
     EmptyRange,
     /// The stream has a watcher of that id.
     DuplicateId,
+    /// The budget for watchers has no room for this client.
+    TooMany,
     /// The client may not read the range; the text names the reason.
     Denied(String),
 }

@@ -6,7 +6,7 @@
 //! The caller must not make further requests while [`WatchStream::has_room`]
 //! says no: that is what bounds the queue against a client that only asks.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,14 +14,17 @@ use std::task::{Poll, Waker};
 
 use quoin_failpoint::planted;
 
+use crate::base::budget::{Charge, Client};
 use crate::base::key_range::KeyRange;
 
-use super::fragment;
+use super::account::Account;
 use super::hub::Shared;
+use super::inbox::key_bytes;
 use super::progress;
-use super::queue::{Next, Queued, StreamQueue};
-use super::response::{Body, Refusal, Response};
-use super::watcher::{Create, Mode, Watcher};
+use super::queue::{ALLOWANCE_BYTES, StreamQueue};
+use super::response::{Body, Refusal, Response, StreamError};
+use super::sending::{Next, Resumed};
+use super::watcher::{Create, Watcher};
 
 /// A stream of one client.
 #[derive(Debug)]
@@ -32,38 +35,48 @@ pub struct WatchStream {
     watchers: HashMap<i64, Arc<Watcher>>,
     /// Next id to assign; ids of cancelled watchers are not reused.
     next_id: i64,
-    /// Rest of a response that was split.
-    fragments: VecDeque<Response>,
+    /// Start revision and id of each watcher that has a start revision.
+    starts: BTreeSet<(i64, i64)>,
+    client: Client,
+    /// Pays for the stream itself, from its first watcher on.
+    charge: Option<Charge>,
+    /// The postponed progress request may be answered.
+    is_progress_due: bool,
     /// A progress request waits for the worker.
     is_progress_postponed: bool,
     /// Watchers that asked for signs of life.
     notified_count: usize,
 }
 
-/// The store could not read what a watcher needs: the stream must end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("history of a watcher cannot be read")]
-pub struct HistoryUnreadable;
+/// What a stream with watchers is charged: its allowance of events, and as much again for its
+/// state and the frames that the transport holds at least.
+const STREAM_BYTES: usize = 2 * ALLOWANCE_BYTES;
+/// What a watcher is charged beside its keys: itself, its places in the stream and the group, and
+/// a queued progress mark.
+const WATCHER_BYTES: usize = 640;
+/// Watchers that a stream closes itself when it is dropped; the worker closes more.
+const CLOSED_INLINE_MAX: usize = 1024;
+/// Size of the chunks of [`WatchStream::poll_next`].
+const CHUNK_BYTES: usize = 32 << 10;
 
 /// Watch id of a response that concerns no watcher.
 const NO_WATCHER_ID: i64 = -1;
 
 impl WatchStream {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, client: Client) -> Self {
         shared.metrics.streams.fetch_add(1, Ordering::Relaxed);
-        let config = &shared.config;
+        let account = Account::new(shared.config.events_budget.clone(), client);
         let metrics = Arc::clone(&shared.metrics);
-        let queue = StreamQueue::new(
-            config.stream_responses_max,
-            config.stream_bytes_max,
-            metrics,
-        );
+        let queue = StreamQueue::new(Arc::clone(&shared.limits), account, metrics);
         Self {
             queue: Arc::new(queue),
             shared,
             watchers: HashMap::new(),
             next_id: 0,
-            fragments: VecDeque::new(),
+            starts: BTreeSet::new(),
+            client,
+            charge: None,
+            is_progress_due: false,
             is_progress_postponed: false,
             notified_count: 0,
         }
@@ -71,8 +84,8 @@ impl WatchStream {
 
     /// Creates a watcher, or says why not.
     pub fn create(&mut self, wish: Create) {
-        let id = match self.check(&wish) {
-            Ok(id) => id,
+        let (id, charge) = match self.check(&wish) {
+            Ok(admitted) => admitted,
             Err(refusal) => return self.refuse(refusal),
         };
         self.shared.expect_watcher();
@@ -83,7 +96,11 @@ impl WatchStream {
             wish.start_revision - i64::from(planted!("watch-event-twice-at-resume"))
         };
         self.notified_count += usize::from(wish.progress_notify);
-        let watcher = Arc::new(Watcher::new(id, wish, Arc::clone(&self.queue), next));
+        if wish.start_revision > 0 {
+            self.starts.insert((wish.start_revision, id));
+        }
+        let queue = Arc::clone(&self.queue);
+        let watcher = Arc::new(Watcher::new(id, wish, queue, next, charge));
         self.queue.reply(Response {
             watch_id: id,
             revision,
@@ -152,15 +169,16 @@ impl WatchStream {
             return false;
         };
         self.notified_count -= usize::from(watcher.wish.progress_notify);
-        self.close_watcher(&watcher);
+        self.starts.remove(&(watcher.wish.start_revision, watch_id));
+        self.shared.close_watcher(&watcher);
         true
     }
 
     /// Answers with a progress mark of the whole stream, if it is caught up.
     pub fn request_progress(&mut self) {
         if !self.is_progress_postponed {
-            let watchers: Vec<&Watcher> = self.watchers.values().map(Arc::as_ref).collect();
-            self.is_progress_postponed = progress::request(&self.shared, &self.queue, &watchers);
+            let latest_start = self.latest_start();
+            self.is_progress_postponed = progress::request(&self.shared, &self.queue, latest_start);
         }
     }
 
@@ -171,41 +189,47 @@ impl WatchStream {
     }
 
     /// The next response; `waker` is woken when there is one after `Pending`.
-    pub fn poll_next(&mut self, waker: &Waker) -> Poll<Result<Response, HistoryUnreadable>> {
-        self.poll_permitted(waker, &mut |_range| Ok(()))
+    pub fn poll_next(&mut self, waker: &Waker) -> Poll<Result<Response, StreamError>> {
+        self.poll_permitted(waker, CHUNK_BYTES, &mut |_range| Ok(()))
     }
 
     /// Like [`WatchStream::poll_next`], but asks `permit` about a watcher's range after taking
     /// its events from the queue. If `permit` refuses, the watcher's cancellation takes the place
     /// of these events, so no event that was committed after a revocation is delivered.
+    ///
+    /// Events of more than `chunk_bytes_max` come as a [`Body::Head`] and chunks of that size.
     pub fn poll_permitted(
         &mut self,
         waker: &Waker,
+        chunk_bytes_max: usize,
         permit: &mut dyn FnMut(&KeyRange) -> Result<(), String>,
-    ) -> Poll<Result<Response, HistoryUnreadable>> {
+    ) -> Poll<Result<Response, StreamError>> {
         loop {
-            if let Some(response) = self.fragments.pop_front() {
-                return Poll::Ready(Ok(response));
+            if self.is_progress_due && !self.shared.is_offloaded(waker) {
+                (self.is_progress_due, self.is_progress_postponed) = (false, false);
+                progress::answer(&self.shared, &self.queue, self.latest_start());
             }
-            match std::task::ready!(self.queue.poll_next(waker)) {
-                Next::Response(queued, unparked) => {
-                    self.shared.make_ready(unparked);
-                    if let Some(watcher) = &queued.watcher {
-                        if watcher.is_revoked.load(Ordering::Relaxed) {
-                            continue;
-                        }
-                        if let Err(reason) = permit(&watcher.wish.range) {
-                            return Poll::Ready(Ok(self.revoke(watcher, reason)));
-                        }
-                    }
-                    return Poll::Ready(Ok(self.unpack(queued)));
-                }
+            let mut resumed = Resumed::default();
+            let next = self.queue.poll_next(waker, chunk_bytes_max, &mut resumed);
+            self.shared.resume(&self.queue, resumed);
+            let (watcher, whole) = match std::task::ready!(next) {
+                Next::Response(response) => return Poll::Ready(Ok(response)),
+                Next::Events(response, watcher) => (watcher, Some(response)),
+                Next::Transfer(watcher) => (watcher, None),
                 Next::ProgressDue => {
-                    self.is_progress_postponed = false;
-                    let watchers: Vec<&Watcher> = self.watchers.values().map(Arc::as_ref).collect();
-                    progress::answer(&self.shared, &self.queue, &watchers);
+                    self.is_progress_due = true;
+                    continue;
                 }
-                Next::Failed => return Poll::Ready(Err(HistoryUnreadable)),
+                Next::Failed(error) => return Poll::Ready(Err(error)),
+            };
+            if watcher.is_revoked.load(Ordering::Relaxed) {
+                self.queue.discard_transfer();
+            } else if let Err(reason) = permit(&watcher.wish.range) {
+                self.queue.discard_transfer();
+                return Poll::Ready(Ok(self.revoke(&watcher, reason)));
+            } else if let Some(response) = whole {
+                self.count_sent(&watcher, &response);
+                return Poll::Ready(Ok(response));
             }
         }
     }
@@ -219,7 +243,7 @@ impl WatchStream {
     /// # Cancel safety
     ///
     /// Nothing is lost if the future is dropped before it is ready.
-    pub async fn next(&mut self) -> Result<Response, HistoryUnreadable> {
+    pub async fn next(&mut self) -> Result<Response, StreamError> {
         poll_fn(|context| self.poll_next(context.waker())).await
     }
 
@@ -229,14 +253,27 @@ impl WatchStream {
         !self.queue.is_full()
     }
 
+    /// Whether a request or a tick would wait for the hub's locks now, and the thread with it.
+    /// If so, `waker` is woken when that is over.
+    #[must_use]
+    pub fn is_hub_busy(&self, waker: &Waker) -> bool {
+        self.shared.is_offloaded(waker)
+    }
+
+    /// Whether nothing waits to be sent.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.queue.is_empty()
+    }
+
     /// Whether [`WatchStream::tick`] is of use.
     #[must_use]
     pub fn wants_ticks(&self) -> bool {
         self.notified_count > 0
     }
 
-    /// The id for a new watcher, or why there cannot be one.
-    fn check(&mut self, wish: &Create) -> Result<i64, Refusal> {
+    /// The id and the charge for a new watcher, or why there cannot be one.
+    fn check(&mut self, wish: &Create) -> Result<(i64, Charge), Refusal> {
         // In the order in which etcd checks them.
         if wish.start_revision < 0 {
             return Err(Refusal::StartCompacted);
@@ -244,68 +281,50 @@ impl WatchStream {
         if wish.range.is_empty() {
             return Err(Refusal::EmptyRange);
         }
+        if wish.watch_id != 0 && self.watchers.contains_key(&wish.watch_id) {
+            return Err(Refusal::DuplicateId);
+        }
+        let budget = &self.shared.config.watchers_budget;
+        let pay = |bytes| (budget.try_acquire(self.client, bytes)).ok_or(Refusal::TooMany);
+        if self.charge.is_none() {
+            self.charge = Some(pay(STREAM_BYTES)?);
+        }
+        // The group may keep a copy of the keys.
+        let charge = pay(WATCHER_BYTES + 2 * key_bytes(&wish.range))?;
         if wish.watch_id != 0 {
-            return match self.watchers.contains_key(&wish.watch_id) {
-                true => Err(Refusal::DuplicateId),
-                false => Ok(wish.watch_id),
-            };
+            return Ok((wish.watch_id, charge));
         }
         while self.watchers.contains_key(&self.next_id) {
             self.next_id += 1;
         }
         self.next_id += 1;
-        Ok(self.next_id - 1)
+        Ok((self.next_id - 1, charge))
     }
 
-    fn unpack(&mut self, queued: Queued) -> Response {
-        let Queued {
-            mut response,
-            watcher,
-            ..
-        } = queued;
-        let (Some(watcher), Body::Events { events, .. }) = (watcher, &mut response.body) else {
-            return response;
-        };
-        watcher.was_busy.store(true, Ordering::Relaxed);
-        self.shared
-            .metrics
-            .events_sent
-            .fetch_add(events.len() as u64, Ordering::Relaxed);
-        if !watcher.wish.fragment {
-            return response;
-        }
-        let mut runs = fragment::split(std::mem::take(events), self.shared.config.fragment_bytes);
-        let first = runs.pop_front().unwrap_or_default();
-        let rest_count = runs.len();
-        for (index, events) in runs.into_iter().enumerate() {
-            let body = Body::Events {
-                events,
-                fragment: index + 1 < rest_count,
-            };
-            self.fragments.push_back(Response { body, ..response });
-        }
-        let body = Body::Events {
-            events: first,
-            fragment: rest_count > 0,
-        };
-        Response { body, ..response }
+    /// The highest start revision of the watchers, if there are any.
+    fn latest_start(&self) -> Option<i64> {
+        let latest = self.starts.last().map_or(0, |(start, _)| *start);
+        (!self.watchers.is_empty()).then_some(latest)
     }
 
-    fn close_watcher(&self, watcher: &Watcher) {
-        // One overtaken by compaction is out of the group already.
-        if self.queue.close_watcher(watcher) != Mode::Compacted {
-            self.shared.forget(watcher);
+    fn count_sent(&self, watcher: &Watcher, response: &Response) {
+        if let Body::Events { events, .. } = &response.body {
+            watcher.was_busy.store(true, Ordering::Relaxed);
+            let events_sent = &self.shared.metrics.events_sent;
+            events_sent.fetch_add(events.len() as u64, Ordering::Relaxed);
         }
     }
 }
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        self.queue.forget_parked();
-        for watcher in self.watchers.values() {
-            self.close_watcher(watcher);
-        }
         self.queue.close();
+        let watchers = std::mem::take(&mut self.watchers).into_values();
+        if watchers.len() > CLOSED_INLINE_MAX || self.shared.is_offloaded(Waker::noop()) {
+            self.shared.abandon(watchers);
+        } else {
+            watchers.for_each(|watcher| self.shared.close_watcher(&watcher));
+        }
         self.shared.metrics.streams.fetch_sub(1, Ordering::Relaxed);
     }
 }

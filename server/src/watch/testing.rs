@@ -34,6 +34,8 @@ struct State {
     alive: BTreeMap<Bytes, KeyValue>,
     /// The next reads to fail, for tests of that.
     is_broken: bool,
+    /// Calls of `key_value`.
+    lookups_count: usize,
 }
 
 impl MemoryHistory {
@@ -43,6 +45,7 @@ impl MemoryHistory {
             revisions: Vec::new(),
             alive: BTreeMap::new(),
             is_broken: false,
+            lookups_count: 0,
         };
         Arc::new(Self {
             state: Mutex::new(state),
@@ -153,6 +156,10 @@ impl MemoryHistory {
         self.state.lock().value_at(key, revision - 1)
     }
 
+    pub(crate) fn lookups_count(&self) -> usize {
+        self.state.lock().lookups_count
+    }
+
     pub(crate) fn is_alive(&self, key: &str) -> bool {
         self.state.lock().alive.contains_key(key.as_bytes())
     }
@@ -187,7 +194,7 @@ impl History for MemoryHistory {
 
     fn changes(
         &self,
-        from: i64,
+        from: Revision,
         to: i64,
         keys: &KeyRangeUnion,
         limits: ChangesLimits,
@@ -197,40 +204,51 @@ impl History for MemoryHistory {
             if state.is_broken {
                 return Err(HistoryError::Failed("broken".into()));
             }
-            if from < state.compact_revision {
+            if from.main < state.compact_revision {
                 return Err(HistoryError::Compacted);
             }
         }
         let mut changes = Changes {
-            next: to + 1,
+            next: Revision::new(to + 1, 0),
             revisions: Vec::new(),
         };
         let mut bytes = 0;
-        for (revision, events) in self.since(from) {
+        for (revision, events) in self.since(from.main) {
             if revision > to {
                 break;
             }
             let is_full =
                 changes.revisions.len() >= limits.revisions_max || bytes >= limits.bytes_max;
             if is_full && !changes.revisions.is_empty() {
-                changes.next = revision;
+                changes.next = Revision::new(revision, 0);
                 break;
             }
-            let wanted: Vec<Event> = events
-                .iter()
-                .filter(|event| keys.contains(&event.key))
-                .cloned()
-                .collect();
-            bytes += wanted.iter().map(|event| event.record.len()).sum::<usize>();
+            let (mut wanted, mut revision_bytes) = (Vec::new(), 0);
+            for event in events.iter() {
+                if event.revision < from || !keys.contains(&event.key) {
+                    continue;
+                }
+                if revision_bytes >= limits.revision_bytes_max && !wanted.is_empty() {
+                    changes.next = event.revision;
+                    break;
+                }
+                revision_bytes += event.record.len();
+                wanted.push(event.clone());
+            }
+            bytes += revision_bytes;
             if !wanted.is_empty() {
                 changes.revisions.push((revision, wanted));
+            }
+            if changes.next.sub > 0 {
+                break;
             }
         }
         Ok(changes)
     }
 
     fn key_value(&self, key: &[u8], revision: i64) -> Result<Option<Bytes>, HistoryError> {
-        let state = self.state.lock();
+        let mut state = self.state.lock();
+        state.lookups_count += 1;
         if state.is_broken {
             return Err(HistoryError::Failed("broken".into()));
         }

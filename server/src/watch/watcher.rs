@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicUsize, Ordering};
 
+use crate::base::budget::Charge;
 use crate::base::key_range::KeyRange;
 use crate::mvcc::{Event, EventKind};
 
@@ -55,6 +56,8 @@ pub(super) struct Watcher {
     /// Its place among the watchers touched by the revision being dispatched;
     /// used by the worker alone, stale values are recognized.
     pub(super) touched: AtomicUsize,
+    /// Pays for it and its keys.
+    _charge: Charge,
 }
 
 /// Where a watcher stands.
@@ -72,7 +75,13 @@ pub(super) enum Mode {
 }
 
 impl Watcher {
-    pub(super) fn new(id: i64, wish: Create, stream: Arc<StreamQueue>, next: i64) -> Self {
+    pub(super) fn new(
+        id: i64,
+        wish: Create,
+        stream: Arc<StreamQueue>,
+        next: i64,
+        charge: Charge,
+    ) -> Self {
         Self {
             id,
             wish,
@@ -83,6 +92,7 @@ impl Watcher {
             next: AtomicI64::new(next),
             position: AtomicUsize::new(0),
             touched: AtomicUsize::new(0),
+            _charge: charge,
         }
     }
 

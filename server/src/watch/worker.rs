@@ -6,6 +6,8 @@
 //! live has no gap: a watcher goes live exactly when it lacks nothing up to the
 //! last dispatched revision, and no revision is dispatched at that moment.
 //!
+//! Each step does a bounded amount of work, plus at most a few passes over the watchers.
+//!
 //! Lock order: `processed`, then the group, then a stream's queue.
 
 use std::collections::VecDeque;
@@ -16,13 +18,16 @@ use std::task::Waker;
 use bytes::Bytes;
 use quoin_failpoint::planted;
 
-use super::catch_up::{Findings, Job};
-use super::event::RevisionEvents;
+use super::catch_up::{Findings, Job, Portion};
+use super::event::{RevisionEvents, overlap};
 use super::event_ring::EventRing;
+use super::eviction::Pressure;
 use super::fragment::encoded_bytes;
 use super::history::{ChangesLimits, History, HistoryError};
 use super::hub::Shared;
-use super::queue::Offered;
+use super::inbox::hull;
+use super::loader::{Loader, PieceJob, PieceRead};
+use super::queue::{Effects, Offered};
 use super::watcher::{Mode, Watcher};
 
 /// State of the worker; exists once per hub.
@@ -32,6 +37,11 @@ pub(super) struct Worker {
     ring: EventRing,
     /// Last dispatched revision: a copy of `shared.processed`.
     processed: i64,
+    /// Taken from the inbox and not yet dispatched.
+    batch: VecDeque<Arc<RevisionEvents>>,
+    /// The inbox was not emptied.
+    has_more: bool,
+    loader: Loader,
     /// Lagging watchers that can go on now.
     backlog: VecDeque<Arc<Watcher>>,
     /// Lagging watchers that need a read which may block.
@@ -42,8 +52,7 @@ pub(super) struct Worker {
     has_passed_over: bool,
     /// Watchers of the revision being dispatched.
     touched: Vec<Touched>,
-    /// Streams with something new; woken once per step.
-    wakers: Vec<Waker>,
+    effects: Effects,
 }
 
 /// Previous pairs to look up before a batch can be dispatched.
@@ -63,6 +72,20 @@ struct Touched {
 /// ring, before other tasks of the runtime get a turn: about a millisecond.
 /// Whoever comes later in the step is served by a job, which looks for many at once.
 const COMPARISONS_PER_STEP: usize = 16 << 10;
+/// Watchers that one step advances, closes, or considers for a job.
+const WATCHERS_PER_STEP: usize = 4 << 10;
+/// Events taken from the inbox at once. With a longer backlog no previous pairs are looked up for
+/// live watchers: those who want them lag, and the others do not wait for the disk.
+const BATCH_EVENTS_MAX: usize = 1 << 10;
+/// Previous pairs of one batch that are looked up on the worker's own thread, if in memory.
+const INLINE_LOOKUPS_MAX: usize = 128;
+/// Pairs of an event and a watcher after which a step dispatches no further revision.
+const VISITS_PER_STEP: usize = 32 << 10;
+/// Such pairs in one revision, beyond two for each watcher, after which its watchers lag instead:
+/// some milliseconds, and 8 MiB of handles.
+const REVISION_VISITS_MAX: usize = 256 << 10;
+/// The least that a stream's queue and a response are limited to while the budget is short.
+const SHARE_BYTES_MIN: usize = 16 << 10;
 
 impl Worker {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
@@ -72,61 +95,57 @@ impl Worker {
         Self {
             ring,
             processed,
+            batch: VecDeque::new(),
+            has_more: false,
+            loader: Loader::new(config),
             shared,
             backlog: VecDeque::new(),
             readers: VecDeque::new(),
             is_reading: false,
             has_passed_over: false,
             touched: Vec::new(),
-            wakers: Vec::new(),
+            effects: Effects::default(),
         }
     }
 
-    /// Takes what apply has published since the last call.
-    pub(super) fn take_batch(&mut self) -> Vec<Arc<RevisionEvents>> {
+    /// Takes the next batch of what apply has published, once the last one is dispatched. Returns
+    /// the lookups of previous pairs that must be made before it is.
+    pub(super) fn prepare(&mut self) -> Option<Lookups> {
         let mut inbox = self.shared.inbox.lock();
         let is_restored = inbox.take_restored();
-        let (queued, last) = inbox.take();
-        drop(inbox);
-        let first = queued.front().map_or(last + 1, |(revision, _)| *revision);
-        if is_restored || first > self.processed + 1 {
-            self.skip_to(first - 1);
-        }
-        let share = |(revision, events)| Arc::new(RevisionEvents::new(revision, events));
-        queued.into_iter().map(share).collect()
-    }
-
-    /// The previous pairs that watchers of `batch` want, if any.
-    pub(super) fn lookups(&self, batch: &[Arc<RevisionEvents>]) -> Option<Lookups> {
-        if !self.shared.group.wants_previous() {
+        if !is_restored && !self.batch.is_empty() {
+            self.has_more = true;
             return None;
         }
-        let mut lookups = Vec::new();
-        for revision in batch {
-            for (index, event) in revision.events().iter().enumerate() {
-                if revision.with_previous(index).is_some() {
-                    continue;
-                }
-                let mut is_wanted = false;
-                self.shared.group.for_each_around(&event.key, |watcher| {
-                    is_wanted |= watcher.wish.previous && watcher.lets_through(event);
-                });
-                if is_wanted {
-                    lookups.push((Arc::clone(revision), index));
-                }
-            }
+        let (taken, before) = inbox.take(BATCH_EVENTS_MAX);
+        let is_backlogged = inbox.holds_more_than(BATCH_EVENTS_MAX);
+        self.has_more = inbox.holds_more_than(0);
+        drop(inbox);
+        self.batch.clear();
+        if is_restored {
+            self.loader.forget();
         }
-        if lookups.is_empty() {
-            None
-        } else {
-            Some(Lookups(lookups))
+        if is_restored || before > self.processed {
+            self.skip_to(before);
         }
+        let shared = taken
+            .into_iter()
+            .map(|published| self.ring.share(published));
+        self.batch.extend(shared);
+        if is_backlogged || !self.shared.group.wants_previous() {
+            return None;
+        }
+        self.ring.trim();
+        Some(self.lookups()).filter(|lookups| !lookups.0.is_empty())
     }
 
-    /// Hands a batch out to the live watchers.
-    pub(super) fn dispatch(&mut self, batch: Vec<Arc<RevisionEvents>>) {
-        for events in batch {
-            self.dispatch_revision(&events);
+    /// Hands revisions of the batch out to the live watchers.
+    pub(super) fn dispatch(&mut self) {
+        let mut visits = 0;
+        while visits < VISITS_PER_STEP
+            && let Some(events) = self.batch.pop_front()
+        {
+            visits += self.dispatch_revision(&events);
             self.ring.push(events);
         }
         self.answer_progress();
@@ -135,9 +154,10 @@ impl Worker {
 
     /// Lets laggards catch up as far as that is possible without blocking.
     pub(super) fn catch_up(&mut self) {
+        self.shared.close_abandoned(WATCHERS_PER_STEP);
         self.backlog.append(&mut self.shared.ready.lock());
         let mut comparisons = 0;
-        for _ in 0..self.backlog.len() {
+        for _ in 0..self.backlog.len().min(WATCHERS_PER_STEP) {
             let Some(watcher) = self.backlog.pop_front() else {
                 break;
             };
@@ -146,21 +166,67 @@ impl Worker {
         self.wake_streams();
     }
 
+    /// The next blocking read for transfers, unless one is out.
+    pub(super) fn next_piece_job(&mut self) -> Option<PieceJob> {
+        let waiting = &mut self.loader.waiting;
+        waiting.append(&mut self.shared.pieces_wanted.lock());
+        let job = self
+            .loader
+            .next_job(&*self.shared.history, &mut self.effects);
+        self.wake_streams();
+        job
+    }
+
+    /// Hands out a piece that was read.
+    pub(super) fn finish_piece_job(&mut self, read: PieceRead) {
+        if let Err((stream, error)) = self.loader.finish_job(read, &mut self.effects) {
+            if let HistoryError::Failed(source) = &error {
+                tracing::error!(%source, "watch history is unreadable");
+            }
+            let _no_marks = self.shared.processed.write();
+            stream.fail_transfer(&error, &mut self.effects);
+        }
+        self.wake_streams();
+    }
+
+    /// Whether [`Self::sweep`] is of use.
+    pub(super) fn wants_sweeps(&self) -> bool {
+        !self.effects.listed.is_empty()
+    }
+
+    /// Takes memory back from stalled streams, and divides the budget among the others.
+    pub(super) fn sweep(&mut self) {
+        let (config, listed) = (&self.shared.config, &mut self.effects.listed);
+        let usage = config.events_budget.usage();
+        let pressure = Pressure::of(usage);
+        let no_marks = self.shared.processed.write();
+        listed.retain(|stream| stream.sweep(pressure, config.stall_timeout));
+        drop(no_marks);
+        let share = (usage.capacity_bytes / 2).checked_div(listed.len());
+        let share = share.filter(|_| pressure > Pressure::None);
+        let share = share.map_or(usize::MAX, |share| share.max(SHARE_BYTES_MIN));
+        let bytes_max = &self.shared.limits.bytes_max;
+        bytes_max.store(share.min(config.stream_bytes_max), Ordering::Relaxed);
+        if listed.is_empty() {
+            self.loader.forget();
+        }
+    }
+
     /// The next blocking read for laggards, unless one is out.
     pub(super) fn next_job(&mut self) -> Option<Job> {
         if self.is_reading {
             return None;
         }
-        self.readers
-            .retain(|watcher| watcher.mode() == Mode::Lagging);
-        let first = self.next_reader()?;
+        let mut next = std::iter::from_fn(|| self.next_reader()).take(WATCHERS_PER_STEP);
+        let first = next.find(|watcher| watcher.mode() == Mode::Lagging)?;
         let from = first.next();
-        let mut watchers = vec![first];
+        let mut watchers = vec![(first, from)];
         let watchers_max = self.shared.config.catch_up_watchers_max;
         let mut index = 0;
-        while index < self.readers.len() && watchers.len() < watchers_max {
-            match self.readers[index].next() >= from {
-                true => watchers.extend(self.readers.swap_remove_back(index)),
+        while index < self.readers.len().min(WATCHERS_PER_STEP) && watchers.len() < watchers_max {
+            let next = self.readers[index].next();
+            match next >= from {
+                true => watchers.extend(self.readers.swap_remove_back(index).zip(Some(next))),
                 false => index += 1,
             }
         }
@@ -168,7 +234,8 @@ impl Worker {
         let config = &self.shared.config;
         let limits = ChangesLimits {
             revisions_max: config.catch_up_revisions_max,
-            bytes_max: config.catch_up_bytes_max,
+            bytes_max: self.portion_bytes_max(),
+            revision_bytes_max: config.catch_up_bytes_max,
         };
         let held = self.ring.since(from).map(|held| held.cloned().collect());
         if held.is_none() {
@@ -194,8 +261,9 @@ impl Worker {
             return;
         }
         for (watcher, portion) in findings.portions {
-            if watcher.next() < portion.next {
-                self.offer_missed(watcher, findings.revision, portion.events, portion.next);
+            // A watcher that was rewound meanwhile lacks more than its portion has.
+            if watcher.next() == portion.from && portion.from < portion.next {
+                self.offer_missed(watcher, findings.revision, portion);
             } else {
                 self.has_passed_over = true;
                 self.backlog.push_back(watcher);
@@ -206,7 +274,44 @@ impl Worker {
 
     /// Whether a step would do something.
     pub(super) fn has_work(&self) -> bool {
-        !self.backlog.is_empty() || (!self.is_reading && !self.readers.is_empty())
+        self.has_more
+            || !self.batch.is_empty()
+            || !self.backlog.is_empty()
+            || (!self.is_reading && !self.readers.is_empty())
+            || self.loader.has_work()
+            || self.shared.has_abandoned()
+    }
+
+    /// The previous pairs that watchers of the batch want and that are not in memory, as far as
+    /// they are found with a bounded effort.
+    fn lookups(&self) -> Lookups {
+        let (mut lookups, mut wanted_count, mut visits) = (Vec::new(), 0, 0);
+        for revision in &self.batch {
+            for (index, event) in revision.events().iter().enumerate() {
+                let is_spent = wanted_count >= 2 * BATCH_EVENTS_MAX || visits > REVISION_VISITS_MAX;
+                if is_spent || !revision.has_room_for_previous() {
+                    return Lookups(lookups);
+                }
+                if revision.with_previous(index).is_some()
+                    || !self.shared.group.wants_previous_of(event, &mut visits)
+                {
+                    continue;
+                }
+                wanted_count += 1;
+                if wanted_count > INLINE_LOOKUPS_MAX
+                    || !revision.resolve_previous_in_memory(index, &*self.shared.history)
+                {
+                    lookups.push((Arc::clone(revision), index));
+                }
+            }
+        }
+        Lookups(lookups)
+    }
+
+    /// Event bytes of one response of a watcher that catches up.
+    fn portion_bytes_max(&self) -> usize {
+        let share = self.shared.limits.bytes_max.load(Ordering::Relaxed);
+        share.min(self.shared.config.catch_up_bytes_max)
     }
 
     /// Takes out the one whose revisions are read next. After a read that did not reach
@@ -216,18 +321,28 @@ impl Worker {
         if !std::mem::take(&mut self.has_passed_over) {
             return self.readers.pop_front();
         }
-        let readers = self.readers.iter().enumerate();
+        let readers = self.readers.iter().take(WATCHERS_PER_STEP).enumerate();
         let (index, _) = readers.max_by_key(|(_, watcher)| watcher.next())?;
         self.readers.swap_remove_back(index)
     }
 
-    fn dispatch_revision(&mut self, events: &RevisionEvents) {
+    /// Returns how many pairs of an event and a watcher it looked at.
+    fn dispatch_revision(&mut self, events: &RevisionEvents) -> usize {
         let revision = events.revision;
-        let mut processed = self.shared.processed.write();
+        let shared = &*self.shared;
+        let mut processed = shared.processed.write();
         debug_assert_eq!(*processed + 1, revision);
         let touched = &mut self.touched;
+        let visits_max = REVISION_VISITS_MAX + 2 * shared.watchers_count();
+        let (mut visits, mut omitted) = (0, events.omitted.clone());
         for (index, event) in events.events().iter().enumerate() {
-            self.shared.group.for_each_around(&event.key, |watcher| {
+            if visits > visits_max {
+                touched.clear();
+                omitted = hull(events.events());
+                break;
+            }
+            shared.group.for_each_around(&event.key, |watcher| {
+                visits += 1;
                 let is_live = watcher.mode() == Mode::Live && watcher.next() <= revision;
                 if is_live && watcher.lets_through(event) {
                     touch(touched, watcher).add(events, index);
@@ -240,15 +355,26 @@ impl Worker {
             is_incomplete,
         } in touched.drain(..)
         {
-            let stream = Arc::clone(&watcher.stream);
             if !is_incomplete {
-                stream.offer_live(watcher, revision, events, &mut self.wakers);
-            } else if stream.fall_behind(&watcher, revision) {
+                (watcher.stream).offer_live(&watcher, revision, events, &mut self.effects);
+            } else if watcher.stream.fall_behind(&watcher, revision) {
                 self.backlog.push_back(watcher);
             }
         }
+        if let Some(omitted) = omitted {
+            shared.group.for_each(|watcher| {
+                visits += 1;
+                if watcher.next() <= revision
+                    && overlap(&omitted, &watcher.wish.range)
+                    && watcher.stream.fall_behind(watcher, revision)
+                {
+                    self.backlog.push_back(Arc::clone(watcher));
+                }
+            });
+        }
         *processed = revision;
         self.processed = revision;
+        visits
     }
 
     /// Goes on at another revision: nobody was shown what lies between, and what was
@@ -282,9 +408,13 @@ impl Worker {
             self.backlog.extend(watcher.stream.go_live(&watcher));
             return;
         }
+        if watcher.stream.park_if_starved(&watcher) {
+            return;
+        }
         match self.missed_in_ring(&watcher, comparisons) {
             Some((events, next)) => {
-                self.offer_missed(watcher, self.processed, events, next);
+                let portion = Portion::of(watcher.next(), events, next);
+                self.offer_missed(watcher, self.processed, portion);
             }
             None => self.readers.push_back(watcher),
         }
@@ -303,9 +433,13 @@ impl Worker {
         let config = &self.shared.config;
         let (mut missed, mut bytes, mut next) = (Vec::new(), 0, watcher.next());
         let mut revisions_left = config.catch_up_revisions_max;
+        let bytes_max = self.portion_bytes_max();
         for events in self.ring.since(next)? {
-            if revisions_left == 0 || bytes > config.catch_up_bytes_max {
+            if revisions_left == 0 || bytes > bytes_max {
                 break;
+            }
+            if events.omits(&watcher.wish.range) {
+                return (next > watcher.next()).then_some((missed, next));
             }
             let whole = missed.len();
             *comparisons += events.events().len();
@@ -319,7 +453,7 @@ impl Worker {
                     return (next > watcher.next()).then_some((missed, next));
                 };
                 bytes += encoded_bytes(&encoding);
-                if bytes > config.catch_up_bytes_max && whole > 0 {
+                if bytes > bytes_max && whole > 0 {
                     missed.truncate(whole);
                     return Some((missed, next));
                 }
@@ -332,15 +466,9 @@ impl Worker {
     }
 
     /// Offers missed events, and decides how the watcher goes on.
-    fn offer_missed(
-        &mut self,
-        watcher: Arc<Watcher>,
-        revision: i64,
-        events: Vec<Bytes>,
-        next: i64,
-    ) {
-        let stream = Arc::clone(&watcher.stream);
-        let offered = stream.offer_missed(&watcher, revision, events, next, &mut self.wakers);
+    fn offer_missed(&mut self, watcher: Arc<Watcher>, revision: i64, portion: Portion) {
+        let (stream, next) = (Arc::clone(&watcher.stream), portion.next);
+        let offered = stream.offer_missed(&watcher, revision, portion, &mut self.effects);
         if offered == Offered::Advanced {
             if next > self.processed {
                 self.backlog.extend(stream.go_live(&watcher));
@@ -352,7 +480,7 @@ impl Worker {
 
     fn overtake(&mut self, watcher: &Arc<Watcher>, compact_revision: i64) {
         let stream = &watcher.stream;
-        if stream.overtake(watcher, compact_revision, &mut self.wakers) == Offered::Advanced {
+        if stream.overtake(watcher, compact_revision, &mut self.effects) == Offered::Advanced {
             self.shared.forget(watcher);
         }
     }
@@ -368,7 +496,7 @@ impl Worker {
                 HistoryError::Compacted => {
                     self.overtake(watcher, compact_revision.max(findings.from + 1));
                 }
-                HistoryError::Failed(_) => watcher.stream.fail(&mut self.wakers),
+                HistoryError::Failed(_) => watcher.stream.fail(&mut self.effects),
             }
         }
         if let HistoryError::Failed(source) = error {
@@ -384,12 +512,12 @@ impl Worker {
             return;
         }
         for (_, stream) in waiting.extract_if(.., |(revision, _)| *revision <= self.processed) {
-            stream.make_progress_due(&mut self.wakers);
+            stream.make_progress_due(&mut self.effects);
         }
     }
 
     fn wake_streams(&mut self) {
-        self.wakers.drain(..).for_each(Waker::wake);
+        self.effects.wakers.drain(..).for_each(Waker::wake);
     }
 }
 
@@ -397,6 +525,9 @@ impl Lookups {
     /// Looks the pairs up. Blocks.
     pub(super) fn run(self, history: &dyn History) {
         for (revision, index) in self.0 {
+            if !revision.has_room_for_previous() {
+                break;
+            }
             revision.resolve_previous(index, history);
         }
     }

@@ -46,8 +46,10 @@ pub struct Budgets {
     pub requests: Budget,
     /// Replies that the client has not taken yet.
     pub replies: Budget,
-    /// Watchers and their events.
+    /// Events that wait to be sent to watchers.
     pub watch: Budget,
+    /// Watch streams, their watchers and the keys that these name.
+    pub watchers: Budget,
     /// Replies that are buffered whole, for JSON or gzip.
     pub transcoding: Budget,
     /// Steps of long reads that run at the same time.
@@ -60,12 +62,13 @@ pub struct Budgets {
 
 impl Budgets {
     /// Every budget.
-    pub fn all(&self) -> [&Budget; 7] {
+    pub fn all(&self) -> [&Budget; 8] {
         [
             &self.calls,
             &self.requests,
             &self.replies,
             &self.watch,
+            &self.watchers,
             &self.transcoding,
             &self.scans,
             &self.proposals,

@@ -3,12 +3,22 @@
 use quoin_proto::raw::WatchResponse;
 use tonic::{Code, Status};
 
+use crate::service::status;
 use crate::watch::{Body, Refusal, Response};
 
 use super::service::MakeHeader;
 
-/// The message for a response.
-pub(super) fn message(response: Response, header: &MakeHeader) -> WatchResponse {
+/// What a call sends next.
+#[derive(Debug)]
+pub(super) enum Output {
+    /// A message, and the bytes of the chunks that complete it.
+    Message(WatchResponse, usize),
+    /// Encoded fields of the last message.
+    Chunk(Vec<u8>),
+}
+
+/// The output for a response.
+pub(super) fn output(response: Response, header: &MakeHeader) -> Output {
     let mut message = WatchResponse {
         header: Some(header(response.revision)),
         watch_id: response.watch_id,
@@ -35,8 +45,16 @@ pub(super) fn message(response: Response, header: &MakeHeader) -> WatchResponse 
             message.events = events;
             message.fragment = fragment;
         }
+        Body::Head {
+            events_bytes,
+            fragment,
+        } => {
+            message.fragment = fragment;
+            return Output::Message(message, events_bytes);
+        }
+        Body::Chunk(chunk) => return Output::Chunk(chunk),
     }
-    message
+    Output::Message(message, 0)
 }
 
 /// The cancel reason of a watcher that is not permitted: a status in the form in
@@ -57,6 +75,7 @@ fn reason(refusal: Refusal) -> String {
         }
         Refusal::EmptyRange => "mvcc: watcher range is empty".to_owned(),
         Refusal::DuplicateId => "mvcc: duplicate watch ID provided on the WatchStream".to_owned(),
+        Refusal::TooMany => status::too_many_requests().message().to_owned(),
         Refusal::Denied(reason) => reason,
     }
 }

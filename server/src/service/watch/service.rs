@@ -13,6 +13,7 @@ use crate::config::ServerConfig;
 use crate::service::{Call, Context};
 use crate::watch::Hub;
 
+use super::frames::{Frames, UnsentTotal};
 use super::leader_loss::LeaderLoss;
 use super::permit::CallerPermit;
 use super::stream::{Ends, ResponseStream};
@@ -28,6 +29,7 @@ pub(crate) struct WatchService {
     pub(crate) leader_loss: LeaderLoss,
     /// `--watch-progress-notify-interval`.
     progress_interval: Duration,
+    unsent: Arc<UnsentTotal>,
 }
 
 /// Part of the progress interval up to which a stream's own interval is longer,
@@ -56,11 +58,12 @@ impl WatchService {
             header: Arc::new(move |revision| header.with_revision(revision)),
             leader_loss,
             progress_interval: config.watch_progress_notify_interval,
+            unsent: UnsentTotal::new(config.memory.watch_bytes / 4),
         }
     }
 
     /// Watch.Watch: the responses to the `requests` of `call`.
-    pub(crate) fn open<R>(&self, call: Call, requests: R) -> ResponseStream<R>
+    pub(crate) fn open<R>(&self, call: Call, requests: R) -> Frames<R>
     where
         R: Stream<Item = Result<WatchRequest, Status>> + Unpin,
     {
@@ -71,10 +74,11 @@ impl WatchService {
         };
         let jitter = rand::random_range(0.0..JITTER_MAX);
         let interval = self.progress_interval.mul_f64(1.0 + jitter);
+        let watch = self.hub.stream(call.client());
         let permit = Box::new(CallerPermit::new(Arc::clone(&self.context), call));
-        let watch = self.hub.stream();
         let header = Arc::clone(&self.header);
-        ResponseStream::new(requests, watch, header, permit, ends, interval)
+        let responses = ResponseStream::new(requests, watch, header, permit, ends, interval);
+        Frames::new(responses, Arc::clone(&self.unsent))
     }
 }
 

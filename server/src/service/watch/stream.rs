@@ -20,7 +20,6 @@ use futures_util::Stream;
 use futures_util::task::AtomicWaker;
 use quoin_proto::etcdserverpb::watch_request::RequestUnion;
 use quoin_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
-use quoin_proto::raw::WatchResponse;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::{Code, Status};
@@ -28,8 +27,9 @@ use tonic::{Code, Status};
 use crate::agreement::Quarantine;
 use crate::base::key_range::KeyRange;
 use crate::service::status;
-use crate::watch::{Refusal, WatchStream};
+use crate::watch::{Refusal, StreamError, WatchStream};
 
+use super::response::Output;
 use super::service::MakeHeader;
 use super::{request, response};
 
@@ -57,7 +57,7 @@ pub(super) struct Ends {
 }
 
 /// The responses of one call, driven by its requests `R`.
-pub(crate) struct ResponseStream<R> {
+pub(super) struct ResponseStream<R> {
     watch: WatchStream,
     header: MakeHeader,
     permit: Box<dyn Permit>,
@@ -74,7 +74,6 @@ pub(crate) struct ResponseStream<R> {
     is_input_held_back: bool,
     /// The auth state changed, and idle watchers were not checked since.
     is_recheck_due: bool,
-    has_ended: bool,
 }
 
 /// Remembers that one of the inputs has something, and wakes the stream's task.
@@ -123,8 +122,47 @@ where
             signal: Arc::new(signal),
             is_input_held_back: false,
             is_recheck_due: false,
-            has_ended: false,
         }
+    }
+
+    /// The next output, with at most `chunk_bytes_max` of events; an error ends the call.
+    pub(super) fn poll_output(
+        &mut self,
+        context: &mut Context<'_>,
+        chunk_bytes_max: usize,
+    ) -> Poll<Result<Output, Status>> {
+        self.signal.task.register(context.waker());
+        if (self.signal.is_raised.swap(false, Ordering::AcqRel) || self.may_read_again())
+            && let Poll::Ready(status) = self.poll_inputs()
+        {
+            return Poll::Ready(Err(status));
+        }
+        let mut permit = |range: &KeyRange| {
+            let permitted = self.permit.deliver(range);
+            permitted.map_err(|denied| response::denial(&denied))
+        };
+        let (watch, waker) = (&mut self.watch, context.waker());
+        let Poll::Ready(next) = watch.poll_permitted(waker, chunk_bytes_max, &mut permit) else {
+            if self.is_recheck_due && watch.is_idle() && !watch.is_hub_busy(waker) {
+                self.is_recheck_due = false;
+                // A cancellation that this queues wakes the task.
+                watch.revoke_unless(&mut permit);
+            }
+            if self.may_read_again() {
+                self.signal.wake_by_ref();
+            }
+            return Poll::Pending;
+        };
+        Poll::Ready(match next {
+            Ok(response) => Ok(response::output(response, &self.header)),
+            Err(error @ StreamError::Unreadable) => Err(status::internal(&error)),
+            Err(error) => Err(status::watch_interrupted(&error)),
+        })
+    }
+
+    /// Whether requests were held back, and have room now.
+    fn may_read_again(&self) -> bool {
+        self.is_input_held_back && self.watch.has_room()
     }
 
     /// Looks at every input; ready with the status that ends the stream.
@@ -142,6 +180,10 @@ where
         if let Poll::Ready(status) = self.quarantined.as_mut().poll(&mut context) {
             return Poll::Ready(status);
         }
+        self.is_input_held_back = false;
+        if self.watch.is_hub_busy(&waker) {
+            return Poll::Pending;
+        }
         if let Poll::Ready(status) = self.poll_requests(&mut context) {
             return Poll::Ready(status);
         }
@@ -153,7 +195,6 @@ where
     }
 
     fn poll_requests(&mut self, context: &mut Context<'_>) -> Poll<Status> {
-        self.is_input_held_back = false;
         for _ in 0..REQUESTS_PER_POLL {
             let Some(requests) = &mut self.requests else {
                 return Poll::Pending;
@@ -205,44 +246,6 @@ where
             Err(denied) => self
                 .watch
                 .refuse(Refusal::Denied(response::denial(&denied))),
-        }
-    }
-}
-
-impl<R> Stream for ResponseStream<R>
-where
-    R: Stream<Item = Result<WatchRequest, Status>> + Unpin,
-{
-    type Item = Result<WatchResponse, Status>;
-
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let this = self.get_mut();
-        if this.has_ended {
-            return Poll::Ready(None);
-        }
-        this.signal.task.register(context.waker());
-        let may_read = this.is_input_held_back && this.watch.has_room();
-        if (this.signal.is_raised.swap(false, Ordering::AcqRel) || may_read)
-            && let Poll::Ready(status) = this.poll_inputs()
-        {
-            this.has_ended = true;
-            return Poll::Ready(Some(Err(status)));
-        }
-        let mut permit = |range: &KeyRange| {
-            let permitted = this.permit.deliver(range);
-            permitted.map_err(|denied| response::denial(&denied))
-        };
-        let next = this.watch.poll_permitted(context.waker(), &mut permit);
-        if next.is_pending() && std::mem::take(&mut this.is_recheck_due) {
-            // A cancellation that this queues wakes the task.
-            this.watch.revoke_unless(&mut permit);
-        }
-        match ready!(next) {
-            Ok(response) => Poll::Ready(Some(Ok(response::message(response, &this.header)))),
-            Err(unreadable) => {
-                this.has_ended = true;
-                Poll::Ready(Some(Err(status::internal(&unreadable))))
-            }
         }
     }
 }

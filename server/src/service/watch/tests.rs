@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
+use prost::Message;
 use quoin_proto::etcdserverpb::watch_request::RequestUnion;
 use quoin_proto::etcdserverpb::{
     ResponseHeader, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
@@ -15,11 +16,12 @@ use quoin_proto::raw::WatchResponse;
 use tonic::{Code, Status};
 
 use crate::agreement::Quarantine;
-use crate::base::key_range::KeyRange;
+use crate::base::{budget, key_range::KeyRange};
 use crate::service::status;
 use crate::watch::testing::MemoryHistory;
 use crate::watch::{Config, Hub};
 
+use super::frames::{Frames, UnsentTotal};
 use super::leader_loss::LeaderLoss;
 use super::stream::{Ends, Permit, ResponseStream};
 
@@ -28,7 +30,7 @@ struct Call {
     history: Arc<MemoryHistory>,
     hub: Hub,
     client: Client,
-    responses: ResponseStream<Client>,
+    responses: Frames<Client>,
 }
 
 /// The client's side: what it sent and the call has not read.
@@ -114,7 +116,11 @@ impl Call {
     /// A call by a client that insists on a leader if `loss` is given.
     fn start(loss: Option<&LeaderLoss>, tick_interval: Duration) -> Self {
         let history = MemoryHistory::new();
-        let hub = Hub::new(history.clone(), Config::default());
+        let config = Config {
+            stall_timeout: Duration::from_secs(30),
+            ..Config::default()
+        };
+        let hub = Hub::new(history.clone(), config);
         let runner = hub.clone();
         tokio::spawn(async move { runner.run().await });
         let client = Client::default();
@@ -131,14 +137,14 @@ impl Call {
             leader_lost,
             quarantine: Quarantine::open(std::path::Path::new("none")).unwrap(),
         };
-        let stream = hub.stream();
+        let stream = hub.stream(budget::Client::INTERNAL);
         let responses =
             ResponseStream::new(client.clone(), stream, header, permit, ends, tick_interval);
         Self {
             history,
             hub,
             client,
-            responses,
+            responses: Frames::new(responses, UnsentTotal::new(100 << 10)),
         }
     }
 
@@ -164,11 +170,17 @@ impl Call {
     }
 
     async fn item(&mut self) -> Result<WatchResponse, Status> {
-        let next = self.responses.next();
-        tokio::time::timeout(Duration::from_secs(60), next)
-            .await
-            .unwrap()
-            .unwrap()
+        let mut message = self.frame().await?.to_vec();
+        let length = u32::from_be_bytes(message[1..5].try_into().unwrap()) as usize;
+        while message.len() < 5 + length {
+            message.extend_from_slice(&self.frame().await?);
+        }
+        Ok(WatchResponse::decode(&message[5..]).unwrap())
+    }
+
+    async fn frame(&mut self) -> Result<Bytes, Status> {
+        let next = tokio::time::timeout(Duration::from_secs(60), self.responses.next());
+        next.await.unwrap().unwrap().map(|encoded| encoded.0)
     }
 
     /// The status that ends the call; nothing comes after it.
@@ -512,4 +524,40 @@ async fn delivering_events_does_not_look_for_requests() {
         assert_eq!(call.response().await.events.len(), 1);
     }
     assert!(call.client.0.lock().unwrap().polls_count <= polls_before + 1);
+}
+
+/// A call that has been sent the head of a response with a value of 1 MiB.
+async fn half_sent() -> Call {
+    let mut call = Call::quiet();
+    call.client.create(on("k", ""));
+    call.response().await;
+    let committed = call.history.put("k", &"v".repeat(1 << 20));
+    call.hub.publish(vec![committed]);
+    call.frame().await.unwrap();
+    call
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_transport_is_given_only_a_few_frames_ahead() {
+    let mut call = half_sent().await;
+    let mut held = Vec::new();
+    while let Ok(frame) = tokio::time::timeout(Duration::from_secs(1), call.frame()).await {
+        held.push(frame.unwrap());
+    }
+    assert_eq!(held.iter().map(Bytes::len).sum::<usize>(), 128 << 10);
+    held.pop();
+    assert_eq!(call.frame().await.unwrap().len(), 32 << 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_takes_nothing_of_a_half_sent_response_is_told_to_resume() {
+    let mut call = half_sent().await;
+    for _ in 0..3 {
+        tokio::time::sleep(Duration::from_secs(29)).await;
+        call.frame().await.unwrap();
+    }
+    tokio::time::sleep(Duration::from_secs(31)).await;
+    let status = call.end().await;
+    assert_eq!(status.code(), Code::Unavailable);
+    assert!(status.message().contains("--client-stall-timeout"));
 }

@@ -27,7 +27,7 @@ fn history_comes_in_batches_and_then_live_without_a_seam() {
     for _ in 0..7 {
         bench.put("k", "1");
     }
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(from("k", "", 2));
     let job = bench.step().unwrap();
     let findings = job.run(&*bench.history);
@@ -64,7 +64,7 @@ fn a_batch_is_bounded_by_bytes_but_never_splits_a_revision() {
             ("c", Some(&value)),
         ]);
     }
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(from("a", "z", 2));
     let told = revisions(&bench.drain(&mut stream));
     assert_eq!(
@@ -87,14 +87,14 @@ fn a_batch_with_previous_pairs_stays_within_its_bytes_from_ring_and_store() {
             ..from("k", "", start)
         };
         // A live watcher makes the ring hold the previous pairs.
-        let mut live = bench.hub.stream();
+        let mut live = bench.stream();
         live.create(with_previous(0));
         for _ in 0..10 {
             bench.put("k", &"x".repeat(1000));
             bench.delete("k");
             bench.drain(&mut live);
         }
-        let mut stream = bench.hub.stream();
+        let mut stream = bench.stream();
         stream.create(with_previous(2));
         let told = revisions(&bench.drain(&mut stream));
         // Every event carries 1000 bytes, as its value or as its previous one.
@@ -109,7 +109,7 @@ fn watchers_near_each_other_share_one_read() {
     for _ in 0..50 {
         bench.put("k", "1");
     }
-    let mut streams: Vec<_> = (0..20).map(|_| bench.hub.stream()).collect();
+    let mut streams: Vec<_> = (0..20).map(|_| bench.stream()).collect();
     for (start, stream) in (2..).zip(&mut streams) {
         stream.create(from("k", "", start));
     }
@@ -129,7 +129,7 @@ fn watchers_near_each_other_share_one_read() {
 #[test]
 fn very_many_who_come_back_at_once_are_served_together() {
     let mut bench = Bench::new();
-    let (mut many, mut last) = (bench.hub.stream(), bench.hub.stream());
+    let (mut many, mut last) = (bench.stream(), bench.stream());
     many.create(wish("other", ""));
     for _ in 0..10_000 {
         bench.put("k", "1");
@@ -161,7 +161,7 @@ fn who_lacks_little_does_not_wait_for_who_lacks_much() {
     for _ in 0..100 {
         bench.put("k", "1");
     }
-    let (mut early, mut late) = (bench.hub.stream(), bench.hub.stream());
+    let (mut early, mut late) = (bench.stream(), bench.stream());
     early.create(from("k", "", 2));
     late.create(from("k", "", 100));
     for _ in 0..2 {
@@ -184,7 +184,7 @@ fn a_start_below_the_compact_revision_is_created_and_then_ended() {
         bench.put("k", "1");
     }
     bench.history.compact(4);
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(from("k", "", 3));
     let expected = vec![
         response(0, 6, Body::Created),
@@ -223,7 +223,7 @@ fn a_start_at_the_compact_revision_gets_that_revision() {
         bench.put("k", "1");
     }
     bench.history.compact(4);
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(from("k", "", 4));
     assert_eq!(
         revisions(&bench.drain(&mut stream)),
@@ -240,7 +240,7 @@ fn a_slow_watcher_is_ended_where_compaction_overtakes_it() {
         ..Config::default()
     };
     let mut bench = Bench::with(config);
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("k", ""));
     for _ in 0..10 {
         bench.put("k", "1");
@@ -268,7 +268,7 @@ fn compaction_during_the_read_ends_or_serves_but_never_skips() {
     for _ in 0..6 {
         bench.put("k", "1");
     }
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(from("k", "", 3));
     stream.create(from("k", "", 6));
     let job = bench.step().unwrap();
@@ -291,7 +291,7 @@ fn previous_pairs_are_looked_up_when_catching_up() {
     bench.put("k", "1");
     bench.put("k", "2");
     bench.put("k", "3");
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(Create {
         previous: true,
         ..from("k", "", 2)
@@ -315,7 +315,7 @@ fn history_without_matches_is_passed_over_silently() {
     for _ in 0..10 {
         bench.put("other", "1");
     }
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(from("k", "", 2));
     assert_eq!(bodies(&bench.drain(&mut stream)), vec![Body::Created]);
     assert_eq!(bench.hub.metrics().slow_watchers_count, 0);
@@ -327,7 +327,7 @@ fn history_without_matches_is_passed_over_silently() {
 fn a_store_that_cannot_be_read_ends_the_stream() {
     let mut bench = Bench::new();
     bench.put("k", "1");
-    let (mut lagging, mut live) = (bench.hub.stream(), bench.hub.stream());
+    let (mut lagging, mut live) = (bench.stream(), bench.stream());
     lagging.create(from("k", "", 2));
     live.create(wish("k", ""));
     bench.history.break_reads();

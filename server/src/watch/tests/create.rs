@@ -8,7 +8,7 @@ fn created_comes_first_with_the_stores_revision() {
     let mut bench = Bench::new();
     bench.put("k", "1");
     bench.put("k", "2");
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(from("k", "", 2));
     let responses = bench.drain(&mut stream);
     assert_eq!(responses[0], response(0, 3, Body::Created));
@@ -21,7 +21,7 @@ fn created_comes_first_with_the_stores_revision() {
 #[test]
 fn ids_are_assigned_from_zero_and_not_reused() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(Create {
         watch_id: 1,
         ..wish("a", "")
@@ -62,7 +62,7 @@ fn ids_are_assigned_from_zero_and_not_reused() {
 #[test]
 fn ids_of_two_streams_are_independent() {
     let mut bench = Bench::new();
-    let (mut one, mut two) = (bench.hub.stream(), bench.hub.stream());
+    let (mut one, mut two) = (bench.stream(), bench.stream());
     one.create(wish("a", ""));
     two.create(wish("a", ""));
     bench.put("a", "1");
@@ -79,7 +79,7 @@ fn ids_of_two_streams_are_independent() {
 #[test]
 fn a_negative_start_is_refused_as_compacted() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(from("k", "", -1));
     // It is what is checked first.
     stream.create(from("k", "a", -1));
@@ -90,7 +90,7 @@ fn a_negative_start_is_refused_as_compacted() {
 #[test]
 fn an_empty_range_is_refused() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("b", "a"));
     stream.create(wish("b", "b"));
     let refused = response(-1, 1, Body::Refused(Refusal::EmptyRange));
@@ -106,7 +106,7 @@ fn an_empty_range_is_refused() {
 #[test]
 fn a_used_id_is_refused_and_the_stream_goes_on() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(Create {
         watch_id: 5,
         ..wish("a", "")
@@ -128,7 +128,7 @@ fn a_used_id_is_refused_and_the_stream_goes_on() {
 #[test]
 fn a_denied_creation_is_answered_with_its_reason() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.refuse(Refusal::Denied("no".to_owned()));
     let refused = response(-1, 1, Body::Refused(Refusal::Denied("no".to_owned())));
     assert_eq!(bench.drain(&mut stream), vec![refused]);
@@ -137,7 +137,7 @@ fn a_denied_creation_is_answered_with_its_reason() {
 #[test]
 fn a_cancelled_watcher_gets_nothing_after_the_reply() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("k", ""));
     bench.put("k", "1");
     bench.settle();
@@ -153,7 +153,7 @@ fn a_cancelled_watcher_gets_nothing_after_the_reply() {
 #[test]
 fn cancelling_an_unknown_id_is_silent() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.cancel(3);
     stream.create(wish("k", ""));
     stream.cancel(0);
@@ -166,7 +166,7 @@ fn cancelling_an_unknown_id_is_silent() {
 fn a_watcher_cancelled_while_it_catches_up_gets_nothing_more() {
     let mut bench = Bench::new();
     bench.put("k", "1");
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(from("k", "", 2));
     let job = bench.step().unwrap();
     stream.cancel(0);
@@ -187,7 +187,7 @@ fn a_dropped_stream_leaves_nothing_behind() {
     bench.history.compact(3);
     let mut streams = Vec::new();
     for index in 0..10i64 {
-        let mut stream = bench.hub.stream();
+        let mut stream = bench.stream();
         stream.create(wish("k", ""));
         stream.create(wish("a", "z"));
         stream.create(Create {

@@ -6,7 +6,7 @@ use super::*;
 #[test]
 fn a_live_watcher_gets_one_response_per_revision() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("k", ""));
     for value in ["1", "2", "3"] {
         bench.put("k", value);
@@ -18,7 +18,7 @@ fn a_live_watcher_gets_one_response_per_revision() {
 #[test]
 fn a_revision_arrives_whole_and_in_execution_order() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("a", "d"));
     bench.write(&[
         ("c", Some("1")),
@@ -41,7 +41,7 @@ fn a_revision_arrives_whole_and_in_execution_order() {
 #[test]
 fn only_keys_of_the_range_are_told() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     for wish in [
         wish("b", ""),
         wish("b", "d"),
@@ -71,7 +71,7 @@ fn only_keys_of_the_range_are_told() {
 #[test]
 fn filters_drop_events_and_empty_responses() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(Create {
         no_put: true,
         ..wish("a", "c")
@@ -101,7 +101,7 @@ fn filters_drop_events_and_empty_responses() {
 fn a_deletion_carries_key_and_revision_only() {
     let mut bench = Bench::new();
     bench.put("k", "1");
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("k", ""));
     bench.delete("k");
     let responses = bench.drain(&mut stream);
@@ -115,7 +115,7 @@ fn a_deletion_carries_key_and_revision_only() {
 fn previous_pairs_go_to_those_who_asked() {
     let mut bench = Bench::new();
     bench.put("k", "1");
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(Create {
         previous: true,
         ..wish("k", "")
@@ -145,7 +145,7 @@ fn previous_pairs_go_to_those_who_asked() {
 fn a_previous_pair_that_was_compacted_is_left_out() {
     let mut bench = Bench::new();
     bench.put("k", "1");
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(Create {
         previous: true,
         ..wish("k", "")
@@ -160,17 +160,16 @@ fn a_previous_pair_that_was_compacted_is_left_out() {
 fn a_watcher_for_previous_pairs_made_during_the_lookups_still_gets_them() {
     let mut bench = Bench::new();
     bench.put("k", "1");
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     // Somebody has to listen for the publication to be kept.
     stream.create(wish("other", ""));
     bench.put("k", "2");
-    let batch = bench.worker.take_batch();
-    assert!(bench.worker.lookups(&batch).is_none());
+    assert!(bench.worker.prepare().is_none());
     stream.create(Create {
         previous: true,
         ..from("k", "", 3)
     });
-    bench.worker.dispatch(batch);
+    bench.worker.dispatch();
     bench.put("k", "3");
     let responses = bench.drain(&mut stream);
     let previous: Vec<_> = responses
@@ -185,7 +184,7 @@ fn a_watcher_for_previous_pairs_made_during_the_lookups_still_gets_them() {
 #[test]
 fn a_future_start_waits_for_its_revision() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(from("k", "", 4));
     for value in ["1", "2", "3", "4"] {
         bench.put("k", value);
@@ -197,11 +196,11 @@ fn a_future_start_waits_for_its_revision() {
 #[test]
 fn without_a_start_only_later_revisions_are_told() {
     let mut bench = Bench::new();
-    let mut early = bench.hub.stream();
+    let mut early = bench.stream();
     early.create(wish("k", ""));
     // Published, but not handed out when the second watcher comes.
     bench.put("k", "1");
-    let mut late = bench.hub.stream();
+    let mut late = bench.stream();
     late.create(wish("k", ""));
     bench.put("k", "2");
     assert_eq!(told(&bench.drain(&mut early)).len(), 2);
@@ -225,7 +224,7 @@ fn a_stream_is_woken_once_per_batch() {
     }
 
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("k", ""));
     stream.create(wish("a", "z"));
     read(&mut stream);
@@ -246,7 +245,7 @@ fn a_stream_is_woken_once_per_batch() {
 #[test]
 fn the_encoding_of_an_event_is_shared_by_all_watchers() {
     let mut bench = Bench::new();
-    let mut streams: Vec<_> = (0..3).map(|_| bench.hub.stream()).collect();
+    let mut streams: Vec<_> = (0..3).map(|_| bench.stream()).collect();
     for stream in &mut streams {
         stream.create(wish("k", ""));
         stream.create(wish("a", "z"));

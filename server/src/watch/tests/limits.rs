@@ -24,7 +24,7 @@ fn all_revisions(responses: &[Response]) -> Vec<i64> {
 #[test]
 fn a_stalled_stream_holds_no_more_than_its_bound_and_misses_nothing() {
     let mut bench = Bench::with(small());
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("k", ""));
     for _ in 0..100 {
         bench.put("k", "1");
@@ -45,7 +45,7 @@ fn a_stalled_stream_is_bounded_by_bytes_too() {
         stream_responses_max: 1000,
         ..small()
     });
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("k", ""));
     let value = "x".repeat(300);
     for _ in 0..50 {
@@ -60,7 +60,7 @@ fn a_stalled_stream_is_bounded_by_bytes_too() {
 #[test]
 fn a_response_larger_than_the_bound_still_passes() {
     let mut bench = Bench::with(small());
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("k", ""));
     let value = "x".repeat(5000);
     for _ in 0..3 {
@@ -75,7 +75,7 @@ fn a_short_stall_is_made_up_without_reading_the_store() {
         ring_revisions_max: 1000,
         ..small()
     });
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("k", ""));
     stream.create(Create {
         previous: true,
@@ -92,7 +92,7 @@ fn a_short_stall_is_made_up_without_reading_the_store() {
 #[test]
 fn a_stalled_stream_does_not_hold_another_one_up() {
     let mut bench = Bench::with(small());
-    let (mut stalled, mut quick) = (bench.hub.stream(), bench.hub.stream());
+    let (mut stalled, mut quick) = (bench.stream(), bench.stream());
     stalled.create(wish("k", ""));
     quick.create(wish("k", ""));
     let mut seen = Vec::new();
@@ -113,7 +113,7 @@ fn a_stalled_stream_does_not_hold_another_one_up() {
 fn a_stalled_stream_of_very_many_watchers_ends_as_fast_as_it_began() {
     let mut bench = Bench::with(small());
     let started = Instant::now();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     for _ in 0..100_000 {
         stream.create(wish("k", ""));
     }
@@ -132,7 +132,7 @@ fn a_stalled_stream_of_very_many_watchers_ends_as_fast_as_it_began() {
 #[test]
 fn of_very_many_who_wait_only_as_many_go_on_as_find_room() {
     let mut bench = Bench::with(small());
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     for _ in 0..1000 {
         stream.create(wish("k", ""));
     }
@@ -152,7 +152,7 @@ fn of_very_many_who_wait_only_as_many_go_on_as_find_room() {
 #[test]
 fn nobody_waits_for_room_behind_those_who_turn_out_to_miss_nothing() {
     let mut bench = Bench::with(small());
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     for _ in 0..100 {
         stream.create(wish("k", ""));
     }
@@ -168,7 +168,7 @@ fn nobody_waits_for_room_behind_those_who_turn_out_to_miss_nothing() {
 #[test]
 fn requests_wait_while_the_queue_is_full() {
     let mut bench = Bench::with(small());
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     while stream.has_room() {
         stream.cancel(0);
         stream.create(wish("k", ""));
@@ -185,7 +185,7 @@ fn a_full_inbox_turns_into_reads_of_the_store() {
         ..Config::default()
     };
     let mut bench = Bench::with(config);
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("k", ""));
     stream.create(from("k", "", 30));
     for _ in 0..25 {
@@ -204,7 +204,7 @@ fn a_full_inbox_turns_into_reads_of_the_store() {
 #[test]
 fn a_restored_store_is_read_from_where_each_watcher_is() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("k", ""));
     bench.put("k", "1");
     bench.settle();
@@ -225,7 +225,7 @@ fn a_restored_store_is_read_from_where_each_watcher_is() {
 fn what_a_replaced_store_had_is_told_to_nobody() {
     for ahead in [0, 1] {
         let mut bench = Bench::new();
-        let mut early = bench.hub.stream();
+        let mut early = bench.stream();
         early.create(wish("other", ""));
         bench.put("k", "true");
         for _ in 0..=ahead {
@@ -235,7 +235,7 @@ fn what_a_replaced_store_had_is_told_to_nobody() {
         bench.history.forget_after(2);
         bench.history.put("k", "true again");
         bench.hub.restored();
-        let mut late = bench.hub.stream();
+        let mut late = bench.stream();
         late.create(from("k", "", 2));
         bench.put("other", "1");
         assert_eq!(all_revisions(&bench.drain(&mut early)), [4]);
@@ -253,7 +253,7 @@ fn a_large_response_is_fragmented_for_those_who_asked() {
         ..Config::default()
     };
     let mut bench = Bench::with(config);
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(Create {
         fragment: true,
         ..wish("a", "z")

@@ -4,12 +4,14 @@
 //! has been handed out and what has not; `running` has those that need the hub
 //! on a runtime.
 
+mod budget;
 mod catch_up;
 mod create;
 mod delivery;
 mod limits;
 mod model;
 mod progress;
+mod reader;
 mod running;
 
 use std::sync::Arc;
@@ -21,10 +23,11 @@ use quoin_proto::mvccpb;
 
 use crate::base::key_range::KeyRange;
 
+use self::reader::Reader;
 use super::catch_up::Job;
 use super::testing::{Change, MemoryHistory};
 use super::worker::Worker;
-use super::{Body, Config, Create, Hub, Response, WatchStream};
+use super::{Body, Config, Create, Hub, Response};
 
 /// A hub whose worker runs when the test says so.
 struct Bench {
@@ -52,6 +55,10 @@ impl Bench {
         }
     }
 
+    fn stream(&self) -> Reader {
+        Reader::new(&self.hub)
+    }
+
     /// Writes and publishes one revision; returns it.
     fn write(&self, changes: &[Change<'_>]) -> i64 {
         let (revision, events) = self.history.write(changes);
@@ -69,12 +76,14 @@ impl Bench {
 
     /// Hands out what was published and lets laggards go one step.
     fn step(&mut self) -> Option<Job> {
-        let batch = self.worker.take_batch();
-        if let Some(lookups) = self.worker.lookups(&batch) {
+        if let Some(lookups) = self.worker.prepare() {
             lookups.run(&*self.history);
         }
-        self.worker.dispatch(batch);
+        self.worker.dispatch();
         self.worker.catch_up();
+        if let Some(job) = self.worker.next_piece_job() {
+            self.worker.finish_piece_job(job.run(&*self.history));
+        }
         self.worker.next_job()
     }
 
@@ -94,14 +103,20 @@ impl Bench {
         }
     }
 
+    /// Whether a stream has left something for the worker.
+    fn has_work(&self) -> bool {
+        let shared = self.hub.shared();
+        !shared.ready.lock().is_empty() || !shared.pieces_wanted.lock().is_empty()
+    }
+
     /// Settles, and reads the stream empty.
-    fn drain(&mut self, stream: &mut WatchStream) -> Vec<Response> {
+    fn drain(&mut self, stream: &mut Reader) -> Vec<Response> {
         let mut responses = Vec::new();
         loop {
             self.settle();
             let before = responses.len();
             responses.extend(read(stream));
-            if responses.len() == before {
+            if responses.len() == before && !self.has_work() {
                 return responses;
             }
         }
@@ -116,6 +131,8 @@ impl Bench {
         assert_eq!(metrics.slow_watchers_count, 0);
         assert_eq!(metrics.pending_events_count, 0);
         let shared = self.hub.shared();
+        assert_eq!(shared.config.events_budget.usage().used_bytes, 0);
+        assert_eq!(shared.config.watchers_budget.usage().used_bytes, 0);
         assert!(shared.group.is_empty());
         assert!(shared.ready.lock().is_empty());
         assert!(shared.progress_waiting.lock().is_empty());
@@ -123,11 +140,11 @@ impl Bench {
 }
 
 /// What is queued on a stream right now.
-fn read(stream: &mut WatchStream) -> Vec<Response> {
+fn read(stream: &mut Reader) -> Vec<Response> {
     std::iter::from_fn(|| read_one(stream)).collect()
 }
 
-fn read_one(stream: &mut WatchStream) -> Option<Response> {
+fn read_one(stream: &mut Reader) -> Option<Response> {
     match stream.poll_next(Waker::noop()) {
         Poll::Ready(response) => Some(response.unwrap()),
         Poll::Pending => None,

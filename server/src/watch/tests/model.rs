@@ -11,8 +11,9 @@ use proptest::prelude::*;
 
 use super::super::testing::Committed;
 use super::*;
+use crate::base::budget::Budget;
 use crate::mvcc::EventKind;
-use crate::watch::History;
+use crate::watch::{History, StreamError};
 
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
 const RANGES: [(&str, &str); 7] = [
@@ -61,6 +62,8 @@ enum Step {
     },
     Work,
     FinishJob,
+    /// Time passes: stalled streams are evicted.
+    Sweep,
 }
 
 fn any_step() -> impl Strategy<Value = Step> {
@@ -89,6 +92,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         1 => stream.prop_map(|stream| Step::Drop { stream }),
         6 => Just(Step::Work),
         4 => Just(Step::FinishJob),
+        3 => Just(Step::Sweep),
     ]
 }
 
@@ -101,10 +105,14 @@ fn tiny() -> Config {
         catch_up_bytes_max: 120,
         catch_up_watchers_max: 2,
         ring_revisions_max: 6,
-        ring_bytes_max: 400,
+        ring_bytes_max: 3000,
         inbox_revisions_max: 8,
-        inbox_bytes_max: 800,
+        inbox_bytes_max: 3000,
         fragment_bytes: 130,
+        piece_bytes: 40,
+        piece_cache_bytes_max: 500,
+        events_budget: Budget::new(600),
+        ..Config::default()
     }
 }
 
@@ -118,7 +126,8 @@ struct Model {
 
 /// A stream and what its client knows.
 struct Client {
-    stream: WatchStream,
+    stream: Reader,
+    hub: Hub,
     /// Wishes not answered yet.
     asked: VecDeque<Create>,
     watchers: HashMap<i64, Known>,
@@ -203,6 +212,11 @@ impl Model {
                 assert!(job.is_none() || self.job.is_none(), "one read at a time");
                 self.job = self.job.take().or(job);
             }
+            Step::Sweep => {
+                let budget = &self.bench.hub.shared().config.events_budget;
+                let _pressure = budget.force(crate::base::budget::Client::INTERNAL, 600);
+                (0..3).for_each(|_| self.bench.worker.sweep());
+            }
             Step::FinishJob => {
                 if let Some(job) = self.job.take() {
                     self.bench.finish(job);
@@ -230,13 +244,17 @@ impl Model {
         self.run(Step::Publish);
         self.run(Step::FinishJob);
         let last = self.bench.history.revision();
-        for client in &mut self.streams {
-            loop {
-                self.bench.settle();
-                if !client.read_one(&self.bench.history) {
-                    break;
-                }
-            }
+        // In turns: a stream may wait for the budget that another one holds.
+        let mut quiet_rounds = 0;
+        while quiet_rounds < 4 {
+            self.bench.settle();
+            self.bench.worker.sweep();
+            let history = &self.bench.history;
+            let read = self.streams.iter_mut().map(|it| it.read_one(history));
+            let is_busy = read.fold(false, |any, one| any | one) || self.bench.has_work();
+            quiet_rounds = if is_busy { 0 } else { quiet_rounds + 1 };
+        }
+        for client in &self.streams {
             assert!(client.asked.is_empty());
             for known in client.watchers.values().filter(|known| !known.is_overtaken) {
                 assert_eq!(expected(&self.bench.history, known, last), vec![]);
@@ -255,7 +273,8 @@ impl Model {
 impl Client {
     fn new(hub: &Hub) -> Self {
         Self {
-            stream: hub.stream(),
+            stream: Reader::new(hub),
+            hub: hub.clone(),
             asked: VecDeque::new(),
             watchers: HashMap::new(),
         }
@@ -266,10 +285,20 @@ impl Client {
         self.stream.create(wish);
     }
 
-    /// Reads one response, if there is one, and judges it.
+    /// Reads one response or a part of it, if there is one, and judges it.
     fn read_one(&mut self, history: &MemoryHistory) -> bool {
-        let Some(response) = read_one(&mut self.stream) else {
-            return false;
+        let response = match self.stream.poll_part(Waker::noop(), 30) {
+            Poll::Pending => return false,
+            Poll::Ready(Ok(None)) => return true,
+            Poll::Ready(Ok(Some(response))) => response,
+            Poll::Ready(Err(error)) => {
+                assert_eq!(error, StreamError::Interrupted);
+                let compact_revision = history.compact_revision();
+                let is_hit = |known: &Known| known.next <= compact_revision;
+                assert!(self.watchers.values().any(is_hit));
+                *self = Self::new(&self.hub);
+                return true;
+            }
         };
         let id = response.watch_id;
         match &response.body {
@@ -289,6 +318,7 @@ impl Client {
             }
             Body::Refused(_) => assert!(self.asked.pop_front().unwrap().range.is_empty()),
             Body::Revoked(reason) => panic!("revoked without a permission check: {reason}"),
+            Body::Head { .. } | Body::Chunk(_) => panic!("the reader puts these together"),
             Body::Canceled => assert!(self.watchers.remove(&id).is_some()),
             Body::Compacted { compact_revision } => {
                 let known = self.watchers.get_mut(&id).unwrap();

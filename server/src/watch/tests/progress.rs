@@ -13,7 +13,7 @@ fn marks(responses: &[Response]) -> Vec<(i64, i64)> {
 #[test]
 fn a_request_is_answered_for_the_whole_stream_behind_its_events() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("k", ""));
     stream.create(wish("a", "z"));
     bench.put("k", "1");
@@ -28,7 +28,7 @@ fn a_request_is_answered_for_the_whole_stream_behind_its_events() {
 #[test]
 fn a_request_waits_for_revisions_not_yet_handed_out() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("k", ""));
     bench.put("k", "1");
     stream.request_progress();
@@ -42,7 +42,7 @@ fn a_request_waits_for_revisions_not_yet_handed_out() {
 #[test]
 fn a_request_on_a_stream_without_watchers_is_not_answered() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.request_progress();
     assert_eq!(bench.drain(&mut stream), vec![]);
     stream.create(wish("k", ""));
@@ -56,7 +56,7 @@ fn one_watcher_behind_suppresses_the_answer() {
     let mut bench = Bench::new();
     bench.put("k", "1");
     bench.settle();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("k", ""));
     stream.create(from("k", "", 2));
     stream.request_progress();
@@ -69,7 +69,7 @@ fn one_watcher_behind_suppresses_the_answer() {
 #[test]
 fn one_future_start_suppresses_the_answer() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(wish("k", ""));
     stream.create(from("k", "", 3));
     bench.put("x", "1");
@@ -89,7 +89,7 @@ fn an_overtaken_watcher_suppresses_the_answer_until_cancelled() {
         bench.put("k", "1");
     }
     bench.history.compact(4);
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(from("k", "", 2));
     stream.create(wish("k", ""));
     bench.drain(&mut stream);
@@ -103,7 +103,7 @@ fn an_overtaken_watcher_suppresses_the_answer_until_cancelled() {
 #[test]
 fn a_tick_marks_quiet_watchers_that_asked_for_it() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(Create {
         progress_notify: true,
         ..wish("k", "")
@@ -127,7 +127,7 @@ fn a_tick_marks_quiet_watchers_that_asked_for_it() {
 #[test]
 fn a_tick_is_skipped_once_after_events() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(Create {
         progress_notify: true,
         ..wish("k", "")
@@ -145,7 +145,7 @@ fn a_tick_does_not_mark_a_watcher_that_lags() {
     let mut bench = Bench::new();
     bench.put("k", "1");
     bench.settle();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     stream.create(Create {
         progress_notify: true,
         ..from("k", "", 2)
@@ -157,7 +157,7 @@ fn a_tick_does_not_mark_a_watcher_that_lags() {
 #[test]
 fn a_tick_marks_all_of_very_many_and_none_while_they_are_unread() {
     let mut bench = Bench::new();
-    let mut stream = bench.hub.stream();
+    let mut stream = bench.stream();
     for _ in 0..1000 {
         stream.create(Create {
             progress_notify: true,

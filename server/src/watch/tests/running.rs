@@ -32,7 +32,7 @@ fn spawn_writer(
 }
 
 /// Reads until revision `last` was told; returns all revisions told.
-async fn read_to(mut stream: WatchStream, last: i64, is_slow: bool) -> Vec<i64> {
+async fn read_to(mut stream: Reader, last: i64, is_slow: bool) -> Vec<i64> {
     let mut revisions = Vec::new();
     while revisions.last() != Some(&last) {
         let response = stream.next().await.unwrap();
@@ -62,7 +62,7 @@ async fn watchers_keep_up_with_a_writer_at_full_speed() {
     });
     let mut readers = Vec::new();
     for index in 0..12i64 {
-        let mut stream = hub.stream();
+        let mut stream = Reader::new(&hub);
         // From the past, from now, from the future; single keys and ranges.
         let start = [2, 0, 400][usize::try_from(index % 3).unwrap()];
         let range_end = if index % 2 == 0 { "" } else { "l" };
@@ -113,7 +113,7 @@ async fn streams_that_come_and_go_leave_nothing_behind() {
     });
     let writer = spawn_writer(&hub, &history, 500);
     for round in 0..200i64 {
-        let mut stream = hub.stream();
+        let mut stream = Reader::new(&hub);
         stream.create(from("k", "", if round % 2 == 0 { 0 } else { 2 }));
         stream.create(wish("", "\0"));
         stream.request_progress();
