@@ -134,8 +134,14 @@ impl<'a> Judge<'a> {
         let mut compares = txn.compare.iter();
         let mut operations = txn.success.iter().chain(&txn.failure);
         compares.any(|compare| {
-            let reads = self.has_leases || compare.target() == CompareTarget::Value;
-            self.range(&compare.key, &compare.range_end, reads)
+            let is_value = compare.target() == CompareTarget::Value;
+            // The value may be far larger than the command.
+            (is_value && self.spend(self.record_cost * KEPT_VALUE_RECORDS))
+                || self.range(
+                    &compare.key,
+                    &compare.range_end,
+                    self.has_leases || is_value,
+                )
         }) || operations.any(|operation| self.operation(operation))
     }
 
@@ -195,7 +201,7 @@ const LONG_KEYS_COUNT: usize = 10_000;
 /// Keys that the read of a record counts for: some 150 us if its block is on disk.
 const RECORD_COST: usize = 75;
 
-/// Reads that a put with `ignore_value` counts for: a megabyte copied and digested.
+/// Reads that a comparison of values, or a put with `ignore_value`, counts for: a megabyte.
 const KEPT_VALUE_RECORDS: usize = 8;
 
 /// Keys from which a read is long: a millisecond to walk over, some four with

@@ -6,7 +6,8 @@
 //!
 //! All (de)compression is offloaded: two kilobytes on the wire can expand to the message limit.
 //! For the same reason, an open request is charged for its largest decompressed message. A reply
-//! is compressed whole, under a charge of the `transcoding` budget.
+//! is compressed whole, under a charge of the `transcoding` budget; without room it goes
+//! uncompressed, which gRPC allows for each message.
 
 use std::{
     error::Error,
@@ -67,7 +68,7 @@ pub(super) fn compress(mut response: Response<ReplyBody>, meter: Meter) -> Respo
     }
     let gzip = HeaderValue::from_static("gzip");
     response.headers_mut().insert(ENCODING, gzip);
-    let direction = Direction::Out(meter);
+    let direction = Direction::Out(meter, 0);
     response.map(|body| ReplyBody::Streamed(convert(Box::pin(body), usize::MAX, direction)))
 }
 
@@ -76,7 +77,8 @@ type Source = Pin<Box<dyn HttpBody<Data = Bytes, Error = Status> + Send>>;
 /// Which way messages are converted, and who pays for them.
 enum Direction {
     In(Buffered),
-    Out(Meter),
+    /// With the bytes that are left of a message that goes uncompressed.
+    Out(Meter, usize),
 }
 
 /// A body with the converted messages of `source`, and its trailers.
@@ -88,12 +90,26 @@ fn convert(source: Source, bytes_max: usize, direction: Direction) -> Body {
             let frame = loop {
                 match (&mut direction, buffer.first_chunk::<PREFIX_BYTES>()) {
                     (Direction::In(buffered), _) => buffered.cover(buffer.len())?,
-                    (Direction::Out(meter), Some(&[_, length @ ..])) if charge.is_none() => {
+                    (Direction::Out(meter, plain @ 0), Some(&[_, length @ ..]))
+                        if charge.is_none() =>
+                    {
                         let length = u32::from_be_bytes(length) as usize;
-                        charge = Some(meter.transcoding(length).await?);
-                        buffer.reserve((PREFIX_BYTES + length).saturating_sub(buffer.len()));
+                        charge = meter.transcoding(length).await.ok();
+                        match charge {
+                            Some(_) => {
+                                buffer.reserve((PREFIX_BYTES + length).saturating_sub(buffer.len()))
+                            }
+                            None => *plain = PREFIX_BYTES + length,
+                        }
                     }
-                    (Direction::Out(_), _) => {}
+                    (Direction::Out(..), _) => {}
+                }
+                if let Direction::Out(_, plain @ 1..) = &mut direction
+                    && !buffer.is_empty()
+                {
+                    let piece = buffer.split_to(buffer.len().min(*plain));
+                    *plain -= piece.len();
+                    break Frame::data(piece.freeze());
                 }
                 if let Some(message) = split_message(&mut buffer, bytes_max)? {
                     let mut converted = match &mut direction {
@@ -102,7 +118,7 @@ fn convert(source: Source, bytes_max: usize, direction: Direction) -> Body {
                             buffered.cover(plain.len())?;
                             plain
                         }
-                        Direction::Out(_) => offload(move || deflate(message)).await?,
+                        Direction::Out(..) => offload(move || deflate(message)).await?,
                     };
                     if let Some(mut charge) = charge {
                         charge.shrink_to(Meter::reply_bytes(converted.len()));
@@ -286,6 +302,22 @@ mod tests {
         let mut other = open_request(&meter, 1000);
         let served = tokio::time::timeout(std::time::Duration::from_secs(60), other.frame());
         served.await.unwrap().unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_reply_that_is_too_large_to_hold_goes_uncompressed() {
+        let (large, small) = (framed(0, &vec![7; 22 << 20]), framed(0, b"small"));
+        let sent = Bytes::from([&large[..], &small].concat());
+        let frame = |piece| Ok::<_, Status>(Frame::data(sent.slice_ref(piece)));
+        let frames: Vec<_> = sent.chunks(100_000).map(frame).collect();
+        let source = Box::pin(StreamBody::new(stream::iter(frames)));
+        let body = convert(source, usize::MAX, Direction::Out(Meter::for_tests(), 0));
+        let mut received = body.collect().await.unwrap().to_bytes();
+        assert!(received.split_to(large.len()) == large);
+        assert_eq!(
+            (received[0], inflate(received, 100).unwrap()),
+            (1, small.into())
+        );
     }
 
     #[test]

@@ -271,14 +271,14 @@ pub(crate) fn reply_too_large(bytes: usize) -> Status {
 /// A reply would have to be held whole, and this member's memory is too small for that.
 pub(crate) fn too_large_to_transcode(bytes: usize, bytes_max: usize) -> Status {
     Status::resource_exhausted(format!(
-        "quoin: a reply of {bytes} bytes is too large for JSON or gzip under this member's \
-         --memory-limit (at most {bytes_max}); set a limit on the range, or use plain gRPC"
+        "quoin: a reply of {bytes} bytes is too large for JSON under this member's \
+         --memory-limit (at most {bytes_max}); set a limit on the range, or use gRPC"
     ))
 }
 
 /// Other replies fill the `transcoding` budget. As at a timeout, a write may have taken effect.
 pub(crate) fn no_room_to_transcode() -> Status {
-    Status::unavailable("quoin: no room to hold the reply as JSON or gzip; try again later")
+    Status::unavailable("quoin: no room to hold the reply as JSON; try again later")
 }
 
 /// A watch response cannot be completed. At `Unavailable`, etcd's clients resume their watchers.
