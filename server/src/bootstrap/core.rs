@@ -203,12 +203,20 @@ impl Plan {
     }
 }
 
+/// An entry up to this size passes the hot limit, so that light clients do not wait for the
+/// checkpoint of others' bulk writes.
+const LIGHT_ENTRY_BYTES_MAX: usize = 16 << 10;
+
 /// Offers an entry once the hot tier has room: past its bound, proposals wait before apply does.
 fn propose_fn(node: Node, backend: crate::backend::Backend) -> crate::proposal::ProposeFn {
     Arc::new(move |frame| {
         let (node, backend) = (node.clone(), backend.clone());
         Box::pin(async move {
-            if backend.over_hot_limit() {
+            let is_over = match frame.len() <= LIGHT_ENTRY_BYTES_MAX {
+                true => backend.over_apply_limit(),
+                false => backend.over_hot_limit(),
+            };
+            if is_over {
                 backend
                     .wait_below_hot_limit()
                     .await

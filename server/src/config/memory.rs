@@ -1,7 +1,7 @@
 //! `--memory-limit`, and the sizes of the caches and budgets that follow from it.
 //!
 //! Each size is a share of the limit, up to a cap beyond which more memory buys nothing. The
-//! shares add up to a little over half; the rest is for the index of keys, which grows with the
+//! shares add up to three quarters; the rest is for the index of keys, which grows with the
 //! data, for connections, and for copies of entries on their way through Raft.
 
 use std::{fs, num::NonZero, path::Path, time::Duration};

@@ -164,7 +164,8 @@ async fn serve_http2<G: GrpcService>(
     let service = service_fn(move |request| {
         let (grpc, info, linger) = (grpc.clone(), Arc::clone(&info), Arc::clone(&linger));
         let http = (!is_grpc(&request, traffic, info.is_tls)).then(|| Arc::clone(&http));
-        async move {
+        // Boxed here, or hyper moves the call's whole state several times.
+        Box::pin(async move {
             Ok::<_, Infallible>(match http {
                 None => {
                     let request = request.map(|body| linger.wrap(body));
@@ -172,7 +173,7 @@ async fn serve_http2<G: GrpcService>(
                 }
                 Some(http) => answer_http(http, request, info).await.map(Either::Right),
             })
-        }
+        })
     });
     let (corked, cork) = cork(io);
     let pace = Pace::default();

@@ -6,7 +6,8 @@
 //! every connection that has requests at hand gets its turn, so that requests
 //! that arrived together share it: an entry costs about as much as 100 of its
 //! requests. The queue is fair between clients, and a client that has its share
-//! of it is refused.
+//! of it is refused. Large commands have a queue of their own, and never take the last
+//! place in flight, so that a small one waits for a few of them at most.
 
 use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
@@ -47,6 +48,8 @@ const PURGE_BYTES: usize = 8 << 20;
 /// Entries proposed and not yet committed. One halves the throughput of 64
 /// clients, more than four gain nothing (measured with openraft alpha.37).
 const IN_FLIGHT_COUNT_MAX: usize = 4;
+/// A command above this size is a large one.
+const SMALL_COMMAND_BYTES_MAX: usize = 16 * 1024;
 /// Pause before a batch that no leader took is offered again.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// Room that etcd adds to a request for its own header when it compares the
@@ -167,7 +170,7 @@ impl Proposer {
             pool,
             propose,
             sweep: limits.timeout,
-            queue: FairQueue::new(),
+            queues: [FairQueue::new(), FairQueue::new()],
             unpurged_bytes: 0,
         };
         (
@@ -316,30 +319,40 @@ struct Coalescer {
     propose: ProposeFn,
     /// How often batches whose requests have all given up are forgotten.
     sweep: Duration,
-    queue: FairQueue<Pending>,
+    /// Small commands, then large ones.
+    queues: [FairQueue<Pending>; 2],
     /// Bytes queued since the commands that gave up were last taken out.
     unpurged_bytes: usize,
 }
 
-type Flight = Pin<Box<dyn Future<Output = ()> + Send>>;
+/// Resolves with whether its entry was one of large commands.
+type Flight = Pin<Box<dyn Future<Output = bool> + Send>>;
 
 impl Coalescer {
     async fn run(mut self) {
         let mut in_flight: FuturesUnordered<Flight> = FuturesUnordered::new();
         let mut batch: Vec<Pending> = Vec::with_capacity(BATCH_COUNT_MAX);
         let mut sweep = tokio::time::interval_at(Instant::now() + self.sweep, self.sweep);
+        let (mut large_count, mut was_large) = (0, false);
         loop {
-            let has_turn = in_flight.len() < IN_FLIGHT_COUNT_MAX && !self.queue.is_empty();
+            let [has_small, has_large] = self.queues.each_ref().map(|queue| !queue.is_empty());
+            let has_large = has_large && large_count + 1 < IN_FLIGHT_COUNT_MAX;
+            let has_turn = in_flight.len() < IN_FLIGHT_COUNT_MAX && (has_small || has_large);
             tokio::select! {
                 biased;
-                Some(()) = in_flight.next(), if !in_flight.is_empty() => {}
+                Some(is_large) = in_flight.next(), if !in_flight.is_empty() => {
+                    large_count -= usize::from(is_large);
+                }
                 _ = sweep.tick() => self.registry.sweep(),
                 () = std::future::ready(()), if has_turn => {
                     tokio::task::yield_now().await;
                     self.enqueue_arrived();
-                    self.take_batch(&mut batch);
+                    // The two queues take turns.
+                    was_large = has_large && !(was_large && has_small);
+                    self.take_batch(&mut batch, was_large);
                     if !batch.is_empty() {
-                        in_flight.push(self.pack(&mut batch));
+                        large_count += usize::from(was_large);
+                        in_flight.push(self.pack(&mut batch, was_large));
                     }
                 }
                 next = self.pending.recv() => {
@@ -366,17 +379,21 @@ impl Coalescer {
         self.unpurged_bytes += cost;
         if self.unpurged_bytes > PURGE_BYTES {
             self.unpurged_bytes = 0;
-            self.queue.retain(|pending| !pending.waiter.is_closed());
+            for queue in &mut self.queues {
+                queue.retain(|pending| !pending.waiter.is_closed());
+            }
         }
-        self.queue.push(pending.client, cost, pending);
+        let is_large = pending.encoded_bytes > SMALL_COMMAND_BYTES_MAX;
+        self.queues[usize::from(is_large)].push(pending.client, cost, pending);
     }
 
     /// Takes the commands of one entry off the queue.
-    fn take_batch(&mut self, batch: &mut Vec<Pending>) {
+    fn take_batch(&mut self, batch: &mut Vec<Pending>, is_large: bool) {
+        let queue = &mut self.queues[usize::from(is_large)];
         let mut bytes = 0;
         while batch.len() < BATCH_COUNT_MAX
-            && let Some(next) = (self.queue)
-                .pop_if(|next| bytes == 0 || bytes + next.frame_bytes() <= BATCH_BYTES_MAX)
+            && let Some(next) =
+                queue.pop_if(|next| bytes == 0 || bytes + next.frame_bytes() <= BATCH_BYTES_MAX)
         {
             // Those that gave up must not take effect much later.
             if !next.waiter.is_closed() {
@@ -387,7 +404,7 @@ impl Coalescer {
     }
 
     /// Packs `batch` into one entry, leaving it empty, and proposes it.
-    fn pack(&self, batch: &mut Vec<Pending>) -> Flight {
+    fn pack(&self, batch: &mut Vec<Pending>, is_large: bool) -> Flight {
         let id = self.registry.next_id();
         let bytes = batch.iter().map(Pending::frame_bytes).sum();
         let mut frame = FrameBuilder::new(&self.pool, id, bytes);
@@ -407,6 +424,7 @@ impl Coalescer {
                 () = offer(&registry, propose, id, frame) => {}
                 () = abandoned(&registry, id, patience) => drop(registry.withdraw(id)),
             }
+            is_large
         })
     }
 }

@@ -98,7 +98,7 @@ async fn very_many_large_requests_are_not_all_under_way_at_once() {
     let all = futures_util::future::join_all(requests);
     let answered = tokio::time::timeout(Duration::from_secs(1), all).await;
     assert!(answered.is_err());
-    assert_eq!(bed.registry.pending_count(), IN_FLIGHT_COUNT_MAX);
+    assert_eq!(bed.registry.pending_count(), IN_FLIGHT_COUNT_MAX - 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -116,14 +116,18 @@ async fn a_client_that_fills_the_queue_is_refused_and_another_overtakes_it() {
     };
     let heavy = futures_util::future::join_all((0..60).map(|_| propose(1, 300 << 10)));
     let heavy = tokio::task::unconstrained(heavy);
-    let (heavy, light) = tokio::join!(biased; heavy, propose(2, 10));
+    let light = async {
+        let result = propose(2, 10).await;
+        assert!(bed.sizes.lock().len() < 2 * IN_FLIGHT_COUNT_MAX);
+        result
+    };
+    let (heavy, light) = tokio::join!(biased; heavy, light);
     let refused = heavy
         .iter()
         .filter(|it| **it == Err(ProposalError::TooMany));
     assert_eq!((refused.count(), light), (9, Ok(())));
     let sizes = bed.sizes.lock();
-    assert_eq!(sizes.len(), 51);
-    assert!(sizes[..IN_FLIGHT_COUNT_MAX].contains(&2), "{sizes:?}");
+    assert_eq!(sizes.len(), 52);
 }
 
 #[tokio::test]

@@ -24,6 +24,8 @@ use crate::{
 
 /// Bytes of pairs in one chunk; its last pair may add to them.
 pub(super) const CHUNK_BYTES: usize = 128 << 10;
+/// Pairs of this size are taken for the start of a full chunk.
+const LIST_BYTES_MIN: usize = 8 << 10;
 /// A longer reply is not kept from the first pass, so that it leaves the spare room to others.
 const KEPT_BYTES_MAX: usize = 16 << 20;
 
@@ -226,7 +228,13 @@ impl Pass {
             let (out, field) = (&mut self.partial, read.field as u32);
             let totals = scan.read(view, &mut bytes_left, |pair| {
                 let (start, bytes) = (out.len(), encoding::bytes::encoded_len(field, pair));
-                out.reserve(bytes);
+                // A list goes straight to a chunk's size, without the copies of doubling.
+                match start >= LIST_BYTES_MIN && start + bytes > out.capacity() {
+                    true => out.reserve_exact(
+                        bytes + (CHUNK_BYTES + CHUNK_BYTES / 8).saturating_sub(start),
+                    ),
+                    false => out.reserve(bytes),
+                }
                 encoding::encode_key(field, WireType::LengthDelimited, out);
                 encoding::encode_varint(pair.len() as u64, out);
                 out.extend_from_slice(pair);
