@@ -151,6 +151,10 @@ async fn a_leader_cut_off_is_replaced_and_serves_no_stale_reads() {
     }
     let isolated = cluster.members[old].node().clone();
     let stale_read = tokio::spawn(async move { isolated.read_index(1).await });
+    // A proposal that is forwarded to the old leader has an unknown outcome.
+    let old_id = cluster.members[old].node().status().member_id;
+    let follower = cluster.members[others[0]].node();
+    until(|| follower.status().leader.is_some_and(|id| id != old_id)).await;
     cluster.propose(others[0], "a=2").await;
     assert!(!stale_read.is_finished(), "no quorum, no read");
     network.heal();

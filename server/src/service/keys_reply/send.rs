@@ -51,6 +51,7 @@ pub(crate) struct Pieces {
 }
 
 /// Where the task gets its chunks.
+#[expect(clippy::large_enum_variant, reason = "one for each task")]
 enum Chunks {
     Kept(std::vec::IntoIter<(Bytes, Charge)>),
     /// A second pass, and the charge that admitted it.
