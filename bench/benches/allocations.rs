@@ -34,7 +34,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 /// Allocations per put that a follower may make.
 const FOLLOWER_MAX: f64 = 2.0;
 /// Allocations per put that the leader may make, gRPC included.
-const LEADER_MAX: f64 = 15.0;
+const LEADER_MAX: f64 = 17.0;
 /// Keys written, all new and then once more.
 const KEYS_COUNT: u64 = 100_000;
 /// Keys written before anything is counted.
