@@ -1,4 +1,4 @@
-//! What a read costs when its value is not in the server's cache, against one whose value is.
+//! Measures the CPU of a read that misses the block cache, relative to one that hits it.
 //!
 //! Both loads read one random key per request: first out of a set many times the size of Quoin's
 //! block cache, then out of a few keys. The operating system's page cache holds the files in both

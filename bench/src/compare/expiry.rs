@@ -1,4 +1,4 @@
-//! How fast leases that end together are revoked.
+//! Measures the rate at which the leader revokes leases that end together.
 //!
 //! Each lease has one key. A time to live is whole seconds, so the deadlines spread over one
 //! second. The rate counts from the earliest deadline until the last key is gone, or for a few

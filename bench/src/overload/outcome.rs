@@ -1,4 +1,4 @@
-//! What one system showed under one load, and which bounds that misses.
+//! The measurements of one system under one load, checked against the bounds of that load.
 
 use std::{collections::BTreeMap, time::Duration};
 

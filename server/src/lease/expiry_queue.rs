@@ -1,4 +1,4 @@
-//! What is due next: ids ordered by time.
+//! A queue of lease ids, ordered by the time at which the leader next looks at each.
 //!
 //! A renewal moves a deadline far more often than one is reached, so it does not
 //! touch the queue: an entry says "look at this id not before then". Whoever

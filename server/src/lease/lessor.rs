@@ -494,5 +494,5 @@ pub const TTL_SECONDS_MAX: i64 = 9_000_000_000;
 /// millisecond.
 const CHANGES_PER_TURN: usize = 256;
 
-/// Bytes of keys that are copied before whoever waits for the lock has a turn.
+/// Bytes of keys that `for_each_key` visits before it releases the lock to other threads.
 const KEY_BYTES_PER_TURN: usize = 256 << 10;
