@@ -87,8 +87,6 @@
 //!
 //! **Runtime**: any tokio runtime with time and net enabled. Watchers and
 //! keepers own one task each, which ends when they are dropped.
-//!
-//! Turn the default feature `cli` off when embedding.
 
 mod builder;
 mod channel;

@@ -74,7 +74,7 @@ fn modules_of_the_server_use_only_lower_layers() {
 fn the_client_library_does_not_know_the_server() {
     let mut complaints = Vec::new();
     for file in files() {
-        let is_tool = file.path.starts_with("client/src/bin/");
+        let is_tool = file.path.starts_with("client/ctl/");
         if !file.path.starts_with("client/") || !file.is_source() {
             continue;
         }

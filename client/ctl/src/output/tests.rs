@@ -1,9 +1,9 @@
 //! Every format against the recorded output of etcdctl.
 //!
-//! `testdata/ctl/formats.jsonl` has replies as etcdctl 3.7.3 received them,
+//! `testdata/formats.jsonl` has replies as etcdctl 3.7.3 received them,
 //! with all its renderings of each. Replies to writes cannot be printed twice
 //! unchanged and are spelled out here, with output taken from
-//! `testdata/ctl/etcdctl-3.7.3.jsonl`.
+//! `testdata/etcdctl-3.7.3.jsonl`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -34,7 +34,7 @@ fn reply(kind: &str, name: &str, bytes: &[u8]) -> Reply {
 
 #[test]
 fn recorded_replies_are_printed_as_by_etcdctl() {
-    let recorded = include_str!("../../../../testdata/ctl/formats.jsonl");
+    let recorded = include_str!("../../testdata/formats.jsonl");
     let mut checked_count = 0;
     for line in recorded.lines() {
         let record: Value = serde_json::from_str(line).unwrap();
