@@ -24,6 +24,7 @@ mod every_metric;
 mod failpoints;
 mod force_new_cluster;
 mod gateway;
+mod install_page;
 mod leaks;
 mod locks;
 mod membership;

@@ -4,10 +4,12 @@
 //! of form. A rule that must be broken somewhere is broken here, by name.
 #![expect(clippy::unwrap_used, reason = "a failing test is its error path")]
 
+mod configuration;
 mod failpoints;
 mod form;
 mod generated;
 mod layers;
+mod links;
 mod record;
 mod regressions;
 mod tree;
