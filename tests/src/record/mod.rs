@@ -10,7 +10,6 @@ mod bugs;
 mod page;
 mod run;
 mod served;
-mod servers;
 #[cfg(test)]
 mod tests;
 mod to;

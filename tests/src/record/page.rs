@@ -1,19 +1,18 @@
-//! docs/faults.md, from the lines of the record.
+//! docs/faults.md: a summary of the record. Single runs and bugs stay in its files.
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use super::{Bug, Catch, FOLDER, Figures, Record, Run, Verb, served, servers};
+use super::{BUGS, Bug, Catch, FOLDER, Figures, Record, Run, Verb, served};
 
 /// Makes the page.
 #[must_use]
 pub fn page(record: &Record) -> String {
     let mut page = format!(
-        "# Fault record\n\nMade by `faults record` from the lines in `{FOLDER}`, one for each long \
-         run; not to be edited. What is broken, how, and what judges it: \
-         [TESTING.md](TESTING.md). Commands stand for `cargo run --profile BUILD --bin COMMAND`; \
-         leave the profile out where the build is `debug` or `fuzz`. The build `faults` is \
-         optimised, with assertions and failpoints. A `+` behind a commit means \
-         that its tree had changes.\n\n"
+        "# Results of fault testing\n\n\
+         What the long runs of `faults` have covered and found. [TESTING.md](TESTING.md#faults) \
+         describes the\nfaults and the checkers. `faults record` generates this page from \
+         [{FOLDER}](../{FOLDER}),\nwhich has one line per run with its command, commit and build. \
+         To run a command below:\n`cargo run --profile faults --bin faults -- VERB`.\n\n"
     );
     let ours: Vec<&Run> = record
         .runs
@@ -22,22 +21,18 @@ pub fn page(record: &Record) -> String {
         .collect();
     totals(&mut page, &ours, &record.bugs);
     simulated(&mut page, &ours);
-    servers::by_server(&mut page, &ours);
     served::serving_again(&mut page, &ours);
     served::beside_etcd(&mut page, &record.runs);
     faults(&mut page, &record.runs);
-    for verb in Verb::ALL {
-        runs(&mut page, verb, &record.runs);
-    }
     planted(&mut page, &ours);
-    bugs(&mut page, &record.bugs);
-    page
+    page.truncate(page.trim_end().len());
+    page + "\n"
 }
 
 /// A figure of the totals, the verb that it comes from, and how many make one.
 type Total = (&'static str, Verb, fn(&Figures) -> u64, u64);
 
-const TOTALS: [Total; 14] = [
+const TOTALS: [Total; 15] = [
     ("simulated seeds", Verb::Simulate, |it| it.seeds, 1),
     (
         "simulated hours",
@@ -53,12 +48,12 @@ const TOTALS: [Total; 14] = [
     ),
     ("rounds on real processes", Verb::Soak, |it| it.rounds, 1),
     (
-        "minutes of them, added up over clusters that ran at once",
+        "minutes of those rounds, summed over clusters",
         Verb::Soak,
         |it| it.cluster_seconds,
         60,
     ),
-    ("histories judged", Verb::Soak, |it| it.histories, 1),
+    ("histories checked", Verb::Soak, |it| it.histories, 1),
     ("operations in them", Verb::Soak, |it| it.operations, 1),
     ("rounds with violations", Verb::Soak, |it| it.violations, 1),
     (
@@ -92,17 +87,28 @@ const TOTALS: [Total; 14] = [
         |it| it.violations,
         1,
     ),
+    (
+        "violations in comparisons of the engines",
+        Verb::Engines,
+        |it| it.violations,
+        1,
+    ),
 ];
 
 /// What all runs came to, and those of the newest server among them.
 fn totals(page: &mut String, runs: &[&Run], bugs: &[Bug]) {
-    let mut products = runs.iter().map(|run| run.product.as_str());
-    let newest = products.rfind(|product| !product.is_empty());
-    let newest = newest.unwrap_or("none");
+    let newest = runs.iter().rfind(|run| !run.product.is_empty());
+    let (newest, date) = newest.map_or(("none", "none"), |run| (&run.product, &run.date));
     let _ = writeln!(
         page,
-        "## Totals\n\nOf `{newest}`: with a server of the same sources as that of the newest \
-         run.\n\n| figure | total | of `{newest}` | runs | by |\n|---|---:|---:|---:|---|"
+        "## Totals\n\n\
+         *Latest* counts only the runs on the last version of the server that has any (the last \
+         of them on\n{date:.DAY_CHARS$}). Later changes of the server are not covered. A violation \
+         is anything that a run\nreported, mistakes of the checkers and the harness included; the \
+         `remark` in the run's line says what\nis known about it. [{BUGS}](../{FOLDER}/{BUGS}) \
+         lists the bugs of the product,\nfound by these runs or by reading the code, each with its \
+         cause and its regression test.\n\n\
+         | figure | all versions | latest | runs | command |\n|---|---:|---:|---:|---|"
     );
     for (name, verb, figure, unit) in TOTALS {
         let of_verb: Vec<&&Run> = runs.iter().filter(|run| run.verb == verb).collect();
@@ -138,7 +144,7 @@ fn totals(page: &mut String, runs: &[&Run], bugs: &[Bug]) {
         line(
             page,
             &[
-                "failpoints met",
+                "failpoints reached",
                 &points.len().to_string(),
                 "",
                 "",
@@ -155,16 +161,8 @@ fn totals(page: &mut String, runs: &[&Run], bugs: &[Bug]) {
             &["planted bugs caught", &shown, "", "", "`faults planted`"],
         );
     }
-    line(
-        page,
-        &[
-            "bugs found and mended",
-            &bugs.len().to_string(),
-            "",
-            "",
-            "below",
-        ],
-    );
+    let count = bugs.len().to_string();
+    line(page, &["bugs found and fixed", &count, "", "", ""]);
     page.push('\n');
 }
 
@@ -205,8 +203,10 @@ fn faults(page: &mut String, runs: &[Run]) {
     if counts.is_empty() {
         return;
     }
-    page.push_str("## Faults by kind\n\n| kind | simulated | real processes | etcd |\n");
-    page.push_str("|---|---:|---:|---:|\n");
+    page.push_str(
+        "## Faults by kind\n\nHow often each was injected, over all versions.\n\n\
+         | kind | simulated | real processes | etcd |\n|---|---:|---:|---:|\n",
+    );
     for (kind, cells) in counts {
         let cells = cells.map(|count| {
             if count == 0 {
@@ -219,89 +219,6 @@ fn faults(page: &mut String, runs: &[Run]) {
         line(page, &[kind, simulated, real, etcd]);
     }
     page.push('\n');
-}
-
-/// A column, and its figure.
-pub(super) type Count = (&'static str, fn(&Figures) -> u64);
-
-/// What a run counts besides faults, for its row.
-const COUNTS: [Count; 11] = [
-    ("seeds", |it| it.seeds),
-    ("simulated h", |it| it.simulated_seconds / 3600),
-    ("CPU min", |it| it.cpu_seconds / 60),
-    ("rounds", |it| it.rounds),
-    ("histories", |it| it.histories),
-    ("operations", |it| it.operations),
-    ("open", |it| it.open),
-    ("images", |it| it.images),
-    ("inputs", |it| it.inputs),
-    ("cluster min", |it| it.cluster_seconds / 60),
-    ("real min", |it| it.real_seconds / 60),
-];
-
-fn runs(page: &mut String, verb: Verb, runs: &[Run]) {
-    let runs: Vec<&Run> = runs.iter().filter(|run| run.verb == verb).collect();
-    if runs.is_empty() {
-        return;
-    }
-    let used: Vec<_> = COUNTS
-        .iter()
-        .filter(|(_, count)| runs.iter().any(|run| count(&run.figures) > 0))
-        .collect();
-    let heads: Vec<&str> = used.iter().map(|(name, _)| *name).collect();
-    let _ = writeln!(page, "## Runs of `faults {verb}`\n");
-    let mut head = vec!["date", "commit", "target", "build"];
-    head.extend(&heads);
-    head.extend(["violations", "command"]);
-    line(page, &head);
-    let rule: Vec<_> = head.iter().map(|_| "---").collect();
-    let _ = writeln!(page, "|{}|", rule.join("|"));
-    for run in &runs {
-        let counts = used.iter().map(|(_, count)| grouped(count(&run.figures)));
-        let day = run.date.chars().take(DAY_CHARS).collect();
-        let mut cells = vec![&day, &run.commit, &run.target, &run.build];
-        let counts: Vec<String> = counts.collect();
-        cells.extend(&counts);
-        let (violations, command) = (
-            grouped(run.figures.violations),
-            format!("`{}`", run.command),
-        );
-        cells.extend([&violations, &command]);
-        line(page, &cells);
-    }
-    page.push('\n');
-    let explained = runs.iter().filter(|run| !run.remark.is_empty());
-    let explained =
-        explained.map(|run| format!("- `{}` ({}): {}\n", run.command, run.commit, run.remark));
-    let explained: String = explained.collect();
-    if !explained.is_empty() {
-        let _ = writeln!(
-            page,
-            "Remarks, and what violations turned out to be:\n\n{explained}"
-        );
-    }
-    by_name(page, &runs);
-}
-
-/// What the runs of a verb count by name, added up per target.
-fn by_name(page: &mut String, runs: &[&Run]) {
-    let mut targets: BTreeMap<&str, BTreeMap<&str, u64>> = BTreeMap::new();
-    for run in runs {
-        for (name, count) in &run.figures.by_name {
-            let counts = targets.entry(&run.target).or_default();
-            *counts.entry(name).or_default() += count;
-        }
-    }
-    for (target, counts) in targets {
-        let counts = counts
-            .iter()
-            .map(|(name, count)| format!("{name} {}", grouped(*count)));
-        let _ = writeln!(
-            page,
-            "{target}: {}.\n",
-            counts.collect::<Vec<_>>().join(", ")
-        );
-    }
 }
 
 /// The newest result for each planted bug.
@@ -317,40 +234,18 @@ fn planted(page: &mut String, runs: &[&Run]) {
     if newest.is_empty() {
         return;
     }
-    page.push_str("## Planted bugs\n\nThe checkers see what is wrong on purpose.\n\n");
-    page.push_str("| bug | seen in | of | what is seen |\n|---|---:|---:|---|\n");
-    for (
-        name,
-        Catch {
-            tried,
-            caught,
-            sees,
-        },
-    ) in newest
-    {
-        let sees: String = sees
-            .replace(['|', '\n'], " ")
-            .chars()
-            .take(SEES_MAX)
-            .collect();
-        line(page, &[name, &grouped(*caught), &grouped(*tried), &sees]);
+    page.push_str(
+        "## Planted bugs\n\nEach run switches on one deliberate bug, to test the checkers.\n\n\
+         | bug | runs that caught it | runs |\n|---|---:|---:|\n",
+    );
+    for (name, Catch { tried, caught, .. }) in newest {
+        line(page, &[name, &grouped(*caught), &grouped(*tried)]);
     }
     page.push('\n');
 }
 
 /// Characters of a date without its time.
 const DAY_CHARS: usize = 10;
-/// Characters of what a checker says, in the table.
-const SEES_MAX: usize = 140;
-
-fn bugs(page: &mut String, bugs: &[Bug]) {
-    page.push_str("## Bugs found and mended\n\n");
-    page.push_str("| seen | by | cause | mended in | kept away by |\n|---|---|---|---|---|\n");
-    for bug in bugs {
-        let (by, test) = (format!("`{}`", bug.by), format!("`{}`", bug.test));
-        line(page, &[&bug.seen, &by, &bug.cause, &bug.commit, &test]);
-    }
-}
 
 pub(super) fn line<S: AsRef<str>>(page: &mut String, cells: &[S]) {
     let cells: Vec<_> = cells.iter().map(AsRef::as_ref).collect();

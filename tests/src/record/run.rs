@@ -27,17 +27,6 @@ pub enum Verb {
 }
 
 impl Verb {
-    /// All of them, in the order of the page.
-    pub const ALL: [Self; 7] = [
-        Self::Simulate,
-        Self::Soak,
-        Self::PowerLoss,
-        Self::Failpoints,
-        Self::Fuzz,
-        Self::Engines,
-        Self::Planted,
-    ];
-
     /// Its name on the command line.
     #[must_use]
     pub fn name(self) -> &'static str {

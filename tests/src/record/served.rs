@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, fmt::Write};
 
 use super::{
-    Run,
-    page::{Count, grouped, line},
+    Figures, Run,
+    page::{grouped, line},
 };
 use crate::faults::{
     by_fault::{Served, late_count, percentile},
@@ -27,11 +27,6 @@ fn merged<'a>(runs: &[&'a Run]) -> BTreeMap<&'a str, Served> {
     merged
 }
 
-/// The times of all `runs` together, whatever the fault was.
-pub(super) fn after_any_fault(runs: &[&Run]) -> Served {
-    merged(runs).remove(ANY).unwrap_or_default()
-}
-
 /// Those of `runs` that were of the same server as the last one.
 fn of_newest<'a>(runs: impl Iterator<Item = &'a Run>) -> Vec<&'a Run> {
     let mut runs: Vec<&Run> = runs.collect();
@@ -48,15 +43,16 @@ fn shown(times: &[u64], percent: usize) -> String {
 pub(super) fn serving_again(page: &mut String, ours: &[&Run]) {
     let measured = ours.iter().filter(|run| !run.figures.served_ms.is_empty());
     let runs = of_newest(measured.copied());
-    let Some(Run { product, .. }) = runs.last() else {
+    if runs.is_empty() {
         return;
-    };
+    }
     let _ = writeln!(
         page,
-        "## Serving again\n\nMilliseconds from the end of a fault until a majority of the members, \
-         and until all of them, answer a linearizable read, in all rounds on `{product}`. Late is \
-         more than three election timeouts ({RECOVERY_GOAL:?}). A measurement that the next fault \
-         cuts short counts only if it is late by then.\n\n\
+        "## Time to recover\n\nMilliseconds from the end of a fault until a majority of the \
+         members, and until all of them, answer a\nlinearizable read, on the last version with \
+         such measurements. The times include the machine's other\nload. Late is more than three \
+         election timeouts ({RECOVERY_GOAL:?}). A measurement that the next fault cuts short\n\
+         counts only if it is late by then.\n\n\
          | fault | majority: measured | median | longest | late | all: measured | median | longest \
          | late |\n|---|{}",
         "---:|".repeat(8)
@@ -72,6 +68,9 @@ pub(super) fn serving_again(page: &mut String, ours: &[&Run]) {
     page.push('\n');
 }
 
+/// The name of a row, and its figure.
+type Count = (&'static str, fn(&Figures) -> u64);
+
 /// What both servers are compared by, beside times.
 const COMPARED: [Count; 5] = [
     ("rounds", |it| it.rounds),
@@ -85,15 +84,16 @@ const COMPARED: [Count; 5] = [
 pub(super) fn beside_etcd(page: &mut String, runs: &[Run]) {
     let is_comparison = |run: &&Run| run.command.starts_with("faults compare");
     let runs = of_newest(runs.iter().filter(is_comparison));
-    let Some(Run { product, .. }) = runs.last() else {
+    if runs.is_empty() {
         return;
-    };
+    }
     let sides = <[Vec<&Run>; 2]>::from(runs.iter().partition(|run| run.target == "quoin"));
     let _ = writeln!(
         page,
-        "## Beside etcd\n\n`faults compare` on `{product}`: the same seeds, workloads, plans and \
-         judges for both, in turns. Faults that one of them cannot be put through are left out for \
-         both (`faults list`). Clients pause between calls, so this is no benchmark.\n\n\
+        "## Compared with etcd\n\n`faults compare` gives both servers the same seeds, workloads, \
+         faults and checkers, in turns. It leaves\nout faults that only one of them supports \
+         (`faults list`). This is no benchmark: clients pause between\ncalls, and the profile \
+         `faults` builds Quoin with assertions.\n\n\
          | | quoin | etcd |\n|---|---:|---:|"
     );
     for (name, count) in COMPARED {

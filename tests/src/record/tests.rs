@@ -57,11 +57,11 @@ fn runs_of_the_newest_server_are_counted_apart() {
     "a | mistake".clone_into(&mut runs[1].remark);
     let bugs = Vec::new();
     let page = page(&Record { runs, bugs });
-    assert!(page.contains("| figure | total | of `new` |"), "{page}");
     assert!(page.contains("| simulated seeds | 12 | 7 | 3 |"), "{page}");
-    assert!(page.contains("- `faults simulate` (abcdef0): a | mistake\n"));
-    let servers = "| `new` | abcdef0 | 7 | 0 | 0 | 0 |  |  |\n| `old` | abcdef0 | 5 | 0 | 0 | 0 |";
-    assert!(page.contains(servers), "{page}");
+    assert!(page.contains("2026-11-27)"), "{page}");
+    for detail in ["abcdef0", "`new`", "a | mistake"] {
+        assert!(!page.contains(detail), "{detail} is in {page}");
+    }
     // Added up before it is rounded.
     assert!(page.contains("| simulated hours | 6 | 3 | 3 |"), "{page}");
 }
@@ -91,8 +91,6 @@ fn times_of_one_server_are_taken_together_and_compared_where_plans_were_the_same
     let page = page(&Record { runs, bugs });
     for row in [
         "| kill | 2 | 20 | 400 | 0 | 2 | 200 | 4 000 | 1 |",
-        "| `new` | abcdef0 | 0 | 0 | 0 | 0 | 0 of 2 | 1 of 2 |",
-        "| `old` | abcdef0 | 0 | 0 | 0 | 0 | 1 of 1 | 1 of 1 |",
         "| rounds | 20 | 30 |",
         "| kill | 20 / 20 (1) | 30 / 30 (1) | 200 / 200 (1) | 300 / 300 (1) |",
     ] {
@@ -123,7 +121,7 @@ fn the_newest_run_of_a_planted_bug_counts() {
         bugs: Vec::new(),
     });
     assert!(page.contains("| planted bugs caught | 1 of 1 |"), "{page}");
-    assert!(page.contains("| stale read | 7 | 9 | a   b |"), "{page}");
+    assert!(page.contains("| stale read | 7 | 9 |"), "{page}");
 }
 
 #[test]
