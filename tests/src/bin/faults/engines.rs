@@ -197,13 +197,12 @@ fn megabytes(bytes: u64) -> String {
 const HEAD: &str = "\
 # Storage engines
 
-Made by `faults engines`; what it does is in [TESTING.md](TESTING.md). One member on each
-engine: minutes of load with history that is compacted away, images of its disk after a loss
-of power, disks that are full at any moment, kills behind any call on its files. How fast
-something was depends on the machine, which did other things too.
+redb is the default for new data directories; `--backend-engine=sled` selects the other engine. A
+directory keeps the engine that it was made with.
+[Decision 1](decisions/0001-sled-rules.md) has the reasons.
 
-redb is the default for new data directories, for two things that the table does not show: sled
-has the whole machine `sync` when it opens and after every 128 MB, while reads wait, and one
-flipped bit in its metadata made it search for ever (soak seed 140026; such a file is refused now).
+`faults engines` generates this page. It puts one member on each engine through minutes of writes
+and compactions, disk images after a power loss, full disks, and kills after any call on its files
+([TESTING.md](TESTING.md#loss-of-power)). Times depend on the machine and its other load.
 
 ";
