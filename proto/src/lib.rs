@@ -9,6 +9,8 @@
 //! `generated/` is committed and never edited; tests/tidy rewrites it.
 
 pub mod raw;
+mod redacted;
+mod text;
 
 /// Package mvccpb: key-value pairs and events.
 #[allow(

@@ -45,6 +45,15 @@ const RAW: [&str; 6] = [
     "WatchResponse",
 ];
 
+/// Messages with a password or a token; `proto/src/redacted.rs` implements their `Debug`.
+const WITH_SECRETS: [&str; 5] = [
+    ".authpb.User",
+    ".etcdserverpb.AuthenticateRequest",
+    ".etcdserverpb.AuthenticateResponse",
+    ".etcdserverpb.AuthUserAddRequest",
+    ".etcdserverpb.AuthUserChangePasswordRequest",
+];
+
 /// Generates every file: path relative to `proto/src/generated`, content.
 ///
 /// # Errors
@@ -82,6 +91,7 @@ pub fn gateway_descriptors(definitions: &Path) -> io::Result<Vec<u8>> {
 fn clients(descriptors: &FileDescriptorSet, out: &Path) -> io::Result<()> {
     tonic_prost_build::configure()
         .build_server(false)
+        .skip_debug(WITH_SECRETS)
         .build_transport(false)
         .bytes(".")
         .out_dir(out)
