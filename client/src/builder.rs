@@ -3,9 +3,11 @@
 //! The builder's fields are private, so it can gain options without breaking programs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::Client;
 use crate::config::{Config, Credentials};
+use crate::endpoint::follow_members;
 use crate::error::{BuildError, Error};
 use crate::retry::Core;
 use crate::tls::{Loaded, Tls};
@@ -18,6 +20,7 @@ pub struct ClientBuilder {
     config: Config,
     tls: Option<Tls>,
     listener: Option<HandshakeListener>,
+    sync_interval: Option<Duration>,
 }
 
 /// The builder's options in the form that a client keeps.
@@ -37,6 +40,7 @@ impl ClientBuilder {
             config,
             tls: None,
             listener: None,
+            sync_interval: None,
         }
     }
 
@@ -66,6 +70,14 @@ impl ClientBuilder {
         self
     }
 
+    /// Runs [`Client::sync_endpoints`] in the background: at once, and then after each
+    /// `interval` (at least 100 ms). After a failure the configured endpoints are tried again
+    /// too, so a DNS name among them finds a cluster whose members have all moved.
+    pub fn follow_members(mut self, interval: Duration) -> Self {
+        self.sync_interval = Some(interval);
+        self
+    }
+
     /// Checks the endpoints and reads the certificates; connections are opened by the first
     /// calls. Must be called within a tokio runtime.
     ///
@@ -78,7 +90,10 @@ impl ClientBuilder {
             listener: self.listener,
         };
         let core = Core::new(self.config, options, TokenSource::default())?;
-        Ok(Client { core })
+        if let Some(interval) = self.sync_interval {
+            tokio::spawn(follow_members(Arc::downgrade(&core), interval));
+        }
+        Ok(Client::over(core))
     }
 }
 

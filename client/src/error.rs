@@ -90,6 +90,18 @@ pub enum Error {
     /// The caller does not lead the election any more.
     #[error("election: not leader")]
     NotElected,
+    /// A software transaction met a conflicting write in every attempt. It changed nothing.
+    #[error("transaction gave up after {attempts_count} conflicts")]
+    Conflict {
+        /// How often it ran.
+        attempts_count: usize,
+    },
+    /// A value that was asked for as text is not UTF-8.
+    #[error("the value of key \"{}\" is not UTF-8", key.escape_ascii())]
+    NotText {
+        /// The key.
+        key: bytes::Bytes,
+    },
     /// The reply does not follow the API.
     #[error("malformed reply: {what}")]
     Malformed {
@@ -108,6 +120,14 @@ pub enum EndpointError {
     /// The list is empty.
     #[error("no endpoint given")]
     None,
+    /// The client URLs that the members advertise cannot be used from here.
+    #[error("cannot use the members' client URLs {urls:?}: {reason}")]
+    Advertised {
+        /// What the members advertise.
+        urls: Vec<String>,
+        /// Why the client keeps its endpoints.
+        reason: String,
+    },
     /// Not an address.
     #[error("endpoint {endpoint:?} is not an address: {reason}")]
     Malformed {
@@ -185,6 +205,7 @@ impl Error {
     pub fn certainly_not_executed(&self) -> bool {
         match self {
             Self::Endpoint(_) | Self::Unreachable { .. } | Self::Handshake { .. } => true,
+            Self::Conflict { .. } => true,
             Self::Server(error) => error.kind.certainly_not_executed(),
             Self::Timeout {
                 source: Some(source),
@@ -206,6 +227,12 @@ impl Error {
             Self::Server(error) => error.code == Code::Unavailable,
             _ => false,
         }
+    }
+
+    /// Whether the call failed because of a member or the network, and not because of the
+    /// request. A write that failed like this may still be applied later.
+    pub(crate) fn is_outage(&self) -> bool {
+        self.is_transient() || self.is_of_one_member() || matches!(self, Self::Timeout { .. })
     }
 
     /// Whether the member that answered cannot serve while others may: it has no

@@ -8,13 +8,14 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), quoin_client::Error> {
-//! use quoin_client::{Client, Config, Get, Put};
+//! use quoin_client::{Client, Config, Get};
 //!
 //! let client = Client::new(Config::new(["10.0.0.1:2379", "10.0.0.2:2379"]))?;
-//! client.put(Put::new("config/size", "3")).await?;
+//! client.put(("config/size", "3")).await?;
+//! assert_eq!(client.get_text("config/size").await?.as_deref(), Some("3"));
 //! let reply = client.get(Get::prefix("config/")).await?;
 //! for pair in reply.kvs {
-//!     assert_eq!(&pair.value[..], b"3");
+//!     println!("{:?} = {:?}", pair.key_str(), pair.value_str());
 //! }
 //! # Ok(())
 //! # }
@@ -22,7 +23,9 @@
 //!
 //! **Requests** are values with named options ([`Get`], [`Put`], [`Delete`],
 //! [`Txn`], [`Watch`]); rarer calls take the API's own message. Replies are the
-//! API's messages, in [`proto`].
+//! API's messages, in [`proto`]. Constructors such as [`Get::key`] take owned keys and
+//! do not copy them. A borrowed key converts into a request: `client.get(name)`,
+//! `Get::from(name).for_prefix()`, `Put::from((name, value))`, [`Compare::key`].
 //!
 //! **Errors** ([`Error`]) say whether a call may have been executed.
 //! Reads are repeated on other members by themselves; a write only where it
@@ -43,16 +46,18 @@
 //! # }
 //! ```
 //!
-//! **Watchers** survive members and connections: each is one stream that is
-//! opened again after the last revision delivered, so nothing is lost and
+//! **Watchers** share a stream and survive members and connections. They leave a member
+//! that has lost its leader, and resume after the last revision delivered, so nothing is lost and
 //! nothing comes twice. Only compaction can overtake one; it then ends with
 //! [`Error::Compacted`], and its user reads the current state and watches from
 //! the revision of that read plus one.
 //!
 //! **Leases** are kept alive in the background by a [`LeaseKeeper`], which also
 //! tells when the lease is lost. Act on it: the keys are gone.
-//! [`recipe::Mutex`] is a lock made of the two, and [`recipe::Election`] elects a
-//! leader; both work together with etcd's clients and tools.
+//!
+//! **Recipes** are built on these: [`recipe::Session`] for locks and elections that also
+//! work together with etcd's clients, [`Client::transact`] for read-modify-write over several
+//! keys, and [`recipe::PrefixCache`] for a local copy that stays current.
 //!
 //! **TLS** and all further options are set through [`Client::builder`]:
 //!
@@ -85,8 +90,8 @@
 //! [`ServerErrorKind::PermissionDenied`] (Quoin; etcd checks only when a watch is
 //! created). `Debug` output holds no password, token or private key.
 //!
-//! **Runtime**: any tokio runtime with time and net enabled. Watchers and
-//! keepers own one task each, which ends when they are dropped.
+//! **Runtime**: any tokio runtime with time and net enabled. Watchers, keepers and
+//! caches own background tasks, which end when they are dropped.
 
 mod builder;
 mod channel;
@@ -94,8 +99,10 @@ mod config;
 mod dial;
 mod endpoint;
 mod error;
+mod namespace;
 mod preface;
 mod retry;
+mod task;
 mod tls;
 mod token;
 
@@ -108,6 +115,7 @@ mod tests;
 use std::sync::Arc;
 
 use crate::builder::Options;
+use crate::namespace::Namespace;
 use crate::retry::Core;
 use crate::token::TokenSource;
 
@@ -124,11 +132,16 @@ pub use crate::error::{BuildError, EndpointError, Error, ServerError, ServerErro
 pub use crate::tls::Tls;
 /// The API's own messages.
 pub use quoin_proto as proto;
+pub use quoin_proto::etcdserverpb::compare::CompareResult;
+pub use quoin_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+pub use quoin_proto::mvccpb::event::EventType;
+pub use quoin_proto::mvccpb::{Event, KeyValue};
 
 /// A cluster, as seen by this process.
 #[derive(Clone, Debug)]
 pub struct Client {
     pub(crate) core: Arc<Core>,
+    pub(crate) namespace: Namespace,
 }
 
 impl Client {
@@ -138,9 +151,7 @@ impl Client {
     /// # Errors
     /// No endpoint, or one that cannot be used.
     pub fn new(config: Config) -> Result<Self, EndpointError> {
-        Ok(Self {
-            core: Core::new(config, Options::default(), TokenSource::default())?,
-        })
+        Core::new(config, Options::default(), TokenSource::default()).map(Self::over)
     }
 
     /// Starts building a client with options beyond `config`, such as TLS.
@@ -164,7 +175,22 @@ impl Client {
             ..self.core.config.clone()
         };
         let core = Core::new(config, self.core.options.clone(), self.core.token.fork())?;
-        Ok(Self { core })
+        let namespace = self.namespace.clone();
+        Ok(Self { core, namespace })
+    }
+
+    /// A client on the same connections that sees only the keys below `prefix`, without
+    /// the prefix. That holds for reads, writes, transactions, watches, the keys of a lease
+    /// and all recipes. Namespaces nest.
+    ///
+    /// Revisions, leases and permissions stay those of the whole cluster. A namespace is no
+    /// access control: grant the user a [`Permission::prefix`] for that.
+    #[must_use]
+    pub fn namespace(&self, prefix: impl AsRef<[u8]>) -> Self {
+        Self {
+            core: self.core.clone(),
+            namespace: self.namespace.nested(prefix.as_ref()),
+        }
     }
 
     /// The configuration in use.
@@ -172,12 +198,14 @@ impl Client {
         &self.core.config
     }
 
-    /// The endpoints in the order of the configuration.
+    /// The endpoints in the order of the configuration. See also
+    /// [`Client::current_endpoints`].
     pub fn endpoints(&self) -> impl Iterator<Item = &str> {
-        self.core
-            .balancer
-            .endpoints()
-            .iter()
-            .map(|endpoint| endpoint.name.as_str())
+        self.core.config.endpoints.iter().map(|name| name.trim())
+    }
+
+    pub(crate) fn over(core: Arc<Core>) -> Self {
+        let namespace = Namespace::default();
+        Self { core, namespace }
     }
 }

@@ -23,6 +23,8 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use crate::api::renewal::RenewalStreams;
+use crate::api::watch::WatchStreams;
 use crate::builder::Options;
 use crate::channel;
 use crate::config::Config;
@@ -37,6 +39,8 @@ pub(crate) struct Core {
     pub(crate) options: Options,
     pub(crate) balancer: Balancer,
     pub(crate) token: TokenSource,
+    pub(crate) watch_streams: WatchStreams,
+    pub(crate) renewal_streams: RenewalStreams,
 }
 
 /// Whether a call may be sent again after a failure that may have followed its
@@ -62,6 +66,8 @@ impl Core {
             config,
             options,
             token,
+            watch_streams: WatchStreams::default(),
+            renewal_streams: RenewalStreams::default(),
         }))
     }
 
@@ -136,15 +142,15 @@ impl Core {
         F: Future<Output = Result<Response<R>, Status>>,
         S: Fn(Channel, Request<M>) -> F,
     {
-        let endpoints_count = self.balancer.endpoints().len();
         for attempt in 1..=ATTEMPTS_MAX {
+            let endpoints_count = self.balancer.endpoints_count();
             let (index, endpoint, wait) = self.balancer.pick(Instant::now());
             tries.asked = None;
             if let Some(until) = wait {
                 tokio::time::sleep_until((until + jitter()).into()).await;
             }
             tries.asked = Some(index);
-            let request = self.token.request(self, endpoint, message.clone());
+            let request = self.token.request(self, &endpoint, message.clone());
             let (request, generation) = match request.await {
                 Ok(request) => request,
                 Err(error) if self.login_may_succeed_elsewhere(&error) => {
@@ -202,7 +208,7 @@ impl Core {
     /// Whether a login failed because of the member, and not because of the credentials.
     pub(crate) fn login_may_succeed_elsewhere(&self, error: &Error) -> bool {
         match error.server_kind() {
-            Some(ServerErrorKind::NotSupportedForLearner) => self.balancer.endpoints().len() > 1,
+            Some(ServerErrorKind::NotSupportedForLearner) => self.balancer.endpoints_count() > 1,
             _ => error.is_transient() || self.others_may_serve(error),
         }
     }
@@ -210,7 +216,7 @@ impl Core {
     /// Leaves the member at `index` if `error` is its fault. Returns whether the
     /// call asks again.
     fn handle_failure(&self, index: usize, error: &Error, repeat: Repeat, attempt: usize) -> bool {
-        let members_count = self.balancer.endpoints().len();
+        let members_count = self.balancer.endpoints_count();
         let again = match error.server_kind() {
             Some(ServerErrorKind::NotSupportedForLearner) => members_count > 1,
             // Each member is asked once for its leader.
@@ -228,7 +234,7 @@ impl Core {
 
     /// Whether `error` is of the member that was asked, and there are others.
     pub(crate) fn others_may_serve(&self, error: &Error) -> bool {
-        error.is_of_one_member() && self.balancer.endpoints().len() > 1
+        error.is_of_one_member() && self.balancer.endpoints_count() > 1
     }
 
     /// `message` with the metadata that every call carries.

@@ -131,7 +131,7 @@ async fn log_in(
         password: credentials.password.clone(),
     };
     // Every call waits for this one: keep half of their time for another member.
-    let has_others = core.balancer.endpoints().len() > 1;
+    let has_others = core.balancer.endpoints_count() > 1;
     let limit = core.config.request_timeout.filter(|_| has_others);
     let mut client = AuthClient::new(endpoint.channel.clone());
     let answer = client.authenticate(core.request(message));

@@ -9,6 +9,8 @@ mod bad_input;
 mod caller;
 mod catch_up;
 mod client_auth;
+mod client_failover;
+mod client_recipes;
 mod client_tls;
 mod connections;
 mod corruption;

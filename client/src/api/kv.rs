@@ -14,8 +14,9 @@ use quoin_proto::etcdserverpb::{
 };
 
 use super::call::{Replies, send};
-use super::range::range_constructors;
+use super::range::{copy, range_constructors};
 use super::txn::Txn;
+use crate::namespace::Namespace;
 use crate::retry::Repeat;
 use crate::{Client, Error};
 
@@ -37,7 +38,28 @@ impl Client {
     /// # Errors
     /// The member's refusal, or that none could be asked.
     pub async fn get(&self, get: impl Into<Get>) -> Result<RangeResponse, Error> {
-        send!(self, Always, KvClient::range, get.into().0).await
+        let request = self.namespace.enter(get.into().0);
+        let reply = send!(self, Always, KvClient::range, request).await?;
+        Ok(self.namespace.leave(reply))
+    }
+
+    /// The value of one key; `None` if the key does not exist.
+    ///
+    /// # Errors
+    /// As for [`Client::get`].
+    pub async fn get_value(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Error> {
+        let mut reply = self.get(copy(key)).await?;
+        Ok(reply.kvs.pop().map(|pair| pair.value))
+    }
+
+    /// The value of one key as text; `None` if the key does not exist.
+    ///
+    /// # Errors
+    /// As for [`Client::get`]; [`Error::NotText`] if the value is not UTF-8.
+    pub async fn get_text(&self, key: impl AsRef<[u8]>) -> Result<Option<String>, Error> {
+        let key = copy(key);
+        let value = self.get_value(&key).await?;
+        value.map(|value| text(key, value)).transpose()
     }
 
     /// Reads a large range in pieces, all of one revision. The request timeout
@@ -48,7 +70,7 @@ impl Client {
     /// none could be asked.
     pub async fn get_stream(&self, get: impl Into<Get>) -> Result<RangeStream, Error> {
         let receive_max = self.core.config.receive_bytes_max;
-        let message = get.into().0;
+        let message = self.namespace.enter(get.into().0);
         let open = self.core.answer(
             Repeat::Always,
             message,
@@ -61,6 +83,7 @@ impl Client {
         Ok(RangeStream {
             stream: answer.reply,
             endpoint: answer.endpoint,
+            namespace: self.namespace.clone(),
         })
     }
 
@@ -70,7 +93,9 @@ impl Client {
     /// The member's refusal, or that none could be asked. See
     /// [`Error::certainly_not_executed`].
     pub async fn put(&self, put: impl Into<Put>) -> Result<PutResponse, Error> {
-        send!(self, IfNotExecuted, KvClient::put, put.into().0).await
+        let request = self.namespace.enter(put.into().0);
+        let reply = send!(self, IfNotExecuted, KvClient::put, request).await?;
+        Ok(self.namespace.leave(reply))
     }
 
     /// Deletes.
@@ -78,7 +103,9 @@ impl Client {
     /// # Errors
     /// As for [`Client::put`].
     pub async fn delete(&self, delete: impl Into<Delete>) -> Result<DeleteRangeResponse, Error> {
-        send!(self, IfNotExecuted, KvClient::delete_range, delete.into().0).await
+        let request = self.namespace.enter(delete.into().0);
+        let reply = send!(self, IfNotExecuted, KvClient::delete_range, request).await?;
+        Ok(self.namespace.leave(reply))
     }
 
     /// Compares and then runs one of two lists of operations, atomically.
@@ -87,17 +114,22 @@ impl Client {
     /// As for [`Client::put`]. prost cannot decode the reply of a transaction that ran more
     /// than 48 nested ones deep: the call fails although the transaction has taken effect.
     pub async fn txn(&self, txn: Txn) -> Result<TxnResponse, Error> {
-        if txn.is_read_only() {
-            return send!(self, Always, KvClient::txn, txn.0).await;
-        }
-        send!(self, IfNotExecuted, KvClient::txn, txn.0).await
+        let is_read_only = txn.is_read_only();
+        let request = self.namespace.enter(txn.0);
+        let reply = match is_read_only {
+            true => send!(self, Always, KvClient::txn, request).await?,
+            false => send!(self, IfNotExecuted, KvClient::txn, request).await?,
+        };
+        Ok(self.namespace.leave(reply))
     }
 
     /// Like [`Client::txn`], for one that changes nothing more the second time. Half of the
     /// time is kept for another member, should the first one not answer.
     pub(crate) async fn txn_repeated(&self, txn: Txn) -> Result<TxnResponse, Error> {
         let limit = self.core.config.request_timeout.map(|limit| limit / 2);
-        send!(self, Always, KvClient::txn, txn.0, limit).await
+        let request = self.namespace.enter(txn.0);
+        let reply = send!(self, Always, KvClient::txn, request, limit).await?;
+        Ok(self.namespace.leave(reply))
     }
 
     /// Forgets history before `revision`. With `physical` the answer waits
@@ -120,6 +152,7 @@ impl Client {
 pub struct RangeStream {
     stream: Replies<RangeStreamResponse>,
     endpoint: String,
+    namespace: Namespace,
 }
 
 impl RangeStream {
@@ -136,7 +169,8 @@ impl RangeStream {
     pub async fn next(&mut self) -> Result<Option<RangeResponse>, Error> {
         let message = self.stream.message().await;
         let message = message.map_err(|status| Error::from_status(&self.endpoint, status))?;
-        Ok(message.map(|chunk| chunk.range_response.unwrap_or_default()))
+        let piece = message.map(|chunk| chunk.range_response.unwrap_or_default());
+        Ok(piece.map(|piece| self.namespace.leave(piece)))
     }
 
     /// All pieces as one reply.
@@ -272,4 +306,16 @@ impl From<PutRequest> for Put {
     fn from(request: PutRequest) -> Self {
         Self(request)
     }
+}
+
+/// A key and its value, borrowed or owned. Both are copied.
+impl<K: AsRef<[u8]>, V: AsRef<[u8]>> From<(K, V)> for Put {
+    fn from((key, value): (K, V)) -> Self {
+        Self::new(copy(key), copy(value))
+    }
+}
+
+/// The value of `key` as text.
+pub(crate) fn text(key: Bytes, value: Bytes) -> Result<String, Error> {
+    String::from_utf8(value.into()).map_err(|_| Error::NotText { key })
 }

@@ -11,17 +11,17 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use tonic::{Response, Status};
 
 use quoin_proto::etcdserverpb::lease_client::LeaseClient;
 use quoin_proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-    LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesRequest,
+    LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
 };
 
 use super::call::{calls, send};
-use crate::retry::{Core, Repeat, within};
+use super::renewal::{Renewer, renew_alone};
+use crate::retry::Core;
 use crate::{Client, Error, ServerErrorKind};
 
 calls! { LeaseClient:
@@ -29,14 +29,23 @@ calls! { LeaseClient:
     IfNotExecuted lease_grant = lease_grant(LeaseGrantRequest) -> LeaseGrantResponse;
     /// Ends a lease and deletes its keys.
     IfNotExecuted lease_revoke = lease_revoke(LeaseRevokeRequest) -> LeaseRevokeResponse;
-    /// What is left of a lease; a time to live of -1 means that it is gone.
-    Always lease_time_to_live =
-        lease_time_to_live(LeaseTimeToLiveRequest) -> LeaseTimeToLiveResponse;
     /// Lists the leases.
     Always leases = lease_leases(LeaseLeasesRequest) -> LeaseLeasesResponse;
 }
 
 impl Client {
+    /// What is left of a lease; a time to live of -1 means that it is gone.
+    ///
+    /// # Errors
+    /// The member's refusal, or that none could be asked.
+    pub async fn lease_time_to_live(
+        &self,
+        request: LeaseTimeToLiveRequest,
+    ) -> Result<LeaseTimeToLiveResponse, Error> {
+        let reply = send!(self, Always, LeaseClient::lease_time_to_live, request).await?;
+        Ok(self.namespace.leave(reply))
+    }
+
     /// Creates a lease that lasts `ttl` (whole seconds; the server has a
     /// minimum of about 2) and returns its id.
     ///
@@ -60,7 +69,7 @@ impl Client {
     /// # Errors
     /// [`Error::LeaseExpired`] if it is gone; otherwise that nobody answered.
     pub async fn keep_alive_once(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
-        let renewal = renew(&self.core, id, None).await;
+        let renewal = renew_alone(&self.core, id).await;
         renewal.map(|(_, response)| response)
     }
 
@@ -70,7 +79,8 @@ impl Client {
     /// # Errors
     /// As for [`Client::keep_alive_once`].
     pub async fn keep_alive(&self, id: i64) -> Result<LeaseKeeper, Error> {
-        let (renewed_at, first) = renew(&self.core, id, None).await?;
+        let mut renewer = Renewer::new(self.core.clone(), id);
+        let (renewed_at, first) = renewer.renew(None).await?;
         let (renewals_tx, renewals) = mpsc::channel(RENEWALS_COUNT_MAX);
         let ttl = seconds(first.ttl);
         let (state_tx, state) = watch::channel(Ok(renewed_at + ttl));
@@ -78,6 +88,7 @@ impl Client {
         let _ = renewals_tx.try_send(first);
         let task = Task {
             core: self.core.clone(),
+            renewer,
             id,
             ttl,
             expires_at: renewed_at + ttl,
@@ -126,15 +137,28 @@ impl LeaseKeeper {
     /// # Cancel safety
     /// A dropped call loses nothing.
     pub async fn lost(&mut self) -> Arc<Error> {
-        let state = self.state.wait_for(Result::is_err).await;
-        let reason = state.ok().and_then(|state| state.clone().err());
-        reason.unwrap_or_else(|| Arc::new(Error::Closed))
+        self.loss().await
     }
 
     /// Whether the lease is certainly still there. That goes by the clock too: where the
     /// runtime was blocked for long, the task behind the keeper has yet to find out.
     pub fn is_alive(&self) -> bool {
         matches!(*self.state.borrow(), Ok(until) if Instant::now() < until)
+    }
+
+    /// Like [`LeaseKeeper::lost`], and also resolves when the keeper is stopped or dropped.
+    pub(crate) fn loss(&self) -> impl Future<Output = Arc<Error>> + Send + use<> {
+        let mut state = self.state.clone();
+        async move {
+            let state = state.wait_for(Result::is_err).await;
+            let reason = state.ok().and_then(|state| state.clone().err());
+            reason.unwrap_or_else(|| Arc::new(Error::Closed))
+        }
+    }
+
+    /// Stops the renewals.
+    pub(crate) fn stop(&self) {
+        self.task.abort();
     }
 }
 
@@ -147,6 +171,7 @@ impl Drop for LeaseKeeper {
 /// The task behind a keeper.
 struct Task {
     core: Arc<Core>,
+    renewer: Renewer,
     id: i64,
     /// As last granted.
     ttl: Duration,
@@ -165,9 +190,9 @@ impl Task {
                 return self.end(Error::LeaseExpired { id: self.id });
             }
             // Leaves time for another member, if there is one.
-            let others = self.core.balancer.endpoints().len() > 1;
+            let others = self.core.balancer.endpoints_count() > 1;
             let limit = others.then_some(self.ttl / RENEWALS_PER_TTL);
-            let renewal = renew(&self.core, self.id, limit);
+            let renewal = self.renewer.renew(limit);
             match tokio::time::timeout_at(self.expires_at, renewal).await {
                 Ok(Ok((renewed_at, response))) => {
                     self.ttl = seconds(response.ttl);
@@ -199,34 +224,6 @@ impl Task {
 fn says_gone(error: &Error) -> bool {
     matches!(error, Error::LeaseExpired { .. })
         || error.server_kind() == Some(ServerErrorKind::LeaseNotFound)
-}
-
-/// Renews a lease once. A member may take up to `limit` to answer. Also returns when the
-/// request that was answered was sent: the time to live began anew no earlier.
-async fn renew(
-    core: &Core,
-    id: i64,
-    limit: Option<Duration>,
-) -> Result<(Instant, LeaseKeepAliveResponse), Error> {
-    let receive_max = core.config.receive_bytes_max;
-    let request = LeaseKeepAliveRequest { id };
-    let call = core.unary(Repeat::Always, request, move |channel, request| {
-        let sent_at = Instant::now();
-        within(limit, async move {
-            let mut client = LeaseClient::new(channel).max_decoding_message_size(receive_max);
-            let request = request.map(tokio_stream::once);
-            let mut stream = client.lease_keep_alive(request).await?.into_inner();
-            let reply = stream.message().await?;
-            reply
-                .map(|reply| Response::new((sent_at, reply)))
-                .ok_or_else(|| Status::unavailable("stream ended"))
-        })
-    });
-    let (sent_at, response) = call.await?;
-    match response.ttl {
-        ..=0 => Err(Error::LeaseExpired { id }),
-        _ => Ok((sent_at, response)),
-    }
 }
 
 /// A time to live as the API counts it, within what can be added to a time.

@@ -3,11 +3,13 @@
 //! Every method is on [`crate::Client`]; these modules hold the requests that
 //! need building and the streams that live longer than a call.
 
-mod call;
-mod range;
+pub(crate) mod call;
+pub(crate) mod range;
+pub(crate) mod renewal;
 
 pub mod auth;
 pub mod cluster;
+pub mod condition;
 pub mod kv;
 pub mod lease;
 pub mod maintenance;

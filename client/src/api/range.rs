@@ -30,6 +30,22 @@ macro_rules! range_constructors {
                 Self::over(crate::api::range::from_key(key.into()))
             }
 
+            /// Widens the request to all keys that start with its key; all keys if that is
+            /// empty.
+            #[must_use]
+            pub fn for_prefix(mut self) -> Self {
+                let prefix = std::mem::take(&mut self.0.key);
+                (self.0.key, self.0.range_end) = crate::api::range::prefix(prefix);
+                self
+            }
+
+            /// Widens the request to the keys from its key up to and without `end`.
+            #[must_use]
+            pub fn for_range(mut self, end: impl AsRef<[u8]>) -> Self {
+                self.0.range_end = crate::api::range::copy(end);
+                self
+            }
+
             fn over((key, range_end): (bytes::Bytes, bytes::Bytes)) -> Self {
                 Self($message {
                     key,
@@ -39,8 +55,22 @@ macro_rules! range_constructors {
             }
         }
 
-        impl From<&'static str> for $name {
-            fn from(key: &'static str) -> Self {
+        crate::api::range::from_borrowed!($name: str, String, [u8], Vec<u8>, bytes::Bytes);
+
+        impl<const N: usize> From<&[u8; N]> for $name {
+            fn from(key: &[u8; N]) -> Self {
+                Self::from(&key[..])
+            }
+        }
+
+        impl From<Vec<u8>> for $name {
+            fn from(key: Vec<u8>) -> Self {
+                Self::key(key)
+            }
+        }
+
+        impl From<bytes::Bytes> for $name {
+            fn from(key: bytes::Bytes) -> Self {
                 Self::key(key)
             }
         }
@@ -59,10 +89,27 @@ macro_rules! range_constructors {
     };
 }
 
-pub(crate) use range_constructors;
+/// `From<&$key>` for each type. A blanket implementation would conflict with those that
+/// programs have written for their own key types.
+macro_rules! from_borrowed {
+    ($name:ident: $($key:ty),+) => {
+        $(impl From<&$key> for $name {
+            fn from(key: &$key) -> Self {
+                Self::key(crate::api::range::copy(key))
+            }
+        })+
+    };
+}
+
+pub(crate) use {from_borrowed, range_constructors};
 
 /// End of a range without an end.
 pub(crate) const UNBOUNDED: &[u8] = b"\0";
+
+/// An owned copy of a borrowed key or value.
+pub(crate) fn copy(borrowed: impl AsRef<[u8]>) -> Bytes {
+    Bytes::copy_from_slice(borrowed.as_ref())
+}
 
 /// Key and end of all keys that start with `prefix`; all keys for an empty one.
 pub(crate) fn prefix(prefix: Bytes) -> (Bytes, Bytes) {

@@ -10,6 +10,7 @@ use quoin_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUni
 use quoin_proto::etcdserverpb::request_op::Request;
 use quoin_proto::etcdserverpb::{Compare as CompareMessage, RequestOp, TxnRequest};
 
+use super::condition::Subject;
 use super::kv::{Delete, Get, Put};
 use super::range;
 
@@ -60,6 +61,21 @@ impl Txn {
 }
 
 impl Compare {
+    /// Starts a condition on a key, which may be borrowed.
+    ///
+    /// ```
+    /// use quoin_client::{Compare, Put, Txn};
+    ///
+    /// let key = String::from("config/size");
+    /// let resize = Txn::new()
+    ///     .when(Compare::key(&key).value().equals("3"))
+    ///     .when(Compare::key(&key).version().less_than(10))
+    ///     .then(Put::from((&key, "4")));
+    /// ```
+    pub fn key(key: impl AsRef<[u8]>) -> Subject {
+        Subject(range::copy(key))
+    }
+
     /// On the value; false for a key that does not exist.
     pub fn value(key: impl Into<Bytes>, result: CompareResult, value: impl Into<Bytes>) -> Self {
         Self::new(

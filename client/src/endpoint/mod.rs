@@ -1,11 +1,14 @@
 //! Which member to ask.
 //!
 //! [`address`] reads what the user wrote, [`health`] remembers how an endpoint
-//! fared, [`balancer`] picks the next one to ask.
+//! fared, [`balancer`] picks the next one to ask, [`membership`] replaces the list with
+//! the members of the cluster.
 
 mod address;
 mod balancer;
 mod health;
+mod membership;
 
 pub(crate) use address::{Address, parse};
 pub(crate) use balancer::{Balancer, Endpoint};
+pub(crate) use membership::follow_members;

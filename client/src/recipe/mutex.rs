@@ -18,12 +18,15 @@ use quoin_proto::mvccpb::event::EventType;
 
 use crate::{Client, Compare, Delete, Error, Get, Put, Txn, Watch};
 
-/// A lock in the cluster, wanted on behalf of one lease.
+/// A lock in the cluster, wanted on behalf of one lease. [`super::Session::lock`] is the same
+/// lock with the lease, cancellation and release taken care of.
 #[derive(Clone, Debug)]
 pub struct Mutex {
     client: Client,
     /// Name of the lock and a slash.
     prefix: String,
+    /// The prefix and the lease id.
+    key: Bytes,
     lease: i64,
 }
 
@@ -45,8 +48,19 @@ impl Mutex {
         Self {
             client: client.clone(),
             prefix: format!("{name}/"),
+            key: format!("{name}/{}", lease_text(lease)).into(),
             lease,
         }
+    }
+
+    /// The same lock for one of several owners that share the lease.
+    pub(super) fn numbered(mut self, number: u64) -> Self {
+        self.key = format!("{}{}-{number}", self.prefix, lease_text(self.lease)).into();
+        self
+    }
+
+    pub(super) fn key(&self) -> &Bytes {
+        &self.key
     }
 
     /// Waits for the lock.
@@ -63,19 +77,43 @@ impl Mutex {
         self.lock_with(None).await
     }
 
-    /// Like [`Mutex::lock`], and sets the value of the own key, also of an existing one.
-    pub(super) async fn lock_with(&self, value: Option<Bytes>) -> Result<MutexGuard, Error> {
-        let key = Bytes::from(format!("{}{}", self.prefix, self.lease_text()));
-        let reply = self.enter(key.clone(), value).await?;
-        let own = own_create_revision(&reply)?;
-        let oldest = oldest_create_revision(&reply)?;
-        let mut guard = MutexGuard {
+    /// Takes the lock if it is free or held with this lease; otherwise returns `None` at
+    /// once. It never queues, so a refusal writes nothing.
+    ///
+    /// # Errors
+    /// As for [`Mutex::lock`].
+    pub async fn try_lock(&self) -> Result<Option<MutexGuard>, Error> {
+        let is_free = Compare::missing(self.prefix.clone()).for_prefix();
+        let reply = self.enter(is_free, None).await?;
+        if !reply.succeeded && own_pair(&reply).is_err() {
+            return Ok(None);
+        }
+        let (guard, is_first) = self.guard(&reply)?;
+        Ok(is_first.then_some(guard))
+    }
+
+    /// Creates the own key unless it exists. Returns its guard, and whether it holds the lock.
+    pub(super) async fn queue(&self, value: Option<Bytes>) -> Result<(MutexGuard, bool), Error> {
+        let is_new = Compare::missing(self.key.clone());
+        self.guard(&self.enter(is_new, value).await?)
+    }
+
+    fn guard(&self, reply: &TxnResponse) -> Result<(MutexGuard, bool), Error> {
+        let own = own_create_revision(reply)?;
+        let oldest = oldest_create_revision(reply)?;
+        let guard = MutexGuard {
             client: self.client.clone(),
-            key,
+            key: self.key.clone(),
             create_revision: own,
             header: reply.header.unwrap_or_default(),
         };
-        if oldest.is_none_or(|oldest| oldest == own) {
+        Ok((guard, oldest.is_none_or(|oldest| oldest == own)))
+    }
+
+    /// Like [`Mutex::lock`], and sets the value of the own key, also of an existing one.
+    pub(super) async fn lock_with(&self, value: Option<Bytes>) -> Result<MutexGuard, Error> {
+        let (mut guard, is_first) = self.queue(value).await?;
+        if is_first {
             return Ok(guard);
         }
         match self.wait_for_turn(&guard).await {
@@ -89,17 +127,18 @@ impl Mutex {
         Ok(guard)
     }
 
-    /// Creates the own key unless it exists, and reads the oldest one.
-    async fn enter(&self, key: Bytes, value: Option<Bytes>) -> Result<TxnResponse, Error> {
+    /// Creates the own key if `condition` holds and reads it otherwise; reads the oldest one.
+    async fn enter(&self, condition: Compare, value: Option<Bytes>) -> Result<TxnResponse, Error> {
+        let key = self.key.clone();
         let oldest = Get::prefix(self.prefix.clone())
             .sort(SortTarget::Create, SortOrder::Ascend)
             .limit(1);
-        let find = Txn::new()
-            .when(Compare::missing(key.clone()))
+        let read = Txn::new()
             .otherwise(Get::key(key.clone()))
             .otherwise(oldest.clone());
+        let find = read.clone().when(Compare::missing(key.clone()));
         let put = Put::new(key, value.clone().unwrap_or_default()).lease(self.lease);
-        let mut enter = find.clone().then(put.clone()).then(oldest);
+        let mut enter = read.when(condition).then(put.clone()).then(oldest);
         if value.is_some() {
             enter = enter.otherwise(put);
         }
@@ -121,7 +160,7 @@ impl Mutex {
 
     /// Waits until the key of `guard` is the oldest. Returns the header of the reply
     /// that found it still there.
-    async fn wait_for_turn(&self, guard: &MutexGuard) -> Result<ResponseHeader, Error> {
+    pub(super) async fn wait_for_turn(&self, guard: &MutexGuard) -> Result<ResponseHeader, Error> {
         self.wait_for_older(guard.create_revision).await?;
         let check = self.client.get(Get::key(guard.key.clone())).await?;
         let created = check.kvs.first().map(|pair| pair.create_revision);
@@ -151,11 +190,13 @@ impl Mutex {
         }
     }
 
-    async fn wait_for_delete(&self, pair: &KeyValue, from_revision: i64) -> Result<(), Error> {
+    pub(super) async fn wait_for_delete(
+        &self,
+        pair: &KeyValue,
+        from_revision: i64,
+    ) -> Result<(), Error> {
         let watch = Watch::key(pair.key.clone()).start_revision(from_revision);
-        // A member that is cut off would never tell of the release, and whoever comes after
-        // this one would wait too.
-        let mut watcher = self.client.watch_led(watch).await?;
+        let mut watcher = self.client.watch(watch).await?;
         loop {
             let response = watcher.next().await.unwrap_or(Err(Error::Closed))?;
             if response
@@ -165,14 +206,6 @@ impl Mutex {
             {
                 return Ok(());
             }
-        }
-    }
-
-    /// The lease id as etcd's clients write it in lock keys.
-    fn lease_text(&self) -> String {
-        match self.lease {
-            ..0 => format!("-{:x}", self.lease.unsigned_abs()),
-            _ => format!("{:x}", self.lease),
         }
     }
 }
@@ -210,6 +243,14 @@ impl MutexGuard {
             .when(self.is_held())
             .then(Delete::key(self.key.clone()));
         self.client.txn_repeated(release).await.map(drop)
+    }
+}
+
+/// The lease id as etcd's clients write it in lock keys.
+fn lease_text(lease: i64) -> String {
+    match lease {
+        ..0 => format!("-{:x}", lease.unsigned_abs()),
+        _ => format!("{lease:x}"),
     }
 }
 

@@ -22,7 +22,7 @@ use tower_service::Service;
 use quoin_proto::etcdserverpb as pb;
 use quoin_proto::etcdserverpb::compare::TargetUnion;
 use quoin_proto::etcdserverpb::request_op::Request as Operation;
-use quoin_proto::mvccpb::{Event, KeyValue};
+use quoin_proto::mvccpb::KeyValue;
 use quoin_proto::raw;
 use quoin_proto::raw::response_op::Response as Outcome;
 use quoin_proto::server::etcdserverpb::kv_server::{Kv, KvServer};
@@ -30,6 +30,7 @@ use quoin_proto::server::etcdserverpb::lease_server::{Lease, LeaseServer};
 use quoin_proto::server::etcdserverpb::watch_server::{Watch, WatchServer};
 
 use super::fake_auth::Authenticate;
+use super::fake_watch::feed;
 use crate::{Client, Config};
 
 /// State shared by members.
@@ -37,13 +38,13 @@ use crate::{Client, Config};
 pub(super) struct Cluster {
     pub(super) state: Mutex<State>,
     /// Carries the revision; changes wake watchers.
-    revision: watch::Sender<i64>,
+    pub(super) revision: watch::Sender<i64>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct State {
     /// One put per revision, from revision 2 on.
-    history: Vec<KeyValue>,
+    pub(super) history: Vec<KeyValue>,
     /// Watch starts below it are refused.
     pub(super) compact_revision: i64,
     /// The next calls execute, but their connection breaks before the reply.
@@ -58,7 +59,9 @@ pub(super) struct State {
     pub(super) ttl_seconds: i64,
     /// Reads executed.
     pub(super) reads_count: usize,
-    /// Start revisions of the watch streams opened so far.
+    /// Deletions executed in transactions.
+    pub(super) deletes_count: usize,
+    /// Start revisions of the watchers created so far.
     pub(super) watch_starts: Vec<i64>,
     /// The next watch streams end at once and without a status.
     pub(super) watches_cut_count: usize,
@@ -118,7 +121,7 @@ impl Cluster {
         self.state.lock().unwrap().history.len()
     }
 
-    fn header(&self) -> Option<pb::ResponseHeader> {
+    pub(super) fn header(&self) -> Option<pb::ResponseHeader> {
         let revision = *self.revision.borrow();
         Some(pb::ResponseHeader {
             revision,
@@ -380,7 +383,10 @@ impl Kv for FakeService {
                         ..raw::RangeResponse::default()
                     })
                 }
-                _ => Outcome::ResponseDeleteRange(raw::DeleteRangeResponse::default()),
+                _ => {
+                    self.cluster.state.lock().unwrap().deletes_count += 1;
+                    Outcome::ResponseDeleteRange(raw::DeleteRangeResponse::default())
+                }
             };
             responses.push(raw::ResponseOp {
                 response: Some(outcome),
@@ -412,113 +418,10 @@ impl Watch for FakeService {
         request: Request<tonic::Streaming<pb::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         self.cluster.enter(&request)?;
-        let mut requests = request.into_inner();
-        let first = requests
-            .message()
-            .await?
-            .and_then(|request| request.request_union);
-        let Some(pb::watch_request::RequestUnion::CreateRequest(create)) = first else {
-            return Err(Status::invalid_argument("a create request comes first"));
-        };
         let (tx, rx) = mpsc::channel(1);
-        tokio::spawn(feed(self.clone(), requests, create.start_revision, tx));
+        tokio::spawn(feed(self.cluster.clone(), request.into_inner(), tx));
         let stream: Self::WatchStream = Box::pin(ReceiverStream::new(rx));
         self.reply(stream).await
-    }
-}
-
-/// Sends history and then what comes, one response per revision.
-async fn feed(
-    service: FakeService,
-    mut requests: tonic::Streaming<pb::WatchRequest>,
-    start: i64,
-    tx: mpsc::Sender<Result<raw::WatchResponse, Status>>,
-) {
-    let cluster = &service.cluster;
-    let mut changed = cluster.revision.subscribe();
-    let header = cluster.header();
-    let mut next = if start == 0 {
-        header.map_or(0, |h| h.revision) + 1
-    } else {
-        start
-    };
-    let (compact_revision, refusal) = {
-        let mut state = cluster.state.lock().unwrap();
-        state.watch_starts.push(start);
-        (state.compact_revision, state.watch_refusal.take())
-    };
-    let created = raw::WatchResponse {
-        header,
-        created: true,
-        canceled: refusal.is_some(),
-        cancel_reason: refusal.unwrap_or_default().to_owned(),
-        ..raw::WatchResponse::default()
-    };
-    if tx.send(Ok(created)).await.is_err() || refusal.is_some() {
-        return;
-    }
-    if start != 0 && start < compact_revision {
-        let canceled = true;
-        let cancel = raw::WatchResponse {
-            canceled,
-            compact_revision,
-            ..raw::WatchResponse::default()
-        };
-        let _ = tx.send(Ok(cancel)).await;
-        return;
-    }
-    loop {
-        let due = {
-            let state = cluster.state.lock().unwrap();
-            state
-                .history
-                .iter()
-                .find(|pair| pair.mod_revision >= next)
-                .cloned()
-        };
-        if let Some(pair) = due {
-            next = pair.mod_revision + 1;
-            let reason = cluster.state.lock().unwrap().watch_cancellation.take();
-            let response = reason.map_or(event(pair), |reason| raw::WatchResponse {
-                canceled: true,
-                cancel_reason: reason.to_owned(),
-                ..raw::WatchResponse::default()
-            });
-            if tx.send(Ok(response)).await.is_err() {
-                return;
-            }
-            continue;
-        }
-        tokio::select! {
-            _ = changed.changed() => {}
-            request = requests.message() => {
-                let Ok(Some(_)) = request else { return };
-                let progress = raw::WatchResponse {
-                    header: cluster.header(),
-                    watch_id: -1,
-                    ..raw::WatchResponse::default()
-                };
-                if tx.send(Ok(progress)).await.is_err() {
-                    return;
-                }
-            }
-        }
-    }
-}
-
-fn event(pair: KeyValue) -> raw::WatchResponse {
-    let revision = pair.mod_revision;
-    let event = Event {
-        kv: Some(pair),
-        ..Event::default()
-    };
-    raw::WatchResponse {
-        header: Some(pb::ResponseHeader {
-            revision,
-            ..pb::ResponseHeader::default()
-        }),
-        events: vec![event.encode_to_vec().into()],
-        ..raw::WatchResponse::default()
     }
 }
 
@@ -549,7 +452,11 @@ impl Lease for FakeService {
         &self,
         _: Request<pb::LeaseGrantRequest>,
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-        Err(Status::unimplemented("not in the fake"))
+        Ok(Response::new(pb::LeaseGrantResponse {
+            id: 7,
+            ttl: 1,
+            ..pb::LeaseGrantResponse::default()
+        }))
     }
 
     async fn lease_revoke(

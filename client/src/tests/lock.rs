@@ -6,7 +6,7 @@ use tokio::task::JoinHandle;
 use tonic::Status;
 
 use super::fake::{Cluster, Member};
-use crate::recipe::{Mutex, MutexGuard};
+use crate::recipe::{Mutex, MutexGuard, Session};
 use crate::{Client, Config, Error, ServerErrorKind};
 
 #[tokio::test]
@@ -80,4 +80,27 @@ async fn who_waits_for_a_lock_outlasts_a_compaction() {
     member.break_connections();
     let guard = waiting.await.unwrap().unwrap();
     assert_eq!(guard.create_revision(), 3);
+}
+
+#[tokio::test]
+async fn a_session_keeps_deleting_a_key_that_may_be_written_late() {
+    let cluster = Cluster::new();
+    let member = Member::start(&cluster).await;
+    let client = Client::new(Config::new([member.endpoint()])).unwrap();
+    {
+        let mut state = cluster.state.lock().unwrap();
+        (state.renewals_left_count, state.ttl_seconds) = (1, 600);
+    }
+    let session = Session::new(&client, Duration::from_secs(1)).await.unwrap();
+    let refusal = Status::unavailable("etcdserver: request timed out");
+    cluster.state.lock().unwrap().refusal = Some(refusal);
+    session.lock("lock").await.unwrap_err();
+    let repeated = async {
+        while cluster.state.lock().unwrap().deletes_count < 2 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), repeated)
+        .await
+        .unwrap();
 }

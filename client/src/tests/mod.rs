@@ -6,8 +6,10 @@
 mod calls;
 mod fake;
 mod fake_auth;
+mod fake_watch;
 mod late_replies;
 mod lease;
 mod lock;
+mod stm;
 mod token;
 mod watch;

@@ -117,3 +117,33 @@ async fn debug_output_has_no_secret() {
         assert!(!text.contains(secret), "{text}");
     }
 }
+
+#[test]
+fn debug_output_of_messages_has_no_secret() {
+    use crate::proto::etcdserverpb as pb;
+
+    let (name, secret) = (|| "app".to_owned(), || "secret".to_owned());
+    let messages = (
+        pb::AuthenticateRequest {
+            name: name(),
+            password: secret(),
+        },
+        pb::AuthenticateResponse {
+            header: None,
+            token: secret(),
+        },
+        pb::AuthUserAddRequest {
+            name: name(),
+            password: secret(),
+            options: None,
+            hashed_password: secret(),
+        },
+        pb::AuthUserChangePasswordRequest {
+            name: name(),
+            password: secret(),
+            hashed_password: secret(),
+        },
+    );
+    let text = format!("{messages:?}");
+    assert!(text.contains("app") && !text.contains("secret"), "{text}");
+}

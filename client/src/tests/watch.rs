@@ -208,3 +208,48 @@ async fn a_watch_that_the_server_refuses_is_not_started() {
     let error = client.watch("k").await.unwrap_err();
     assert_eq!(error.server_kind(), Some(ServerErrorKind::PermissionDenied));
 }
+
+#[tokio::test]
+async fn a_watcher_that_is_not_read_holds_up_no_other_and_loses_nothing() {
+    let (cluster, _members, client) = members(1).await;
+    let mut unread = client.watch("k").await.unwrap();
+    let mut read = client.watch("k").await.unwrap();
+    // More than the queues of a watcher hold.
+    let written: Vec<_> = (0..400).map(|_| cluster.put("k", "v")).collect();
+    assert_eq!(revisions(&mut read, 400).await, written);
+    assert_eq!(revisions(&mut unread, 400).await, written);
+}
+
+#[tokio::test]
+async fn a_response_that_is_too_large_ends_only_its_own_watcher() {
+    let (cluster, members, _) = members(1).await;
+    let mut config = Config::new(members.iter().map(Member::endpoint));
+    config.receive_bytes_max = 1024;
+    let client = Client::new(config).unwrap();
+    cluster.put("k", vec![7; 2048]);
+    let mut innocent = client.watch("k").await.unwrap();
+    let mut large = client
+        .watch(Watch::key("k").start_revision(2))
+        .await
+        .unwrap();
+    large.next().await.unwrap().unwrap_err();
+    let revision = cluster.put("k", "v");
+    assert_eq!(revisions(&mut innocent, 1).await, [revision]);
+}
+
+#[tokio::test]
+async fn progress_for_one_watcher_is_unseen_by_another_but_moves_its_start() {
+    let (cluster, members, client) = members(1).await;
+    let mut idle = client.watch("k").await.unwrap();
+    let mut asking = client.watch("k").await.unwrap();
+    // Revisions pass without events, and are compacted.
+    cluster.put("other", "v");
+    cluster.put("other", "v");
+    cluster.forget("other");
+    cluster.state.lock().unwrap().compact_revision = 3;
+    asking.request_progress().unwrap();
+    assert!(asking.next().await.unwrap().unwrap().events.is_empty());
+    members[0].break_connections();
+    cluster.put("k", "v");
+    assert_eq!(idle.next().await.unwrap().unwrap().events.len(), 1);
+}

@@ -1,18 +1,23 @@
 //! Watching keys for changes.
 //!
-//! A [`Watcher`] is one stream to one member. When the member or the connection
-//! fails, the watcher opens the next stream at the revision after the last one
-//! delivered, so its user sees every change once and in order, and notices
-//! nothing but a delay. `resume` decides what to deliver and where to go on,
-//! `task` does the waiting.
+//! The watchers of a client share one stream. When its member fails or loses its leader,
+//! each watcher goes on at another member from the revision after the last one delivered,
+//! so its user sees every change once and in order, and notices nothing but a delay.
+//! `resume` decides what to deliver and where to go on, `task` drives one watcher, `stream`
+//! drives one stream, and `routes` decides which watcher a response belongs to.
 //!
-//! Limits: `QUEUE_COUNT_MAX` responses wait for a user who does not read;
-//! after that the stream is not read either, and the server keeps the rest.
+//! Limits: `QUEUE_COUNT_MAX` responses wait for a user who does not read, and as many again
+//! between stream and task. After that the watcher moves to a private stream that is not
+//! read either, so the server keeps the rest and the other watchers go on.
 
 mod resume;
+mod routes;
+mod stream;
 mod task;
 
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use tokio::sync::{mpsc, oneshot};
@@ -22,6 +27,7 @@ use quoin_proto::etcdserverpb::watch_create_request::FilterType;
 use quoin_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
 use self::resume::Resume;
+pub(crate) use self::stream::WatchStreams;
 use self::task::Task;
 use super::range::range_constructors;
 use crate::{Client, Error};
@@ -37,6 +43,8 @@ pub struct Watcher {
     responses: mpsc::Receiver<Result<WatchResponse, Error>>,
     /// Asks the task to ask for progress; one request may wait.
     progress: mpsc::Sender<()>,
+    /// Written by the task.
+    pub(crate) is_connected: Arc<AtomicBool>,
     /// Aborted on drop.
     task: JoinHandle<()>,
 }
@@ -45,33 +53,17 @@ impl Client {
     /// Starts watching. Once this returns, every later change is delivered.
     ///
     /// # Errors
-    /// The server's refusal, or that no member answered in time.
+    /// The server's refusal, or that no member with a leader answered in time.
     pub async fn watch(&self, watch: impl Into<Watch>) -> Result<Watcher, Error> {
-        self.start_watch(watch.into(), false).await
-    }
-
-    /// Like [`Client::watch`], and leaves a member that has lost its leader for another one:
-    /// changes made by the others do not get there, however long that takes.
-    pub(crate) async fn watch_led(&self, watch: Watch) -> Result<Watcher, Error> {
-        self.start_watch(watch, true).await
-    }
-
-    async fn start_watch(&self, watch: Watch, needs_leader: bool) -> Result<Watcher, Error> {
         let (responses_tx, responses) = mpsc::channel(QUEUE_COUNT_MAX);
         let (progress, progress_rx) = mpsc::channel(1);
         let (created_tx, created) = oneshot::channel();
-        let resume = Resume::new(watch.0);
-        let task = Task::new(
-            self.core.clone(),
-            resume,
-            needs_leader,
-            responses_tx,
-            progress_rx,
-            created_tx,
-        );
+        let resume = Resume::new(self.namespace.enter(watch.into().0));
+        let task = Task::new(self.clone(), resume, responses_tx, progress_rx, created_tx);
         let watcher = Watcher {
             responses,
             progress,
+            is_connected: task.is_connected.clone(),
             task: tokio::spawn(task.run()),
         };
         let created = async { created.await.unwrap_or(Err(Error::Closed)) };
@@ -99,6 +91,12 @@ impl Watcher {
     /// A dropped call loses nothing.
     pub async fn next(&mut self) -> Option<Result<WatchResponse, Error>> {
         self.responses.recv().await
+    }
+
+    /// Whether a member serves the watch right now. While this is false, the watcher looks
+    /// for a member with a leader, and changes are delayed.
+    pub fn is_connected(&self) -> bool {
+        self.is_connected.load(Ordering::Relaxed)
     }
 
     /// Asks the server how far it has come. The answer is a response without

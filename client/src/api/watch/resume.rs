@@ -82,6 +82,13 @@ impl Resume {
         self.advance(response)
     }
 
+    /// The server has sent everything up to `revision`: the next stream starts after it.
+    pub(crate) fn synced(&mut self, revision: i64) {
+        if self.fragments.is_none() {
+            self.next_revision = self.next_revision.max(revision + 1);
+        }
+    }
+
     /// The whole response, once its last fragment is here.
     fn assemble(&mut self, response: WatchResponse) -> Option<WatchResponse> {
         let more = response.fragment;
@@ -117,7 +124,7 @@ impl Resume {
 }
 
 /// Why the server ended a watch.
-fn cancellation(response: WatchResponse) -> Error {
+pub(super) fn cancellation(response: WatchResponse) -> Error {
     let header = response.header.unwrap_or_default();
     if response.compact_revision > 0 || response.cancel_reason == COMPACTED {
         return Error::Compacted {

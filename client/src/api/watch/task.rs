@@ -1,4 +1,4 @@
-//! The task behind a watcher: opens streams one after the other.
+//! The task behind a watcher: subscribes to one stream after the other.
 //!
 //! It ends when the user drops the watcher, when the server ends the watch, or
 //! on an error that no other member would answer differently. Everything else
@@ -6,75 +6,78 @@
 //! are those of the balancer.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot};
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status, Streaming};
+use tonic::Code;
 
-use quoin_proto::etcdserverpb::watch_client::WatchClient;
-use quoin_proto::etcdserverpb::watch_request::RequestUnion;
-use quoin_proto::etcdserverpb::{
-    WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
-};
+use quoin_proto::etcdserverpb::WatchResponse;
 
 use super::resume::{Resume, Step};
+use super::routes::{End, Item, WHOLE_STREAM};
+use super::stream::Subscription;
+use crate::Client;
 use crate::error::{Error, ServerErrorKind};
-use crate::retry::{Answer, Core, demand_leader, within};
-use crate::token::Generation;
 
 /// Owned by the spawned future.
 #[derive(Debug)]
 pub(crate) struct Task {
-    core: Arc<Core>,
+    client: Client,
     resume: Resume,
-    /// Members without a leader refuse or end its streams.
-    needs_leader: bool,
     responses: mpsc::Sender<Result<WatchResponse, Error>>,
     progress: mpsc::Receiver<()>,
     /// Taken when the watch exists or cannot.
     created: Option<oneshot::Sender<Result<(), Error>>>,
     /// Tokens that were rejected since a stream was last confirmed.
     renewals_count: usize,
+    /// Whether the current stream has confirmed the watch.
+    pub(super) is_connected: Arc<AtomicBool>,
 }
 
 /// Why a stream is not read any more.
 enum Ended {
     /// Another one may go on.
     Lost(Error),
+    /// A private one may go on.
+    Evicted,
     /// The watch is over.
     Failed(Error),
     /// Nobody listens.
     Dropped,
 }
 
-/// Both directions of one stream.
-type Stream = (Streaming<WatchResponse>, mpsc::Sender<WatchRequest>);
-
 impl Task {
     pub(crate) fn new(
-        core: Arc<Core>,
+        client: Client,
         resume: Resume,
-        needs_leader: bool,
         responses: mpsc::Sender<Result<WatchResponse, Error>>,
         progress: mpsc::Receiver<()>,
         created: oneshot::Sender<Result<(), Error>>,
     ) -> Self {
         Self {
-            core,
+            client,
             resume,
-            needs_leader,
             responses,
             progress,
             created: Some(created),
             renewals_count: 0,
+            is_connected: Arc::default(),
         }
     }
 
     pub(crate) async fn run(mut self) {
+        let mut is_private = false;
         loop {
-            match self.follow_one_stream().await {
+            let ended = self.follow_one_stream(is_private).await;
+            self.is_connected.store(false, Ordering::Relaxed);
+            is_private = matches!(ended, Ended::Evicted);
+            match ended {
+                Ended::Lost(error) if error.server_kind() == Some(ServerErrorKind::NoLeader) => {
+                    tracing::warn!("the member of a watch has no leader, resuming at another");
+                }
                 Ended::Lost(error) => tracing::debug!(%error, "watch stream lost, resuming"),
+                Ended::Evicted => tracing::debug!("watch moves to a private stream"),
                 Ended::Failed(error) => return self.fail(error).await,
                 Ended::Dropped => return,
             }
@@ -89,77 +92,90 @@ impl Task {
         }
     }
 
-    async fn follow_one_stream(&mut self) -> Ended {
-        let request = self.resume.open();
-        // The user waits for the first stream: half of the time is kept for another
-        // member. Later ones wait as long as the connection answers pings.
-        let limit = self.created.as_ref().and(self.core.config.request_timeout);
-        let limit = limit.map(|limit| limit / 2);
-        let mut stream = match open(&self.core, request, self.needs_leader, limit).await {
-            Ok(stream) => stream,
+    async fn follow_one_stream(&mut self, is_private: bool) -> Ended {
+        let (core, request) = (self.client.core.clone(), self.resume.open());
+        let watch_id = request.watch_id;
+        let mut subscription = match Subscription::open(&core, request, is_private).await {
+            Ok(subscription) => subscription,
             Err(error) => return self.classify(error),
         };
-        let status = loop {
-            let (incoming, outgoing) = &mut stream.reply;
+        // The user waits for the first confirmation: half of the time is kept for another
+        // member. Later ones wait as long as the connection answers pings.
+        let limit = core.config.request_timeout;
+        let limit = limit.map_or(Duration::MAX, |limit| limit / 2);
+        let mut late = std::pin::pin!(tokio::time::sleep(limit));
+        let error = loop {
+            let is_connected = self.is_connected.load(Ordering::Relaxed);
             tokio::select! {
-                message = incoming.message() => match message {
-                    Ok(Some(response)) => {
-                        if let Some(ended) = self.handle(response, stream.generation).await {
+                item = subscription.next() => match item {
+                    Ok(Item::Synced(revision)) => self.resume.synced(revision),
+                    Ok(Item::Response(mut response)) => {
+                        if response.watch_id != WHOLE_STREAM {
+                            response.watch_id = watch_id;
+                        }
+                        if let Some(ended) = self.handle(response, &subscription).await {
                             return ended;
                         }
                     }
-                    Ok(None) => break Status::unavailable("stream ended"),
-                    Err(status) => break status,
+                    Err(End::Evicted) => return Ended::Evicted,
+                    Err(End::Broken(error)) => break error,
                 },
-                Some(()) = self.progress.recv() => {
-                    // A full queue already holds a progress request.
-                    let _ = outgoing.try_send(message(RequestUnion::ProgressRequest(
-                        WatchProgressRequest {},
-                    )));
+                Some(()) = self.progress.recv(), if is_connected => subscription.request_progress(),
+                () = &mut late, if self.created.is_some() => {
+                    subscription.retire_stream();
+                    core.balancer.was_late(subscription.stream.index);
+                    return Ended::Lost(Error::Timeout { limit, source: None });
                 }
-                () = self.responses.closed() => return Ended::Dropped,
             }
         };
-        let error = Error::from_status(&stream.endpoint, status);
         if error.is_of_token() {
-            return self.renew(error, stream.generation).await;
+            return self.renew(error, &subscription).await;
         }
-        self.core.balancer.failed(stream.index, Instant::now());
-        self.classify(error)
+        match self.classify(error) {
+            // Another watcher may be the cause, for example by a response above the size limit.
+            Ended::Failed(error) if !is_private && !error.is_transient() => Ended::Evicted,
+            ended => {
+                (core.balancer).failed(subscription.stream.index, Instant::now());
+                ended
+            }
+        }
     }
 
-    async fn handle(&mut self, response: WatchResponse, token: Generation) -> Option<Ended> {
+    async fn handle(&mut self, response: WatchResponse, from: &Subscription) -> Option<Ended> {
         if response.created && !response.canceled {
             self.renewals_count = 0;
+            self.is_connected.store(true, Ordering::Relaxed);
         }
         match self.resume.handle(response) {
             Step::Skip => None,
-            Step::End(error) if error.is_of_token() => Some(self.renew(error, token).await),
+            Step::End(error) if error.is_of_token() => Some(self.renew(error, from).await),
             Step::End(error) => Some(Ended::Failed(error)),
             Step::Created => {
                 let created = self.created.take()?;
                 created.send(Ok(())).is_err().then_some(Ended::Dropped)
             }
-            Step::Deliver(response) => self
-                .responses
-                .send(Ok(response))
-                .await
-                .is_err()
-                .then_some(Ended::Dropped),
+            Step::Deliver(response) => {
+                let response = self.client.namespace.leave(response);
+                let sent = self.responses.send(Ok(response)).await;
+                sent.is_err().then_some(Ended::Dropped)
+            }
         }
     }
 
     /// The server rejected the stream's token: the next stream gets a new one.
-    async fn renew(&mut self, error: Error, token: Generation) -> Ended {
-        match self.core.renew_token(token, &mut self.renewals_count).await {
+    async fn renew(&mut self, error: Error, from: &Subscription) -> Ended {
+        from.retire_stream();
+        let (core, token) = (&self.client.core, from.stream.generation);
+        match core.renew_token(token, &mut self.renewals_count).await {
             true => Ended::Lost(error),
             false => Ended::Failed(error),
         }
     }
 
     fn classify(&self, error: Error) -> Ended {
+        let core = &self.client.core;
         let no_leader = error.server_kind() == Some(ServerErrorKind::NoLeader);
-        if no_leader && self.core.config.require_leader {
+        if no_leader && core.config.require_leader {
             return Ended::Failed(error);
         }
         // A running watcher waits for the certificate to be fixed; a new one reports it.
@@ -175,44 +191,9 @@ impl Task {
             return Ended::Failed(error);
         }
         let internal = matches!(&error, Error::Server(server) if server.code == Code::Internal);
-        match error.is_transient() || internal || self.core.others_may_serve(&error) {
+        match error.is_transient() || internal || core.others_may_serve(&error) {
             true => Ended::Lost(error),
             false => Ended::Failed(error),
         }
     }
 }
-
-/// Opens a stream whose first message is `request`; returns once the server has
-/// said something. A member may take up to `limit` for that.
-async fn open(
-    core: &Core,
-    request: WatchCreateRequest,
-    needs_leader: bool,
-    limit: Option<Duration>,
-) -> Result<Answer<Stream>, Error> {
-    let receive_max = core.config.receive_bytes_max;
-    core.open(request, move |channel, request| async move {
-        let (outgoing, queue) = mpsc::channel(REQUESTS_COUNT_MAX);
-        let (mut metadata, extensions, create) = request.into_parts();
-        if needs_leader {
-            demand_leader(&mut metadata);
-        }
-        outgoing
-            .try_send(message(RequestUnion::CreateRequest(create)))
-            .map_err(|_| Status::internal("a new queue has room"))?;
-        let request = tonic::Request::from_parts(metadata, extensions, ReceiverStream::new(queue));
-        let mut client = WatchClient::new(channel).max_decoding_message_size(receive_max);
-        let response = within(limit, client.watch(request)).await?;
-        Ok(response.map(|incoming| (incoming, outgoing)))
-    })
-    .await
-}
-
-fn message(union: RequestUnion) -> WatchRequest {
-    WatchRequest {
-        request_union: Some(union),
-    }
-}
-
-/// The create request and one progress request.
-const REQUESTS_COUNT_MAX: usize = 2;

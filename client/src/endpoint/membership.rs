@@ -1,0 +1,117 @@
+//! Endpoints that follow the membership of the cluster.
+//!
+//! Members often advertise URLs that a client cannot use: `localhost`, an address behind NAT,
+//! plain text beside TLS. So a new list is adopted only after it has answered for the same
+//! cluster, and only with URLs of a kind that the configuration has too. In particular a client
+//! that was configured for TLS never sends its password in plain text.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use quoin_proto::etcdserverpb::{MemberListRequest, MemberListResponse};
+
+use crate::retry::Core;
+use crate::{Client, Config, EndpointError, Error, channel};
+
+impl Client {
+    /// The endpoints that calls go to: the configured ones, until
+    /// [`Client::sync_endpoints`] replaces them.
+    pub fn current_endpoints(&self) -> Vec<String> {
+        self.core.balancer.names()
+    }
+
+    /// Replaces the endpoints of this client and its clones with the client URLs of the
+    /// cluster's voting members. See also [`crate::ClientBuilder::follow_members`].
+    ///
+    /// # Errors
+    /// The member list cannot be read; [`EndpointError::Advertised`] if none of its URLs
+    /// works from here. The endpoints are unchanged then.
+    pub async fn sync_endpoints(&self) -> Result<(), Error> {
+        let request = MemberListRequest { linearizable: true };
+        let list = self.member_list(request).await?;
+        let advertised = voter_urls(&list);
+        let has_tls = self.core.options.tls.is_some();
+        let urls = of_configured_kinds(&advertised, &self.core.config.endpoints, has_tls);
+        if urls == self.current_endpoints() {
+            return Ok(());
+        }
+        let cluster_id = |list: &MemberListResponse| list.header.map(|header| header.cluster_id);
+        let reason = match self.with_endpoints(&urls) {
+            Err(EndpointError::None) => "none has the scheme of a configured endpoint".to_owned(),
+            Err(error) => error.to_string(),
+            Ok(probe) => match probe.member_list(request).await {
+                Ok(other) if cluster_id(&other) == cluster_id(&list) => {
+                    return Ok(replace(&self.core, urls)?);
+                }
+                Ok(_) => "they lead to another cluster".to_owned(),
+                Err(error) => error.to_string(),
+            },
+        };
+        let urls = advertised;
+        Err(EndpointError::Advertised { urls, reason }.into())
+    }
+}
+
+/// Syncs the endpoints at intervals, until the client is dropped.
+pub(crate) async fn follow_members(core: Weak<Core>, interval: Duration) {
+    while let Some(client) = core.upgrade().map(Client::over) {
+        if let Err(error) = client.sync_endpoints().await {
+            tracing::warn!(%error, "cannot sync the endpoints with the members");
+            let mut names = client.current_endpoints();
+            names.extend(client.endpoints().map(str::to_owned));
+            names.sort();
+            names.dedup();
+            // Each of these was accepted before.
+            let _ = replace(&client.core, names);
+        }
+        drop(client);
+        tokio::time::sleep(interval.max(INTERVAL_MIN)).await;
+    }
+}
+
+fn replace(core: &Core, endpoints: Vec<String>) -> Result<(), EndpointError> {
+    let config = Config {
+        endpoints,
+        ..core.config.clone()
+    };
+    let endpoints = channel::connect(&config, &core.options)?;
+    core.balancer.replace(endpoints);
+    Ok(())
+}
+
+/// Sorted. Learners refuse most calls, and a member that never started has no URL.
+fn voter_urls(list: &MemberListResponse) -> Vec<String> {
+    let voters = list.members.iter().filter(|member| !member.is_learner);
+    let mut urls: Vec<_> = voters.flat_map(|voter| voter.client_urls.clone()).collect();
+    urls.sort();
+    urls.dedup();
+    urls
+}
+
+/// The URLs that match a configured endpoint in both TLS or not, and TCP or Unix socket.
+fn of_configured_kinds(urls: &[String], configured: &[String], has_tls: bool) -> Vec<String> {
+    let kind = |url: &String| {
+        let address = super::parse(url, has_tls).ok()?;
+        Some((address.is_secure, address.socket.is_some()))
+    };
+    let kinds: Vec<_> = configured.iter().filter_map(kind).collect();
+    let is_usable = |url: &&String| kind(url).is_some_and(|kind| kinds.contains(&kind));
+    urls.iter().filter(is_usable).cloned().collect()
+}
+
+/// Keeps an interval of zero from loading the cluster with reads.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_with_tls_adopts_no_plain_url() {
+        let urls = ["http://a:1", "https://a:2", "unixs://a", "ftp://a"].map(String::from);
+        let adopted = |endpoint: &str, tls| of_configured_kinds(&urls, &[endpoint.into()], tls);
+        assert_eq!(adopted("seed:1", true), ["https://a:2"]);
+        assert_eq!(adopted("https://seed:1", false), ["https://a:2"]);
+        assert_eq!(adopted("seed:1", false), ["http://a:1"]);
+    }
+}

@@ -1,0 +1,236 @@
+//! A session's lock: a [`Mutex`] that leaves no key behind.
+//!
+//! A forgotten key would block the lock for as long as the session lives. So each acquisition
+//! has a key that no other one uses, and a [`Claim`] deletes it when it is dropped:
+//!
+//! 1. It waits for the write that creates the key, so the deletion cannot overtake it.
+//! 2. It repeats the deletion until that succeeds or the session ends.
+//! 3. A write that was never answered may be applied at any later time. In that case the claim
+//!    deletes the key again once per time to live, until the session ends.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::task::JoinHandle;
+
+use super::{Mutex, MutexGuard, Session};
+use crate::{Client, Compare, Delete, Error, Put, ServerErrorKind, Txn};
+
+/// A held lock or a won election. Dropping it releases it in the background.
+///
+/// A process that is paused can lose the lock without noticing in time. Guard writes to the
+/// cluster with [`Lock::is_held`], and writes elsewhere with [`Lock::create_revision`].
+#[derive(Debug)]
+#[must_use = "dropping the lock releases it"]
+pub struct Lock {
+    guard: MutexGuard,
+    claim: Claim,
+}
+
+/// The guard of the created key and whether it holds the lock; `None` if none was created.
+type Entered = Result<Option<(MutexGuard, bool)>, Error>;
+
+/// Responsibility for a key that may exist.
+#[derive(Debug)]
+struct Claim {
+    session: Session,
+    mutex: Mutex,
+    key: KeyState,
+}
+
+#[derive(Debug)]
+enum KeyState {
+    /// The write is under way, in a task that outlives a dropped call.
+    Entering(JoinHandle<Entered>),
+    Present,
+    /// The write was not answered.
+    Unknown,
+    Absent,
+}
+
+impl Lock {
+    pub(super) async fn acquire(
+        session: &Session,
+        mutex: Mutex,
+        value: Option<Bytes>,
+    ) -> Result<Self, Error> {
+        let queued = mutex.clone();
+        let enter = async move { queued.queue(value).await.map(Some) };
+        let lock = Self::run(session, mutex, enter).await?;
+        lock.ok_or(Error::Malformed {
+            what: "the key of a lock was not created",
+        })
+    }
+
+    pub(super) async fn try_acquire(
+        session: &Session,
+        mutex: Mutex,
+    ) -> Result<Option<Self>, Error> {
+        let tried = mutex.clone();
+        let enter = async move { Ok(tried.try_lock().await?.map(|guard| (guard, true))) };
+        Self::run(session, mutex, enter).await
+    }
+
+    /// The key that holds the lock. It exists as long as the lock is held.
+    pub fn key(&self) -> &Bytes {
+        self.guard.key()
+    }
+
+    /// Revision of the key's creation. It grows from one holder to the next, so it can serve as
+    /// a fencing token.
+    pub fn create_revision(&self) -> i64 {
+        self.guard.create_revision()
+    }
+
+    /// A condition that holds while the lock is held, for transactions of a client in the
+    /// session's namespace.
+    pub fn is_held(&self) -> Compare {
+        self.guard.is_held()
+    }
+
+    /// Waits until the lock is lost: the session has ended, or the key was deleted. Cancel safe.
+    pub async fn lost(&self) {
+        let deleted = async {
+            while self.wait_for_delete().await.is_err() {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            _ = self.claim.session.lost() => {}
+            () = deleted => {}
+        }
+    }
+
+    /// Replaces the value that observers of the election see.
+    ///
+    /// # Errors
+    /// [`Error::NotElected`] if the lock is lost; otherwise as for [`Client::put`].
+    pub async fn proclaim(&self, value: impl AsRef<[u8]>) -> Result<(), Error> {
+        let put = Put::from((self.key(), value)).lease(self.claim.session.lease());
+        let reply = self.client().txn(Txn::new().when(self.is_held()).then(put));
+        match reply.await?.succeeded {
+            true => Ok(()),
+            false => Err(Error::NotElected),
+        }
+    }
+
+    /// Releases the lock and waits for that. Succeeds too if it was lost.
+    ///
+    /// # Errors
+    /// The member's refusal, or that none could be asked. The release then goes on in the
+    /// background.
+    pub async fn unlock(mut self) -> Result<(), Error> {
+        self.guard.unlock().await?;
+        self.claim.key = KeyState::Absent;
+        Ok(())
+    }
+
+    async fn run(
+        session: &Session,
+        mutex: Mutex,
+        enter: impl Future<Output = Entered> + Send + 'static,
+    ) -> Result<Option<Self>, Error> {
+        let expired = Error::LeaseExpired {
+            id: session.lease(),
+        };
+        if !session.is_alive() {
+            return Err(expired);
+        }
+        let mut claim = Claim {
+            session: session.clone(),
+            mutex,
+            key: KeyState::Entering(tokio::spawn(enter)),
+        };
+        let acquired = tokio::select! {
+            _ = session.lost() => return Err(expired),
+            acquired = claim.wait_for_turn() => acquired,
+        };
+        match acquired {
+            Err(error) if error.server_kind() != Some(ServerErrorKind::LeaseNotFound) => Err(error),
+            Ok(guard) if session.is_alive() => Ok(guard.map(|guard| Self { guard, claim })),
+            _ => Err(expired),
+        }
+    }
+
+    async fn wait_for_delete(&self) -> Result<(), Error> {
+        let reply = self.client().get(self.key()).await?;
+        let revision = reply.header.map_or(0, |header| header.revision);
+        if let Some(pair) = reply.kvs.first()
+            && pair.create_revision == self.create_revision()
+        {
+            self.claim.mutex.wait_for_delete(pair, revision + 1).await?;
+        }
+        Ok(())
+    }
+
+    fn client(&self) -> &Client {
+        &self.claim.session.0.client
+    }
+}
+
+impl Claim {
+    async fn wait_for_turn(&mut self) -> Result<Option<MutexGuard>, Error> {
+        let Some((guard, is_first)) = self.key.settle().await? else {
+            return Ok(None);
+        };
+        if !is_first {
+            self.mutex.wait_for_turn(&guard).await?;
+        }
+        Ok(Some(guard))
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        let state = std::mem::replace(&mut self.key, KeyState::Absent);
+        if matches!(state, KeyState::Absent) {
+            return;
+        }
+        // The task does not keep the session alive: the end of the lease deletes the key too.
+        let session = &self.session.0;
+        let (client, key) = (session.client.clone(), self.mutex.key().clone());
+        let (ended, ttl) = (session.keeper.loss(), session.ttl);
+        session.runtime.spawn(async move {
+            tokio::select! {
+                _ = ended => {}
+                () = state.delete(client, key, ttl) => {}
+            }
+        });
+    }
+}
+
+impl KeyState {
+    /// Waits for the write and records its outcome. Cancel safe.
+    async fn settle(&mut self) -> Entered {
+        let Self::Entering(task) = self else {
+            return Ok(None);
+        };
+        let entered = task.await.unwrap_or(Err(Error::Closed));
+        *self = match &entered {
+            Ok(None) => Self::Absent,
+            Err(error) if error.certainly_not_executed() => Self::Absent,
+            Err(error) if error.is_outage() => Self::Unknown,
+            Ok(Some(_)) | Err(_) => Self::Present,
+        };
+        entered
+    }
+
+    async fn delete(mut self, client: Client, key: Bytes, ttl: Duration) {
+        // Only the recorded outcome matters here.
+        let _ = self.settle().await;
+        while !matches!(self, Self::Absent) {
+            let delete = Txn::new().then(Delete::key(key.clone()));
+            match (client.txn_repeated(delete).await, &self) {
+                (Ok(_), Self::Unknown) => tokio::time::sleep(ttl).await,
+                (Ok(_), _) => return,
+                (Err(error), _) => {
+                    tracing::warn!(%error, "cannot release a lock, trying again");
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+}
+
+/// Pause after a call that failed for all its attempts.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
