@@ -7,8 +7,10 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
+    task::Waker,
 };
 
+use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -52,6 +54,7 @@ struct Row {
     evicted: CancellationToken,
     /// Since the last `evict_stalled`.
     written_bytes: Arc<AtomicUsize>,
+    priority: Arc<Priority>,
     /// Charges that had to wait or were refused, by budget.
     held_back: BTreeMap<&'static str, u64>,
 }
@@ -65,8 +68,23 @@ pub struct OpenConnection {
     pub evicted: CancellationToken,
     /// The listener adds the bytes that it writes to the connection.
     pub written_bytes: Arc<AtomicUsize>,
+    /// The listener schedules the connection by it.
+    pub priority: Arc<Priority>,
     connections: Connections,
 }
+
+/// Priority inheritance: a connection that holds bytes for which others wait is scheduled ahead
+/// of the other busy connections, so that it returns them soon.
+#[derive(Debug, Default)]
+pub struct Priority {
+    boosts_count: AtomicUsize,
+    /// The connection's task, while it queues for a turn.
+    task: AtomicWaker,
+}
+
+/// Raises the [`Priority`] of a connection until it is dropped.
+#[derive(Debug)]
+pub struct Boost(Arc<Priority>);
 
 /// How often one budget has held one connection back.
 #[derive(Debug, PartialEq, Eq)]
@@ -85,9 +103,10 @@ impl Connections {
         let (mut table, evicted) = (self.0.lock(), CancellationToken::new());
         table.last_id += 1;
         let id = table.last_id;
-        let written_bytes = Arc::default();
+        let (written_bytes, priority) = (Arc::default(), Arc::default());
         let row = Row {
             written_bytes: Arc::clone(&written_bytes),
+            priority: Arc::clone(&priority),
             remote,
             evicted: evicted.clone(),
             held_back: BTreeMap::new(),
@@ -97,8 +116,17 @@ impl Connections {
             id,
             evicted,
             written_bytes,
+            priority,
             connections: self.clone(),
         }
+    }
+
+    /// Boosts the connection of `client`, if it has an open one.
+    pub fn boost(&self, client: Client) -> Option<Boost> {
+        let priority = Arc::clone(&self.0.lock().rows.get(&client.connection)?.priority);
+        priority.boosts_count.fetch_add(1, Ordering::Release);
+        priority.task.wake();
+        Some(Boost(priority))
     }
 
     /// Has the listener close those of `suspects` that have taken next to nothing since the last
@@ -136,6 +164,20 @@ impl Connections {
         if let Some(row) = self.0.lock().rows.get_mut(&client.connection) {
             *row.held_back.entry(budget).or_default() += 1;
         }
+    }
+}
+
+impl Priority {
+    /// Whether a boost is held. The next boost wakes `task`.
+    pub fn is_boosted(&self, task: &Waker) -> bool {
+        self.task.register(task);
+        self.boosts_count.load(Ordering::Acquire) > 0
+    }
+}
+
+impl Drop for Boost {
+    fn drop(&mut self) {
+        self.0.boosts_count.fetch_sub(1, Ordering::Release);
     }
 }
 

@@ -173,7 +173,6 @@ impl Plan {
                 quota_bytes: self.parts.quota_bytes,
                 timeout: config.request_timeout(),
             },
-            budgets: self.budgets.clone(),
             meter: Meter::new(&config.memory, self.budgets.clone()),
             store: stores.store.clone(),
             backend: stores.backend.clone(),

@@ -181,7 +181,7 @@ fn assemble(
     let serving = Serving::new(Options::from_config(config))
         .with_tls(tls.client())
         .with_sharing(
-            context.budgets.connections.clone(),
+            context.meter.budgets.connections.clone(),
             config.rpc_threads_count,
         );
     tls.watch_expiry(metrics, &tasks);
@@ -194,7 +194,7 @@ fn assemble(
         tasks: vec![tasks.clone(), serving.tasks().clone()],
     };
     super::metrics::connect(metrics, &context, &registry, &hub);
-    super::budget_metrics::connect(metrics, &context.budgets);
+    super::budget_metrics::connect(metrics, &context.meter.budgets);
     super::backend_upkeep::export_scrub(metrics, &context.backend);
     let probe: Arc<dyn ops::Probe> = Arc::new(probe);
     let router = Router::new(config, context.clone(), &hub, &tasks);

@@ -28,7 +28,7 @@ use super::schedule::BulkGate;
 use super::serving::Options;
 use super::streams::{StreamQueue, WithStreams};
 use crate::base::{
-    connection::{ConnectionInfo, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES},
+    connection::{ConnectionInfo, Priority, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES},
     task_set::TaskSet,
 };
 use crate::ops::{HttpHandler, HttpRequest, is_gateway_path};
@@ -75,7 +75,12 @@ where
 }
 
 /// Serves one connection until it ends or `tasks` stops and it has drained.
-pub(super) async fn serve<G: GrpcService>(opened: Opened, handlers: Handlers<G>, tasks: TaskSet) {
+pub(super) async fn serve<G: GrpcService>(
+    opened: Opened,
+    priority: Arc<Priority>,
+    handlers: Handlers<G>,
+    tasks: TaskSet,
+) {
     let Opened {
         protocol,
         stream,
@@ -86,7 +91,7 @@ pub(super) async fn serve<G: GrpcService>(opened: Opened, handlers: Handlers<G>,
             serve_http1(stream, handlers.http, info, &tasks).await
         }
         (Protocol::Http2, traffic) if traffic != Traffic::Http || info.is_tls => {
-            serve_http2(stream, handlers, info, &tasks).await
+            serve_http2(stream, priority, handlers, info, &tasks).await
         }
         _ => {
             tracing::debug!(
@@ -127,6 +132,7 @@ async fn answer_http(
 
 async fn serve_http2<G: GrpcService>(
     io: Stream,
+    priority: Arc<Priority>,
     handlers: Handlers<G>,
     info: Arc<ConnectionInfo>,
     tasks: &TaskSet,
@@ -179,7 +185,7 @@ async fn serve_http2<G: GrpcService>(
     let pace = Pace::default();
     let io = TokioIo::new(Intake::new(corked, pace.clone()));
     let connection = pin!(builder.serve_connection(io, service));
-    let mut connection = WithStreams::new(connection, cork, streams, pace, &gate);
+    let mut connection = WithStreams::new(connection, cork, streams, pace, gate.entrance(priority));
     tokio::select! {
         biased;
         result = &mut connection => return result,

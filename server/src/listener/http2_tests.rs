@@ -80,7 +80,12 @@ impl Client {
             stream,
             info: Arc::default(),
         };
-        tokio::spawn(connection::serve(opened, handlers, TaskSet::new()));
+        tokio::spawn(connection::serve(
+            opened,
+            Arc::default(),
+            handlers,
+            TaskSet::new(),
+        ));
         Self {
             pipe,
             stream: 1,

@@ -7,6 +7,7 @@
 //!   have not run when its time is over. Nothing more is read until each new stream has run.
 //! - A connection whose last turn reached a limit, and a TLS handshake, pass a [`BulkGate`] before
 //!   each turn. The gate lets a few of them at a time into the run queue, first come first served.
+//!   Connections whose [`Priority`] is boosted have a queue of their own.
 
 use std::{
     cell::Cell,
@@ -24,7 +25,10 @@ use tokio::{
     time::Instant,
 };
 
-/// Bulk turns in the run queue of one thread. They share one poll of sockets and timers.
+use crate::base::connection::Priority;
+
+/// Bulk turns in the run queue of one thread, from each queue. They share one poll of sockets
+/// and timers.
 const BULK_TURNS_PER_THREAD: usize = 4;
 /// Time for the streams of one turn: about 400 puts.
 const SLICE: Duration = Duration::from_millis(4);
@@ -36,11 +40,17 @@ thread_local! {
 
 /// The queue of the connections that have bulk work. Clones share it.
 #[derive(Clone, Debug)]
-pub(super) struct BulkGate(Arc<Semaphore>);
+pub(super) struct BulkGate {
+    ordinary: Arc<Semaphore>,
+    boosted: Arc<Semaphore>,
+}
 
 /// One task's way through the gate.
 pub(super) struct Entrance {
     gate: BulkGate,
+    priority: Arc<Priority>,
+    /// Which queue `waiting` is in.
+    is_boosted: bool,
     waiting: Option<BoxFuture<'static, Option<OwnedSemaphorePermit>>>,
 }
 
@@ -70,19 +80,24 @@ impl BulkGate {
     /// A gate for a runtime of `threads_count` threads.
     pub(super) fn new(threads_count: usize) -> Self {
         let permits = BULK_TURNS_PER_THREAD * threads_count.max(1);
-        Self(Arc::new(Semaphore::new(permits)))
+        Self {
+            ordinary: Arc::new(Semaphore::new(permits)),
+            boosted: Arc::new(Semaphore::new(permits)),
+        }
     }
 
-    pub(super) fn entrance(&self) -> Entrance {
+    pub(super) fn entrance(&self, priority: Arc<Priority>) -> Entrance {
         Entrance {
             gate: self.clone(),
+            priority,
+            is_boosted: false,
             waiting: None,
         }
     }
 
     /// Passes the gate before every poll of `work`.
     pub(super) async fn run<F: Future>(&self, work: F) -> F::Output {
-        let (mut work, mut entrance) = (pin!(work), self.entrance());
+        let (mut work, mut entrance) = (pin!(work), self.entrance(Arc::default()));
         poll_fn(|context| {
             let _permit = ready!(entrance.poll_enter(context));
             work.as_mut().poll(context)
@@ -97,8 +112,16 @@ impl Entrance {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<OwnedSemaphorePermit>> {
+        let is_boosted = self.priority.is_boosted(context.waker());
+        if is_boosted && !self.is_boosted {
+            self.waiting = None;
+        }
         let waiting = self.waiting.get_or_insert_with(|| {
-            let permits = Arc::clone(&self.gate.0);
+            self.is_boosted = is_boosted;
+            let permits = Arc::clone(match is_boosted {
+                true => &self.gate.boosted,
+                false => &self.gate.ordinary,
+            });
             Box::pin(async move {
                 let permit = permits.acquire_owned().await.ok();
                 // The task holds the permit while it goes round the run queue. Otherwise, on
@@ -147,10 +170,12 @@ impl Future for Sliced {
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::Waker;
 
     use futures_util::FutureExt as _;
 
     use super::*;
+    use crate::base::{budget::Client, connection::Connections};
 
     #[tokio::test]
     async fn a_light_task_waits_for_a_few_bulk_turns_however_many_are_ready() {
@@ -174,6 +199,25 @@ mod tests {
             }
         };
         tokio::spawn(light).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_boost_takes_a_waiting_connection_past_the_others() {
+        let (gate, connections) = (BulkGate::new(1), Connections::default());
+        let open = connections.open(None);
+        let turns = u32::try_from(BULK_TURNS_PER_THREAD).unwrap();
+        let _others = gate.ordinary.try_acquire_many(turns).unwrap();
+        let mut entrance = gate.entrance(Arc::clone(&open.priority));
+        let entered = tokio::spawn(poll_fn(move |context| entrance.poll_enter(context)));
+        for _ in 0..10 {
+            tokio::task::yield_now().await;
+        }
+        assert!(!entered.is_finished());
+        let (user, connection) = (0, open.id);
+        let boost = connections.boost(Client { user, connection });
+        assert!(entered.await.unwrap().is_some());
+        drop(boost);
+        assert!(!open.priority.is_boosted(Waker::noop()));
     }
 
     #[tokio::test(start_paused = true)]

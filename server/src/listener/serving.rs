@@ -281,7 +281,7 @@ impl<G: GrpcService> Accept<G> {
                 opened.stream.written_bytes = Arc::clone(&open.written_bytes);
                 tokio::select! {
                     biased;
-                    () = connection::serve(opened, handlers, tasks) => {}
+                    () = connection::serve(opened, Arc::clone(&open.priority), handlers, tasks) => {}
                     () = open.evicted.cancelled() => {}
                 }
             }

@@ -23,7 +23,7 @@ use tokio::io::AsyncWrite;
 use super::{
     cork::Cork,
     intake::{BULK_TURN_BYTES_MAX, LIGHT_TURN_BYTES_MAX, Pace},
-    schedule::{Backlog, BulkGate, Entrance, Sliced, with_slice},
+    schedule::{Backlog, Entrance, Sliced, with_slice},
     turn::Turn,
 };
 
@@ -68,13 +68,13 @@ struct Members<C, T> {
 
 impl<C, T> WithStreams<C, T> {
     /// `connection` opens its streams through `queue`, writes behind `cork`
-    /// and reads at `pace`; its bulk turns pass `gate`.
+    /// and reads at `pace`; its bulk turns pass `entrance`.
     pub(super) fn new(
         connection: C,
         cork: Cork<T>,
         queue: StreamQueue,
         pace: Pace,
-        gate: &BulkGate,
+        entrance: Entrance,
     ) -> Self {
         let members = Members {
             connection,
@@ -87,7 +87,7 @@ impl<C, T> WithStreams<C, T> {
             members,
             turn: Turn::new(),
             pace,
-            entrance: gate.entrance(),
+            entrance,
             is_bulk: false,
             was_late: false,
         }
@@ -190,7 +190,11 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::listener::cork::cork;
+    use crate::listener::{cork::cork, schedule::BulkGate};
+
+    fn entrance() -> Entrance {
+        BulkGate::new(1).entrance(Arc::default())
+    }
 
     /// A connection that opens `streams` at once and notes each poll.
     fn connection(
@@ -219,7 +223,7 @@ mod tests {
             cork(tokio::io::empty()).1,
             queue,
             Pace::default(),
-            &BulkGate::new(1),
+            entrance(),
         );
         poll_fn(|context| {
             assert!(Pin::new(&mut both).poll(context).is_pending());
@@ -238,8 +242,8 @@ mod tests {
             pending::<()>().await;
         });
         let (close, closed) = oneshot::channel::<()>();
-        let (cork, gate) = (cork(tokio::io::empty()).1, BulkGate::new(1));
-        let both = WithStreams::new(closed, cork, queue, Pace::default(), &gate);
+        let cork = cork(tokio::io::empty()).1;
+        let both = WithStreams::new(closed, cork, queue, Pace::default(), entrance());
         let close = async { close.send(()).unwrap() };
         let (ended, ()) = tokio::join!(both, close);
         ended.unwrap();
@@ -261,7 +265,7 @@ mod tests {
             cork(tokio::io::empty()).1,
             queue,
             Pace::default(),
-            &BulkGate::new(1),
+            entrance(),
         )
         .await;
         let left = dropped.try_recv();

@@ -19,7 +19,6 @@ use crate::{
     apply::{Brief, CompactionWatch},
     auth::AuthStore,
     backend::Backend,
-    base::budget::Budgets,
     cluster::Cluster,
     lease::Lessor,
     mvcc::Store,
@@ -48,7 +47,6 @@ pub(crate) struct RequestLimits {
 pub(crate) struct Context {
     pub(crate) header: HeaderSource,
     pub(crate) limits: RequestLimits,
-    pub(crate) budgets: Budgets,
     pub(crate) meter: Meter,
     pub(crate) store: Store,
     pub(crate) backend: Backend,

@@ -6,13 +6,14 @@ use std::{future::Future, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio::time::{Instant, timeout};
+use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
 use super::status;
 use crate::{
     base::{
         budget::{Budget, Budgets, Charge, Client, SMALL_BYTES_MAX},
-        connection::STREAM_WINDOW_BYTES,
+        connection::{Boost, STREAM_WINDOW_BYTES},
     },
     config::MemoryConfig,
 };
@@ -41,6 +42,13 @@ pub(crate) struct Meter {
 pub(crate) struct Buffered {
     meter: Meter,
     charge: Option<Charge>,
+}
+
+/// What an admitted request holds until it is answered.
+#[derive(Debug)]
+pub(super) struct Admission {
+    _charge: Charge,
+    _boost: Option<Boost>,
 }
 
 impl Meter {
@@ -83,12 +91,36 @@ impl Meter {
     ///
     /// # Errors
     /// There is no room to wait, or the wait was too long.
-    pub(super) async fn request(&self, bytes: usize) -> Result<Charge, Status> {
-        let waiting = self.try_calls(bytes.min(STREAM_WINDOW_BYTES));
-        let requests = &self.budgets.requests;
-        match waiting {
-            Ok(_waiting) => self.wait(requests, bytes).await,
-            Err(refusal) => requests.try_acquire(self.client, bytes).ok_or(refusal),
+    pub(super) async fn request(&self, bytes: usize) -> Result<Admission, Status> {
+        let waiting = match self.try_calls(bytes.min(STREAM_WINDOW_BYTES)) {
+            Ok(waiting) => waiting,
+            Err(refusal) => {
+                let charge = self.budgets.requests.try_acquire(self.client, bytes);
+                return Ok(self.admission(charge.ok_or(refusal)?));
+            }
+        };
+        let meter = self.clone();
+        let admit = async move {
+            let charge = meter.wait(&meter.budgets.requests, bytes).await?;
+            Ok(meter.admission(charge))
+        };
+        let admitted = match bytes <= SMALL_BYTES_MAX {
+            true => admit.await,
+            // A task of its own boosts the connection while that still queues for a turn.
+            false => AbortOnDropHandle::new(tokio::spawn(admit))
+                .await
+                .map_err(|_cancelled| status::stopped())?,
+        };
+        drop(waiting);
+        admitted
+    }
+
+    fn admission(&self, charge: Charge) -> Admission {
+        let is_large = charge.bytes() > SMALL_BYTES_MAX;
+        let boost = is_large.then(|| self.budgets.connections.boost(self.client));
+        Admission {
+            _charge: charge,
+            _boost: boost.flatten(),
         }
     }
 

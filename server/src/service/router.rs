@@ -29,11 +29,7 @@ use tower_service::Service;
 
 use crate::{
     auth::Identity,
-    base::{
-        budget::{Charge, Client},
-        connection::ConnectionInfo,
-        task_set::TaskSet,
-    },
+    base::{budget::Client, connection::ConnectionInfo, task_set::TaskSet},
     config::ServerConfig,
     telemetry::metrics::MethodMetrics,
     watch::Hub,
@@ -51,6 +47,7 @@ use super::{
     lease::LeaseService,
     lease_lists,
     maintenance::MaintenanceService,
+    meter::Admission,
     methods::{Handler, METHODS, Method, Permission, ServiceName},
     repair::RepairService,
     reply::ReplyBody,
@@ -315,7 +312,10 @@ impl Router {
             drop(charge.take());
         }
         services.admit(method, &mut call).await?;
-        let (replies, client) = (services.context.budgets.replies.clone(), call.client());
+        let (replies, client) = (
+            services.context.meter.budgets.replies.clone(),
+            call.client(),
+        );
         let is_defrag = method.path == "/etcdserverpb.Maintenance/Defragment";
         let _out_of_service = is_defrag.then(|| services.defrag_calls.begin());
         head.extensions.insert(call);
@@ -424,7 +424,7 @@ impl Services {
         &self,
         call: &Call,
         body: B,
-    ) -> Result<(Bytes, Option<Charge>), Status>
+    ) -> Result<(Bytes, Option<Admission>), Status>
     where
         B: HttpBody<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
     {
@@ -437,7 +437,7 @@ impl Services {
         method: &Method,
         call: &mut Call,
         request: Request<B>,
-    ) -> Result<(M, Option<Charge>), Status>
+    ) -> Result<(M, Option<Admission>), Status>
     where
         B: HttpBody<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
         M: Message + Default,

@@ -20,11 +20,10 @@ use prost::Message;
 use tonic::Status;
 
 use super::{
-    meter::{FREE_MESSAGE_BYTES, Meter},
+    meter::{Admission, FREE_MESSAGE_BYTES, Meter},
     reply::ReplyBody,
     status,
 };
-use crate::base::budget::Charge;
 
 /// A client that sends less than this of a large message counts as stalled.
 const PROGRESS_BYTES: usize = 64 << 10;
@@ -63,7 +62,7 @@ pub(super) async fn receive<B>(
     body: B,
     bytes_max: usize,
     meter: impl FnOnce() -> Meter,
-) -> Result<(Bytes, Option<Charge>), Status>
+) -> Result<(Bytes, Option<Admission>), Status>
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
 {
