@@ -1,8 +1,8 @@
 //! The leader revokes leases that ran out, and checkpoints remaining times.
 //!
-//! It looks every 500 ms, as etcd 3.7 does, and then works in steps until nothing is due. Each
-//! lease is revoked by a command of its own, and so in a revision of its own. The next step
-//! begins when the last one is applied, so a client's write waits behind one step at most.
+//! It looks when the next lease is due, and then works in steps until nothing is. Each lease is
+//! revoked by a command of its own, and so in a revision of its own. A bounded number of them is
+//! under way, so a client's write waits behind that many at most.
 
 use std::{
     sync::Arc,
@@ -22,10 +22,14 @@ use crate::{
     telemetry::metrics::Metrics,
 };
 
-/// Pause between two looks for expired leases.
+/// Longest pause between two looks for expired leases. Source: etcd 3.7.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// Leases revoked in one step: two entries, which leaves two of those in flight to clients.
-const REVOKE_COUNT_MAX: usize = 1024;
+/// Shortest pause, so that leases which end close together share an entry.
+const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(25);
+/// Leases revoked in one step: one entry.
+const REVOKE_COUNT_MAX: usize = 512;
+/// Steps under way, which leaves one of the entries in flight to clients.
+const STEPS_COUNT_MAX: usize = 3;
 /// Checkpoints in one proposal.
 const CHECKPOINT_COUNT_MAX: usize = 1000;
 /// Pause before a new leader asks again whether it has applied everything.
@@ -106,17 +110,37 @@ impl Duty {
         self.lessor.promote(term, Instant::now(), extend);
         self.lessor.note_leader(Instant::now());
         loop {
-            let now = Instant::now();
+            let pause = match self.revoke_due(term).await {
+                true => self.lessor.until_next_look(Instant::now()),
+                false => None,
+            };
+            let pause = pause.unwrap_or(LOOK_INTERVAL);
+            tokio::time::sleep(pause.clamp(LOOK_INTERVAL_MIN, LOOK_INTERVAL)).await;
+        }
+    }
+
+    /// Revokes leases until none is due. Returns false if a step failed.
+    async fn revoke_due(&self, term: u64) -> bool {
+        let (mut steps, mut is_well) = (FuturesUnordered::new(), true);
+        let mut now = Instant::now();
+        loop {
             let expired = self.lessor.expired(now, REVOKE_COUNT_MAX);
+            // Only a backlog moves the time on. Otherwise each lease would get an entry of its own.
+            if expired.len() == REVOKE_COUNT_MAX {
+                now = Instant::now();
+            }
+            steps.push(self.revoke_all(expired, term));
             if self.lessor.has_due_checkpoints(now) {
                 self.checkpoints_due.notify_one();
             }
-            // As of the look: what has come due since waits for the next one, and shares its entry.
-            if self.revoke_all(expired, term).await && self.lessor.is_behind(now) {
-                tokio::task::yield_now().await;
-            } else {
-                tokio::time::sleep(LOOK_INTERVAL).await;
+            let is_behind = self.lessor.is_behind(now);
+            while steps.len() >= STEPS_COUNT_MAX || !(is_behind && is_well) {
+                let Some(is_revoked) = steps.next().await else {
+                    return is_well;
+                };
+                is_well &= is_revoked;
             }
+            tokio::task::yield_now().await;
         }
     }
 
@@ -307,6 +331,18 @@ mod tests {
         let _leader = start(&lessor, Applied::new(2, 1), Duration::ZERO);
         tokio::time::sleep(LOOK_INTERVAL / 2).await;
         assert_eq!(lessor.leases_count(), 0);
+    }
+
+    #[test]
+    fn the_next_look_is_due_with_the_next_deadline() {
+        let lessor = Lessor::new(Config::new(Duration::from_secs(1)));
+        let now = Instant::now();
+        lessor.grant(1, 70).unwrap();
+        lessor.grant(2, 60).unwrap();
+        assert_eq!(lessor.until_next_look(now), None);
+        lessor.promote(1, now, Duration::ZERO);
+        assert!(lessor.expired(now, REVOKE_COUNT_MAX).is_empty());
+        assert_eq!(lessor.until_next_look(now), Some(Duration::from_secs(60)));
     }
 
     /// After a restart, with much of the log still to apply.

@@ -23,6 +23,11 @@ impl ExpiryQueue {
         self.entries.extend(when.map(|when| (when, id)));
     }
 
+    /// The earliest time.
+    pub(super) fn first_time(&self) -> Option<Instant> {
+        self.entries.first().map(|(when, _)| *when)
+    }
+
     /// The earliest id whose time is at or before `now`.
     pub(super) fn first_due(&self, now: Instant) -> Option<i64> {
         let (when, id) = self.entries.first()?;

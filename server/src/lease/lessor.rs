@@ -392,6 +392,12 @@ impl Lessor {
         self.inner.lock().timers.is_behind(now)
     }
 
+    /// The time until the next lease may have run out; `None` if no lease has a deadline here.
+    pub fn until_next_look(&self, now: Instant) -> Option<Duration> {
+        let next = self.inner.lock().timers.next_look()?;
+        Some(next.saturating_duration_since(now))
+    }
+
     /// Whether the lease was named as one to revoke and still is: one that was revoked and
     /// granted again since is another one.
     pub fn has_run_out(&self, id: i64) -> bool {

@@ -147,6 +147,11 @@ impl Timers {
             && (self.scan.is_some() || !self.without_deadline.is_empty() || has_due)
     }
 
+    /// When the next lease may have run out.
+    pub(super) fn next_look(&self) -> Option<Instant> {
+        self.promotion.and(self.expiry_queue.first_time())
+    }
+
     /// Whether another call of [`Self::due_checkpoints`] has work to do.
     pub(super) fn has_due_checkpoints(&self, now: Instant) -> bool {
         let has_due = self.checkpoint_queue.first_due(now).is_some();
