@@ -40,6 +40,7 @@ mod read_view;
 mod record;
 mod recovery;
 mod recycle;
+mod removal;
 mod row_table;
 mod scrub;
 mod segment;

@@ -120,7 +120,11 @@ impl Recycling {
         engine.write(changes)?;
         self.credit_bytes = self.credit_bytes.saturating_sub(bytes);
         self.uncommitted_bytes += bytes;
-        if self.uncommitted_bytes < COMMIT_BYTES {
+        let commit_bytes = match self.is_ordered {
+            true => COMMIT_BYTES,
+            false => BACKGROUND_COMMIT_BYTES,
+        };
+        if self.uncommitted_bytes < commit_bytes {
             return engine.settle();
         }
         self.commit_partial()?;
@@ -425,6 +429,8 @@ const STEP_BYTES: u64 = 1 << 20;
 /// Bounds what an engine holds back, and the work of one flush; copied per step
 /// where somebody waits.
 const COMMIT_BYTES: u64 = 8 << 20;
+/// The same where nobody waits: the log's syncs queue behind each flush.
+const BACKGROUND_COMMIT_BYTES: u64 = 2 << 20;
 /// A step is followed by three times its own duration without one.
 const IDLE_PARTS: u32 = 3;
 /// Files may have this part of what they hold: with blocks at least three

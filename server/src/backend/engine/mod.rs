@@ -220,7 +220,7 @@ pub(super) trait OpenEngine: Debug + Send + Sync {
 
     /// Removes an engine that is closed, and its directory.
     fn remove(&self, directory: &Path) -> io::Result<()> {
-        std::fs::remove_dir_all(directory)
+        super::removal::remove_gradually(directory)
     }
 
     /// Bytes that the engine in `directory` takes on disk.
