@@ -4,7 +4,6 @@
 //! through nobody else before `commit`; dropping it without `commit` undoes it.
 //! Nothing here waits for a disk: the one lock taken is held for a push.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -31,8 +30,8 @@ pub struct BatchTransaction {
     pending: Vec<HotRecord>,
     /// The small tables with this batch's changes.
     tables: Arc<Tables>,
-    /// Rows this batch changed.
-    changed_rows: BTreeSet<(Table, Bytes)>,
+    /// Rows this batch changed, perhaps several times.
+    changed_rows: Vec<(Table, Bytes)>,
     /// Membership to record with the commit.
     membership: Option<Bytes>,
     /// What all of that adds to the digest.
@@ -50,7 +49,7 @@ impl BatchTransaction {
             base: ReadTransaction::new(view),
             pending: Vec::new(),
             tables,
-            changed_rows: BTreeSet::new(),
+            changed_rows: Vec::new(),
             membership: None,
             effects: Effects::default(),
             begins_digest: false,
@@ -89,7 +88,7 @@ impl BatchTransaction {
         // Copied: the caller's bytes may be a slice of something much larger.
         let key = Bytes::copy_from_slice(key);
         let value = Bytes::copy_from_slice(value);
-        self.changed_rows.insert((table, key.clone()));
+        self.changed_rows.push((table, key.clone()));
         Arc::make_mut(&mut self.tables)
             .table_mut(table)
             .insert(key, value);
@@ -97,11 +96,10 @@ impl BatchTransaction {
 
     /// Removes a row of a small table; absent is fine.
     pub fn delete_row(&mut self, table: Table, key: &[u8]) {
-        if self.tables.table(table).row(key).is_some() {
+        let rows = Arc::make_mut(&mut self.tables).table_mut(table);
+        if rows.remove(key).is_some() {
             self.effects.row(table, key, None);
-            self.changed_rows
-                .insert((table, Bytes::copy_from_slice(key)));
-            Arc::make_mut(&mut self.tables).table_mut(table).remove(key);
+            self.changed_rows.push((table, Bytes::copy_from_slice(key)));
         }
     }
 
@@ -129,24 +127,6 @@ impl BatchTransaction {
             Ok(at) => Ok(self.pending.get(at).map(HotRecord::record)),
             Err(_) => self.base.record(revision),
         }
-    }
-
-    /// The records named, in the order asked for, this batch's own ones included.
-    ///
-    /// # Errors
-    ///
-    /// A block could not be read or is corrupt.
-    pub fn records(&self, revisions: &[Revision]) -> Result<Vec<Option<Bytes>>, Error> {
-        if self.pending.is_empty() {
-            return self.base.records(revisions);
-        }
-        let mut records = self.base.records(revisions)?;
-        for (revision, record) in revisions.iter().zip(&mut records) {
-            if record.is_none() {
-                *record = self.record(*revision)?;
-            }
-        }
-        Ok(records)
     }
 
     /// A row, this batch's changes included.
@@ -210,7 +190,7 @@ impl Drop for BatchTransaction {
 pub(super) struct Changes {
     pub(super) records: Vec<HotRecord>,
     pub(super) tables: Arc<Tables>,
-    pub(super) changed_rows: BTreeSet<(Table, Bytes)>,
+    pub(super) changed_rows: Vec<(Table, Bytes)>,
     pub(super) membership: Option<Bytes>,
     pub(super) applied: Applied,
     pub(super) revision: i64,
