@@ -5,7 +5,7 @@
 //!
 //! - A connection that carried the leader's messages has closed, and a dial to the leader fails.
 //!   The follower releases the lease and campaigns at once.
-//! - The lease has run out, and one and a half heartbeat intervals more have passed.
+//! - The lease has run out, and a quarter of a heartbeat interval more has passed.
 //!
 //! Every campaign begins with a pre-vote, which a voter grants only if its own lease is released
 //! or over. So a minority with broken links cannot depose a leader. Voters take turns in the order
@@ -45,6 +45,7 @@ pub(crate) async fn run<S: StateMachine>(core: Arc<Core<S>>) {
             () = TypeConfig::sleep_until(due) => None,
         };
         let now = TypeConfig::now();
+        let was_paused = now > due + heartbeat / 4;
         due = now + timeout;
         let Some(following) = following(&core).await else {
             continue;
@@ -56,9 +57,11 @@ pub(crate) async fn run<S: StateMachine>(core: Arc<Core<S>>) {
         } else if now < following.renewed + timeout {
             due = following.renewed + timeout;
             continue;
-        } else {
-            // Counted from now: if the whole machine stood still, the leader can still send.
+        } else if was_paused {
+            // If the whole machine stood still, the leader gets time for its next heartbeat.
             heartbeat * 3 / 2
+        } else {
+            heartbeat / 4
         };
         if campaign(&core, &following, delay).await {
             due = TypeConfig::now();
