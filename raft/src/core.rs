@@ -406,29 +406,23 @@ fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
 /// Publishes who leads and the membership; ends the member when openraft ends.
 async fn watch_server<S: StateMachine>(core: Arc<Core<S>>) {
     let mut server = core.raft.server_metrics();
-    let mut all = core.raft.metrics();
     loop {
         core.publish(&server.borrow_and_update().clone());
-        if let Err(fatal) = all.borrow_and_update().running_state.clone() {
-            core.stop(StopReason::Fatal(fatal.to_string()));
-            return;
-        }
         tokio::select! {
             changed = server.changed() => {
                 if changed.is_err() {
-                    core.stop(StopReason::Fatal("consensus ended".into()));
-                    return;
+                    break;
                 }
             }
             () = core.contact.changed() => {}
-            fatal = all.wait_until(|metrics| metrics.running_state.is_err()) => {
-                if fatal.is_err() {
-                    core.stop(StopReason::Panicked);
-                    return;
-                }
-            }
         }
     }
+    // The full metrics change with every message, so they are read only once openraft has ended.
+    let state = core.raft.metrics().borrow_watched().running_state.clone();
+    core.stop(match state {
+        Err(fatal) => StopReason::Fatal(fatal.to_string()),
+        Ok(()) => StopReason::Panicked,
+    });
 }
 
 impl<S: StateMachine> Core<S> {
