@@ -119,11 +119,16 @@ impl Scan {
         }
     }
 
+    /// Whether the pairs come in another order than that of their keys.
+    pub fn is_sorted(&self) -> bool {
+        !self.query.count_only && !self.query.is_in_key_order()
+    }
+
     /// An upper bound on the bytes that the scan holds to order its pairs.
     pub fn sort_bytes(&self, view: &ReadTransaction) -> usize {
-        match self.query.count_only || self.query.is_in_key_order() {
-            true => 0,
-            false => sort::bytes_max(&self.query, count::stored(view.index(), &self.query.range)),
+        match self.is_sorted() {
+            false => 0,
+            true => sort::bytes_max(&self.query, count::stored(view.index(), &self.query.range)),
         }
     }
 

@@ -12,6 +12,9 @@ use tokio::time::Instant;
 const WINDOW: Duration = Duration::from_millis(100);
 /// How much of it reads may take: a fraction of the shortest election timeout.
 const SHARE: Duration = Duration::from_millis(50);
+/// The same for reads of one key. The rest of their calls takes more than the remainder, so only
+/// large values reach it. Offloading a small read costs more than doing it.
+const POINT_READ_SHARE: Duration = Duration::from_millis(90);
 
 thread_local! {
     /// When the window began, and what reads took since.
@@ -20,8 +23,17 @@ thread_local! {
 
 /// Whether this thread has time for another read.
 pub(super) fn is_left() -> bool {
+    is_within(SHARE)
+}
+
+/// Whether this thread has time for another read of one key.
+pub(super) fn is_left_for_point_read() -> bool {
+    is_within(POINT_READ_SHARE)
+}
+
+fn is_within(share: Duration) -> bool {
     let spent = SPENT.get();
-    spent.is_none_or(|(began, spent)| spent < SHARE || began.elapsed() >= WINDOW)
+    spent.is_none_or(|(began, spent)| spent < share || began.elapsed() >= WINDOW)
 }
 
 /// Does a read here, and counts its time.
@@ -51,7 +63,9 @@ mod tests {
         let began = Instant::now();
         use_up();
         counted(|| ());
-        assert!(!is_left());
+        assert!(!is_left() && is_left_for_point_read());
+        SPENT.set(Some((began, POINT_READ_SHARE)));
+        assert!(!is_left_for_point_read());
         tokio::time::advance(WINDOW).await;
         assert!(is_left());
         counted(|| ());

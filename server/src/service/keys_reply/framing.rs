@@ -58,14 +58,21 @@ impl Framing {
         Ok((Self { bytes, gaps }, length))
     }
 
+    /// As [`Self::fill`], but pairs that go into one gap are not copied: the result is the bytes
+    /// before them, the pairs, and the bytes after them.
+    pub(super) fn surround(&mut self, pairs: Bytes) -> [Bytes; 3] {
+        let before = self.fill(Bytes::new());
+        match self.gaps.front_mut() {
+            Some((_, gap)) if *gap >= pairs.len() => {
+                *gap -= pairs.len();
+                [before, pairs, self.fill(Bytes::new())]
+            }
+            _ => [before, self.fill(pairs), Bytes::new()],
+        }
+    }
+
     /// Puts the next encoded pairs into the gaps, and returns the bytes that are complete.
     pub(super) fn fill(&mut self, mut pairs: Bytes) -> Bytes {
-        if let Some((0, gap)) = self.gaps.front_mut()
-            && *gap > pairs.len()
-        {
-            *gap -= pairs.len();
-            return pairs;
-        }
         let mut out = Vec::with_capacity(pairs.len() + self.bytes.len().min(pairs.len() + 256));
         while let Some((before, gap)) = self.gaps.front_mut() {
             out.put((&mut self.bytes).take(std::mem::take(before)));

@@ -89,9 +89,13 @@ impl Pass {
     /// Reads all pairs, and keeps them as far as the budget allows.
     pub(super) async fn measure(mut self, store: &Store, meter: &Meter) -> Result<Self, Status> {
         let view = self.view(store)?;
-        if !self.is_long(&view) {
+        let keys_count = self.keys_count(&view);
+        if keys_count < LONG_READ_KEYS_COUNT {
             let view = view.in_memory();
-            let is_inline = inline_time::is_left();
+            let is_inline = match keys_count {
+                0 | 1 => inline_time::is_left_for_point_read(),
+                _ => inline_time::is_left(),
+            };
             let tried =
                 is_inline.then(|| inline_time::counted(|| self.measure_chunk(&view, meter)));
             drop(view);
@@ -179,12 +183,16 @@ impl Pass {
             .ok_or_else(status::state_replaced)
     }
 
-    fn is_long(&self, view: &ReadTransaction) -> bool {
+    /// The keys that the pass visits, counted up to [`LONG_READ_KEYS_COUNT`].
+    fn keys_count(&self, view: &ReadTransaction) -> usize {
         let mut left = LONG_READ_KEYS_COUNT;
-        self.reads.reads.iter().any(|read| {
+        for read in &self.reads.reads {
             left = left.saturating_sub(read.scan.cost(view, left));
-            left == 0
-        })
+            if left == 0 {
+                break;
+            }
+        }
+        LONG_READ_KEYS_COUNT - left
     }
 
     fn measure_chunk(&mut self, view: &ReadTransaction, meter: &Meter) -> Result<(), mvcc::Error> {

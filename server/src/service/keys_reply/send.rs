@@ -45,7 +45,9 @@ pub(in crate::service) struct Sent {
 #[derive(Debug)]
 pub(crate) struct Pieces {
     pub(in crate::service) message_bytes: usize,
-    pieces: mpsc::Receiver<Bytes>,
+    pieces: mpsc::Receiver<[Bytes; 3]>,
+    /// What is left of the last message from `pieces`.
+    parts: Box<[Bytes; 3]>,
     /// `None` once the trailers are sent.
     producer: Option<AbortOnDropHandle<Result<(), Status>>>,
 }
@@ -125,6 +127,7 @@ async fn send_pairs(
     let body = ReplyBody::Pieces(Pieces {
         message_bytes,
         pieces,
+        parts: Box::default(),
         producer: Some(AbortOnDropHandle::new(tokio::spawn(producer))),
     });
     Ok(Sent::new(body, message_bytes, &pass.measured))
@@ -132,6 +135,9 @@ async fn send_pairs(
 
 /// The reads run one after the other, so the largest sort counts.
 fn sort_bytes(store: &Store, reads: &Reads) -> Result<usize, Status> {
+    if !reads.reads.iter().any(|read| read.scan.is_sorted()) {
+        return Ok(0);
+    }
     let view = reads.pin.view(store).ok_or_else(status::state_replaced)?;
     let each = reads.reads.iter().map(|read| read.scan.sort_bytes(&view));
     Ok(each.max().unwrap_or(0))
@@ -142,7 +148,7 @@ async fn produce(
     meter: Meter,
     mut chunks: Chunks,
     (mut framing, mut pairs_bytes): (Framing, usize),
-    pieces: mpsc::Sender<Bytes>,
+    pieces: mpsc::Sender<[Bytes; 3]>,
 ) -> Result<(), Status> {
     loop {
         let slot = meter.unless_stalled(&meter.budgets.replies, pieces.reserve());
@@ -166,10 +172,8 @@ async fn produce(
         let left = pairs_bytes.checked_sub(pairs.len());
         let left = left.filter(|left| *left == 0 || !is_last);
         pairs_bytes = left.ok_or_else(status::state_replaced)?;
-        let piece = framing.fill(pairs);
-        if !piece.is_empty() {
-            slot.send(charge.attach(piece));
-        }
+        let [before, pairs, after] = framing.surround(pairs);
+        slot.send([before, charge.attach(pairs), after]);
         if is_last {
             return Ok(());
         }
@@ -193,8 +197,14 @@ impl Pieces {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Frame<Bytes>>> {
-        if let Some(piece) = ready!(self.pieces.poll_recv(context)) {
-            return Poll::Ready(Some(Frame::data(piece)));
+        loop {
+            if let Some(part) = self.parts.iter_mut().find(|part| !part.is_empty()) {
+                return Poll::Ready(Some(Frame::data(std::mem::take(part))));
+            }
+            match ready!(self.pieces.poll_recv(context)) {
+                Some(parts) => *self.parts = parts,
+                None => break,
+            }
         }
         let Some(producer) = &mut self.producer else {
             return Poll::Ready(None);
