@@ -82,6 +82,11 @@ impl BatchTransaction {
         record
     }
 
+    /// Makes room for `count` more records at once.
+    pub fn reserve(&mut self, count: usize) {
+        self.pending.reserve(count);
+    }
+
     /// Sets a row of a small table.
     pub fn put_row(&mut self, table: Table, key: &[u8], value: &[u8]) {
         self.effects.row(table, key, Some(value));

@@ -553,12 +553,12 @@ impl Shared {
             let mut unwritten = self.publish.lock();
             let mut view = View::clone(&self.view.load());
             if let Some(first) = changes.records.first().map(|record| record.revision) {
-                let is_room = |segment: &&Arc<Segment>| segment.bytes() < SEGMENT_BYTES;
+                let is_room = |segment: &&Arc<Segment>| segment.bytes().max(bytes) < SEGMENT_BYTES;
                 match view.segments.last().filter(is_room) {
-                    Some(segment) => segment.append(changes.records.into_iter()),
+                    Some(segment) => segment.append(changes.records),
                     None => {
                         let segment = Arc::new(Segment::new(first));
-                        segment.append(changes.records.into_iter());
+                        segment.append(changes.records);
                         view.segments = view.segments.with(segment);
                     }
                 }

@@ -77,17 +77,16 @@ impl Segment {
     }
 
     /// Appends records that follow all present ones.
-    pub(super) fn append(&self, records: impl Iterator<Item = HotRecord>) {
+    pub(super) fn append(&self, mut records: Vec<HotRecord>) {
+        let bytes: usize = records.iter().map(HotRecord::memory_bytes).sum();
         let mut guard = self.records.write();
-        for record in records {
-            debug_assert!(
-                guard
-                    .list
-                    .last()
-                    .is_none_or(|last| last.revision < record.revision)
-            );
-            guard.bytes += record.memory_bytes();
-            guard.list.push(record);
+        let revisions = guard.list.last().into_iter().chain(&records);
+        debug_assert!(revisions.is_sorted_by(|one, next| one.revision < next.revision));
+        guard.bytes += bytes;
+        match guard.list.is_empty() {
+            // The list of a large entry is not copied.
+            true => guard.list = records,
+            false => guard.list.append(&mut records),
         }
     }
 

@@ -10,6 +10,10 @@ use crate::base::revision::Revision;
 
 use super::{Error, record::Record};
 
+/// Events of one revision that are handed to watchers at once. They read a larger revision from
+/// the store, beside the thread that serves clients.
+pub const REVISION_EVENTS_MAX: usize = 10_000;
+
 /// Whether the key was written or removed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum EventKind {
@@ -76,6 +80,7 @@ impl Event {
 pub struct Commit {
     /// Revision of the store after the request: a new one if anything changed.
     pub revision: i64,
-    /// The changes in execution order; empty if nothing changed.
+    /// The changes in execution order; empty if nothing changed. A deletion of more than
+    /// [`REVISION_EVENTS_MAX`] keys leaves some out.
     pub events: Vec<Event>,
 }

@@ -20,6 +20,7 @@ mod key_index;
 mod key_tree;
 mod sorted_keys;
 mod tree_index;
+mod undo;
 
 mod changes;
 mod compaction;
@@ -41,7 +42,7 @@ mod tests;
 pub use changes::{Changes, ChangesQuery};
 pub use compaction::{CompactionProgress, compacted_row};
 pub use error::Error;
-pub use event::{Commit, Event, EventKind};
+pub use event::{Commit, Event, EventKind, REVISION_EVENTS_MAX};
 pub use hash::HashKv;
 pub use key_info::KeyInfo;
 pub use range::{RangeQuery, RangeResult, RevisionFilter, SortOrder, SortTarget};

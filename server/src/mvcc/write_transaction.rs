@@ -14,19 +14,19 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::RwLock;
 use quoin_failpoint::planted;
 
 use crate::backend::{Applied, BatchTransaction, Digest, RecordInfo, Table};
 use crate::base::{key_range::KeyRange, revision::Revision};
 
-use super::compaction;
 use super::generation::Change;
 use super::range::{self, RangeQuery, RangeResult, RecordSource};
 use super::record::{self, Fields, Record};
 use super::store::Shared;
-use super::tree_index::{TreeIndex, for_each_alive};
-use super::{Commit, Error, Event, EventKind, HistoryPin, KeyInfo, Scan};
+use super::tree_index::{CHUNK_KEYS, for_each_alive};
+use super::undo::Undo;
+use super::{Commit, Error, Event, EventKind, HistoryPin, KeyInfo, REVISION_EVENTS_MAX, Scan};
+use super::{compaction, count};
 
 /// Whether a write should return what it replaces. Reading it may cost a look
 /// into cold storage.
@@ -59,8 +59,10 @@ pub struct WriteTransaction {
     /// Newest revision, of the requests of this entry that have ended.
     revision: i64,
     compact_revision: i64,
-    /// Changes of the request under way.
+    /// Changes of the request under way; see [`Self::delete_range`] for those that are left out.
     events: Vec<Event>,
+    /// How many changes that request has made.
+    changes_count: i64,
 }
 
 impl WriteTransaction {
@@ -68,10 +70,7 @@ impl WriteTransaction {
         let batch = shared.backend.batch();
         let published = shared.published.load_full();
         let (revision, compact_revision) = (published.revision, published.compact_revision);
-        let undo = Undo {
-            index: Arc::clone(&published.index),
-            written: Vec::new(),
-        };
+        let undo = Undo::new(Arc::clone(&published.index));
         Self {
             shared,
             undo,
@@ -79,6 +78,7 @@ impl WriteTransaction {
             revision,
             compact_revision,
             events: Vec::new(),
+            changes_count: 0,
         }
     }
 
@@ -101,6 +101,7 @@ impl WriteTransaction {
         self.revision = self.current() + i64::from(planted!("mvcc-revision-counted-twice"));
         let taken = take(self.revision, &mut self.events);
         self.events.clear();
+        self.changes_count = 0;
         taken
     }
 
@@ -117,7 +118,8 @@ impl WriteTransaction {
     ) -> Result<Option<Bytes>, Error> {
         let revision = self.next_change();
         let (change, replaced) = self.undo.index.write().put(&key, revision, lease != 0);
-        self.undo.written.push(key.clone());
+        self.undo.note(&key);
+        self.changes_count += 1;
         let replaced = self.replaced(replaced, previous)?;
         let fields = Fields {
             key: &key,
@@ -153,6 +155,9 @@ impl WriteTransaction {
 
     /// Deletes the keys of `range` that are alive, in key order.
     ///
+    /// Beyond [`REVISION_EVENTS_MAX`] keys, only the events of keys with a lease and that of the
+    /// last key are kept. Watchers read such a revision from the store, and need its bounds alone.
+    ///
     /// # Errors
     /// The backend failed; the writer must then be dropped.
     pub fn delete_range(&mut self, range: &KeyRange, previous: Previous) -> Result<Deleted, Error> {
@@ -161,13 +166,26 @@ impl WriteTransaction {
             self.delete(key.clone(), previous, &mut deleted)?;
             return Ok(deleted);
         }
-        let mut keys = Vec::new();
-        for_each_alive(&self.undo.index, range, self.current(), |key, _| {
-            keys.push(Bytes::copy_from_slice(key));
-            ControlFlow::Continue(())
-        });
-        for key in keys {
-            self.delete(key, previous, &mut deleted)?;
+        let mut rest = Some(range.clone());
+        while let Some(from) = rest {
+            let mut keys = Vec::new();
+            for_each_alive(&self.undo.index, &from, self.current(), |key, _| {
+                keys.push(Bytes::copy_from_slice(key));
+                match keys.len() < CHUNK_KEYS {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                }
+            });
+            rest = keys.get(CHUNK_KEYS - 1).map(|last| range.after(last));
+            if rest.is_some() && deleted.count == 0 {
+                self.batch.reserve(count::stored(&self.undo.index, range));
+            }
+            for key in keys {
+                let is_beyond = deleted.count > REVISION_EVENTS_MAX as i64;
+                self.events
+                    .pop_if(|last| is_beyond && last.previous_lease == 0);
+                self.delete(key, previous, &mut deleted)?;
+            }
         }
         Ok(deleted)
     }
@@ -183,7 +201,8 @@ impl WriteTransaction {
         let Some(ended) = self.undo.index.write().delete(&key, revision) else {
             return Ok(());
         };
-        self.undo.written.push(key.clone());
+        self.undo.note(&key);
+        self.changes_count += 1;
         let replaced = self.replaced(Some(ended), previous)?;
         let fields = Fields {
             key: &key,
@@ -361,7 +380,7 @@ impl WriteTransaction {
     pub fn commit(mut self, applied: impl Into<Applied>) -> Digest {
         debug_assert!(self.events.is_empty(), "every request has ended");
         let revision = self.current();
-        self.undo.written.clear();
+        self.undo.forget();
         let digest = self.batch.commit(applied, revision);
         self.shared.publish(revision, self.compact_revision);
         digest
@@ -369,10 +388,9 @@ impl WriteTransaction {
 
     /// Names the next change of the request under way.
     fn next_change(&self) -> Revision {
-        let sub = i64::try_from(self.events.len()).unwrap_or(i64::MAX);
         Revision {
             main: self.revision + 1,
-            sub,
+            sub: self.changes_count,
         }
     }
 
@@ -399,23 +417,6 @@ impl WriteTransaction {
             lease,
             record: (previous == Previous::Return).then_some(record),
         })
-    }
-}
-
-/// Takes the changes of an entry that is not committed out of the index.
-#[derive(Debug)]
-struct Undo {
-    index: Arc<RwLock<TreeIndex>>,
-    /// Keys written since the start of the entry, in order, once per change;
-    /// empty after `commit`.
-    written: Vec<Bytes>,
-}
-
-impl Drop for Undo {
-    fn drop(&mut self) {
-        for key in self.written.drain(..).rev() {
-            self.index.write().undo(&key);
-        }
     }
 }
 

@@ -11,12 +11,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::base::key_range::KeyRange;
-use crate::mvcc::Event;
+use crate::mvcc::{Event, REVISION_EVENTS_MAX};
 
-/// Events of one revision that are handed out at once; watchers read larger ones
-/// from the store, beside the thread that serves clients.
-const REVISION_EVENTS_MAX: usize = 10_000;
-/// The same in bytes, and the bytes that the worker takes at once.
+/// As [`REVISION_EVENTS_MAX`] in bytes, and the bytes that the worker takes at once.
 const REVISION_BYTES_MAX: usize = 4 << 20;
 
 /// One revision, as apply hands it to the hub.

@@ -3,7 +3,7 @@
 use crate::backend::Table;
 use crate::base::key_range::KeyRange;
 use crate::base::revision::Revision;
-use crate::mvcc::{EventKind, Previous, RangeQuery};
+use crate::mvcc::{EventKind, Previous, REVISION_EVENTS_MAX, RangeQuery};
 
 use super::harness::{Harness, Request, all_at, decode, delete, put, range};
 
@@ -136,6 +136,42 @@ fn a_writer_sees_its_own_changes_and_nobody_else_does() {
     writer.commit((2, 1));
     assert_eq!(all_at(&before, 0).len(), 1);
     assert_eq!(all_at(&harness.store.read(), 0).len(), 2);
+}
+
+#[test]
+fn a_large_delete_keeps_only_the_events_that_leases_and_watchers_need() {
+    let harness = Harness::new();
+    let (count, leased) = (REVISION_EVENTS_MAX + 600, REVISION_EVENTS_MAX + 300);
+    let key = |number: usize| bytes::Bytes::from(format!("{number:06}"));
+    let mut writer = harness.store.write();
+    for number in 0..count {
+        let lease = i64::from(number == leased);
+        writer
+            .put(key(number), b"v", lease, Previous::Skip)
+            .unwrap();
+    }
+    writer.end();
+    writer.commit((2, 1));
+    for is_committed in [false, true] {
+        assert_eq!(all_at(&harness.store.read(), 0).len(), count);
+        let mut writer = harness.store.write();
+        let deleted = writer.delete_range(&KeyRange::all(), Previous::Skip);
+        assert_eq!(deleted.unwrap().count, count as i64);
+        let events = writer.end().events;
+        let kept = (0..REVISION_EVENTS_MAX).chain([leased, count - 1]);
+        let wanted = kept.map(|number| (key(number), Revision::new(3, number as i64)));
+        assert!(
+            events
+                .into_iter()
+                .map(|it| (it.key, it.revision))
+                .eq(wanted)
+        );
+        if is_committed {
+            writer.commit((3, 1));
+        }
+    }
+    assert_eq!(all_at(&harness.store.read(), 0).len(), 0);
+    assert_eq!(all_at(&harness.store.read(), 2).len(), count);
 }
 
 #[test]
