@@ -114,6 +114,7 @@ enum End {
 
 fn run(config: ServerConfig, environment: &[(String, String)]) -> Result<End, String> {
     process::raise_limit().map_err(|error| error.to_string())?;
+    quoin_server::offline::adopt_etcd_data(&config).map_err(|error| error_chain(&error))?;
     process::announce(&config)
         .map_err(|error| format!("failed to list data directory: {error}"))?;
     process::refuse_etcd_data(&config).map_err(|error| error.to_string())?;

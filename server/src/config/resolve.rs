@@ -139,6 +139,7 @@ pub(super) fn resolve(
         enable_pprof: values.bool("enable-pprof") || logs.level == LogLevel::Debug,
         fsync: !values.bool("unsafe-no-fsync"),
         memory_mlock: values.bool("memory-mlock"),
+        adopt_etcd_data: values.bool("adopt-etcd-data"),
         force_new_cluster: values.bool("force-new-cluster"),
         feature_gates,
         logs,

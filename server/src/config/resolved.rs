@@ -117,6 +117,8 @@ pub struct ServerConfig {
     pub memory_mlock: bool,
     /// Whether this member is to be the only one of its cluster from now on.
     pub force_new_cluster: bool,
+    /// Convert the data directory of a single etcd in place.
+    pub adopt_etcd_data: bool,
     /// Feature gates and whether each was set.
     pub feature_gates: FeatureGates,
     /// Where and how log lines go out.

@@ -2,9 +2,21 @@
 //!
 //! It has the same `member/snap` and `member/wal` as a quoin member's, with other files in them.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use super::EtcdWal;
+
+/// etcd exits before it opens anything if its data directory holds this name, that of its
+/// former proxy mode. Source: etcd 3.7.
+pub(crate) const FENCE: &str = "proxy";
+/// What an adoption renames etcd's `member` to; followed by a number if the name is taken.
+pub(crate) const KEPT_MEMBER: &str = "member.etcd";
+
+/// Whether an adoption leaves this name in a data directory.
+pub(crate) fn is_left_by_adoption(name: &OsStr) -> bool {
+    name == FENCE || name.as_encoded_bytes().starts_with(KEPT_MEMBER.as_bytes())
+}
 
 /// The database or a log segment of an etcd, unless a quoin member has been started there.
 /// Without its database an etcd makes it anew from the log.

@@ -9,8 +9,9 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use sha2::{Digest, Sha256};
 
-use super::layout::CONSISTENT_INDEX;
+use super::layout::{CONSISTENT_INDEX, TERM};
 use super::{ImportError, TRAILER_BYTES};
+use crate::backend::Applied;
 use crate::bbolt::{Bucket, Database, ReadError};
 
 /// An opened file, a snapshot or a member's own.
@@ -139,9 +140,21 @@ impl EtcdFile {
     /// # Errors
     /// The file is damaged, or not one of etcd's.
     pub fn consistent_index(&self) -> Result<u64, ImportError> {
+        self.meta_number(CONSISTENT_INDEX)
+    }
+
+    /// That entry with its term, which is 0 in the files of releases before 3.5.
+    pub(crate) fn position(&self) -> Result<Applied, ImportError> {
+        Ok(Applied {
+            index: self.consistent_index()?,
+            term: self.meta_number(TERM)?,
+        })
+    }
+
+    fn meta_number(&self, name: &[u8]) -> Result<u64, ImportError> {
         let mut index = 0;
         self.for_each(self.needed("meta")?, &mut |key, value| {
-            if key == CONSISTENT_INDEX {
+            if key == name {
                 let bad = |_| Walk::Row(key.to_vec(), "not an index".to_owned());
                 index = u64::from_be_bytes(value.try_into().map_err(bad)?);
             }

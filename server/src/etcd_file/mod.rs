@@ -12,6 +12,8 @@ mod export;
 mod file;
 mod import;
 mod layout;
+mod log;
+mod members;
 mod record;
 mod status;
 mod wal;
@@ -19,11 +21,13 @@ mod wal;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use directory::etcd_file_in;
+pub(crate) use directory::{FENCE, KEPT_MEMBER, etcd_file_in, is_left_by_adoption};
 pub use error::{ExportError, ImportError};
 pub use export::Export;
 pub use file::EtcdFile;
 pub use import::{Changes, Import};
+pub(crate) use log::{EtcdLog, FIELDS_WITHOUT_EFFECT, TailEntry};
+pub(crate) use members::{member_from_json, members_of, release_of};
 pub use status::FileStatus;
 pub use wal::{EtcdWal, WalCheck};
 

@@ -1,18 +1,20 @@
-//! Compares etcd's write-ahead log with its database file.
+//! Reads the segments of etcd's write-ahead log, and compares the log with etcd's database.
 //!
 //! etcd acknowledges a write once it is in the log, and commits the database up to 100 ms
-//! later. The database records the last entry it holds (`consistent_index`); this module counts
-//! the writes after it. Entries that the log does not mark as committed count too, because etcd
-//! does not sync that mark. Nothing is replayed: only etcd's cluster can decide which of them
-//! were committed. Layout: docs/formats/etcd_file.md. Source: etcd 3.7.
+//! later. The database records the last entry it holds (`consistent_index`). This file checks
+//! the framing and checksums of the records from there on; `log` interprets them.
+//! Layout: docs/formats/etcd_file.md. Source: etcd 3.7.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use prost::Message;
-use prost::encoding::{DecodeContext, decode_key, skip_field};
-use quoin_proto::etcdserverpb::{AlarmRequest, alarm_request::AlarmAction};
+use rustix::fs::{FlockOperation, fcntl_lock};
+use rustix::io::Errno;
+
+use super::log::{EtcdLog, RECORD_CRC, RECORD_SNAPSHOT, Record, RecordPlace};
+use crate::backend::Applied;
 
 /// What etcd's log says about a database file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,38 +71,55 @@ impl EtcdWal {
         Some(&self.segments.first()?.path)
     }
 
-    /// Reads the log from the last entry of the database on. Blocks.
+    /// All segments, oldest first.
+    pub(crate) fn segments(&self) -> impl Iterator<Item = &Path> {
+        self.segments.iter().map(|segment| segment.path.as_path())
+    }
+
+    /// Counts the writes that a database lacks. Entries that the log does not mark as committed
+    /// count too, because etcd does not sync that mark. Blocks.
     #[must_use]
     pub fn check(&self, consistent_index: u64) -> WalCheck {
         if self.segments.is_empty() {
             return WalCheck::Unverified;
         }
         let directory = self.directory.display();
-        let mut scan = Scan {
-            consistent_index,
-            ..Scan::default()
-        };
-        let read = self.read(&mut scan);
-        let count = scan.writes.len();
-        WalCheck::Incomplete(match read {
-            Err(reason) => format!(
+        let log = self.read(Applied {
+            index: consistent_index,
+            term: 0,
+        });
+        let count = log.writes_count();
+        WalCheck::Incomplete(match &log.damage {
+            Some(reason) => format!(
                 "etcd's log in {directory} cannot be followed from entry {consistent_index}, \
                  where the database ends ({reason}): the database lacks an unknown number of \
                  writes, {count} at least"
             ),
-            Ok(()) if count > 0 => format!(
+            None if count > 0 => format!(
                 "the database lacks {count} of the writes in etcd's log in {directory} (it ends \
                  at entry {consistent_index}, the log at {}), which clients may have seen succeed",
-                scan.last_index
+                log.last_index
             ),
-            Ok(()) if scan.last_index < consistent_index => return WalCheck::Unverified,
-            Ok(()) => return WalCheck::Complete,
+            None if log.last_index < consistent_index => return WalCheck::Unverified,
+            None => return WalCheck::Complete,
         })
     }
 
-    fn read(&self, scan: &mut Scan) -> Result<(), String> {
-        let covers =
-            |segment: &Segment| segment.first_index <= scan.consistent_index.saturating_add(1);
+    /// Reads the log from the last entry of a database on, up to its end or the first damage.
+    /// A database term of 0 is unknown. Blocks.
+    pub(crate) fn read(&self, database: Applied) -> EtcdLog {
+        let mut scan = Scan {
+            log: EtcdLog::after(database),
+            crc: None,
+            offset: 0,
+        };
+        scan.log.damage = self.scan(&mut scan, database.index).err();
+        scan.log.check_continuity();
+        scan.log
+    }
+
+    fn scan(&self, scan: &mut Scan, consistent_index: u64) -> Result<(), String> {
+        let covers = |segment: &Segment| segment.first_index <= consistent_index.saturating_add(1);
         let start = self.segments.iter().rposition(covers);
         let start = start.ok_or("the segment with the next entry is missing")?;
         let mut previous = None;
@@ -110,7 +129,7 @@ impl EtcdWal {
                 return Err(format!("the segment before {name} is missing"));
             }
             previous = Some(segment.sequence);
-            scan.last_index = scan.last_index.max(segment.first_index.saturating_sub(1));
+            scan.log.skip_to(segment.first_index.saturating_sub(1));
             let is_last = position + 1 == self.segments.len();
             let read = scan.read_segment(&segment.path, is_last);
             read.map_err(|error| format!("{name} at offset {}: {error}", scan.offset))?;
@@ -133,12 +152,8 @@ impl Segment {
 }
 
 /// Progress through the log.
-#[derive(Default)]
 struct Scan {
-    consistent_index: u64,
-    last_index: u64,
-    /// Ascending indexes of the writes after `consistent_index`.
-    writes: Vec<u64>,
+    log: EtcdLog,
     /// Running CRC-32C of the data of all records; unknown before the first record.
     crc: Option<u32>,
     /// Start of the current record in its segment.
@@ -148,7 +163,15 @@ struct Scan {
 impl Scan {
     fn read_segment(&mut self, path: &Path, is_last: bool) -> io::Result<()> {
         self.offset = 0;
-        let mut file = BufReader::new(File::open(path)?);
+        let file = File::open(path)?;
+        // A running etcd holds this lock even while a defragmentation replaces its database.
+        if let Err(Errno::AGAIN | Errno::ACCESS) =
+            fcntl_lock(&file, FlockOperation::NonBlockingLockShared)
+        {
+            return Err(io::Error::other("in use by a running etcd; stop it first"));
+        }
+        let segment = self.log.add_segment(file.try_clone()?);
+        let mut file = BufReader::new(file);
         let mut take = |length: u64| {
             let mut bytes = Vec::new();
             (&mut file).take(length).read_to_end(&mut bytes)?;
@@ -184,7 +207,12 @@ impl Scan {
                     false => Err(io::Error::other("a record fails its checksum")),
                 };
             };
-            self.note(&record)?;
+            let place = RecordPlace {
+                segment,
+                offset: self.offset + 8,
+                length: bytes.len(),
+            };
+            self.log.note(&record, place)?;
             self.offset += 8 + length + padding;
         }
     }
@@ -199,30 +227,6 @@ impl Scan {
         self.crc = Some(crc);
         (crc == record.crc).then_some(record)
     }
-
-    fn note(&mut self, record: &Record) -> io::Result<()> {
-        let next_index = self.last_index.max(self.consistent_index).saturating_add(1);
-        if record.kind == RECORD_ENTRY {
-            let entry = Entry::decode(record.data.as_slice())?;
-            if entry.index > next_index {
-                return Err(io::Error::other("entries are missing before this one"));
-            }
-            // An entry replaces those from its index on, which a new leader has overruled.
-            let kept = self.writes.partition_point(|index| *index < entry.index);
-            self.writes.truncate(kept);
-            self.last_index = entry.index;
-            if entry.index > self.consistent_index && entry.kind == 0 && is_write(&entry.data) {
-                self.writes.push(entry.index);
-            }
-        } else if record.kind == RECORD_SNAPSHOT {
-            let index = SnapshotMark::decode(record.data.as_slice())?.index;
-            if index >= next_index {
-                return Err(io::Error::other("etcd was installing a newer snapshot"));
-            }
-            self.last_index = self.last_index.max(index);
-        }
-        Ok(())
-    }
 }
 
 /// Whether the record at `offset` was written up to a sector boundary only. One with a damaged
@@ -235,64 +239,6 @@ fn is_torn(offset: u64, bytes: &[u8]) -> bool {
         && (written_bytes < RECORD_HEADER_BYTES_MAX || Record::decode(bytes).is_ok())
 }
 
-/// Whether a request may change what an import takes over. Unknown kinds count as writes.
-fn is_write(mut request: &[u8]) -> bool {
-    while !request.is_empty() {
-        let Ok((field, wire_type)) = decode_key(&mut request) else {
-            return true;
-        };
-        if field == FIELD_ALARM {
-            let alarm = AlarmRequest::decode_length_delimited(request);
-            return !alarm.is_ok_and(|alarm| alarm.action == AlarmAction::Get as i32);
-        }
-        if !FIELDS_OF_HEADER.contains(&field) {
-            return !FIELDS_WITHOUT_EFFECT.contains(&field);
-        }
-        if skip_field(wire_type, field, &mut request, DecodeContext::default()).is_err() {
-            return true;
-        }
-    }
-    false
-}
-
-#[derive(Message)]
-struct Record {
-    #[prost(int64, tag = "1")]
-    kind: i64,
-    #[prost(uint32, tag = "2")]
-    crc: u32,
-    #[prost(bytes = "vec", tag = "3")]
-    data: Vec<u8>,
-}
-
-#[derive(Message)]
-struct Entry {
-    /// 0 for a request, otherwise a change of membership.
-    #[prost(int32, tag = "1")]
-    kind: i32,
-    #[prost(uint64, tag = "3")]
-    index: u64,
-    #[prost(bytes = "vec", tag = "4")]
-    data: Vec<u8>,
-}
-
-#[derive(Message)]
-struct SnapshotMark {
-    #[prost(uint64, tag = "1")]
-    index: u64,
-}
-
-const RECORD_ENTRY: i64 = 2;
-const RECORD_CRC: i64 = 4;
-const RECORD_SNAPSHOT: i64 = 5;
-/// Fields of etcd's `InternalRaftRequest` that every kind of request may have.
-const FIELDS_OF_HEADER: [u32; 2] = [1, 100];
-const FIELD_ALARM: u32 = 10;
-/// The v2 store, ranges, lease checkpoints, logins, reads of users and roles, and the
-/// versions and attributes of the old members.
-const FIELDS_WITHOUT_EFFECT: [u32; 13] = [
-    2, 3, 11, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 1301, 1302, 9900,
-];
 /// Type, checksum and length of the data, with their tags.
 const RECORD_HEADER_BYTES_MAX: usize = 14;
 const SECTOR_BYTES: u64 = 512;

@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::etcd_file::EtcdFile;
+use crate::etcd_file::log::{Entry, RECORD_ENTRY, SnapshotMark};
 
 const FIRST: &str = "0000000000000000-0000000000000000.wal";
 /// In the log of the killed etcd: the last entry of its database, and the end of its records.
@@ -25,16 +26,21 @@ fn check(segments: &[(&str, &[u8])], consistent_index: u64) -> String {
 
 /// A segment with a put for each index; `crc` runs on from the segment before.
 fn segment(crc: &mut u32, indexes: &[u64]) -> Vec<u8> {
-    let entry = |index: &u64| {
-        let (index, data) = (*index, vec![4 << 3 | 2, 0]);
-        let entry = Entry {
-            kind: 0,
-            index,
-            data,
-        };
-        (RECORD_ENTRY, entry.encode_to_vec())
+    framed(crc, indexes.iter().map(|index| put(*index, 1)))
+}
+
+fn put(index: u64, term: u64) -> (i64, Vec<u8>) {
+    let entry = Entry {
+        kind: 0,
+        term,
+        index,
+        data: vec![4 << 3 | 2, 0].into(),
     };
-    let records = std::iter::once((RECORD_CRC, Vec::new())).chain(indexes.iter().map(entry));
+    (RECORD_ENTRY, entry.encode_to_vec())
+}
+
+fn framed(crc: &mut u32, records: impl IntoIterator<Item = (i64, Vec<u8>)>) -> Vec<u8> {
+    let records = std::iter::once((RECORD_CRC, Vec::new())).chain(records);
     let framed = records.flat_map(|(kind, data)| {
         *crc = crc32c::crc32c_append(*crc, &data);
         let crc = *crc;
@@ -100,4 +106,36 @@ fn segments_are_chained_and_overruled_entries_do_not_count() {
     assert!(check(&[both[0], (late, &second)], 2).contains("segment before"));
     let gap = segment(&mut 0, &[1, 3]);
     assert!(check(&[(FIRST, &gap)], 1).contains("entries are missing"));
+}
+
+#[test]
+fn entries_of_a_deposed_leader_never_follow_the_database() {
+    let read = |records: Vec<(i64, Vec<u8>)>, term| {
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join(FIRST), framed(&mut 0, records)).unwrap();
+        let wal = EtcdWal::list(directory.path()).unwrap();
+        let log = wal.read(Applied { index: 2, term });
+        (log.end().index, log.damage.is_some())
+    };
+    let stale = || vec![put(1, 1), put(2, 1), put(3, 1), put(4, 1)];
+    let snapshot = |index, term| {
+        (
+            RECORD_SNAPSHOT,
+            SnapshotMark { index, term }.encode_to_vec(),
+        )
+    };
+    // A member's own snapshot leaves its log as it is; a later leader's replaces it.
+    assert_eq!(
+        read([stale(), vec![snapshot(2, 1)]].concat(), 1),
+        (4, false)
+    );
+    assert_eq!(
+        read([stale(), vec![snapshot(2, 2)]].concat(), 2),
+        (2, false)
+    );
+    let resumed = [stale(), vec![snapshot(2, 2), put(3, 2)]].concat();
+    assert_eq!(read(resumed, 2), (3, false));
+    // The database lacks that snapshot, or belongs to another log.
+    assert!(read([stale(), vec![snapshot(3, 2)]].concat(), 1).1);
+    assert_eq!(read(stale(), 2), (2, true));
 }

@@ -7,7 +7,10 @@
 //! The result is what a member has that has just received the state from a
 //! leader: ids, a checkpoint at a position, and a log purged up to it.
 
-use std::{path::Path, sync::Arc};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use quoin_failpoint::failpoint;
@@ -70,6 +73,12 @@ impl NewDirectory {
     pub(super) fn name_source(&mut self, path: &Path) {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         self.source = path.display().to_string();
+    }
+
+    /// A place for temporary files on the same volume, which goes with an unfinished
+    /// directory. The caller removes it before [`Self::finish`].
+    pub(super) fn scratch(&self) -> PathBuf {
+        self.member.path().join("scratch")
     }
 
     /// Takes the next piece of the snapshot stream, cut anywhere.

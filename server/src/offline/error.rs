@@ -28,7 +28,7 @@ pub enum OfflineError {
     /// A directory that was given as a quoin member's belongs to an etcd.
     #[error(
         "{} shows that this is the directory of an etcd, which may hold the only copy of its \
-         data; keep it as it is. `quoinctl import --from-etcd=<snapshot or member/snap/db>` \
+         data; keep it as it is. `quoinctl import --from-etcd=<snapshot or data directory>` \
          makes a quoin member from it in a new --data-dir", path.display()
     )]
     EtcdData {

@@ -12,7 +12,7 @@ use crate::backend::{Applied, Recovered};
 use crate::etcd_file::{Changes, EtcdFile, EtcdWal, FileStatus, Import, ImportError, WalCheck};
 
 /// Where the members of a cluster made from a file begin. Source: etcdutl, term.
-const PLACE: Applied = Applied { index: 1, term: 1 };
+pub(super) const PLACE: Applied = Applied { index: 1, term: 1 };
 
 /// What is asked of the SHA-256 behind the image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,12 +35,29 @@ pub enum EtcdError {
     /// The directory cannot be made.
     #[error(transparent)]
     Directory(#[from] OfflineError),
+    /// The data cannot be taken over whole.
+    #[error("{}: {reason}", path.display())]
+    Refused {
+        /// The file or data directory.
+        path: PathBuf,
+        /// What is wrong, and what to do.
+        reason: String,
+    },
+}
+
+impl EtcdError {
+    pub(super) fn refused(path: &Path, reason: impl Into<String>) -> Self {
+        Self::Refused {
+            path: path.to_owned(),
+            reason: reason.into(),
+        }
+    }
 }
 
 /// A file to make members from.
 #[derive(Debug)]
 pub struct EtcdSource {
-    file: EtcdFile,
+    pub(super) file: EtcdFile,
     import: Import,
 }
 
@@ -88,7 +105,7 @@ impl EtcdSource {
         Ok(Some(wal.check(self.file.consistent_index()?)))
     }
 
-    fn wal_beside(&self) -> Option<PathBuf> {
+    pub(super) fn wal_beside(&self) -> Option<PathBuf> {
         let given = self.file.path();
         // Either the file or its directory may be a link to another volume.
         let paths = [std::path::absolute(given), given.canonicalize()];
@@ -111,6 +128,16 @@ impl EtcdSource {
     pub fn make(&self, founder: Founder, changes: Changes) -> Result<Recovered, EtcdError> {
         let mut directory = NewDirectory::create(founder)?;
         directory.name_source(self.file.path());
+        self.write_to(&mut directory, changes)?;
+        Ok(directory.finish(PLACE)?)
+    }
+
+    /// Streams the whole state into `directory`.
+    pub(super) fn write_to(
+        &self,
+        directory: &mut NewDirectory,
+        changes: Changes,
+    ) -> Result<(), EtcdError> {
         let mut refusal = None;
         let streamed = self.import.stream(&self.file, changes, &mut |chunk| {
             directory.write(&chunk).map_err(|error| {
@@ -121,8 +148,7 @@ impl EtcdSource {
         if let Some(refusal) = refusal {
             return Err(refusal.into());
         }
-        streamed?;
-        Ok(directory.finish(PLACE)?)
+        Ok(streamed?)
     }
 }
 

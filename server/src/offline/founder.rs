@@ -54,14 +54,7 @@ impl Founder {
         let (members, cluster_id) = config.bootstrap_members();
         let own = members.iter().find(|member| member.name == config.name);
         let member_id = own.map(|member| member.id).unwrap_or_default();
-        let engine = config
-            .backend
-            .engine
-            .map_or_else(EngineKind::default, engine_kind);
-        if engine == EngineKind::Memory {
-            let text = "--backend-engine=memory keeps nothing on disk; choose redb or sled";
-            return Err(OfflineError::Flags(text.to_owned()));
-        }
+        let engine = engine(&config)?;
         let members = members.into_iter().map(|member| quoin_raft::Member {
             id: member.id,
             name: member.name,
@@ -99,9 +92,20 @@ impl Founder {
     }
 }
 
+/// The engine that `--backend-engine` names, which must keep its data on disk.
+pub(super) fn engine(config: &ServerConfig) -> Result<EngineKind, OfflineError> {
+    match config.backend.engine.map(engine_kind).unwrap_or_default() {
+        EngineKind::Memory => {
+            let text = "--backend-engine=memory keeps nothing on disk; choose redb or sled";
+            Err(OfflineError::Flags(text.to_owned()))
+        }
+        engine => Ok(engine),
+    }
+}
+
 /// The directory of the log, if it is not made with the rest of the member: where it would
 /// be without the flag it is, for the member directory gets its name when all is in it.
-fn separate_log(config: &ServerConfig) -> Result<Option<PathBuf>, OfflineError> {
+pub(super) fn separate_log(config: &ServerConfig) -> Result<Option<PathBuf>, OfflineError> {
     let whole = |path: &Path| absolute(path).map_err(OfflineError::io("find", path));
     let wal = whole(&config.wal_directory)?;
     match wal.strip_prefix(whole(&config.member_directory())?) {

@@ -5,11 +5,17 @@
 //! either all of it or nothing. What a lost cluster left is looked at without
 //! changing it: [`Plan`] says what each directory holds, which is the freshest and
 //! whether anything acknowledged can be missing, and makes a new cluster of it.
-//! Used by `quoinctl`; everything blocks.
+//! [`EtcdPlan`] does the same for what an etcd cluster left, and [`adopt_etcd_data`] converts
+//! one etcd's directory in place. Used by `quoinctl` and `main`; everything blocks.
 
+mod adopt;
 mod directory;
 mod error;
 mod etcd;
+mod etcd_member;
+mod etcd_plan;
+mod etcd_replay;
+mod etcd_request;
 mod export;
 mod founder;
 mod place;
@@ -21,9 +27,11 @@ mod state;
 mod survivor;
 mod verdict;
 
+pub use adopt::adopt_etcd_data;
 pub use directory::NewDirectory;
 pub use error::OfflineError;
 pub use etcd::{EtcdError, EtcdSource, HashCheck, etcd_file_status};
+pub use etcd_plan::EtcdPlan;
 pub use export::StateExport;
 pub use founder::Founder;
 pub use plan::{Plan, Source};
@@ -35,5 +43,7 @@ pub use verdict::{Electorate, Verdict};
 
 pub use crate::etcd_file::{Changes, ExportError, FileStatus, Import, ImportError, WalCheck};
 
+#[cfg(test)]
+mod etcd_tests;
 #[cfg(test)]
 mod tests;

@@ -225,13 +225,13 @@ fn empty(directory: &Path) -> io::Result<()> {
 }
 
 /// Makes the names in a directory durable.
-fn sync(directory: &Path) -> Result<(), OfflineError> {
+pub(super) fn sync(directory: &Path) -> Result<(), OfflineError> {
     let synced = File::open(directory).and_then(|directory| directory.sync_all());
     synced.map_err(OfflineError::io("sync", directory))
 }
 
 /// Syncs every file and directory below and including `path`.
-fn sync_tree(path: &Path) -> io::Result<()> {
+pub(super) fn sync_tree(path: &Path) -> io::Result<()> {
     for name in names_in(path)? {
         let entry = path.join(name);
         if entry.symlink_metadata()?.is_dir() {

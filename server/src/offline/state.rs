@@ -29,6 +29,7 @@ use crate::{
     cluster::Cluster,
     lease,
     mvcc::Store,
+    proposal::Registry,
     telemetry::metrics::Metrics,
 };
 
@@ -121,7 +122,7 @@ impl State {
         let backend = Backend::open(config, Arc::new(backend::Unlogged))?;
         verify(&backend, from, told)?;
         let store = Store::open(backend.clone()).map_err(OfflineError::state(from))?;
-        let (mut applier, cluster) =
+        let (mut applier, cluster, _) =
             applier(&backend, &store, owner).map_err(OfflineError::state(from))?;
         let recovered = applier.applied();
         let checkpoint = recovered.log_id.map_or(Position::default(), Into::into);
@@ -188,21 +189,21 @@ impl State {
             }
             self.replayed_count += 1;
             progress.advance(1, told);
-            self.make_room()?;
+            make_room(&self.backend)?;
         }
         Ok(())
     }
+}
 
-    /// Waits for the engine when too much is in memory.
-    fn make_room(&self) -> Result<(), OfflineError> {
-        if !self.backend.over_hot_limit() {
-            return Ok(());
-        }
-        let runtime = tokio::runtime::Builder::new_current_thread().build();
-        let runtime = runtime.map_err(OfflineError::io("start a runtime for", "a checkpoint"))?;
-        runtime.block_on(self.backend.checkpoint())?;
-        Ok(())
+/// Waits for the engine when too much is in memory.
+pub(super) fn make_room(backend: &Backend) -> Result<(), OfflineError> {
+    if !backend.over_hot_limit() {
+        return Ok(());
     }
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    let runtime = runtime.map_err(OfflineError::io("start a runtime for", "a checkpoint"))?;
+    runtime.block_on(backend.checkpoint())?;
+    Ok(())
 }
 
 /// Reads everything once: every block is checked when it is read.
@@ -216,17 +217,18 @@ fn verify(backend: &Backend, from: &Path, told: Told<'_>) -> Result<(), OfflineE
     Ok(())
 }
 
-/// The applier of members, without clients or watchers, and the cluster state that it changes.
-fn applier(
+/// The applier of members, without clients or watchers, the cluster state that it changes, and
+/// the registry to which it reports outcomes.
+pub(super) fn applier(
     backend: &Backend,
     store: &Store,
     owner: backend::Identity,
-) -> Result<(Applier, Cluster), Box<dyn std::error::Error + Send + Sync>> {
+) -> Result<(Applier, Cluster, Registry), Box<dyn std::error::Error + Send + Sync>> {
     let leases = lease::Config::new(ELECTION_TIMEOUT);
     let state = apply::State::open(backend.clone(), store.clone(), leases, AuthStore::default())?;
     let parts = Parts::new(&state, owner, Arc::new(Metrics::new(false)?));
-    let cluster = state.cluster.clone();
-    Ok((Applier::new(state, parts), cluster))
+    let (cluster, registry) = (state.cluster.clone(), parts.registry.clone());
+    Ok((Applier::new(state, parts), cluster, registry))
 }
 
 /// Copies files and directories; a backend that is not there is an empty one.

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use crate::base::volume::names_in;
 use crate::config::{ServerConfig, Url, start_line};
+use crate::etcd_file::is_left_by_adoption;
 use crate::telemetry::logs::json;
 
 /// Writes the lines that come before anything is opened.
@@ -67,7 +68,7 @@ fn inspect(directory: &Path) -> io::Result<bool> {
     for name in names {
         if name == "member" {
             initialized = true;
-        } else if name != "fixtures" {
+        } else if name != "fixtures" && !is_left_by_adoption(&name) {
             tracing::warn!(
                 filename = %name.to_string_lossy(),
                 "data-dir" = %directory.display(),

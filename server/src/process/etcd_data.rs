@@ -9,8 +9,9 @@ use crate::etcd_file::etcd_file_in;
 /// The data directory is an etcd's.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{path} is of an etcd, whose data quoin does not take over by itself; make a new data \
-     directory from it with `quoinctl import --from-etcd`, or start with another --data-dir"
+    "{path} is of an etcd, whose data quoin does not take over by itself; for a cluster of one \
+     member add --adopt-etcd-data, otherwise make a new data directory from it with \
+     `quoinctl import --from-etcd`, or start with another --data-dir"
 )]
 pub struct EtcdDataError {
     /// What tells it.

@@ -23,6 +23,12 @@ pub(super) const MEMBER: &[Flag] = &[
         "Directory of the write-ahead log, if not below the data-dir.",
     ),
     honoured(
+        "adopt-etcd-data",
+        Bool,
+        "false",
+        "Convert the data-dir of a single etcd in place, keeping etcd's files.",
+    ),
+    honoured(
         "listen-peer-urls",
         Urls,
         "http://localhost:2380",

@@ -1,0 +1,303 @@
+//! Converts the data directory of an etcd in place, keeping its ids and its files.
+//!
+//! The new member is built in `quoin.adopting` beside etcd's `member`. Then [`Step`]s swap the
+//! two. Renaming etcd's `member` is the commit point: before it, a start discards what was built
+//! and converts again; after it, a start finishes the swap. A fence keeps etcd from starting in
+//! between, when it would found an empty cluster, and afterwards.
+
+use std::{
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+};
+
+use rustix::{
+    fs::{FlockOperation, flock},
+    io::Errno,
+};
+
+use super::{
+    EtcdError, Founder, HashCheck, OfflineError,
+    etcd::PLACE,
+    etcd_member::EtcdMember,
+    founder::{engine, separate_log},
+    place::{make_directory, sync, sync_tree},
+};
+use crate::{
+    backend::Applied,
+    base::{atomic_file, error_chain::error_chain, volume::names_in},
+    bootstrap::Ids,
+    config::ServerConfig,
+    etcd_file::{Changes, EtcdFile, EtcdLog, EtcdWal, FENCE, KEPT_MEMBER, etcd_file_in},
+};
+
+/// Converts the data directory if `etcdutl snapshot restore` made it, or if it is a single
+/// etcd's and `--adopt-etcd-data` is set. Finishes a conversion that was interrupted. Leaves
+/// every other directory alone. Blocks.
+///
+/// # Errors
+/// etcd still runs, has other members, or its data cannot be taken over whole.
+pub fn adopt_etcd_data(config: &ServerConfig) -> Result<(), EtcdError> {
+    adopt(config, &STEPS)
+}
+
+/// One durable, repeatable change of the directory.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Step {
+    /// Copies a separate log of etcd into etcd's `member`, which is kept.
+    KeepLog,
+    Fence,
+    /// The commit point.
+    MoveEtcdAside,
+    /// Replaces etcd's separate log by the new member's.
+    ReplaceLog,
+    Publish,
+    CleanUp,
+}
+
+pub(super) const STEPS: [Step; 6] = [
+    Step::KeepLog,
+    Step::Fence,
+    Step::MoveEtcdAside,
+    Step::ReplaceLog,
+    Step::Publish,
+    Step::CleanUp,
+];
+/// How many of [`STEPS`] are done once the conversion is committed.
+const COMMITTED_STEPS_COUNT: usize = 3;
+
+/// Runs a conversion as far as `steps` go; tests pass a prefix of [`STEPS`].
+pub(super) fn adopt(config: &ServerConfig, steps: &[Step]) -> Result<(), EtcdError> {
+    let (data, member) = (&config.data_directory, config.member_directory());
+    let staging = data.join(STAGING);
+    let is_etcds = || etcd_file_in(&member, &config.wal_directory).is_some();
+    if !data.is_dir() || !is_etcds() && !staging.exists() {
+        return Ok(());
+    }
+    let _lock = lock(data)?;
+    let swap = Swap {
+        data,
+        log: separate_log(config)?,
+        member: &member,
+        staging: &staging,
+    };
+    if !member.exists() && staging.join("member").exists() {
+        tracing::info!("finishing the interrupted adoption of etcd's data");
+        return Ok(swap.run(steps.get(COMMITTED_STEPS_COUNT..).unwrap_or_default())?);
+    }
+    remove(&staging)?;
+    if !is_etcds() {
+        return Ok(());
+    }
+    let opened = EtcdMember::open(data, Some(&config.wal_directory), HashCheck::IfPresent);
+    let etcd = match opened {
+        Ok(etcd) if config.adopt_etcd_data => etcd,
+        Ok(etcd) if etcd.log.as_ref().is_some_and(EtcdLog::is_restored) => etcd,
+        Err(error) if config.adopt_etcd_data => return Err(error),
+        // The caller refuses the directory.
+        Ok(_) => return Ok(()),
+        Err(error) => {
+            tracing::warn!(error = error_chain(&error), "cannot read etcd's data");
+            return Ok(());
+        }
+    };
+    let (founder, position) = founder(config, &etcd, &staging)?;
+    // Keeps etcd out after `make` has closed its own handle.
+    let _database = EtcdFile::open(etcd.source.file.path())?;
+    let writes = etcd.log.as_ref().map_or(0, EtcdLog::writes_count);
+    tracing::info!("writes-to-replay" = writes, "adopting etcd's data");
+    let import = etcd.make(&founder, Changes::default(), false, position)?;
+    swap.run(steps)?;
+    tracing::info!(
+        "cluster-id" = format!("{:x}", founder.cluster_id()),
+        "local-member-id" = format!("{:x}", founder.member_id()),
+        revision = import.revision,
+        "adopted etcd's data"
+    );
+    Ok(())
+}
+
+/// The member that takes over from `etcd`, and where its log begins.
+fn founder(
+    config: &ServerConfig,
+    etcd: &EtcdMember,
+    staging: &Path,
+) -> Result<(Founder, Applied), EtcdError> {
+    let refused = |reason: String| EtcdError::refused(&config.data_directory, reason);
+    let log = etcd.whole_log().map_err(|reason| {
+        refused(format!(
+            "{reason}, so acknowledged writes may be missing; check --wal-dir, or let `quoinctl \
+             import --from-etcd --accept-missing-writes` save what is there"
+        ))
+    })?;
+    if !log.is_restored() && (etcd.members.len() > 1 || log.changes_members()) {
+        return Err(refused(
+            "this etcd has other members, or was changing them, and they may hold newer writes; \
+             stop all, and give their data directories to `quoinctl import --from-etcd`"
+                .to_owned(),
+        ));
+    }
+    if !etcd.members.iter().any(|member| member.id == log.member_id) {
+        return Err(refused(format!(
+            "etcd's log is of member {:x}, which the database does not list; check --wal-dir",
+            log.member_id
+        )));
+    }
+    let members = etcd.members.iter().map(|member| quoin_raft::Member {
+        id: member.id,
+        name: member.name.clone(),
+        peer_urls: member.peer_urls.clone(),
+        is_learner: member.is_learner,
+    });
+    let founder = Founder {
+        data_directory: staging.to_owned(),
+        wal_directory: None,
+        engine: engine(config)?,
+        ids: Ids {
+            cluster_id: log.cluster_id,
+            member_id: log.member_id,
+            joined: false,
+        },
+        token: config.initial_cluster_token.clone(),
+        members: members.collect(),
+    };
+    // Restored members begin where those of `quoinctl snapshot restore` do. An adopted one
+    // goes on from etcd's term, so that clients never see the same cluster's term fall.
+    let position = match log.is_restored() {
+        true => PLACE,
+        false => Applied {
+            index: log.end().index.max(PLACE.index),
+            term: log.end().term.max(log.term).max(PLACE.term),
+        },
+    };
+    Ok((founder, position))
+}
+
+/// The places that the steps work on.
+struct Swap<'a> {
+    data: &'a Path,
+    member: &'a Path,
+    staging: &'a Path,
+    /// `--wal-dir`, if it is outside `member`. It may be a mount point, so it is never renamed.
+    log: Option<PathBuf>,
+}
+
+impl Swap<'_> {
+    fn run(&self, steps: &[Step]) -> Result<(), OfflineError> {
+        steps.iter().try_for_each(|step| match (step, &self.log) {
+            (Step::KeepLog, Some(log)) => self.keep_log(log),
+            (Step::ReplaceLog, Some(log)) => self.replace_log(log),
+            (Step::KeepLog | Step::ReplaceLog, None) => Ok(()),
+            (Step::Fence, _) => {
+                let path = self.data.join(FENCE);
+                let written = atomic_file::write(&path, FENCE_TEXT.as_bytes());
+                written.map_err(OfflineError::io("write", path))
+            }
+            (Step::MoveEtcdAside, _) => self.move_etcd_aside(),
+            (Step::Publish, _) => rename(&self.staging.join("member"), self.member),
+            (Step::CleanUp, _) => remove(self.staging),
+        })
+    }
+
+    fn keep_log(&self, log: &Path) -> Result<(), OfflineError> {
+        let kept = self.member.join(KEPT_LOG);
+        remove(&kept)?;
+        make_directory(&kept)?;
+        let wal = EtcdWal::list(log).map_err(OfflineError::io("list", log))?;
+        copy(wal.segments(), &kept)?;
+        sync(self.member)
+    }
+
+    fn move_etcd_aside(&self) -> Result<(), OfflineError> {
+        let mut kept = self.data.join(KEPT_MEMBER);
+        let mut number = 1;
+        while kept.symlink_metadata().is_ok() {
+            number += 1;
+            kept = self.data.join(format!("{KEPT_MEMBER}.{number}"));
+        }
+        rename(self.member, &kept)?;
+        tracing::info!(path = %kept.display(), "kept etcd's files; they get no further writes");
+        Ok(())
+    }
+
+    fn replace_log(&self, log: &Path) -> Result<(), OfflineError> {
+        let staged = self.staging.join("member/wal");
+        if !staged.exists() {
+            return Ok(());
+        }
+        let wal = EtcdWal::list(log).map_err(OfflineError::io("list", log))?;
+        // etcd preallocates its next segment under one of two names.
+        let spares = ["0.tmp", "1.tmp"].map(|name| log.join(name));
+        let spares = spares.iter().map(PathBuf::as_path);
+        for path in wal.segments().chain(spares.filter(|path| path.exists())) {
+            fs::remove_file(path).map_err(OfflineError::io("remove", path))?;
+        }
+        let names = names_in(&staged).map_err(OfflineError::io("list", &staged))?;
+        let files: Vec<_> = names.iter().map(|name| staged.join(name)).collect();
+        copy(files.iter().map(PathBuf::as_path), log)?;
+        rename(&staged, &self.staging.join("wal"))
+    }
+}
+
+/// Keeps two conversions of one directory apart, until the file is closed.
+fn lock(data: &Path) -> Result<File, OfflineError> {
+    let directory = File::open(data).map_err(OfflineError::io("open", data))?;
+    match flock(&directory, FlockOperation::NonBlockingLockExclusive) {
+        Err(Errno::WOULDBLOCK) => Err(OfflineError::Busy {
+            path: data.to_owned(),
+        }),
+        // Not every file system has locks.
+        _ => Ok(directory),
+    }
+}
+
+/// Copies files into `directory`, durably.
+fn copy<'a>(files: impl Iterator<Item = &'a Path>, directory: &Path) -> Result<(), OfflineError> {
+    for file in files {
+        let target = directory.join(file.file_name().unwrap_or_default());
+        fs::copy(file, &target).map_err(OfflineError::io("write", &target))?;
+    }
+    sync_tree(directory).map_err(OfflineError::io("sync", directory))
+}
+
+/// Renames, durably.
+fn rename(from: &Path, to: &Path) -> Result<(), OfflineError> {
+    fs::rename(from, to).map_err(OfflineError::io("rename", from))?;
+    [to, from]
+        .into_iter()
+        .filter_map(Path::parent)
+        .try_for_each(sync)
+}
+
+/// Removes a directory if it exists. Its `member` loses that name first, so that an interrupted
+/// removal leaves nothing that passes for a finished conversion.
+fn remove(directory: &Path) -> Result<(), OfflineError> {
+    if directory.join("member").exists() {
+        rename(&directory.join("member"), &directory.join("discarded"))?;
+    }
+    match fs::remove_dir_all(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(OfflineError::io("remove", directory)),
+    }
+}
+
+/// The data directory of the new member while it is built.
+const STAGING: &str = "quoin.adopting";
+/// Where etcd's `member` keeps the copy of a separate log.
+const KEPT_LOG: &str = "wal.copy";
+const FENCE_TEXT: &str = "\
+Quoin has converted this data directory. etcd refuses to start while this file exists.
+
+member       is Quoin's, and holds the current data.
+member.etcd  holds etcd's files as they were before the move. They lack every later write.
+
+If member/snap/db exists, member is etcd's (the conversion was interrupted, or etcd's files
+were put back), and this file can be removed.
+
+To go back to etcd with the current data, stop Quoin and run:
+
+    quoinctl export --data-dir=THIS_DIRECTORY --to-etcd=back.db
+    etcdutl snapshot restore back.db --data-dir=NEW_DIRECTORY ...
+
+Quoin's docs/moving.md has the details.
+";

@@ -1,0 +1,135 @@
+//! What one member of an etcd cluster left: a database with its log, or a snapshot.
+//!
+//! The files are only read, and stay locked against a starting etcd while this is open.
+
+use std::path::{Path, PathBuf};
+
+use quoin_proto::etcdserverpb::Member;
+
+use super::{
+    EtcdError, EtcdSource, Founder, HashCheck, NewDirectory, OfflineError, etcd_replay::replay,
+};
+use crate::{
+    backend::Applied,
+    etcd_file::{Changes, EtcdLog, EtcdWal, Import, member_from_json, members_of},
+};
+
+/// An opened data directory or file of etcd.
+#[derive(Debug)]
+pub(super) struct EtcdMember {
+    /// As the user named it.
+    pub(super) path: PathBuf,
+    pub(super) source: EtcdSource,
+    /// The last entry that the database holds.
+    pub(super) database: Applied,
+    /// `None` for a snapshot, and for a database whose log was not found.
+    pub(super) log: Option<EtcdLog>,
+    /// The cluster's members as of `database`.
+    pub(super) members: Vec<Member>,
+}
+
+impl EtcdMember {
+    /// Opens a data directory, a `member` directory or a file. The log is in `wal_directory`,
+    /// by default beside the database.
+    pub(super) fn open(
+        path: &Path,
+        wal_directory: Option<&Path>,
+        check: HashCheck,
+    ) -> Result<Self, EtcdError> {
+        let source = EtcdSource::open(&database_in(path)?, check)?;
+        let database = source.file.position()?;
+        let wal_directory = wal_directory.map(Path::to_owned);
+        let mut log = None;
+        if let Some(directory) = wal_directory.or_else(|| source.wal_beside())
+            && !source.file.has_hash()
+        {
+            let wal = EtcdWal::list(&directory).map_err(OfflineError::io("list", &directory))?;
+            log = wal.first_segment().map(|_| wal.read(database));
+        }
+        let mut members = members_of(&source.file)?;
+        if let Some(log) = &mut log {
+            // A young database lacks founders. etcdutl before 3.5 left the old members in it.
+            if log.is_restored() || database.index < log.founders().len() as u64 {
+                let founders = log.founders().iter().map(|json| member_from_json(json));
+                let bad = || EtcdError::refused(path, "the log adds a member that cannot be read");
+                members = founders.collect::<Option<_>>().ok_or_else(bad)?;
+            }
+            if log.damage.is_some() {
+                // The unreadable part may overrule what is not marked as committed.
+                let committed = log.commit_index;
+                log.tail.retain(|entry| entry.index <= committed);
+            }
+        }
+        Ok(Self {
+            path: path.to_owned(),
+            source,
+            database,
+            log,
+            members,
+        })
+    }
+
+    /// The last entry that a member made from this holds.
+    pub(super) fn end(&self) -> Applied {
+        self.log.as_ref().map_or(self.database, EtcdLog::end)
+    }
+
+    /// The log, if it shows every entry that this member ever confirmed; otherwise why not.
+    pub(super) fn whole_log(&self) -> Result<&EtcdLog, String> {
+        let log = self.log.as_ref().ok_or("etcd's log was not found")?;
+        if let Some(damage) = &log.damage {
+            return Err(format!("etcd's log cannot be read to its end ({damage})"));
+        }
+        if log.last_index < self.database.index {
+            return Err(format!(
+                "etcd's log ends at entry {}, before the database (entry {})",
+                log.last_index, self.database.index
+            ));
+        }
+        Ok(log)
+    }
+
+    /// Makes the directory of `founder`, at `position` of its log; returns what it holds.
+    pub(super) fn make(
+        self,
+        founder: &Founder,
+        changes: Changes,
+        waives_auth: bool,
+        position: Applied,
+    ) -> Result<Import, EtcdError> {
+        let mut directory = NewDirectory::create(founder.clone())?;
+        directory.name_source(&self.path);
+        let log = self.log.as_ref().filter(|log| log.writes_count() > 0);
+        let replayed = log.map(|log| replay(&self.source, log, founder, &directory.scratch()));
+        let (mut replayed, mut original) = (replayed.transpose()?, self.source);
+        let source = replayed.as_mut().unwrap_or(&mut original);
+        if waives_auth {
+            source.waive_auth();
+        }
+        source.write_to(&mut directory, changes)?;
+        directory.finish(position)?;
+        let mut import = source.import().clone();
+        import.old_member_ids = original.import().old_member_ids.clone();
+        Ok(import)
+    }
+}
+
+fn database_in(path: &Path) -> Result<PathBuf, EtcdError> {
+    if !path.is_dir() {
+        return Ok(path.to_owned());
+    }
+    let member = Some(path.join("member")).filter(|member| member.is_dir());
+    let member = member.unwrap_or_else(|| path.to_owned());
+    let database = member.join("snap/db");
+    if member.join("backend").exists() {
+        let reason = "it belongs to a quoin member; `quoinctl recover` reads those";
+        return Err(EtcdError::refused(path, reason));
+    }
+    match database.try_exists() {
+        Ok(false) => Err(EtcdError::refused(
+            path,
+            "it holds no member/snap/db; name the --data-dir of an etcd, or a snapshot",
+        )),
+        _ => Ok(database),
+    }
+}

@@ -1,0 +1,221 @@
+//! Translates a request of etcd's log into the command that has the same effect here.
+//!
+//! etcd's log also holds the requests that etcd refused when it applied them, for a missing
+//! lease or permission, say. So a command carries its caller, and the applier decides again.
+//! Source: etcd 3.7, `InternalRaftRequest`.
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::{Buf, Bytes};
+use prost::{
+    DecodeError, Message,
+    encoding::{self, DecodeContext, WireType},
+};
+use quoin_proto::{
+    authpb::User,
+    etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest, TxnRequest, request_op},
+    quoinpb::{LeaseCheckpoints, command::Request},
+};
+
+use crate::{
+    auth::{self, Action, Identity},
+    etcd_file::FIELDS_WITHOUT_EFFECT,
+    proposal::{ApplyError, Envelope, nesting::DeepTxn},
+};
+
+/// Why a request cannot be replayed with the effect that it had in etcd.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Unfaithful {
+    #[error("it cannot be decoded")]
+    Malformed(#[from] DecodeError),
+    #[error("its kind of request (field {0}) is unknown")]
+    Unknown(u32),
+    #[error("it carries no password hash, as in etcd before 3.5")]
+    Password,
+    #[error("quoin refuses it ({0}), and etcd may not have")]
+    Refused(ApplyError),
+}
+
+/// The command for an encoded request in an entry of `term`; `None` if it changes nothing.
+pub(super) fn translate(mut encoded: Bytes, term: u64) -> Result<Option<Envelope>, Unfaithful> {
+    let (mut header, mut found) = (Header::default(), None);
+    while encoded.has_remaining() {
+        let (field, wire_type) = encoding::decode_key(&mut encoded)?;
+        let context = DecodeContext::default();
+        if wire_type != WireType::LengthDelimited {
+            encoding::skip_field(wire_type, field, &mut encoded, context)?;
+            continue;
+        }
+        let mut body = Bytes::new();
+        encoding::bytes::merge(wire_type, &mut body, &mut encoded, context)?;
+        match field {
+            FIELD_HEADER => header = Header::decode(body)?,
+            _ => found = found.or(Some((field, body))),
+        }
+    }
+    let caller = Identity {
+        user: header.user.into(),
+        revision: header.auth_revision,
+    };
+    let command = |(field, body)| command(field, body, caller, term);
+    Ok(found.map(command).transpose()?.flatten())
+}
+
+fn command(
+    field: u32,
+    body: Bytes,
+    mut caller: Identity,
+    term: u64,
+) -> Result<Option<Envelope>, Unfaithful> {
+    let request = match field {
+        4 => Request::Put(Message::decode(body)?),
+        5 => Request::DeleteRange(Message::decode(body)?),
+        6 => Request::Txn(DeepTxn::decode(body)?.0),
+        7 => Request::Compaction(Message::decode(body)?),
+        8 => Request::LeaseGrant(Message::decode(body)?),
+        9 => Request::LeaseRevoke(Message::decode(body)?),
+        10 => Request::Alarm(Message::decode(body)?),
+        11 => Request::LeaseCheckpoint(LeaseCheckpoints {
+            term,
+            ..Message::decode(body)?
+        }),
+        _ if FIELDS_WITHOUT_EFFECT.contains(&field) => return Ok(None),
+        _ => return Ok(Some(Envelope::auth(Some(&caller), action(field, body)?))),
+    };
+    // etcd checks who may compact, raise alarms and use leases before it logs the request.
+    Ok(Some(match request {
+        Request::Compaction(_) | Request::Alarm(_) => Envelope::internal(request),
+        Request::LeaseGrant(_) | Request::LeaseRevoke(_) if caller.user.is_empty() => {
+            caller.user = USER_WITHOUT_ROLES.into();
+            Envelope::client(Some(&caller), request)
+        }
+        _ => Envelope::client(Some(&caller), request),
+    }))
+}
+
+fn action(field: u32, body: Bytes) -> Result<Action, Unfaithful> {
+    Ok(match field {
+        1000 => Action::Enable(Message::decode(body)?),
+        1011 => Action::Disable(Message::decode(body)?),
+        1100 => {
+            let add = AuthUserAddRequest::decode(body)?;
+            let password = match add.options.is_some_and(|options| options.no_password) {
+                true => Bytes::new(),
+                false => password_hash(&add.password, &add.hashed_password)?,
+            };
+            Action::UserAdd(User {
+                name: add.name.into(),
+                password,
+                roles: Vec::new(),
+                options: add.options,
+            })
+        }
+        1101 => Action::UserDelete(Message::decode(body)?),
+        1103 => {
+            let change = AuthUserChangePasswordRequest::decode(body)?;
+            Action::UserChangePassword(User {
+                password: password_hash(&change.password, &change.hashed_password)?,
+                name: change.name.into(),
+                ..User::default()
+            })
+        }
+        1104 => Action::UserGrantRole(Message::decode(body)?),
+        1105 => Action::UserRevokeRole(Message::decode(body)?),
+        1200 => Action::RoleAdd(Message::decode(body)?),
+        1201 => Action::RoleDelete(Message::decode(body)?),
+        1203 => Action::RoleGrantPermission(Message::decode(body)?),
+        1204 => Action::RoleRevokePermission(Message::decode(body)?),
+        _ => return Err(Unfaithful::Unknown(field)),
+    })
+}
+
+/// Hashing a plain password here would give each new member another salt.
+fn password_hash(plain: &str, hashed: &str) -> Result<Bytes, Unfaithful> {
+    match STANDARD.decode(hashed) {
+        Ok(hash) if plain.is_empty() || !hash.is_empty() => Ok(hash.into()),
+        _ => Err(Unfaithful::Password),
+    }
+}
+
+/// Accepts the applier's refusal of `command` only if every release of etcd refuses it too.
+pub(super) fn check_refusal(command: &Envelope, error: ApplyError) -> Result<(), Unfaithful> {
+    let is_shared = match (&error, &command.request) {
+        (ApplyError::Auth(auth::Error::Limit { .. }) | ApplyError::Unknown, _) => false,
+        (ApplyError::Auth(auth::Error::PermissionDenied), Some(Request::Txn(txn))) => {
+            !has_newer_checks(txn)
+        }
+        _ => true,
+    };
+    match is_shared {
+        true => Ok(()),
+        false => Err(Unfaithful::Refused(error)),
+    }
+}
+
+/// Whether the transaction needs a permission that older releases of etcd did not check.
+fn has_newer_checks(txn: &TxnRequest) -> bool {
+    let mut operations = txn.success.iter().chain(&txn.failure);
+    operations.any(|operation| match &operation.request {
+        Some(request_op::Request::RequestPut(put)) => put.prev_kv || put.lease != 0,
+        Some(request_op::Request::RequestTxn(_)) => true,
+        _ => false,
+    })
+}
+
+#[derive(Message)]
+struct Header {
+    #[prost(string, tag = "2")]
+    user: String,
+    #[prost(uint64, tag = "3")]
+    auth_revision: u64,
+}
+
+const FIELD_HEADER: u32 = 100;
+/// Stands in for an anonymous caller, whom the applier would refuse any lease.
+const USER_WITHOUT_ROLES: &str = "\0anonymous";
+
+#[cfg(test)]
+mod tests {
+    use quoin_proto::etcdserverpb::{PutRequest, RequestOp};
+
+    use super::*;
+
+    fn translated(field: u32, body: &impl Message) -> Result<Option<Envelope>, Unfaithful> {
+        let mut encoded = Vec::new();
+        encoding::message::encode(field, body, &mut encoded);
+        translate(encoded.into(), 1)
+    }
+
+    #[test]
+    fn what_cannot_be_replayed_faithfully_is_refused_without_showing_a_password() {
+        let add = AuthUserAddRequest {
+            name: "app".to_owned(),
+            password: "secret".to_owned(),
+            ..AuthUserAddRequest::default()
+        };
+        assert!(matches!(translated(1100, &add), Err(Unfaithful::Password)));
+        assert!(matches!(translated(12, &add), Err(Unfaithful::Unknown(12))));
+        assert!(matches!(translated(1012, &add), Ok(None)));
+        let cut_off = translate(Bytes::from_static(&[4 << 3 | 2, 9, 0]), 1);
+        assert!(matches!(cut_off, Err(Unfaithful::Malformed(_))));
+    }
+
+    #[test]
+    fn a_refusal_counts_only_if_every_etcd_shares_it() {
+        let checked = |prev_kv, error: auth::Error| {
+            let put = PutRequest {
+                prev_kv,
+                ..PutRequest::default()
+            };
+            let request = Some(request_op::Request::RequestPut(put));
+            let txn = TxnRequest {
+                success: vec![RequestOp { request }],
+                ..TxnRequest::default()
+            };
+            let command = translated(6, &txn).unwrap().unwrap();
+            check_refusal(&command, error.into()).is_ok()
+        };
+        assert!(checked(false, auth::Error::PermissionDenied));
+        assert!(!checked(true, auth::Error::PermissionDenied));
+        assert!(!checked(false, auth::Error::Limit { what: "", max: 1 }));
+    }
+}
