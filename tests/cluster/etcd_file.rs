@@ -1,4 +1,4 @@
-//! Files of etcd through the tools and the API: in, out, and in again.
+//! Files and data directories of etcd through the tools and the API: in, out, and in again.
 //!
 //! The other direction, into a real etcd, is part `etcd-files` of the interop
 //! binary.
@@ -12,7 +12,7 @@ use quoin_proto::etcdserverpb::{
 };
 use quoin_tests::{
     binaries,
-    cluster::{Cluster, Options},
+    cluster::{Cluster, Options, files_under},
     wait,
 };
 use tempfile::TempDir;
@@ -435,4 +435,98 @@ async fn a_snapshot_is_of_one_moment_and_its_places_are_few() {
         (before.hash, before.hash_revision)
     );
     assert_eq!(get(&again, 0, "large/3").await.unwrap().len(), 1_000_000);
+}
+
+/// Starts one member on a copy of a recorded directory.
+async fn started_on(name: &str, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(Options::new(1).flags(flags.to_vec())).unwrap();
+    let (from, to) = (testdata(name), &cluster.member(0).unwrap().data);
+    for file in files_under(&from) {
+        let copy = to.join(file.strip_prefix(&from).unwrap());
+        std::fs::create_dir_all(copy.parent().unwrap()).unwrap();
+        std::fs::copy(file, copy).unwrap();
+    }
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    cluster
+}
+
+/// Whether quoinctl succeeds, and all that it prints.
+fn outcome(line: &[String]) -> (bool, String) {
+    let output = quoinctl(line);
+    let text = String::from_utf8([output.stdout, output.stderr].concat());
+    (output.status.success(), text.unwrap())
+}
+
+#[tokio::test]
+async fn a_killed_etcd_is_adopted_and_verify_finds_every_difference_from_a_restore() {
+    let mut adopted = started_on("killed", &["--adopt-etcd-data"]).await;
+    let restored = started_on("moved/restored", &[]).await;
+    let header = adopted.status(0).await.unwrap().header.unwrap();
+    let id = quoin_server::config::member_id(
+        &["http://127.0.0.1:24794".to_owned()],
+        "etcd-cluster",
+        None,
+    );
+    assert_eq!(header.member_id, id);
+    assert!(header.raft_term > 3, "etcd had reached term 3");
+    let line = [
+        "verify".to_owned(),
+        format!("--endpoints={}", adopted.url(0)),
+        format!("--against={}", restored.url(0)),
+    ];
+    let verify = |more: &[&str]| outcome(&[&line[..], &words(more, &[])].concat());
+    // More than one page.
+    for number in 0..20 {
+        for cluster in [&adopted, &restored] {
+            put(cluster, 0, &format!("key{number}"), "v").await;
+        }
+    }
+    // The flag stays in the manifest, and must not bring etcd's state back.
+    adopted.kill_all().unwrap();
+    adopted.start_all().unwrap();
+    adopted.wait_ready().await.unwrap();
+    let (is_equal, text) = verify(&[]);
+    assert!(
+        is_equal && text.contains("28 keys at revision 29"),
+        "{text}"
+    );
+
+    put(&adopted, 0, "a", "v").await;
+    put(&restored, 0, "z", "v").await;
+    put(&restored, 0, "key3", "secret").await;
+    put(&restored, 0, "late5", "v").await;
+    let (is_equal, text) = verify(&[]);
+    let expected = "\"a\": only in --endpoints\n\
+        \"key3\": differs in value (1 and 6 bytes), mod_revision (13 and 31), version (1 and 2)\n\
+        \"late5\": differs in mod_revision (9 and 32), version (1 and 2)\n\
+        \"z\": only in --against\n";
+    assert!(!is_equal && text.starts_with(expected), "{text}");
+    assert!(verify(&["--prefix=late", "--values-only"]).0);
+    let (is_equal, text) = verify(&[&format!("--against={}", adopted.url(0))]);
+    assert!(!is_equal && text.contains("name two clusters"), "{text}");
+}
+
+#[tokio::test]
+async fn an_import_of_directories_needs_a_proof_or_consent_and_serves_the_freshest() {
+    let mut cluster = Cluster::prepare(Options::new(1)).unwrap();
+    let import = |names: &[&str]| {
+        let mut line = vec!["import".to_owned()];
+        let source = |name| format!("--from-etcd={}", testdata("moved").join(name).display());
+        line.extend(names.iter().map(source));
+        line.extend(cluster.founding_flags(0).unwrap());
+        outcome(&line)
+    };
+    let (is_done, text) = import(&["m3"]);
+    assert!(
+        !is_done && text.contains("--accept-missing-writes"),
+        "{text}"
+    );
+    let (is_done, text) = import(&["m3", "m1"]);
+    let told = ["moved/m1.", "Proven", "2 of 3 voters", "revision 6"];
+    assert!(is_done && told.iter().all(|it| text.contains(it)), "{text}");
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    assert_eq!(revision(&cluster, 0).await, 6);
+    assert_eq!(get(&cluster, 0, "key5").await.unwrap(), "v");
 }

@@ -2,7 +2,7 @@
 //!
 //! Those of `snapshot` are etcdctl's and etcdutl's, with their flags.
 
-use clap::{Arg, Command};
+use clap::{Arg, ArgAction, Command};
 
 use crate::verbs::{group, leaf, switch, value};
 
@@ -33,19 +33,54 @@ pub(crate) fn snapshot() -> Command {
 pub(crate) fn import() -> Command {
     leaf(
         "import",
-        "Make a member of a new cluster from a file of etcd",
-        "",
+        "Make a member of a new cluster from data directories or files of etcd",
+        "more sources",
     )
-    .arg(value(
-        "from-etcd",
-        "",
-        "snapshot, or member/snap/db of an etcd that does not run",
-    ))
+    .arg(
+        value(
+            "from-etcd",
+            "",
+            "data directory of a stopped etcd, or a snapshot; of several the freshest is taken",
+        )
+        .action(ArgAction::Append),
+    )
     .args(new_member())
+    .mut_arg("etcd-wal-dir", |flag| {
+        let help = "etcd's log if it is not member/wal; once for each source, in their order";
+        flag.action(ArgAction::Append).help(help)
+    })
+    .mut_arg("accept-missing-writes", |flag| {
+        flag.help("go on although acknowledged writes may be missing")
+    })
     .arg(switch(
         "skip-hash-check",
         "do not compare the SHA-256 of a snapshot",
     ))
+}
+
+/// `verify`
+pub(crate) fn verify() -> Command {
+    leaf("verify", "Compare two clusters key by key", "").args([
+        value(
+            "against",
+            "",
+            "endpoints of the cluster to compare with that of --endpoints",
+        ),
+        value("prefix", "", "only keys with this prefix"),
+        switch("values-only", "ignore revisions, versions and leases"),
+        value(
+            "against-user",
+            "",
+            "name:password for that cluster; --user by default",
+        ),
+        value(
+            "against-cacert",
+            "",
+            "its CA file; with any --against TLS flag, the global ones do not apply to it",
+        ),
+        value("against-cert", "", "client certificate for it"),
+        value("against-key", "", "key of that certificate"),
+    ])
 }
 
 /// `export`

@@ -416,6 +416,7 @@ fn other_commands() -> Vec<Command> {
         recover(),
         crate::file_verbs::import(),
         crate::file_verbs::export(),
+        crate::file_verbs::verify(),
         leaf("lock", "Hold a lock", "name [command]").arg(value(
             "ttl",
             "10",

@@ -7,7 +7,7 @@ use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 
 use quoin_server::offline::{
-    Changes, EtcdError, EtcdSource, Founder, HashCheck, Import, Source, StateExport, WalCheck,
+    Changes, EtcdPlan, EtcdSource, Founder, HashCheck, Import, Source, StateExport, WalCheck,
     etcd_file_status,
 };
 use serde_json::{Value, json};
@@ -50,24 +50,44 @@ pub(super) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
 }
 
 pub(super) async fn import(flags: Flags<'_>) -> Result<(), Failure> {
-    let path = flags.text("from-etcd");
-    if path.is_empty() || !flags.texts().is_empty() {
-        return Err(Failure::arguments(
-            "import expects --from-etcd=<file>, and no other argument",
-        ));
-    }
-    let path = PathBuf::from(path);
+    let sources = sources(flags)?;
     let check = match flags.switch("skip-hash-check")? {
         true => HashCheck::Skipped,
         false => HashCheck::IfPresent,
     };
     let target = Target::read(flags)?;
     aside(move || {
-        let (import, revision, note) = target.make(&path, check)?;
+        let (import, revision, note) = match &sources[..] {
+            [(file, _)] if !file.is_dir() => target.make(file, check)?,
+            _ => target.make_from_freshest(&sources, check)?,
+        };
         let note = note.map(|note| note + "\n").unwrap_or_default();
         crate::output::write((note + &target.report(&import, revision)).as_bytes())
     })
     .await
+}
+
+/// The sources of `import`, each with the directory of its log if one is named.
+fn sources(flags: Flags<'_>) -> Result<Vec<(PathBuf, Option<PathBuf>)>, Failure> {
+    let given = |name: &str| -> Vec<PathBuf> {
+        let values = flags.0.get_many::<String>(name).into_iter().flatten();
+        let values = values.filter(|value| !value.is_empty());
+        values.map(PathBuf::from).collect()
+    };
+    let (mut paths, logs) = (given("from-etcd"), given("etcd-wal-dir"));
+    if paths.is_empty() {
+        return Err(Failure::arguments(
+            "import expects --from-etcd=<file or data directory>",
+        ));
+    }
+    paths.extend(flags.texts().into_iter().map(PathBuf::from));
+    if !logs.is_empty() && logs.len() != paths.len() {
+        return Err(Failure::arguments(
+            "give --etcd-wal-dir once for each source, in their order, or not at all",
+        ));
+    }
+    let mut logs = logs.into_iter();
+    Ok(paths.into_iter().map(|path| (path, logs.next())).collect())
 }
 
 /// `export` from the directory of a member that does not run.
@@ -217,14 +237,43 @@ impl Target {
         if self.accepts_no_auth {
             source.waive_auth();
         }
-        let made = source
-            .make(founder.clone(), self.changes)
-            .map_err(|error| match &error {
-                EtcdError::Directory(inner) => failure(inner),
-                other => failure(other),
-            })?;
-        self.tell(&source, &founder);
+        let made = source.make(founder.clone(), self.changes);
+        let made = made.map_err(|error| failure(&error))?;
+        self.tell(source.import(), &founder);
         Ok((source.import().clone(), made.revision, note))
+    }
+
+    /// Like [`Self::make`], from the freshest of `sources` with its log replayed. Prints what
+    /// each source holds, also before a refusal.
+    fn make_from_freshest(
+        &self,
+        sources: &[(PathBuf, Option<PathBuf>)],
+        check: HashCheck,
+    ) -> Result<(Import, i64, Option<String>), Failure> {
+        let founder = Founder::from_flags(&self.flags).map_err(|error| failure(&error))?;
+        let plan = EtcdPlan::examine(sources, check).map_err(|error| failure(&error))?;
+        crate::output::write((plan.report().join("\n") + "\n").as_bytes())?;
+        let note = match plan.proof() {
+            Ok(proof) => format!("Proven: no acknowledged write is missing: {proof}."),
+            Err(_) if plan.has_only_snapshots() => {
+                "Writes that etcd took after this snapshot are not imported.".to_owned()
+            }
+            Err(gap) if self.accepts_missing_writes => {
+                format!("Warning: acknowledged writes may be missing: {gap}.")
+            }
+            Err(gap) => {
+                let text = format!(
+                    "acknowledged writes may be missing: {gap}; --accept-missing-writes goes on \
+                     all the same"
+                );
+                return Err(Failure::new(STATUS_ERROR, text));
+            }
+        };
+        let import = plan.make(&founder, self.changes, self.accepts_no_auth);
+        let import = import.map_err(|error| failure(&error))?;
+        self.tell(&import, &founder);
+        let revision = import.revision_after(self.changes);
+        Ok((import, revision, Some(note)))
     }
 
     /// What to tell the operator, or the refusal of a file that lacks writes.
@@ -237,7 +286,8 @@ impl Target {
             }
             WalCheck::Incomplete(loss) => {
                 let text = format!(
-                    "{}: {loss}. {TAKE_A_SNAPSHOT}; --accept-missing-writes goes on without them",
+                    "{}: {loss}. `quoinctl import --from-etcd=<data directory>` replays the log. \
+                     {TAKE_A_SNAPSHOT}; --accept-missing-writes goes on without them",
                     path.display()
                 );
                 Err(Failure::new(STATUS_ERROR, text))
@@ -245,8 +295,7 @@ impl Target {
         }
     }
 
-    fn tell(&self, source: &EtcdSource, founder: &Founder) {
-        let import = source.import();
+    fn tell(&self, import: &Import, founder: &Founder) {
         let revision = import.revision_after(self.changes);
         if self.changes.skipped_revisions > 0 {
             let fields = [

@@ -20,6 +20,7 @@ mod role;
 mod snapshot;
 mod txn;
 mod user;
+mod verify;
 mod version;
 mod watch;
 
@@ -52,6 +53,7 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<(), Failure> {
         "recover" => recover::run(flags).await,
         "import" => etcd_file::import(flags).await,
         "export" => snapshot::export(flags).await,
+        "verify" => verify::run(flags).await,
         "version" => version::run(),
         "options" => crate::verbs::print_options(),
         "make-mirror" | "completion" => Err(Failure::unavailable(verb)),
