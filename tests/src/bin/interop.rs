@@ -39,13 +39,23 @@ struct Arguments {
     /// Runs the kubeadm case on this server, inside the namespace that the case has created.
     #[arg(long = kubeadm::INSIDE_FLAG, hide = true)]
     kubeadm_inside: Option<PathBuf>,
+    /// With that flag: moves the data of `--etcd` to the server and back instead.
+    #[arg(long = kubeadm::MOVE_FLAG, hide = true)]
+    kubeadm_move: bool,
     /// Only these cases.
     #[arg(value_parser = case_names())]
     only: Vec<String>,
 }
 
 /// The cases that run etcd or etcdctl, whatever the target is.
-const NEED_REFERENCE: [&str; 5] = ["etcdctl", "care", "etcd-files", "grpc-proxy", "patroni-tls"];
+const NEED_REFERENCE: [&str; 6] = [
+    "etcdctl",
+    "care",
+    "etcd-files",
+    "grpc-proxy",
+    "kubeadm-move",
+    "patroni-tls",
+];
 
 fn case_names() -> Vec<&'static str> {
     let languages = Language::ALL.map(Language::name);
@@ -141,7 +151,10 @@ async fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     let tell = |line: &str| println!("{line}");
     if let Some(server) = &arguments.kubeadm_inside {
-        let run = kubeadm::run_inside(server, &tell).await;
+        let run = match arguments.kubeadm_move {
+            true => kubeadm::move_inside(server, &arguments.etcd, &arguments.etcdutl, &tell).await,
+            false => kubeadm::run_inside(server, &tell).await,
+        };
         let failed = run.inspect_err(|error| tell(&error.to_string())).is_err();
         return Ok(ExitCode::from(u8::from(failed)));
     }
@@ -177,6 +190,10 @@ async fn main() -> Result<ExitCode> {
     }
     if wanted("kubeadm") {
         rows.push(Row::of("kubeadm", kubeadm::run(target.binary.clone(), &tell)).await);
+    }
+    if wanted("kubeadm-move") {
+        let case = kubeadm::run_move(etcd, &arguments.etcdutl, &tell);
+        rows.push(Row::of("kubeadm-move", case).await);
     }
     if wanted("prometheus") {
         rows.push(Row::of("prometheus", prometheus::run(target.clone(), &tell)).await);

@@ -3,10 +3,12 @@
 //! The command lines of the `etcd` and `kube-apiserver` manifests are started unchanged but for
 //! the program. kubeadm refuses a loopback address and has fixed ports, so the case runs in a
 //! network namespace of its own, without any route out. `--rootfs` keeps kubeadm's files in a
-//! temporary folder.
+//! temporary folder. A second case moves the node's data from a killed etcd to Quoin and back.
 
 use std::{
-    env, fs,
+    env,
+    ffi::OsStr,
+    fs,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::Command,
@@ -23,6 +25,9 @@ use crate::{Error, Result, binaries, http, process::Process};
 /// The flag with which `interop` runs itself inside the namespace; its value is the server.
 pub const INSIDE_FLAG: &str = "kubeadm-inside";
 
+/// The flag that selects the case of the move inside the namespace.
+pub const MOVE_FLAG: &str = "kubeadm-move";
+
 /// The node's address, from the range for documentation, on the namespace's loopback device.
 const ADDRESS: &str = "192.0.2.10";
 
@@ -34,7 +39,26 @@ const PACKAGES: [&str; 2] = ["kubernetes-server=1.34", "kubernetes-client=1.34"]
 /// # Errors
 /// Kubernetes or the namespaces cannot be had, or a step fails.
 pub async fn run(server: Option<PathBuf>, tell: Tell<'_>) -> Result<()> {
-    let server = server.map_or_else(binaries::quoin, Ok)?;
+    enter(&server.map_or_else(binaries::quoin, Ok)?, &[], tell).await
+}
+
+/// Runs the case of the move likewise.
+///
+/// # Errors
+/// As [`run`].
+pub async fn run_move(etcd: &Path, etcdutl: &Path, tell: Tell<'_>) -> Result<()> {
+    let case = format!("--{MOVE_FLAG}");
+    let flags: [&OsStr; 5] = [
+        case.as_ref(),
+        "--etcd".as_ref(),
+        etcd.as_ref(),
+        "--etcdutl".as_ref(),
+        etcdutl.as_ref(),
+    ];
+    enter(&binaries::quoin()?, &flags, tell).await
+}
+
+async fn enter(server: &Path, flags: &[&OsStr], tell: Tell<'_>) -> Result<()> {
     // Installed here, because the namespace has no network.
     kubernetes()?;
     let mut command = Command::new("unshare");
@@ -46,7 +70,10 @@ pub async fn run(server: Option<PathBuf>, tell: Tell<'_>) -> Result<()> {
         "--mount-proc",
     ]);
     command.arg(env::current_exe().map_err(Error::io("own executable"))?);
-    command.arg(format!("--{INSIDE_FLAG}")).arg(server);
+    command
+        .arg(format!("--{INSIDE_FLAG}"))
+        .arg(server)
+        .args(flags);
     let logs = tempfile::tempdir().map_err(Error::io("temporary folder"))?;
     let mut inside = spawn("kubeadm", &command, logs.path())?;
     let status = inside.wait_ended(5 * STEP_DEADLINE).await;
@@ -59,12 +86,7 @@ pub async fn run(server: Option<PathBuf>, tell: Tell<'_>) -> Result<()> {
 /// # Errors
 /// A step fails.
 pub async fn run_inside(server: &Path, tell: Tell<'_>) -> Result<()> {
-    // Fails on a machine's own network, before anything is changed there.
-    let devices = output(Command::new("ip").args(["-oneline", "link", "show", "up"]))?;
-    same("network devices that are up", "", &devices)?;
-    programs::run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
-    programs::run(Command::new("ip").args(["address", "add", ADDRESS, "dev", "lo"]))?;
-
+    set_up_network()?;
     let temporary = tempfile::tempdir().map_err(Error::io("temporary folder"))?;
     let node = Node {
         folder: temporary.path().to_owned(),
@@ -74,22 +96,86 @@ pub async fn run_inside(server: &Path, tell: Tell<'_>) -> Result<()> {
     tell(&format!(
         "kubeadm {version} generated certificates and manifests"
     ));
-    let mut store = node.start_store(server).await?;
+    let mut store = node.start_store(server, &[]).await?;
     tell("the etcd manifest's command runs, and its three probes answer");
 
-    let api = node.command("kube-apiserver", &node.programs.join("kube-apiserver"))?;
-    let mut api = spawn("kube-apiserver", &api, &node.folder)?;
-    node.wait_ready(&mut api).await?;
+    let mut api = node.start_api().await?;
     node.create("kept")?;
     node.cycle("before").await?;
     tell("kube-apiserver over mutual TLS: create, list, watch, delete");
 
     store.kill()?;
-    let _store = node.start_store(server).await?;
+    let _store = node.start_store(server, &[]).await?;
     node.wait_ready(&mut api).await?;
     node.cycle("after").await?;
     tell("the same after the store was killed and restarted");
     Ok(())
+}
+
+/// The case of the move; expects an empty network namespace. The API server is started anew on
+/// each store, so that it serves nothing from its caches.
+///
+/// # Errors
+/// A step fails.
+pub async fn move_inside(quoin: &Path, etcd: &Path, etcdutl: &Path, tell: Tell<'_>) -> Result<()> {
+    set_up_network()?;
+    let temporary = tempfile::tempdir().map_err(Error::io("temporary folder"))?;
+    let node = Node {
+        folder: temporary.path().to_owned(),
+        programs: kubernetes()?,
+    };
+    node.generate()?;
+    // With this interval the last writes are certain to be in etcd's log alone.
+    let mut store = node
+        .start_store(etcd, &["--backend-batch-interval=1h"])
+        .await?;
+    let mut api = node.start_api().await?;
+    node.create("kept")?;
+    node.cycle("before").await?;
+    node.ask("create secret generic of-etcd --from-literal=of=etcd")?;
+    let objects = node.objects()?;
+    store.kill()?;
+    api.kill()?;
+    tell(&format!(
+        "etcd served {} objects, and was killed",
+        objects.len()
+    ));
+
+    let mut store = node.start_store(quoin, &["--adopt-etcd-data"]).await?;
+    let replayed = store.wait_output("writes-to-replay", STEP_DEADLINE).await?;
+    same(
+        &replayed,
+        false,
+        replayed.contains("\"writes-to-replay\":0"),
+    )?;
+    let mut api = node.start_api().await?;
+    same("objects on Quoin", objects, node.objects()?)?;
+    node.cycle("after").await?;
+    node.ask("create secret generic of-quoin --from-literal=of=quoin")?;
+    let objects = node.objects()?;
+    store.kill()?;
+    api.kill()?;
+    tell("Quoin replayed etcd's log, served the same objects, took more, and was killed");
+
+    let mut stale = spawn("stale", &node.command("etcd", etcd)?, &node.folder)?;
+    let status = stale.wait_ended(STEP_DEADLINE).await?;
+    let is_fenced = !status.success() && stale.output().contains("invalid datadir");
+    same("etcd refuses the converted directory", true, is_fenced)?;
+    node.move_back(&quoin.with_file_name("quoinctl"), etcdutl)?;
+    let _store = node.start_store(etcd, &[]).await?;
+    let _api = node.start_api().await?;
+    same("objects back on etcd", objects, node.objects()?)?;
+    node.cycle("back").await?;
+    tell("etcd refused the converted directory, and served the same objects from an export");
+    Ok(())
+}
+
+fn set_up_network() -> Result<()> {
+    // Fails on a machine's own network, before anything is changed there.
+    let devices = output(Command::new("ip").args(["-oneline", "link", "show", "up"]))?;
+    same("network devices that are up", "", &devices)?;
+    programs::run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
+    programs::run(Command::new("ip").args(["address", "add", ADDRESS, "dev", "lo"]))
 }
 
 /// The folder with kubeadm, kube-apiserver and kubectl; installs them if necessary.
@@ -189,9 +275,10 @@ impl Node {
         Ok(command)
     }
 
-    /// Starts the etcd manifest's command and waits for each of its probes.
-    async fn start_store(&self, server: &Path) -> Result<Process> {
-        let mut store = spawn("store", &self.command("etcd", server)?, &self.folder)?;
+    /// Starts the etcd manifest's command with more `flags`, and waits for each of its probes.
+    async fn start_store(&self, server: &Path, flags: &[&str]) -> Result<Process> {
+        let mut command = self.command("etcd", server)?;
+        let mut store = spawn("store", command.args(flags), &self.folder)?;
         let container = self.container("etcd")?;
         for name in ["startupProbe", "livenessProbe", "readinessProbe"] {
             let probe = &container[name]["httpGet"];
@@ -210,6 +297,41 @@ impl Node {
             wait_for(name, &mut store, answers).await?;
         }
         Ok(store)
+    }
+
+    async fn start_api(&self) -> Result<Process> {
+        let api = self.command("kube-apiserver", &self.programs.join("kube-apiserver"))?;
+        let mut api = spawn("kube-apiserver", &api, &self.folder)?;
+        self.wait_ready(&mut api).await?;
+        Ok(api)
+    }
+
+    /// Whole objects, with uid and resource version, of kinds that a starting API server does
+    /// not rewrite.
+    fn objects(&self) -> Result<Vec<Value>> {
+        let kinds = "namespaces,secrets,configmaps,services,clusterroles,clusterrolebindings";
+        let list = self.ask(&format!("get {kinds} --output=json"))?;
+        let list: Value = serde_json::from_str(&list)
+            .map_err(|error| Error::malformed("list of objects", error.to_string()))?;
+        let objects = list["items"].as_array().cloned().unwrap_or_default();
+        let has = |name: &str| objects.iter().any(|it| it["metadata"]["name"] == name);
+        same("own objects listed", true, has("kept") && has("of-etcd"))?;
+        Ok(objects)
+    }
+
+    /// Replaces Quoin's data directory by an etcd's with the same data, as docs/moving.md says.
+    fn move_back(&self, quoinctl: &Path, etcdutl: &Path) -> Result<()> {
+        let (data, file) = (self.folder.join("state/etcd"), self.folder.join("back.db"));
+        let mut export = Command::new(quoinctl);
+        export.args(["export", "--data-dir"]).arg(&data);
+        programs::run(export.arg("--to-etcd").arg(&file))?;
+        fs::rename(&data, data.with_extension("quoin")).map_err(Error::io("data directory"))?;
+        let mut restore = Command::new(etcdutl);
+        restore.args(["snapshot", "restore"]).arg(&file);
+        restore.args(["--name=node", "--data-dir"]).arg(&data);
+        let peer = format!("https://{ADDRESS}:2380");
+        restore.arg(format!("--initial-cluster=node={peer}"));
+        programs::run(restore.arg(format!("--initial-advertise-peer-urls={peer}")))
     }
 
     fn kubectl(&self, line: &str) -> Command {
