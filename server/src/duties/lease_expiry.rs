@@ -122,18 +122,20 @@ impl Duty {
     /// Revokes leases until none is due. Returns false if a step failed.
     async fn revoke_due(&self, term: u64) -> bool {
         let (mut steps, mut is_well) = (FuturesUnordered::new(), true);
-        let mut now = Instant::now();
+        let mut look = Instant::now();
         loop {
+            // Read anew for each step, which also starts the TTL of leases granted meanwhile.
+            let now = Instant::now();
             let expired = self.lessor.expired(now, REVOKE_COUNT_MAX);
-            // Only a backlog moves the time on. Otherwise each lease would get an entry of its own.
+            // Only a backlog prolongs the look. Otherwise each lease would get an entry of its own.
             if expired.len() == REVOKE_COUNT_MAX {
-                now = Instant::now();
+                look = now;
             }
             steps.push(self.revoke_all(expired, term));
             if self.lessor.has_due_checkpoints(now) {
                 self.checkpoints_due.notify_one();
             }
-            let is_behind = self.lessor.is_behind(now);
+            let is_behind = self.lessor.is_behind(look);
             while steps.len() >= STEPS_COUNT_MAX || !(is_behind && is_well) {
                 let Some(is_revoked) = steps.next().await else {
                     return is_well;
@@ -231,6 +233,9 @@ mod tests {
     };
 
     const OWN: u64 = 7;
+    /// The expiry of this lease takes [`STALL`] to apply, and a lease of 100 s is granted with it.
+    const STALLING: i64 = 100;
+    const STALL: Duration = Duration::from_millis(200);
 
     fn view(leader: u64, term: u64) -> LeaderView {
         LeaderView {
@@ -257,6 +262,10 @@ mod tests {
             for command in reader {
                 if let Some(Request::LeaseExpiry(expiry)) = command.unwrap().request {
                     lessor.revoke(expiry.id).unwrap();
+                    if expiry.id == STALLING {
+                        std::thread::sleep(STALL);
+                        lessor.grant(-1, 100).unwrap();
+                    }
                 }
                 replies.push(Ok(Outcome::Done));
             }
@@ -318,7 +327,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_look_revokes_all_that_ran_out() {
+    async fn one_look_revokes_all_that_ran_out_and_shortens_no_new_lease() {
         let lessor = Lessor::new(Config::new(Duration::from_secs(1)));
         for id in 1..=5000 {
             lessor.grant(id, 1).unwrap();
@@ -330,7 +339,9 @@ mod tests {
         lessor.note_no_leader(now + Duration::from_secs(10));
         let _leader = start(&lessor, Applied::new(2, 1), Duration::ZERO);
         tokio::time::sleep(LOOK_INTERVAL / 2).await;
-        assert_eq!(lessor.leases_count(), 0);
+        assert_eq!(lessor.ids(), [-1]);
+        let left = lessor.until_next_look(now + STALL).unwrap();
+        assert!(left >= Duration::from_secs(100), "{left:?}");
     }
 
     #[test]
