@@ -26,7 +26,11 @@ pub(super) fn remove_gradually(directory: &Path) -> io::Result<()> {
     let mut files = Vec::new();
     // A file that cannot be opened is freed at once, which is only slower.
     let _ = open_large(directory, &mut files);
-    fs::remove_dir_all(directory)?;
+    if fs::remove_dir_all(directory).is_err() {
+        // NFS keeps a name for each open file.
+        files.clear();
+        return fs::remove_dir_all(directory);
+    }
     if !files.is_empty() {
         let thread = std::thread::Builder::new().name("removal".to_owned());
         // Without a thread, or after an error, closing the files frees them.
