@@ -5,7 +5,8 @@
 //!
 //! - A connection that carried the leader's messages has closed, and a dial to the leader fails.
 //!   The follower releases the lease and campaigns at once.
-//! - The lease has run out, and a quarter of a heartbeat interval more has passed.
+//! - The lease has run out, and a quarter of a heartbeat interval more has passed. A follower
+//!   that was paused itself waits for one and a half intervals.
 //!
 //! Every campaign begins with a pre-vote, which a voter grants only if its own lease is released
 //! or over. So a minority with broken links cannot depose a leader. Voters take turns in the order

@@ -47,7 +47,7 @@ pub(super) fn counted<T>(read: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Leaves no time for the rest of the window.
+/// Leaves time only for point reads in the rest of the window.
 #[cfg(test)]
 pub(super) fn use_up() {
     SPENT.set(Some((Instant::now(), SHARE)));
