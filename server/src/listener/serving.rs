@@ -277,11 +277,12 @@ impl<G: GrpcService> Accept<G> {
                 () = tasks.stopping() => None,
             };
             if let Some(mut opened) = opened {
+                let priority = Arc::clone(&open.priority);
                 opened.stream.permit = Some(permit);
                 opened.stream.written_bytes = Arc::clone(&open.written_bytes);
                 tokio::select! {
                     biased;
-                    () = connection::serve(opened, Arc::clone(&open.priority), handlers, tasks) => {}
+                    () = connection::serve(opened, priority, handlers, tasks) => {}
                     () = open.evicted.cancelled() => {}
                 }
             }
