@@ -11,7 +11,9 @@ use super::{
 };
 use crate::{
     backend::Applied,
-    etcd_file::{Changes, EtcdLog, EtcdWal, Import, member_from_json, members_of},
+    etcd_file::{
+        Changes, EtcdLog, EtcdWal, Import, is_left_by_adoption, member_from_json, members_of,
+    },
 };
 
 /// An opened data directory or file of etcd.
@@ -87,6 +89,13 @@ impl EtcdMember {
             ));
         }
         Ok(log)
+    }
+
+    /// Whether these are the files that an adoption moved aside.
+    pub(super) fn was_adopted(&self) -> bool {
+        let database = self.source.file.path().canonicalize().unwrap_or_default();
+        let member = database.ancestors().nth(2).and_then(Path::file_name);
+        member.is_some_and(is_left_by_adoption)
     }
 
     /// Makes the directory of `founder`, at `position` of its log; returns what it holds.

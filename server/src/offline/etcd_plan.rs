@@ -85,7 +85,7 @@ impl EtcdPlan {
                 .count();
             if open > 0 {
                 taken += &format!(
-                    " {open} of its writes are not marked as committed; they are taken, because \
+                    " Its writes that are not marked as committed ({open}) are taken too, because \
                      clients may have seen them succeed."
                 );
             }
@@ -107,6 +107,11 @@ impl EtcdPlan {
     /// Why that cannot be proven.
     pub fn proof(&self) -> Result<String, String> {
         let path = self.chosen.path.display();
+        if self.chosen.was_adopted() {
+            return Err(format!(
+                "{path} is what quoin kept when it adopted the data, and lacks every later write"
+            ));
+        }
         let log = self.chosen.whole_log();
         let log = log.map_err(|reason| format!("{path} is the freshest, but {reason}"))?;
         if log.changes_members() {

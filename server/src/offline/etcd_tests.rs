@@ -129,6 +129,8 @@ fn a_replay_of_every_kind_of_request_stores_the_bytes_that_etcd_stored() {
     assert_eq!(rows(&work.path().join("exported.db")), expected);
     let kept = files(&data.path().join("member.etcd"));
     assert!(kept == files(&recorded("moved/busy/member")));
+    let stale = plan(&[&data.path().join("member.etcd")]).unwrap().proof();
+    assert!(stale.unwrap_err().contains("lacks every later write"));
 }
 
 #[test]
