@@ -27,11 +27,15 @@ async fn wait_metric(cluster: &Cluster, name: &str, expected: f64) {
     reached.await.unwrap();
 }
 
-async fn next_value(watcher: &mut Watcher) -> String {
-    let events = soon(watcher.next()).await.unwrap().unwrap().events;
-    assert_eq!(events.len(), 1);
-    let pair = events[0].kv.as_ref().unwrap();
-    pair.value_str().unwrap().to_owned()
+/// The values of the next events; a watcher that catches up gets several in one response.
+async fn next_values(watcher: &mut Watcher, count: usize) -> Vec<String> {
+    let mut values = Vec::new();
+    while values.len() < count {
+        let events = soon(watcher.next()).await.unwrap().unwrap().events;
+        let pairs = events.into_iter().filter_map(|event| event.kv);
+        values.extend(pairs.map(|pair| pair.value_str().unwrap().to_owned()));
+    }
+    values
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -48,7 +52,7 @@ async fn watchers_share_one_stream_and_renewals_another() {
     let puts = keys.iter().map(|key| Put::from((key, key)));
     client.txn(puts.fold(Txn::new(), Txn::then)).await.unwrap();
     for (watcher, key) in watchers.iter_mut().zip(&keys) {
-        assert_eq!(next_value(watcher).await, *key);
+        assert_eq!(next_values(watcher, 1).await, [key.as_str()]);
     }
     watchers.truncate(1);
     wait_metric(&cluster, WATCHERS, 1.0).await;
@@ -108,8 +112,7 @@ async fn watchers_leave_a_member_that_is_cut_off_and_its_lock_passes_on() {
     soon(held.lost()).await;
     connected.put(("k", "after")).await.unwrap();
     for watcher in &mut watchers {
-        assert_eq!(next_value(watcher).await, "before");
-        assert_eq!(next_value(watcher).await, "after");
+        assert_eq!(next_values(watcher, 2).await, ["before", "after"]);
         assert!(watcher.is_connected());
     }
     let noticed = || !stranded_watcher.is_connected();
@@ -117,8 +120,10 @@ async fn watchers_leave_a_member_that_is_cut_off_and_its_lock_passes_on() {
         .await
         .unwrap();
     cluster.wires().unwrap().mend();
-    assert_eq!(next_value(&mut stranded_watcher).await, "before");
-    assert_eq!(next_value(&mut stranded_watcher).await, "after");
+    assert_eq!(
+        next_values(&mut stranded_watcher, 2).await,
+        ["before", "after"]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -139,7 +144,7 @@ async fn endpoints_follow_a_cluster_that_replaces_its_only_member() {
     cluster.remove_member(new, 0).await.unwrap();
     wait_endpoints(vec![cluster.url(new)]).await;
     client.put(("k", "moved")).await.unwrap();
-    assert_eq!(next_value(&mut watcher).await, "moved");
+    assert_eq!(next_values(&mut watcher, 1).await, ["moved"]);
     assert!(client.endpoints().eq([cluster.url(0).as_str()]));
 }
 
