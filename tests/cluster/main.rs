@@ -40,6 +40,7 @@ mod peer_transport;
 mod permissions;
 mod power_loss;
 mod proxy;
+mod quoinctl;
 mod quorum;
 mod recover;
 mod registry;

@@ -7,8 +7,9 @@ use std::time::Duration;
 use quoin_client::{Client, Config, Credentials, Error, Tls};
 use quoin_discovery::Resolver;
 
+use crate::diagnosis::Probe;
 use crate::failure::{Failure, STATUS_CONNECTION, STATUS_ERROR, STATUS_FEATURE};
-use crate::flags::Flags;
+use crate::flags::{ALL_ENDPOINTS, Flags};
 use crate::output::{Format, Printer};
 use crate::password;
 
@@ -50,9 +51,57 @@ pub(crate) async fn logged_in(flags: Flags<'_>, config: Config) -> Result<Client
 
 /// A client for `config` with the TLS options of the command line.
 pub(crate) fn build(flags: Flags<'_>, config: Config) -> Result<Client, Failure> {
+    build_with(flags, config, tls(flags)?)
+}
+
+/// A client for the destination of a mirror, with the limits of `source`.
+pub(crate) fn destination(
+    flags: Flags<'_>,
+    source: &Config,
+    endpoints: &str,
+) -> Result<Client, Failure> {
+    let (user, password) = (flags.text("dest-user"), flags.text("dest-password"));
+    let config = Config {
+        endpoints: split(endpoints),
+        token: None,
+        credentials: credentials(
+            user.to_owned(),
+            password.to_owned(),
+            "Destination password: ",
+        )?,
+        ..source.clone()
+    };
+    let mut tls = (!flags.switch("dest-insecure-transport")?).then(Tls::new);
+    match (flags.text("dest-cert"), flags.text("dest-key")) {
+        ("", "") => {}
+        ("", _) | (_, "") => {
+            return Err(Failure::arguments(
+                "--dest-cert and --dest-key must both be given",
+            ));
+        }
+        (cert, key) => tls = Some(tls.unwrap_or_default().identity_files(cert, key)),
+    }
+    if !flags.text("dest-cacert").is_empty() {
+        tls = Some(tls.unwrap_or_default().ca_file(flags.text("dest-cacert")));
+    }
+    build_with(flags, config, tls)
+}
+
+/// A probe of `suspects`, or of the command line's endpoints if there are none.
+pub(crate) fn probe(flags: Flags<'_>, mut suspects: Vec<String>) -> Option<Probe> {
+    if suspects.is_empty() {
+        suspects = endpoints(flags).ok()?;
+    }
+    Probe::new(suspects, tls(flags).ok()?)
+}
+
+fn build_with(flags: Flags<'_>, config: Config, tls: Option<Tls>) -> Result<Client, Failure> {
     let is_endless = config.request_timeout.is_none();
+    if is_endless && let Some(probe) = Probe::new(config.endpoints.clone(), tls.clone()) {
+        tokio::spawn(probe.warn_if_stuck(flags.global_duration("command-timeout")?));
+    }
     let mut builder = Client::builder(config);
-    if let Some(tls) = tls(flags)? {
+    if let Some(tls) = tls {
         builder = builder.tls(tls);
     }
     if is_endless {
@@ -97,7 +146,8 @@ pub(crate) fn config(flags: Flags<'_>, patience: Patience) -> Result<Config, Fai
     let token = flags.global("auth-jwt-token")?;
     config.token = (!token.is_empty()).then_some(token);
     if config.token.is_none() {
-        config.credentials = credentials(flags)?;
+        let (user, password) = (flags.global("user")?, flags.global("password")?);
+        config.credentials = credentials(user, password, "Password: ")?;
     }
     Ok(config)
 }
@@ -109,10 +159,17 @@ fn endpoints(flags: Flags<'_>) -> Result<Vec<String>, Failure> {
         return Ok(found);
     }
     let endpoints = flags.global("endpoints")?;
-    Ok(endpoints
-        .split(',')
-        .map(|endpoint| endpoint.trim().to_owned())
-        .collect())
+    let all = flags.0.try_get_one::<String>(ALL_ENDPOINTS).ok().flatten();
+    Ok(split(all.unwrap_or(&endpoints)))
+}
+
+/// Empty entries, such as the one after a trailing comma, are left out.
+fn split(endpoints: &str) -> Vec<String> {
+    let entries = endpoints.split(',').map(str::trim);
+    entries
+        .filter(|entry| !entry.is_empty())
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Endpoints below `--discovery-srv`; none without it. Asks name servers, which
@@ -154,9 +211,11 @@ pub(crate) fn printer(flags: Flags<'_>) -> Result<Printer, Failure> {
     })
 }
 
-fn credentials(flags: Flags<'_>) -> Result<Option<Credentials>, Failure> {
-    let user = flags.global("user")?;
-    let password = flags.global("password")?;
+fn credentials(
+    user: String,
+    password: String,
+    prompt: &str,
+) -> Result<Option<Credentials>, Failure> {
     if user.is_empty() {
         return Ok(None);
     }
@@ -164,7 +223,7 @@ fn credentials(flags: Flags<'_>) -> Result<Option<Credentials>, Failure> {
         _ if !password.is_empty() => (user, password),
         Some((name, password)) => (name.to_owned(), password.to_owned()),
         None => {
-            let typed = password::ask("Password: ");
+            let typed = password::ask(prompt);
             (
                 user,
                 typed.map_err(|error| Failure::new(STATUS_ERROR, error.to_string()))?,
@@ -251,6 +310,11 @@ mod tests {
     fn endpoints_add_up() {
         let config = configured(&["--endpoints=x:1,y:2", "--endpoints", "z:3"]).unwrap();
         assert_eq!(config.endpoints, ["x:1", "y:2", "z:3"]);
+        let line = "quoinctl --endpoints=:1, member --endpoints y:2 list --endpoints=z:3,,";
+        let matches = crate::verbs::read(line.split(' ').map(OsString::from));
+        let matches = matches.unwrap().unwrap();
+        let list = matches.subcommand().unwrap().1.subcommand().unwrap().1;
+        assert_eq!(endpoints(Flags(list)).unwrap(), [":1", "y:2", "z:3"]);
     }
 
     #[test]

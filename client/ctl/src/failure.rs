@@ -6,6 +6,8 @@
 use quoin_client::{Error, ServerErrorKind};
 use tonic::Code;
 
+use crate::diagnosis::is_outage;
+
 /// A text for stderr and an exit status.
 #[derive(Debug)]
 pub(crate) struct Failure {
@@ -13,6 +15,10 @@ pub(crate) struct Failure {
     pub(crate) status: u8,
     /// Printed after `Error: `; nothing is printed if it is empty.
     pub(crate) text: String,
+    /// Endpoints that did not answer; an empty list stands for all of the command line.
+    pub(crate) suspects: Option<Vec<String>>,
+    /// Lines with causes and next steps, printed after the text.
+    pub(crate) diagnosis: String,
 }
 
 /// A general error, and what servers refuse.
@@ -35,6 +41,8 @@ impl Failure {
         Self {
             status,
             text: text.into(),
+            suspects: None,
+            diagnosis: String::new(),
         }
     }
 
@@ -43,14 +51,21 @@ impl Failure {
         Self::new(STATUS_ARGUMENTS, text)
     }
 
-    /// A verb of etcdctl that this program does not have.
-    pub(crate) fn unavailable(what: &str) -> Self {
-        Self::new(STATUS_ERROR, format!("{what} is not available yet"))
+    /// Asks for a diagnosis of all endpoints, if `error` is one that it can explain.
+    pub(crate) fn because(mut self, error: &Error) -> Self {
+        self.suspects = is_outage(error).then(Vec::new);
+        self
+    }
+
+    /// Asks for a diagnosis of these endpoints, if there are any.
+    pub(crate) fn suspecting(mut self, endpoints: Vec<String>) -> Self {
+        self.suspects = Some(endpoints).filter(|endpoints| !endpoints.is_empty());
+        self
     }
 
     /// Wraps the server's words: `context (words)`.
     pub(crate) fn within(context: &str, error: &Error) -> Self {
-        Self::new(STATUS_ERROR, format!("{context} ({})", describe(error)))
+        Self::new(STATUS_ERROR, format!("{context} ({})", describe(error))).because(error)
     }
 
     /// With another status, where the command has its own.
@@ -66,7 +81,7 @@ impl From<Error> for Failure {
             Some(ServerErrorKind::AuthFailed) => STATUS_CONNECTION,
             _ => STATUS_ERROR,
         };
-        Self::new(status, describe(&error))
+        Self::new(status, describe(&error)).because(&error)
     }
 }
 

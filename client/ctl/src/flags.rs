@@ -13,6 +13,9 @@ use crate::failure::{Failure, STATUS_ERROR};
 /// Name of what follows the verb.
 pub(crate) const ARGUMENTS: &str = "arguments";
 
+/// Name of a hidden flag with the `--endpoints` from before and after the verb, if both exist.
+pub(crate) const ALL_ENDPOINTS: &str = "all-endpoints";
+
 /// The flags of one verb, read as what they must be.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Flags<'a>(pub(crate) &'a ArgMatches);

@@ -7,18 +7,25 @@
 
 mod command;
 mod connect;
+mod diagnosis;
 mod failure;
 mod file_verbs;
 mod flags;
 mod log;
 mod output;
+mod parsing;
 mod password;
+mod progress;
+mod tool_verbs;
 mod verbs;
 
 use std::io::Write;
 use std::process::ExitCode;
 
+use clap::ArgMatches;
+
 use crate::failure::{Failure, STATUS_ERROR};
+use crate::flags::Flags;
 
 fn main() -> ExitCode {
     match run() {
@@ -26,6 +33,9 @@ fn main() -> ExitCode {
         Err(failure) => {
             if !failure.text.is_empty() {
                 complain(&format!("Error: {}", failure.text));
+            }
+            if !failure.diagnosis.is_empty() {
+                complain(&failure.diagnosis);
             }
             ExitCode::from(failure.status)
         }
@@ -45,14 +55,30 @@ fn run() -> Result<(), Failure> {
         .enable_all()
         .build();
     let runtime = runtime.map_err(|error| Failure::new(STATUS_ERROR, error.to_string()))?;
-    let result = runtime.block_on(command::run(&matches));
+    let result = runtime.block_on(run_diagnosed(&matches));
     // Reading stdin blocks a thread that cannot be interrupted.
     runtime.shutdown_background();
     result
 }
 
+/// Runs the command. If it fails because endpoints do not answer, finds out why.
+async fn run_diagnosed(mut matches: &ArgMatches) -> Result<(), Failure> {
+    let Err(mut failure) = command::run(matches).await else {
+        return Ok(());
+    };
+    while let Some((_, below)) = matches.subcommand() {
+        matches = below;
+    }
+    if let Some(suspects) = failure.suspects.take()
+        && let Some(probe) = connect::probe(Flags(matches), suspects)
+    {
+        failure.diagnosis = probe.explain().await;
+    }
+    Err(failure)
+}
+
 /// One line on stderr.
 fn complain(line: &str) {
     // Nobody is left to tell if stderr is closed.
-    let _ = writeln!(std::io::stderr(), "{line}");
+    let _ = progress::without_bar(|| writeln!(std::io::stderr(), "{line}"));
 }

@@ -2,8 +2,7 @@
 //!
 //! They behave as in etcdctl: global flags stand anywhere, the last of several
 //! wins but endpoints add up, a boolean takes its value only after `=`, a value
-//! may begin with `-`, and commands may be cut to an unambiguous prefix. One
-//! difference: endpoints after the verb take the place of those before it.
+//! may begin with `-`, and commands may be cut to an unambiguous prefix.
 
 use std::ffi::OsString;
 
@@ -12,12 +11,14 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::{ARGUMENTS, USAGE};
+use crate::parsing::{suggestion, with_all_endpoints};
 
 /// Reads the command line; `None` if help was asked for and given.
 pub(crate) fn read(
     arguments: impl IntoIterator<Item = OsString>,
 ) -> Result<Option<ArgMatches>, Failure> {
-    match root().try_get_matches_from(arguments) {
+    let arguments: Vec<_> = arguments.into_iter().collect();
+    match with_all_endpoints(root, &arguments).try_get_matches_from(&arguments) {
         Ok(matches) => Ok(Some(matches)),
         Err(error) => match error.kind() {
             ErrorKind::DisplayHelp
@@ -27,7 +28,7 @@ pub(crate) fn read(
                 Ok(None)
             }
             _ => {
-                let text = format!("{}{USAGE}", explain(&error));
+                let text = format!("{}{}{USAGE}", explain(&error), suggestion(&error));
                 Err(Failure::new(STATUS_ERROR, text))
             }
         },
@@ -66,14 +67,14 @@ pub(crate) fn explain(error: &clap::Error) -> String {
     }
 }
 
-fn root() -> Command {
+pub(crate) fn root() -> Command {
     let mut root = Command::new("quoinctl")
         .about("A command line client for the etcd v3 API")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .infer_subcommands(true)
         .args_override_self(true)
-        .disable_version_flag(true)
+        .version(crate::command::VERSION)
         .subcommands(kv_commands())
         .subcommands(cluster_commands())
         .subcommands(auth_commands())
@@ -299,7 +300,19 @@ fn cluster_commands() -> Vec<Command> {
             leaf("disarm", "Lower all alarms", ""),
             leaf("list", "List the alarms", ""),
         ]),
-        leaf("defrag", "Give free space back to the file system", "").arg(cluster()),
+        leaf("defrag", "Give free space back to the file system", "").args([
+            cluster(),
+            value(
+                "data-dir",
+                "",
+                "directory of a member that does not run, instead of --endpoints",
+            ),
+            value(
+                "wal-dir",
+                "",
+                "directory of its log, if not below --data-dir",
+            ),
+        ]),
         leaf("move-leader", "Hand the leadership over", "member id"),
         crate::file_verbs::snapshot(),
         group("downgrade", "Going back to an earlier release").subcommands([
@@ -424,12 +437,14 @@ fn other_commands() -> Vec<Command> {
         )),
         leaf("elect", "Take part in an election", "name [proposal]")
             .arg(switch("listen", "observe").short('l')),
-        leaf("make-mirror", "Copy keys to another cluster", "destination"),
-        group("check", "Measure a cluster").subcommands([
-            leaf("perf", "Throughput and latency", ""),
-            leaf("datascale", "Memory for many keys", ""),
-        ]),
-        leaf("completion", "Completions for a shell", "shell"),
+        crate::tool_verbs::make_mirror(),
+        crate::tool_verbs::check(),
+        crate::tool_verbs::hash_kv(),
+        leaf(
+            "completion",
+            "Print the completion script for a shell",
+            "bash, zsh, fish or powershell",
+        ),
         leaf("options", "List the global options", ""),
         leaf("version", "Versions of this program and of the API", ""),
     ]

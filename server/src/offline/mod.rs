@@ -25,6 +25,7 @@ mod recover;
 mod restarted;
 mod state;
 mod survivor;
+mod upkeep;
 mod verdict;
 
 pub use adopt::adopt_etcd_data;
@@ -39,9 +40,11 @@ pub use progress::Progress;
 pub use recover::Recovery;
 pub use restarted::Restarted;
 pub use survivor::{Position, Report};
+pub use upkeep::{defragment_directory, etcd_file_hash};
 pub use verdict::{Electorate, Verdict};
 
 pub use crate::etcd_file::{Changes, ExportError, FileStatus, Import, ImportError, WalCheck};
+pub use crate::mvcc::HashKv;
 
 #[cfg(test)]
 mod etcd_tests;

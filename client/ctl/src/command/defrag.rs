@@ -6,13 +6,17 @@ use quoin_client::proto::etcdserverpb::DefragmentRequest;
 
 use super::endpoint;
 use crate::connect::{self, Patience};
+use crate::diagnosis::is_outage;
 use crate::failure::{Failure, STATUS_ERROR, describe};
 use crate::flags::Flags;
 use crate::output::duration;
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
+    if flags.is_given("data-dir") {
+        return super::upkeep::defragment(flags).await;
+    }
     let client = connect::client(flags, Patience::Short).await?;
-    let mut failed = false;
+    let (mut failed, mut suspects) = (false, Vec::new());
     for endpoint in endpoint::endpoints(flags, &client).await? {
         let started_at = Instant::now();
         let result = client
@@ -27,6 +31,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
             }
             Err(error) => {
                 failed = true;
+                suspects.extend(is_outage(&error).then(|| endpoint.clone()));
                 let words = describe(&error);
                 crate::complain(&format!(
                     "Failed to defragment etcd member[{endpoint}]. took {took}. ({words})"
@@ -35,7 +40,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         }
     }
     match failed {
-        true => Err(Failure::new(STATUS_ERROR, "")),
+        true => Err(Failure::new(STATUS_ERROR, "").suspecting(suspects)),
         false => Ok(()),
     }
 }

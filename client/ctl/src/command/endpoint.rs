@@ -9,6 +9,7 @@ use quoin_client::proto::etcdserverpb::{
 use quoin_client::{Client, Get, ServerErrorKind};
 
 use crate::connect::{self, Patience};
+use crate::diagnosis::is_outage;
 use crate::failure::{Failure, STATUS_ERROR, describe};
 use crate::flags::Flags;
 use crate::output::{Format, Health, Reply, duration};
@@ -34,7 +35,7 @@ pub(super) async fn endpoints(flags: Flags<'_>, client: &Client) -> Result<Vec<S
     let reply = reply.map_err(|error| {
         let words = describe(&error);
         let text = format!("failed to fetch endpoints from etcd cluster member list: {words}");
-        Failure::new(STATUS_ERROR, text)
+        Failure::new(STATUS_ERROR, text).because(&error)
     })?;
     Ok(reply
         .members
@@ -51,7 +52,12 @@ async fn health(flags: Flags<'_>) -> Result<(), Failure> {
         .await?
         .into_iter()
         .map(|endpoint| check(&client, endpoint));
-    let list = futures_util::future::join_all(asked).await;
+    let checked = futures_util::future::join_all(asked).await;
+    let suspects = checked.iter().filter(|(_, is_outage)| *is_outage);
+    let suspects = suspects
+        .map(|(health, _)| health.endpoint.clone())
+        .collect();
+    let list: Vec<_> = checked.into_iter().map(|(health, _)| health).collect();
     let unhealthy = list.iter().any(|health| !health.error.is_empty());
     if printer.format == Format::Simple {
         for health in list.iter().filter(|health| !health.error.is_empty()) {
@@ -63,28 +69,31 @@ async fn health(flags: Flags<'_>) -> Result<(), Failure> {
     }
     printer.print(&Reply::EndpointHealth(list))?;
     match unhealthy {
-        true => Err(Failure::new(STATUS_ERROR, "unhealthy cluster")),
+        true => Err(Failure::new(STATUS_ERROR, "unhealthy cluster").suspecting(suspects)),
         false => Ok(()),
     }
 }
 
-/// Healthy is who reads through the leader and has no alarm.
-async fn check(cluster: &Client, endpoint: String) -> Health {
+/// Healthy is who reads through the leader and has no alarm. Also returns whether the
+/// read met an outage.
+async fn check(cluster: &Client, endpoint: String) -> (Health, bool) {
     let client = match cluster.with_endpoints([&endpoint]) {
         Ok(client) => client,
         Err(error) => {
             let error = error.to_string();
-            return Health {
+            let health = Health {
                 endpoint,
                 healthy: false,
                 took: String::new(),
                 error,
             };
+            return (health, false);
         }
     };
     let started_at = Instant::now();
     let read = client.get(Get::key("health")).await;
     let took = duration(started_at.elapsed());
+    let has_outage = read.as_ref().is_err_and(is_outage);
     let error = match read {
         Ok(_) => alarms(&client).await,
         Err(error) if error.server_kind() == Some(ServerErrorKind::PermissionDenied) => {
@@ -92,12 +101,13 @@ async fn check(cluster: &Client, endpoint: String) -> Health {
         }
         Err(error) => describe(&error),
     };
-    Health {
+    let health = Health {
         endpoint,
         healthy: error.is_empty(),
         took,
         error,
-    }
+    };
+    (health, has_outage)
 }
 
 /// What the alarms say against a member; empty if there are none.
@@ -124,7 +134,7 @@ async fn status(flags: Flags<'_>) -> Result<(), Failure> {
     let printer = connect::printer(flags)?;
     let client = connect::client(flags, Patience::Short).await?;
     let mut list = Vec::new();
-    let mut failed = false;
+    let (mut failed, mut suspects) = (false, Vec::new());
     for endpoint in endpoints(flags, &client).await? {
         match client
             .with_endpoints([&endpoint])?
@@ -134,6 +144,7 @@ async fn status(flags: Flags<'_>) -> Result<(), Failure> {
             Ok(reply) => list.push((endpoint, reply)),
             Err(error) => {
                 failed = true;
+                suspects.extend(is_outage(&error).then(|| endpoint.clone()));
                 let words = describe(&error);
                 let text = format!("Failed to get the status of endpoint {endpoint} ({words})");
                 crate::complain(&text);
@@ -142,7 +153,7 @@ async fn status(flags: Flags<'_>) -> Result<(), Failure> {
     }
     printer.print(&Reply::EndpointStatus(list))?;
     match failed {
-        true => Err(Failure::new(STATUS_ERROR, "")),
+        true => Err(Failure::new(STATUS_ERROR, "").suspecting(suspects)),
         false => Ok(()),
     }
 }

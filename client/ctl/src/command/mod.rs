@@ -2,7 +2,9 @@
 
 mod alarm;
 mod auth;
+mod check;
 mod compaction;
+mod completion;
 mod defrag;
 mod del;
 mod downgrade;
@@ -13,12 +15,14 @@ mod get;
 mod lease;
 mod lock;
 mod member;
+mod mirror;
 mod move_leader;
 mod put;
 mod recover;
 mod role;
 mod snapshot;
 mod txn;
+mod upkeep;
 mod user;
 mod verify;
 mod version;
@@ -32,6 +36,9 @@ use clap::ArgMatches;
 
 use crate::failure::Failure;
 use crate::flags::Flags;
+use crate::progress::Progress;
+
+pub(crate) use version::VERSION;
 
 /// Runs what the command line says.
 pub(crate) async fn run(matches: &ArgMatches) -> Result<(), Failure> {
@@ -51,12 +58,17 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<(), Failure> {
         "lock" => lock::run(flags).await,
         "elect" => elect::run(flags).await,
         "recover" => recover::run(flags).await,
-        "import" => etcd_file::import(flags).await,
+        "import" => {
+            let _progress = Progress::start("importing");
+            etcd_file::import(flags).await
+        }
         "export" => snapshot::export(flags).await,
         "verify" => verify::run(flags).await,
         "version" => version::run(),
         "options" => crate::verbs::print_options(),
-        "make-mirror" | "completion" => Err(Failure::unavailable(verb)),
+        "make-mirror" => mirror::run(flags).await,
+        "completion" => completion::run(flags),
+        "hashkv" => upkeep::hash_kv(flags).await,
         _ => run_below(verb, matches).await,
     }
 }
@@ -77,7 +89,10 @@ async fn run_below(group: &str, matches: &ArgMatches) -> Result<(), Failure> {
         "auth" => auth::run(verb, flags).await,
         "user" => user::run(verb, flags).await,
         "role" => role::run(verb, flags).await,
-        _ => Err(Failure::unavailable(&format!("{group} {verb}"))),
+        "check" => check::run(verb, flags).await,
+        _ => Err(Failure::arguments(format!(
+            "unknown command \"{group} {verb}\""
+        ))),
     }
 }
 

@@ -18,6 +18,7 @@ use crate::failure::{Failure, STATUS_CONNECTION, STATUS_INTERRUPTED, describe};
 use crate::flags::Flags;
 use crate::log;
 use crate::output::{duration, size};
+use crate::progress::{Progress, Unit};
 
 /// Length of the SHA-256 at the end of the file.
 const HASH_BYTES: usize = 32;
@@ -26,7 +27,10 @@ const HASH_BYTES: usize = 32;
 pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
     match verb {
         "status" => etcd_file::status(flags).await,
-        "restore" => etcd_file::restore(flags).await,
+        "restore" => {
+            let _progress = Progress::start("restoring");
+            etcd_file::restore(flags).await
+        }
         _ => run_save(flags).await,
     }
 }
@@ -111,12 +115,19 @@ async fn download(
     log::json("fetching snapshot", &[("endpoint", json!(endpoint))]);
     let mut version = String::new();
     let mut written = Written::default();
+    let progress = Progress::start("saving");
     while let Some(piece) = snapshot.next().await.map_err(stream)? {
         out.write_all(&piece.blob)
             .map_err(|error| file(part, &error))?;
         written.note(&piece.blob);
+        progress.set(
+            written.bytes,
+            written.bytes.saturating_add(piece.remaining_bytes),
+            Unit::Bytes,
+        );
         version = piece.version;
     }
+    drop(progress);
     log::json("completed snapshot read; closing", &[]);
     written.verify()?;
     out.sync_all().map_err(|error| file(part, &error))?;
@@ -211,7 +222,7 @@ fn stream(error: Error) -> Failure {
         Error::Server(server) => crate::failure::status_text(server.code, &server.message),
         other => describe(other),
     };
-    Failure::new(STATUS_INTERRUPTED, text)
+    Failure::new(STATUS_INTERRUPTED, text).because(&error)
 }
 
 #[cfg(test)]

@@ -129,7 +129,12 @@ impl Cursor {
         }
         let reply = self.client.get(self.request.clone()).await;
         let context = format!("cannot read the cluster of {}", self.name);
-        let reply = reply.map_err(|error| Failure::within(&context, &error))?;
+        let reply = reply.map_err(|error| {
+            let mut failure = Failure::within(&context, &error);
+            // The diagnosis probes the cluster of the global flags.
+            failure.suspects.take_if(|_| self.name == "--against");
+            failure
+        })?;
         if self.request.revision == 0 {
             self.request.revision = reply.header.map_or(0, |header| header.revision);
         }

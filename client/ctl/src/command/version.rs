@@ -2,8 +2,10 @@
 
 use crate::failure::Failure;
 
+/// What follows the program's name in `version` and `--version`.
+pub(crate) const VERSION: &str =
+    concat!("version: ", env!("CARGO_PKG_VERSION"), "\nAPI version: 3.7");
+
 pub(super) fn run() -> Result<(), Failure> {
-    let version = env!("CARGO_PKG_VERSION");
-    let text = format!("quoinctl version: {version}\nAPI version: 3.7\n");
-    crate::output::write(text.as_bytes())
+    crate::output::write(format!("quoinctl {VERSION}\n").as_bytes())
 }

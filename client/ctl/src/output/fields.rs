@@ -74,6 +74,11 @@ pub(super) fn render(hex: bool, reply: &Reply) -> Option<Vec<u8>> {
                 .push_str(&format!("\"Roles\" :{}\n", roles.collect::<String>()));
         }
         Reply::Done { header, .. } => out.header(*header),
+        Reply::FileHash(hash) => {
+            out.field("Hash", hash.hash);
+            out.field("Hash revision", hash.hash_revision);
+            out.field("Compact revision", hash.compact_revision);
+        }
         Reply::FileStatus(status) => {
             out.field("Hash", status.hash);
             out.field("Revision", status.revision);

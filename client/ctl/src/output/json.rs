@@ -83,6 +83,11 @@ pub(super) fn render(hex: bool, reply: &Reply) -> Vec<u8> {
             .some("authRevision", reply.auth_revision)
             .done(),
         Reply::Done { header, .. } => headed(*header).done(),
+        Reply::FileHash(hash) => json!({
+            "hash": hash.hash,
+            "hashRevision": hash.hash_revision,
+            "compactRevision": hash.compact_revision,
+        }),
         Reply::FileStatus(status) => json!({
             "hash": status.hash,
             "revision": status.revision,

@@ -90,7 +90,7 @@ impl Printer {
 /// Writes to stdout.
 pub(crate) fn write(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
-    let written = out.write_all(bytes).and_then(|()| out.flush());
+    let written = crate::progress::without_bar(|| out.write_all(bytes).and_then(|()| out.flush()));
     written.map_err(|error| unwritten(&error))
 }
 

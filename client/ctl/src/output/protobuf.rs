@@ -34,6 +34,7 @@ pub(super) fn render(reply: &Reply) -> Option<Vec<u8>> {
         Reply::EndpointHealth(_)
         | Reply::EndpointStatus(_)
         | Reply::EndpointHashKv(_)
+        | Reply::FileHash(_)
         | Reply::FileStatus(_) => return None,
     })
 }

@@ -2,7 +2,7 @@
 
 use quoin_client::proto::etcdserverpb as pb;
 use quoin_client::proto::mvccpb::Event;
-use quoin_server::offline::FileStatus;
+use quoin_server::offline::{FileStatus, HashKv};
 
 /// A reply of the cluster, with what the command knows beyond it.
 #[derive(Clone, Debug)]
@@ -43,6 +43,8 @@ pub(crate) enum Reply {
     UserList(pb::AuthUserListResponse),
     AuthStatus(pb::AuthStatusResponse),
     FileStatus(FileStatus),
+    /// `hashkv` of a file.
+    FileHash(HashKv),
     /// A reply that says nothing but that it was done.
     Done {
         text: String,
@@ -156,4 +158,10 @@ pub(super) fn alarm_name(alarm: i32) -> String {
         Ok(known) => known.as_str_name().to_owned(),
         Err(_) => alarm.to_string(),
     }
+}
+
+/// The columns of `hashkv`.
+pub(super) fn file_hash_row(hash: &HashKv) -> Vec<String> {
+    let numbers = [hash.hash.into(), hash.hash_revision, hash.compact_revision];
+    numbers.iter().map(i64::to_string).collect()
 }

@@ -1,0 +1,192 @@
+//! Why a cluster does not answer, and what to do next.
+//!
+//! A timeout alone does not tell a closed port from a lost quorum. So after one, each endpoint is
+//! asked for its status, without credentials and with a demand for a leader: a member answers or
+//! refuses that at once, whatever the state of its cluster. The findings are extra lines on
+//! stderr; the `Error:` line stays etcdctl's, because scripts match it.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quoin_client::proto::etcdserverpb::StatusRequest;
+use quoin_client::{Client, Config, Error, ServerErrorKind, Tls};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+/// Asks endpoints what is wrong with them.
+#[derive(Debug)]
+pub(crate) struct Probe(Client);
+
+/// What is wrong with one endpoint.
+#[derive(Debug)]
+struct Finding {
+    cause: String,
+    next_step: &'static str,
+}
+
+impl Probe {
+    /// `None` if the endpoints or certificates are unusable, which the command itself reports.
+    pub(crate) fn new(endpoints: Vec<String>, tls: Option<Tls>) -> Option<Self> {
+        let mut config = Config::new(endpoints);
+        config.require_leader = true;
+        config.dial_timeout = DIAL_LIMIT;
+        config.request_timeout = Some(PROBE_LIMIT);
+        let builder = tls
+            .into_iter()
+            .fold(Client::builder(config), |b, tls| b.tls(tls));
+        builder.build().ok().map(Self)
+    }
+
+    /// Lines with a cause for each endpoint that has a fault, and the next steps.
+    pub(crate) async fn explain(&self) -> String {
+        let findings = self.findings().await;
+        match findings.is_empty() {
+            true => format!("Cause: the cluster has a leader, but did not answer in time\n{SLOW}"),
+            false => render(&findings),
+        }
+    }
+
+    /// For a command without a time limit: warns once if no endpoint works after `delay`.
+    pub(crate) async fn warn_if_stuck(self, delay: Duration) {
+        tokio::time::sleep(delay).await;
+        let findings = self.findings().await;
+        if findings.len() == self.0.endpoints().count() {
+            let lines = render(&findings);
+            crate::complain(&format!(
+                "Warning: no endpoint works; still trying\n{lines}"
+            ));
+        }
+    }
+
+    async fn findings(&self) -> Vec<Finding> {
+        let findings = join_all(self.0.endpoints().map(|endpoint| self.examine(endpoint)));
+        findings.await.into_iter().flatten().collect()
+    }
+
+    async fn examine(&self, endpoint: &str) -> Option<Finding> {
+        let client = self.0.with_endpoints([endpoint]).ok()?;
+        let error = match client.status(StatusRequest {}).await.err()? {
+            Error::Timeout {
+                source: Some(cause),
+                ..
+            } => *cause,
+            error => error,
+        };
+        let (cause, next_step) = match &error {
+            _ if error.server_kind() == Some(ServerErrorKind::NoLeader) => {
+                ("the member has no leader".to_owned(), NO_LEADER)
+            }
+            // A refusal for want of credentials comes from a member that works.
+            Error::Server(server) if server.kind != ServerErrorKind::Other => return None,
+            Error::Unreachable { source, .. } => unreachable(source),
+            Error::Handshake {
+                reason,
+                is_rejected: true,
+                ..
+            } if !reason.contains("plain text") => {
+                (format!("the TLS handshake failed: {reason}"), REJECTED)
+            }
+            _ if is_peer_port(endpoint).await => {
+                ("this looks like the port for peers".to_owned(), PEER_PORT)
+            }
+            Error::Handshake { reason, .. } => (reason.clone(), PROTOCOL),
+            Error::Timeout { .. } => ("it accepts connections but is silent".to_owned(), SILENT),
+            _ => (crate::failure::describe(&error), PROTOCOL),
+        };
+        let cause = format!("{endpoint}: {cause}");
+        Some(Finding { cause, next_step })
+    }
+}
+
+/// Whether the failure of a call is one that a probe can explain.
+pub(crate) fn is_outage(error: &Error) -> bool {
+    use ServerErrorKind::{DeadlineExceeded, NoLeader, Timeout};
+
+    matches!(
+        error,
+        Error::Timeout { .. }
+            | Error::Unreachable { .. }
+            | Error::Handshake { .. }
+            | Error::Connection { .. }
+    ) || matches!(
+        error.server_kind(),
+        Some(DeadlineExceeded | NoLeader | Timeout)
+    )
+}
+
+fn unreachable(status: &tonic::Status) -> (String, &'static str) {
+    let first: &dyn std::error::Error = status;
+    let chain = std::iter::successors(Some(first), |error| error.source());
+    let last = chain.last().unwrap_or(first);
+    let next_step = match last.downcast_ref().map(std::io::Error::kind) {
+        Some(ErrorKind::ConnectionRefused) => CLOSED,
+        _ => NO_ROUTE,
+    };
+    (format!("cannot connect: {last}"), next_step)
+}
+
+/// Goes by the usual number, or by the member list that only etcd's peer port serves.
+async fn is_peer_port(endpoint: &str) -> bool {
+    if endpoint.trim_end_matches('/').ends_with(":2380") {
+        return true;
+    }
+    let answer = tokio::time::timeout(DIAL_LIMIT, http_get(endpoint, "/members", 4096)).await;
+    answer.is_ok_and(|body| body.is_ok_and(|body| body.contains("\"peerURLs\"")))
+}
+
+/// The start of the answer to a plain HTTP request, with its headers.
+pub(crate) async fn http_get(url: &str, path: &str, bytes_max: u64) -> std::io::Result<String> {
+    let address = url.strip_prefix("http://").unwrap_or(url);
+    if address.contains("://") || address.starts_with("unix") {
+        return Err(std::io::Error::other("not a plain http:// URL"));
+    }
+    let address = address.split('/').next().unwrap_or_default();
+    let host = if address.starts_with(':') {
+        "localhost"
+    } else {
+        ""
+    };
+    let mut socket = TcpStream::connect(format!("{host}{address}")).await?;
+    let request = format!("GET {path} HTTP/1.0\r\nHost: {host}{address}\r\n\r\n");
+    socket.write_all(request.as_bytes()).await?;
+    let mut answer = Vec::new();
+    socket.take(bytes_max).read_to_end(&mut answer).await?;
+    Ok(String::from_utf8_lossy(&answer).into_owned())
+}
+
+fn render(findings: &[Finding]) -> String {
+    let mut lines: Vec<_> = findings
+        .iter()
+        .map(|it| format!("Cause: {}", it.cause))
+        .collect();
+    for finding in findings {
+        if !lines.iter().any(|line| line == finding.next_step) {
+            lines.push(finding.next_step.to_owned());
+        }
+    }
+    lines.join("\n")
+}
+
+const CLOSED: &str = "Next: check that the member runs, and that --endpoints names one of its \
+    --listen-client-urls";
+const NO_ROUTE: &str = "Next: check the address in --endpoints, and the network and firewalls on \
+    the way";
+const PEER_PORT: &str = "Next: put the member's client URL into --endpoints; its port is 2379 by \
+    default";
+const PROTOCOL: &str = "Next: check that this is a client port and not the port for peers, \
+    and use https:// if and only if the member serves TLS there";
+const REJECTED: &str = "Next: --cacert must be the CA of the member's certificate, which must \
+    name this host; --cert and --key must be of a CA in the member's --trusted-ca-file";
+const SILENT: &str = "Next: read the member's log. It may be paused or overloaded, or have started \
+    without a majority of the members, which it waits for before it serves";
+const NO_LEADER: &str = "Next: start or reconnect members until a majority is together. 'get \
+    --consistency=s' reads meanwhile; if the majority is lost for good, see 'quoinctl recover \
+    --help'";
+const SLOW: &str = "Next: raise --command-timeout, and look for slow requests in the members' \
+    logs. A write that timed out may still be applied";
+
+/// How long a failed command is delayed for its diagnosis.
+const PROBE_LIMIT: Duration = Duration::from_millis(1500);
+/// Shorter than [`PROBE_LIMIT`], so that a silent host is reported as unreachable.
+const DIAL_LIMIT: Duration = Duration::from_secs(1);

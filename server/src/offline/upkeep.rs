@@ -1,0 +1,87 @@
+//! HashKV of a snapshot file, and defragmentation of a stopped member, by the code that a
+//! running member uses for both.
+
+use std::{os::unix::fs::MetadataExt as _, path::Path, sync::Arc};
+
+use super::{EtcdError, EtcdSource, Founder, HashCheck, OfflineError, Source, survivor::Survivor};
+use crate::{
+    backend::{self, Backend, disk_bytes},
+    etcd_file::Changes,
+    mvcc::{HashKv, Store},
+};
+
+/// What HashKV answers for `revision` (0: the newest) on a member restored from the file at
+/// `path`. The file is only read; it is unpacked below `work_directory`. Blocks.
+///
+/// # Errors
+/// The file is damaged, there is no room, or the revision is compacted or in the future.
+pub fn etcd_file_hash(
+    path: &Path,
+    revision: i64,
+    work_directory: &Path,
+) -> Result<HashKv, EtcdError> {
+    let source = EtcdSource::open(path, HashCheck::IfPresent)?;
+    // Readable by the owner only: the copy holds every value.
+    let scratch = tempfile::Builder::new()
+        .prefix("quoin-hashkv-")
+        .permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700))
+        .tempdir_in(work_directory)
+        .map_err(OfflineError::io("create a directory in", work_directory))?;
+    let data = scratch.path().join("data");
+    let founder = Founder::from_flags(&[format!("--data-dir={}", data.display())])?;
+    let owner = backend::Identity {
+        cluster_id: founder.cluster_id(),
+        member_id: founder.member_id(),
+    };
+    source.make(founder, Changes::default())?;
+    let backend = open(&data.join("member/backend"), owner)?;
+    let store = Store::open(backend).map_err(OfflineError::state(path))?;
+    let hash = store.hash_kv(revision);
+    hash.map_err(|error| EtcdError::refused(path, error.to_string()))
+}
+
+/// Gives the free space in a stopped member's backend back to the file system. Returns the bytes
+/// on disk before and after. A crash meanwhile is as harmless as in a running member. Blocks.
+///
+/// # Errors
+/// The directory is no member's, in use, damaged, or another user's.
+pub fn defragment_directory(source: &Source) -> Result<(u64, u64), OfflineError> {
+    // Holds the lock of the log, so that no member starts meanwhile.
+    let survivor = Survivor::open(source)?;
+    let (report, directory) = (&survivor.report, &survivor.backend_directory);
+    if let Some(damage) = report.damage.first() {
+        let advice = "nothing was changed; give --wal-dir if the log is elsewhere";
+        return Err(OfflineError::Flags(format!("{damage}; {advice}")));
+    }
+    let metadata = directory.metadata();
+    let user = metadata
+        .map_err(OfflineError::io("look at", directory))?
+        .uid();
+    if user != rustix::process::geteuid().as_raw() {
+        return Err(OfflineError::Flags(format!(
+            "{} belongs to user {user}; run as that user, or the member could not open the new files",
+            directory.display()
+        )));
+    }
+    let before_bytes = disk_bytes(directory);
+    if backend::engine_in(directory)?.is_some() {
+        let owner = backend::Identity {
+            cluster_id: report.cluster_id,
+            member_id: report.member_id,
+        };
+        let backend = open(directory, owner)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().build();
+        let runtime = runtime.map_err(OfflineError::io("start a runtime for", directory))?;
+        runtime.block_on(backend.defragment())?;
+        backend.close()?;
+    }
+    Ok((before_bytes, disk_bytes(directory)))
+}
+
+fn open(directory: &Path, owner: backend::Identity) -> Result<Backend, OfflineError> {
+    let engine = backend::engine_in(directory)?.unwrap_or_default();
+    let mut config = backend::Config::new(directory, engine, owner);
+    // Finds damage before anything is rewritten.
+    config.verifies_files = true;
+    Ok(Backend::open(config, Arc::new(backend::Unlogged))?)
+}
