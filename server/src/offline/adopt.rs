@@ -8,6 +8,7 @@
 use std::{
     fs::{self, File},
     io,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
 
@@ -81,7 +82,9 @@ pub(super) fn adopt(config: &ServerConfig, steps: &[Step]) -> Result<(), EtcdErr
         member: &member,
         staging: &staging,
     };
-    if !member.exists() && staging.join("member").exists() {
+    let has_database = || member.join("snap/db").exists();
+    if staging.join("member").exists() && !has_database() {
+        swap.check_resumable()?;
         tracing::info!("finishing the interrupted adoption of etcd's data");
         return Ok(swap.run(steps.get(COMMITTED_STEPS_COUNT..).unwrap_or_default())?);
     }
@@ -101,13 +104,22 @@ pub(super) fn adopt(config: &ServerConfig, steps: &[Step]) -> Result<(), EtcdErr
             return Ok(());
         }
     };
+    swap.check_layout()?;
     let (founder, position) = founder(config, &etcd, &staging)?;
     // Keeps etcd out after `make` has closed its own handle.
     let _database = EtcdFile::open(etcd.source.file.path())?;
     let writes = etcd.log.as_ref().map_or(0, EtcdLog::writes_count);
     tracing::info!("writes-to-replay" = writes, "adopting etcd's data");
     let import = etcd.make(&founder, Changes::default(), false, position)?;
-    swap.run(steps)?;
+    let swapped = swap.run(steps);
+    // etcd's files are still in place, so etcd may run again and outdate what was built.
+    if swapped.is_err()
+        && has_database()
+        && let Err(error) = remove(&staging)
+    {
+        tracing::warn!(error = error_chain(&error), "cannot discard the conversion");
+    }
+    swapped?;
     tracing::info!(
         "cluster-id" = format!("{:x}", founder.cluster_id()),
         "local-member-id" = format!("{:x}", founder.member_id()),
@@ -126,8 +138,10 @@ fn founder(
     let refused = |reason: String| EtcdError::refused(&config.data_directory, reason);
     let log = etcd.whole_log().map_err(|reason| {
         refused(format!(
-            "{reason}, so acknowledged writes may be missing; check --wal-dir, or let `quoinctl \
-             import --from-etcd --accept-missing-writes` save what is there"
+            "{reason}, so acknowledged writes may be missing; check --wal-dir, then start etcd \
+             once, which repairs a torn last record, stop it with SIGTERM and try again; only if \
+             etcd cannot start, let `quoinctl import --from-etcd --accept-missing-writes` save \
+             what is there"
         ))
     })?;
     if !log.is_restored() && (etcd.members.len() > 1 || log.changes_members()) {
@@ -183,6 +197,49 @@ struct Swap<'a> {
 }
 
 impl Swap<'_> {
+    /// Refuses links and mounts that renaming `member` would break or take along.
+    fn check_layout(&self) -> Result<(), EtcdError> {
+        let data = fs::metadata(self.data).map_err(OfflineError::io("open", self.data))?;
+        for path in [self.member.to_owned(), self.member.join("wal")] {
+            let found = path.symlink_metadata();
+            if found.is_ok_and(|it| it.is_symlink() || it.dev() != data.dev()) {
+                let reason = "it is a symbolic link or a mount point, which an adoption cannot \
+                              move; let `quoinctl import --from-etcd` make a new data directory";
+                return Err(EtcdError::refused(&path, reason));
+            }
+        }
+        if let Some(log) = &self.log
+            && let (Ok(real), Ok(member)) = (log.canonicalize(), self.member.canonicalize())
+            && real.starts_with(member)
+        {
+            let reason = "--wal-dir leads into etcd's member directory, which an adoption \
+                          renames; leave the flag out if it means member/wal";
+            return Err(EtcdError::refused(log, reason));
+        }
+        Ok(())
+    }
+
+    /// Refuses to publish the staged member unless this conversion moved etcd's files aside and
+    /// nothing has taken their place. An empty `member`, as init scripts make, is replaced.
+    fn check_resumable(&self) -> Result<(), EtcdError> {
+        let kept = fs::read_to_string(self.staging.join(KEPT_NAME));
+        let is_committed = kept.is_ok_and(|name| self.data.join(name).join("snap/db").exists());
+        let is_vacant =
+            !self.member.exists() || names_in(self.member).is_ok_and(|names| names.is_empty());
+        let reason = match (is_committed, is_vacant) {
+            (true, true) => return Ok(()),
+            (true, false) => {
+                "this interrupted adoption cannot be finished, because `member` is not empty; \
+                 move `member` away to finish it, or remove this directory to keep `member`"
+            }
+            (false, _) => {
+                "this interrupted adoption may be out of date, and etcd's files are not where it \
+                 left them; put them back as `member`, or remove this directory to do without"
+            }
+        };
+        Err(EtcdError::refused(self.staging, reason))
+    }
+
     fn run(&self, steps: &[Step]) -> Result<(), OfflineError> {
         steps.iter().try_for_each(|step| match (step, &self.log) {
             (Step::KeepLog, Some(log)) => self.keep_log(log),
@@ -209,12 +266,16 @@ impl Swap<'_> {
     }
 
     fn move_etcd_aside(&self) -> Result<(), OfflineError> {
-        let mut kept = self.data.join(KEPT_MEMBER);
+        let mut name = KEPT_MEMBER.to_owned();
         let mut number = 1;
-        while kept.symlink_metadata().is_ok() {
+        while self.data.join(&name).symlink_metadata().is_ok() {
             number += 1;
-            kept = self.data.join(format!("{KEPT_MEMBER}.{number}"));
+            name = format!("{KEPT_MEMBER}.{number}");
         }
+        let note = self.staging.join(KEPT_NAME);
+        let written = atomic_file::write(&note, name.as_bytes());
+        written.map_err(OfflineError::io("write", note))?;
+        let kept = self.data.join(name);
         rename(self.member, &kept)?;
         tracing::info!(path = %kept.display(), "kept etcd's files; they get no further writes");
         Ok(())
@@ -283,6 +344,9 @@ fn remove(directory: &Path) -> Result<(), OfflineError> {
 
 /// The data directory of the new member while it is built.
 const STAGING: &str = "quoin.adopting";
+/// The file in [`STAGING`] that holds the new name of etcd's `member`. The conversion is
+/// committed once that name exists.
+const KEPT_NAME: &str = "kept-as";
 /// Where etcd's `member` keeps the copy of a separate log.
 const KEPT_LOG: &str = "wal.copy";
 const FENCE_TEXT: &str = "\

@@ -136,6 +136,18 @@ impl EtcdPlan {
                 "{found}, and the others are a quorum; add data directories of {names}"
             ));
         }
+        // A quorum reached the term of the last entry when it elected that entry's leader.
+        let term = self.chosen.end().term;
+        let logs = self.members().filter_map(|member| member.whole_log().ok());
+        let logs = logs.filter(|log| log.term >= term);
+        let reached: BTreeSet<u64> = logs.map(|log| log.member_id).collect();
+        let behind = present.iter().filter(|it| !reached.contains(&it.id));
+        if behind.count() >= quorum {
+            return Err(format!(
+                "{path} ends in term {term}, which a quorum of the logs never reached, so either \
+                 it dates from before a restore or they are old copies; leave out what is outdated"
+            ));
+        }
         Ok(format!(
             "{found}, and every quorum ({quorum}) includes one of them"
         ))
@@ -194,4 +206,22 @@ fn describe(member: &EtcdMember) -> String {
         "{path}: ends at entry {} of term {}; {content}",
         end.index, end.term
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn a_log_of_a_term_that_a_quorum_never_reached_is_not_proven() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/testdata/etcd_file/moved");
+        let sources = ["m1", "m2", "m3"].map(|name| (root.join(name), None));
+        let mut plan = EtcdPlan::examine(&sources, HashCheck::IfPresent).unwrap();
+        plan.others[0].log.as_mut().unwrap().term = 1;
+        assert!(plan.proof().is_ok());
+        plan.others[1].log.as_mut().unwrap().term = 1;
+        assert!(plan.proof().unwrap_err().contains("never reached"));
+    }
 }

@@ -12,7 +12,10 @@ use prost::{
 };
 use quoin_proto::{
     authpb::User,
-    etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest, TxnRequest, request_op},
+    etcdserverpb::{
+        AuthUserAddRequest, AuthUserChangePasswordRequest, LeaseGrantRequest, TxnRequest,
+        request_op,
+    },
     quoinpb::{LeaseCheckpoints, command::Request},
 };
 
@@ -71,7 +74,11 @@ fn command(
         5 => Request::DeleteRange(Message::decode(body)?),
         6 => Request::Txn(DeepTxn::decode(body)?.0),
         7 => Request::Compaction(Message::decode(body)?),
-        8 => Request::LeaseGrant(Message::decode(body)?),
+        8 => {
+            let mut grant = LeaseGrantRequest::decode(body)?;
+            grant.ttl = grant.ttl.max(LEASE_TTL_SECONDS_MIN);
+            Request::LeaseGrant(grant)
+        }
         9 => Request::LeaseRevoke(Message::decode(body)?),
         10 => Request::Alarm(Message::decode(body)?),
         11 => Request::LeaseCheckpoint(LeaseCheckpoints {
@@ -170,6 +177,8 @@ struct Header {
 }
 
 const FIELD_HEADER: u32 = 100;
+/// etcd raises a shorter TTL when it applies the grant; to this, at its default election timeout.
+const LEASE_TTL_SECONDS_MIN: i64 = 2;
 /// Stands in for an anonymous caller, whom the applier would refuse any lease.
 const USER_WITHOUT_ROLES: &str = "\0anonymous";
 
@@ -197,6 +206,13 @@ mod tests {
         assert!(matches!(translated(1012, &add), Ok(None)));
         let cut_off = translate(Bytes::from_static(&[4 << 3 | 2, 9, 0]), 1);
         assert!(matches!(cut_off, Err(Unfaithful::Malformed(_))));
+    }
+
+    #[test]
+    fn a_replayed_grant_gets_the_minimum_ttl() {
+        let grant = LeaseGrantRequest { ttl: 0, id: 7 };
+        let request = translated(8, &grant).unwrap().unwrap().request;
+        assert!(matches!(request, Some(Request::LeaseGrant(it)) if it.ttl == 2));
     }
 
     #[test]

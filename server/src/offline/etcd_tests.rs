@@ -284,3 +284,34 @@ fn options_of_an_import_apply_after_the_replay() {
     plan.make(&founder(data.path()), changes, true).unwrap();
     assert_eq!(revision(data.path()), saved.import().revision + 1000);
 }
+
+#[test]
+fn an_adoption_is_finished_only_if_it_moved_etcds_files_itself() {
+    let data = copy_of("killed");
+    let data = data.path();
+    adopt(&config(data, &[ADOPT]), &STEPS[..1]).unwrap();
+    fs::rename(data.join("member"), data.join("member.etcd")).unwrap();
+    let error = adopt_etcd_data(&config(data, &[])).unwrap_err();
+    assert!(error.to_string().contains("may be out of date"), "{error}");
+
+    fs::rename(data.join("member.etcd"), data.join("member")).unwrap();
+    adopt(&config(data, &[ADOPT]), &STEPS[..3]).unwrap();
+    fs::create_dir(data.join("member")).unwrap();
+    adopt_etcd_data(&config(data, &[])).unwrap();
+    assert_eq!(revision(data), 9);
+}
+
+#[test]
+fn links_that_an_adoption_would_break_are_refused() {
+    let data = copy_of("killed");
+    let data = data.path();
+    std::os::unix::fs::symlink("member/wal", data.join("alias")).unwrap();
+    let flag = format!("--wal-dir={}", data.join("alias").display());
+    let error = adopt_etcd_data(&config(data, &[ADOPT, &flag])).unwrap_err();
+    assert!(error.to_string().contains("leads into"), "{error}");
+    fs::rename(data.join("member"), data.join("real")).unwrap();
+    std::os::unix::fs::symlink("real", data.join("member")).unwrap();
+    let error = adopt_etcd_data(&config(data, &[ADOPT])).unwrap_err();
+    assert!(error.to_string().contains("symbolic link"), "{error}");
+    assert!(!data.join("proxy").exists());
+}

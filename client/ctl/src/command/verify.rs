@@ -4,10 +4,11 @@
 //! may be secrets and are never printed.
 
 use std::cmp::Ordering;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use quoin_client::proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
+use quoin_client::proto::etcdserverpb::{MemberListRequest, RangeRequest};
+use quoin_client::proto::mvccpb::KeyValue;
 use quoin_client::{Client, Config, Credentials, Tls};
 
 use crate::connect::{self, Patience};
@@ -35,6 +36,15 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let range = super::range(flags.text("prefix").into(), None, true, false);
     let mut own = Cursor::new(own, "--endpoints", range.clone());
     let mut other = Cursor::new(other, "--against", range);
+    // Reading first reports a cluster that cannot be reached.
+    tokio::try_join!(own.fill(), other.fill())?;
+    let identities = tokio::join!(identity(&own.client), identity(&other.client));
+    if identities.0.is_some() && identities.0 == identities.1 {
+        return Err(Failure::arguments(
+            "--endpoints and --against report the same cluster id and client URLs; name two \
+             clusters, and give a copy its own --advertise-client-urls",
+        ));
+    }
     let mut differences_count = 0_u64;
     loop {
         tokio::try_join!(own.fill(), other.fill())?;
@@ -62,6 +72,19 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
             Err(Failure::new(STATUS_ERROR, text))
         }
     }
+}
+
+/// The cluster's id and its members' client URLs, if it tells them. The id alone is not enough,
+/// because a moved cluster may keep it.
+async fn identity(client: &Client) -> Option<(u64, BTreeSet<String>)> {
+    let request = MemberListRequest {
+        linearizable: false,
+    };
+    let list = client.member_list(request).await.ok()?;
+    let id = list.header?.cluster_id;
+    let urls = list.members.into_iter().flat_map(|it| it.client_urls);
+    let urls: BTreeSet<String> = urls.collect();
+    (!urls.is_empty()).then_some((id, urls))
 }
 
 /// A moved cluster keeps its certificates and users, so the global flags are the default.
