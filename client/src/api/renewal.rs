@@ -133,7 +133,7 @@ impl Stream {
         let stream = Self {
             index: answer.index,
             requests,
-            _reader: OwnedTask::spawn(read(replies, waiters.clone())),
+            _reader: OwnedTask::spawn(read(replies, CloseOnDrop(waiters.clone()))),
             waiters,
         };
         Ok((stream, renewal))
@@ -153,10 +153,19 @@ impl Stream {
     }
 }
 
+/// Marks the stream as ended when its reader returns or is dropped with its runtime.
+struct CloseOnDrop(Arc<Waiters>);
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        lock(&self.0).take();
+    }
+}
+
 /// Hands each reply to the oldest waiter for its lease.
-async fn read(mut replies: Streaming<LeaseKeepAliveResponse>, waiters: Arc<Waiters>) {
+async fn read(mut replies: Streaming<LeaseKeepAliveResponse>, guard: CloseOnDrop) {
     while let Ok(Some(reply)) = replies.message().await {
-        let mut waiters = lock(&waiters);
+        let mut waiters = lock(&guard.0);
         let Some(waiters) = waiters.as_mut() else {
             return;
         };
@@ -169,7 +178,6 @@ async fn read(mut replies: Streaming<LeaseKeepAliveResponse>, waiters: Arc<Waite
             waiters.insert(reply.id, queue);
         }
     }
-    lock(&waiters).take();
 }
 
 /// The stream in `slot`, if it is open and at the member that calls go to.

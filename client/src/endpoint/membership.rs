@@ -8,6 +8,8 @@
 use std::sync::Weak;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use quoin_proto::etcdserverpb::{MemberListRequest, MemberListResponse};
 
 use crate::retry::Core;
@@ -21,7 +23,8 @@ impl Client {
     }
 
     /// Replaces the endpoints of this client and its clones with the client URLs of the
-    /// cluster's voting members. See also [`crate::ClientBuilder::follow_members`].
+    /// cluster's voting members, without those where another cluster answers. See also
+    /// [`crate::ClientBuilder::follow_members`].
     ///
     /// # Errors
     /// The member list cannot be read; [`EndpointError::Advertised`] if none of its URLs
@@ -35,21 +38,48 @@ impl Client {
         if urls == self.current_endpoints() {
             return Ok(());
         }
-        let cluster_id = |list: &MemberListResponse| list.header.map(|header| header.cluster_id);
-        let reason = match self.with_endpoints(&urls) {
-            Err(EndpointError::None) => "none has the scheme of a configured endpoint".to_owned(),
-            Err(error) => error.to_string(),
-            Ok(probe) => match probe.member_list(request).await {
-                Ok(other) if cluster_id(&other) == cluster_id(&list) => {
-                    return Ok(replace(&self.core, urls)?);
-                }
-                Ok(_) => "they lead to another cluster".to_owned(),
-                Err(error) => error.to_string(),
-            },
-        };
-        let urls = advertised;
-        Err(EndpointError::Advertised { urls, reason }.into())
+        let probes = join_all(urls.iter().map(|url| self.probe(url, &list))).await;
+        match select(urls, probes) {
+            Ok(urls) if urls == self.current_endpoints() => Ok(()),
+            Ok(urls) => Ok(replace(&self.core, urls)?),
+            Err(reason) => {
+                let urls = advertised;
+                Err(EndpointError::Advertised { urls, reason }.into())
+            }
+        }
     }
+
+    /// Whether `url` answers for the cluster that sent `list`.
+    async fn probe(&self, url: &str, list: &MemberListResponse) -> Result<bool, Error> {
+        let client = self.with_endpoints([url])?;
+        // A cluster without a leader names its id too.
+        let call = client.member_list(MemberListRequest {
+            linearizable: false,
+        });
+        let limit = PROBE_TIMEOUT;
+        let other = tokio::time::timeout(limit, call).await;
+        let other = other.map_err(|_| Error::Timeout {
+            limit,
+            source: None,
+        })??;
+        let cluster_id = |list: &MemberListResponse| list.header.map(|header| header.cluster_id);
+        Ok(cluster_id(&other) == cluster_id(list))
+    }
+}
+
+/// The URLs to adopt, or why there are none. One must have answered for this cluster; those
+/// without an answer are kept with it, because their members may only be restarting.
+fn select(urls: Vec<String>, probes: Vec<Result<bool, Error>>) -> Result<Vec<String>, String> {
+    if !probes.iter().any(|probe| matches!(probe, Ok(true))) {
+        return Err(match probes.first() {
+            None => "none has the scheme of a configured endpoint".to_owned(),
+            Some(Ok(_)) => "they lead to another cluster".to_owned(),
+            Some(Err(error)) => error.to_string(),
+        });
+    }
+    let probed = urls.into_iter().zip(probes);
+    let kept = probed.filter(|(_, probe)| probe.as_ref().map_or_else(Error::is_outage, |ok| *ok));
+    Ok(kept.map(|(url, _)| url).collect())
 }
 
 /// Syncs the endpoints at intervals, until the client is dropped.
@@ -99,12 +129,30 @@ fn of_configured_kinds(urls: &[String], configured: &[String], has_tls: bool) ->
     urls.iter().filter(is_usable).cloned().collect()
 }
 
+/// Bounds the wait for a member that is down, also in a client without a request timeout.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Keeps an interval of zero from loading the cluster with reads.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_url_of_another_cluster_is_left_out_and_a_silent_one_is_kept() {
+        let urls = || ["a", "b", "c"].map(String::from).to_vec();
+        let silent = || {
+            Err(Error::Timeout {
+                limit: PROBE_TIMEOUT,
+                source: None,
+            })
+        };
+        assert_eq!(
+            select(urls(), vec![Ok(true), Ok(false), silent()]).unwrap(),
+            ["a", "c"]
+        );
+        select(urls(), vec![Ok(false), silent(), silent()]).unwrap_err();
+    }
 
     #[test]
     fn a_client_with_tls_adopts_no_plain_url() {

@@ -164,7 +164,7 @@ impl PrefixCache {
 impl Source {
     async fn run(self: Arc<Self>, mut watcher: Watcher, state: watch::Sender<State>) {
         let mut error = self.follow(&mut watcher, &state).await;
-        while is_compaction(&error) || error.is_outage() {
+        while is_compaction(&error) || error.is_outage() || is_overload(&error) {
             tracing::debug!(%error, "cache lists again");
             if !is_compaction(&error) {
                 tokio::time::sleep(RELOAD_PAUSE).await;
@@ -288,6 +288,10 @@ fn is_compaction(error: &Error) -> bool {
         || error.server_kind() == Some(ServerErrorKind::Compacted)
 }
 
+fn is_overload(error: &Error) -> bool {
+    error.server_kind() == Some(ServerErrorKind::TooManyRequests)
+}
+
 /// How tonic reports a reply above [`crate::Config::receive_bytes_max`].
 fn is_too_large(error: &Error) -> bool {
     matches!(error, Error::Server(error)
@@ -298,7 +302,7 @@ fn is_too_large(error: &Error) -> bool {
 const PAGE_COUNT_MAX: i64 = 1000;
 /// Lists in a row that compaction may overtake before a load fails.
 const LISTS_COUNT_MAX: usize = 5;
-/// Pause before a list that follows an outage.
+/// Pause before a list that follows an outage or overload.
 const RELOAD_PAUSE: Duration = Duration::from_millis(500);
 /// Between progress requests while a caller waits for a revision.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(50);

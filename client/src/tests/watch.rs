@@ -253,3 +253,32 @@ async fn progress_for_one_watcher_is_unseen_by_another_but_moves_its_start() {
     cluster.put("k", "v");
     assert_eq!(idle.next().await.unwrap().unwrap().events.len(), 1);
 }
+
+#[tokio::test]
+async fn a_watcher_outlives_the_runtime_that_opened_its_stream() {
+    let (cluster, _members, client) = members(1).await;
+    // The connection belongs to this runtime, and only the stream's reader to the other.
+    client.get("k").await.unwrap();
+    let other = tokio::runtime::Runtime::new().unwrap();
+    let opener = client.clone();
+    let first = other.spawn(async move { opener.watch("k").await });
+    let _first = first.await.unwrap().unwrap();
+    let mut watcher = client.watch("k").await.unwrap();
+    let shutdown = tokio::task::spawn_blocking(move || drop(other));
+    shutdown.await.unwrap();
+    let revision = cluster.put("k", "v");
+    assert_eq!(revisions(&mut watcher, 1).await, [revision]);
+}
+
+#[tokio::test]
+async fn a_cache_outlasts_overload() {
+    const OVERLOAD: &str = "etcdserver: too many requests";
+    let (cluster, _members, client) = members(1).await;
+    let mut cache = crate::recipe::PrefixCache::new(&client, "k").await.unwrap();
+    cluster.state.lock().unwrap().watch_cancellation = Some(OVERLOAD);
+    cluster.state.lock().unwrap().refusal = Some(Status::resource_exhausted(OVERLOAD));
+    cluster.put("k", "v");
+    let changed = tokio::time::timeout(PATIENCE, cache.changed()).await;
+    changed.unwrap().unwrap();
+    assert!(cache.get("k").unwrap().is_some());
+}

@@ -82,10 +82,12 @@ impl Resume {
         self.advance(response)
     }
 
-    /// The server has sent everything up to `revision`: the next stream starts after it.
+    /// The server has sent everything up to `revision`: the next stream starts there, because
+    /// a server answers no progress request while a watcher starts in the future. No event comes
+    /// twice: if `revision` had one for this watcher, `next_revision` is beyond it already.
     pub(crate) fn synced(&mut self, revision: i64) {
         if self.fragments.is_none() {
-            self.next_revision = self.next_revision.max(revision + 1);
+            self.next_revision = self.next_revision.max(revision);
         }
     }
 
@@ -215,6 +217,17 @@ mod tests {
         assert_eq!(resume.open().start_revision, 3);
         assert!(delivered(resume.handle(response(100, &[]))).is_empty());
         assert_eq!(resume.open().start_revision, 101);
+    }
+
+    #[test]
+    fn background_progress_starts_neither_in_the_future_nor_at_a_delivered_event() {
+        let mut resume = Resume::new(WatchCreateRequest::default());
+        resume.handle(created(10));
+        resume.synced(20);
+        assert_eq!(resume.open().start_revision, 20);
+        assert_eq!(delivered(resume.handle(response(21, &[21]))), [21]);
+        resume.synced(21);
+        assert_eq!(resume.open().start_revision, 22);
     }
 
     #[test]

@@ -119,10 +119,14 @@ impl Subscription {
             asked: Notify::new(),
             is_private,
         });
+        let guard = FailOnDrop {
+            state: state.clone(),
+            endpoint: answer.endpoint,
+        };
         let stream = Arc::new(Stream {
             index: answer.index,
             generation: answer.generation,
-            _reader: OwnedTask::spawn(read(responses, state.clone(), answer.endpoint)),
+            _reader: OwnedTask::spawn(read(responses, guard)),
             state,
         });
         Ok(Self { stream, inbox })
@@ -142,7 +146,21 @@ impl Stream {
     }
 }
 
-async fn read(mut responses: Streaming<WatchResponse>, state: Arc<State>, endpoint: String) {
+/// Makes the watchers resume if the reader is dropped with its runtime, which may not be theirs.
+struct FailOnDrop {
+    state: Arc<State>,
+    endpoint: String,
+}
+
+impl Drop for FailOnDrop {
+    fn drop(&mut self) {
+        let status = Status::unavailable("the reader of the stream has stopped");
+        lock(&self.state.routes).fail(&Error::from_status(&self.endpoint, status));
+    }
+}
+
+async fn read(mut responses: Streaming<WatchResponse>, guard: FailOnDrop) {
+    let state = &guard.state;
     let mut timer = std::pin::pin!(sleep(REFRESH_INTERVAL));
     let status = loop {
         let pause = tokio::select! {
@@ -161,7 +179,7 @@ async fn read(mut responses: Streaming<WatchResponse>, state: Arc<State>, endpoi
         };
         timer.as_mut().reset(Instant::now() + pause);
     };
-    lock(&state.routes).fail(&Error::from_status(&endpoint, status));
+    lock(&state.routes).fail(&Error::from_status(&guard.endpoint, status));
 }
 
 impl State {
