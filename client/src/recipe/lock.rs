@@ -215,10 +215,15 @@ impl KeyState {
         entered
     }
 
+    /// A write with an unknown outcome may still arrive, so its key is deleted again and again
+    /// until the caller drops this future.
     async fn delete(mut self, client: Client, key: Bytes, ttl: Duration) {
         // Only the recorded outcome matters here.
         let _ = self.settle().await;
-        while !matches!(self, Self::Absent) {
+        if matches!(self, Self::Absent) {
+            return;
+        }
+        loop {
             let delete = Txn::new().then(Delete::key(key.clone()));
             match (client.txn_repeated(delete).await, &self) {
                 (Ok(_), Self::Unknown) => tokio::time::sleep(ttl).await,
