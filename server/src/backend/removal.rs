@@ -53,7 +53,7 @@ fn open_large(directory: &Path, files: &mut Vec<File>) -> io::Result<()> {
     Ok(())
 }
 
-/// Truncates a file that has no name left. One that has is somebody's hard-linked copy.
+/// Truncates an unlinked file in steps. A file that still has a hard link is left intact.
 fn shrink(file: &File) -> io::Result<()> {
     let metadata = file.metadata()?;
     let mut length = metadata.len();

@@ -1,4 +1,4 @@
-//! What etcd's write-ahead log holds beyond its database: the tail, the member's ids, its term.
+//! Reads from etcd's write-ahead log the entries that its database lacks, the ids and the term.
 //!
 //! `wal` passes in the verified records. The tail keeps the places of its entries, not their
 //! bytes, which a replay reads again one at a time. Source: etcd 3.7.

@@ -1,4 +1,4 @@
-//! What one member of an etcd cluster left: a database with its log, or a snapshot.
+//! Opens the files of one etcd member: a database with its log, or a snapshot.
 //!
 //! The files are only read, and stay locked against a starting etcd while this is open.
 
