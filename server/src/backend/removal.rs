@@ -84,8 +84,8 @@ mod tests {
         fs::hard_link(state.join("linked"), &copy).unwrap();
         let mut files = Vec::new();
         open_large(&state, &mut files).unwrap();
-        remove_gradually(&state).unwrap();
-        assert!(!state.exists());
+        // Not `remove_gradually`: its thread would set the lengths of the same files.
+        fs::remove_dir_all(&state).unwrap();
         files.iter().try_for_each(shrink).unwrap();
         let mut lengths: Vec<_> = files
             .iter()
@@ -94,5 +94,21 @@ mod tests {
         lengths.sort_unstable();
         assert_eq!(lengths, [0, bytes.len() as u64]);
         assert!(fs::read(copy).unwrap() == bytes);
+    }
+
+    #[test]
+    fn the_names_are_gone_at_once_and_a_thread_frees_the_space() {
+        let root = tempfile::tempdir().unwrap();
+        let state = root.path().join("state");
+        fs::create_dir(&state).unwrap();
+        fs::write(state.join("own"), vec![7; 5 * STEP_BYTES as usize]).unwrap();
+        let file = File::open(state.join("own")).unwrap();
+        remove_gradually(&state).unwrap();
+        assert!(!state.exists());
+        let began = Instant::now();
+        while file.metadata().unwrap().len() > 0 {
+            assert!(began.elapsed().as_secs() < 120, "the file was not emptied");
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
     }
 }
