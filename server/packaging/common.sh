@@ -1,0 +1,25 @@
+# shellcheck shell=bash disable=SC2034
+# Paths and helpers that the scripts of this folder share.
+
+root=$(cd -P "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+target=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")
+cargo_home=$(realpath -ms "${CARGO_HOME:-$HOME/.cargo}")
+triple=$(uname -m)-unknown-linux-musl
+
+fail() {
+  echo "${0##*/}: $*" >&2
+  exit 1
+}
+
+# need PROGRAM PACKAGE
+need() {
+  command -v "$1" >/dev/null || fail "$1 is not in PATH; install $2"
+}
+
+need_packing_tools() {
+  need dpkg-deb dpkg
+  need help2man help2man
+  need readelf binutils
+  [ -n "${SOURCE_DATE_EPOCH:-}" ] || git -C "$root" rev-parse --verify --quiet HEAD >/dev/null ||
+    fail "packages are dated by the last commit; use a git clone or set SOURCE_DATE_EPOCH"
+}
