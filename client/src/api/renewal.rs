@@ -12,7 +12,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
@@ -47,11 +47,19 @@ struct Stream {
     index: usize,
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
     waiters: Arc<Waiters>,
+    /// One permit per entry of `waiters`.
+    room: Arc<Semaphore>,
     _reader: OwnedTask,
 }
 
 /// Unanswered renewals by lease, oldest first; `None` once the stream has ended.
-type Waiters = Mutex<Option<HashMap<i64, VecDeque<oneshot::Sender<LeaseKeepAliveResponse>>>>>;
+type Waiters = Mutex<Option<HashMap<i64, VecDeque<Waiter>>>>;
+
+/// Stays until the reply comes, even if its keeper is dropped.
+type Waiter = (
+    oneshot::Sender<LeaseKeepAliveResponse>,
+    OwnedSemaphorePermit,
+);
 
 /// Renews a lease once, on a stream of its own.
 pub(super) async fn renew_alone(core: &Core, id: i64) -> Result<Renewal, Error> {
@@ -135,18 +143,24 @@ impl Stream {
             requests,
             _reader: OwnedTask::spawn(read(replies, CloseOnDrop(waiters.clone()))),
             waiters,
+            room: Arc::new(Semaphore::new(REQUESTS_COUNT_MAX)),
         };
         Ok((stream, renewal))
     }
 
     /// `None` if the stream ends before it answers.
     async fn renew(&self, id: i64) -> Option<Renewal> {
+        let room = self.room.clone().acquire_owned().await.ok()?;
         let permit = self.requests.reserve().await.ok()?;
         let (reply_tx, reply) = oneshot::channel();
         let sent_at = Instant::now();
         {
             let mut waiters = lock(&self.waiters);
-            waiters.as_mut()?.entry(id).or_default().push_back(reply_tx);
+            waiters
+                .as_mut()?
+                .entry(id)
+                .or_default()
+                .push_back((reply_tx, room));
             permit.send(LeaseKeepAliveRequest { id });
         }
         Some((sent_at, reply.await.ok()?))
@@ -170,7 +184,7 @@ async fn read(mut replies: Streaming<LeaseKeepAliveResponse>, guard: CloseOnDrop
             return;
         };
         let mut queue = waiters.remove(&reply.id).unwrap_or_default();
-        if let Some(waiter) = queue.pop_front() {
+        if let Some((waiter, _room)) = queue.pop_front() {
             // A keeper that was dropped needs no reply.
             let _ = waiter.send(reply);
         }
@@ -194,5 +208,34 @@ fn alive(id: i64, renewal: Renewal) -> Result<Renewal, Error> {
     }
 }
 
-/// Renewals that wait for the transport; further keepers wait for room.
-const REQUESTS_COUNT_MAX: usize = 256;
+/// Unanswered renewals of one stream. Further keepers wait for room, and open a new stream when
+/// that takes as long as a late reply.
+const REQUESTS_COUNT_MAX: usize = 4096;
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use tokio::task::unconstrained;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn abandoned_renewals_do_not_pile_up_at_a_member_that_never_answers() {
+        let (requests, mut queue) = mpsc::channel(1);
+        let stream = Stream {
+            index: 0,
+            requests,
+            waiters: Arc::new(Mutex::new(Some(HashMap::new()))),
+            room: Arc::new(Semaphore::new(3)),
+            _reader: OwnedTask::spawn(async {}),
+        };
+        let mut sent_count = 0;
+        for _ in 0..10 {
+            assert!(unconstrained(stream.renew(7)).now_or_never().is_none());
+            sent_count += usize::from(queue.try_recv().is_ok());
+        }
+        assert_eq!(sent_count, 3);
+        lock(&stream.waiters).take();
+        assert!(stream.renew(7).await.is_none());
+    }
+}

@@ -1,8 +1,8 @@
 //! Endpoints that follow the membership of the cluster.
 //!
 //! Members often advertise URLs that a client cannot use: `localhost`, an address behind NAT,
-//! plain text beside TLS. So a new list is adopted only after it has answered for the same
-//! cluster, and only with URLs of a kind that the configuration has too. In particular a client
+//! plain text beside TLS. So a URL is adopted only after it has answered for the same cluster,
+//! and only if it is of a kind that the configuration has too. In particular a client
 //! that was configured for TLS never sends its password in plain text.
 
 use std::sync::Weak;
@@ -23,7 +23,8 @@ impl Client {
     }
 
     /// Replaces the endpoints of this client and its clones with the client URLs of the
-    /// cluster's voting members, without those where another cluster answers. See also
+    /// cluster's voting members. A new URL is adopted only if this cluster answers there, so a
+    /// member that is down now is added by a later call. See also
     /// [`crate::ClientBuilder::follow_members`].
     ///
     /// # Errors
@@ -39,7 +40,7 @@ impl Client {
             return Ok(());
         }
         let probes = join_all(urls.iter().map(|url| self.probe(url, &list))).await;
-        match select(urls, probes) {
+        match select(urls, probes, &self.current_endpoints()) {
             Ok(urls) if urls == self.current_endpoints() => Ok(()),
             Ok(urls) => Ok(replace(&self.core, urls)?),
             Err(reason) => {
@@ -67,9 +68,13 @@ impl Client {
     }
 }
 
-/// The URLs to adopt, or why there are none. One must have answered for this cluster; those
-/// without an answer are kept with it, because their members may only be restarting.
-fn select(urls: Vec<String>, probes: Vec<Result<bool, Error>>) -> Result<Vec<String>, String> {
+/// The URLs to adopt, or why there are none. One must have answered for this cluster. A URL
+/// without an answer may belong to another cluster, so it stays only if it is `current` already.
+fn select(
+    urls: Vec<String>,
+    probes: Vec<Result<bool, Error>>,
+    current: &[String],
+) -> Result<Vec<String>, String> {
     if !probes.iter().any(|probe| matches!(probe, Ok(true))) {
         return Err(match probes.first() {
             None => "none has the scheme of a configured endpoint".to_owned(),
@@ -78,7 +83,10 @@ fn select(urls: Vec<String>, probes: Vec<Result<bool, Error>>) -> Result<Vec<Str
         });
     }
     let probed = urls.into_iter().zip(probes);
-    let kept = probed.filter(|(_, probe)| probe.as_ref().map_or_else(Error::is_outage, |ok| *ok));
+    let kept = probed.filter(|(url, probe)| match probe {
+        Ok(is_same_cluster) => *is_same_cluster,
+        Err(error) => error.is_outage() && current.contains(url),
+    });
     Ok(kept.map(|(url, _)| url).collect())
 }
 
@@ -139,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_of_another_cluster_is_left_out_and_a_silent_one_is_kept() {
+    fn a_url_of_another_cluster_is_left_out_and_a_silent_one_is_kept_but_not_added() {
         let urls = || ["a", "b", "c"].map(String::from).to_vec();
         let silent = || {
             Err(Error::Timeout {
@@ -147,11 +155,10 @@ mod tests {
                 source: None,
             })
         };
-        assert_eq!(
-            select(urls(), vec![Ok(true), Ok(false), silent()]).unwrap(),
-            ["a", "c"]
-        );
-        select(urls(), vec![Ok(false), silent(), silent()]).unwrap_err();
+        let probes = || vec![Ok(true), Ok(false), silent()];
+        assert_eq!(select(urls(), probes(), &urls()).unwrap(), ["a", "c"]);
+        assert_eq!(select(urls(), probes(), &[]).unwrap(), ["a"]);
+        select(urls(), vec![Ok(false), silent(), silent()], &urls()).unwrap_err();
     }
 
     #[test]

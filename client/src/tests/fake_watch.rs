@@ -26,6 +26,7 @@ pub(super) async fn feed(
 ) -> Option<()> {
     let mut changed = cluster.revision.subscribe();
     let mut watchers = Watchers::new();
+    let mut starts = BTreeMap::new();
     loop {
         while let Some(response) = next_event(&cluster, &mut watchers) {
             tx.send(Ok(response)).await.ok()?;
@@ -36,9 +37,21 @@ pub(super) async fn feed(
             request = requests.message() => request.ok()??.request_union?,
         };
         let responses = match request {
-            RequestUnion::CreateRequest(request) => create(&cluster, &request, &mut watchers),
+            RequestUnion::CreateRequest(request) => {
+                starts.insert(request.watch_id, request.start_revision);
+                create(&cluster, &request, &mut watchers)
+            }
             RequestUnion::CancelRequest(request) => {
                 watchers.remove(&request.watch_id);
+                starts.remove(&request.watch_id);
+                Vec::new()
+            }
+            // Like a real server, silent while a watcher starts in the future.
+            RequestUnion::ProgressRequest(_)
+                if starts
+                    .values()
+                    .any(|start| *start > *cluster.revision.borrow()) =>
+            {
                 Vec::new()
             }
             RequestUnion::ProgressRequest(_) => vec![WatchResponse {

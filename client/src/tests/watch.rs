@@ -201,6 +201,31 @@ async fn progress_is_reported_when_asked_for() {
 }
 
 #[tokio::test]
+async fn progress_is_reported_to_watchers_that_start_or_resume_after_the_latest_write() {
+    let (cluster, members, client) = members(2).await;
+    let mut resumed = client.watch("k").await.unwrap();
+    cluster.put("k", "1");
+    assert_eq!(revisions(&mut resumed, 1).await, [2]);
+    members.iter().for_each(Member::break_connections);
+    let expect_progress = async |watcher: &mut Watcher| {
+        watcher.request_progress().unwrap();
+        let response = tokio::time::timeout(PATIENCE, watcher.next()).await;
+        let response = response.unwrap().unwrap().unwrap();
+        assert!(response.events.is_empty(), "{response:?}");
+        assert_eq!(response.header.map(|header| header.revision), Some(2));
+    };
+    expect_progress(&mut resumed).await;
+    let next = Watch::key("k").start_revision(3);
+    // Alone on its stream, so that no eviction reopens it.
+    let other = Client::new(client.config().clone()).unwrap();
+    let mut started = other.watch(next).await.unwrap();
+    expect_progress(&mut started).await;
+    cluster.put("k", "2");
+    assert_eq!(revisions(&mut resumed, 1).await, [3]);
+    assert_eq!(revisions(&mut started, 1).await, [3]);
+}
+
+#[tokio::test]
 async fn a_watch_that_the_server_refuses_is_not_started() {
     let (cluster, _members, client) = members(1).await;
     let refusal = Status::permission_denied("etcdserver: permission denied");

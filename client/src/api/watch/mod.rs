@@ -101,8 +101,9 @@ impl Watcher {
 
     /// Asks the server how far it has come. The answer is a response without
     /// events, once everything up to its revision has been delivered. A request
-    /// made while another one waits to be sent joins it; one lost with its
-    /// connection is not repeated.
+    /// made while another one is unanswered joins it, and the watcher repeats it
+    /// after a change of member. A watch whose start revision lies beyond the next
+    /// write gets its answer once the store has come that far.
     ///
     /// # Errors
     /// The watch has ended.

@@ -6,6 +6,10 @@
 //! a revision arrive in one response once fragments are put together, and
 //! because a response without events promises that nothing below its header
 //! revision is missing.
+//!
+//! A server answers no progress request while a watcher starts beyond its revision, as one that
+//! resumes after the latest write does. For a user who waits for progress, the next stream
+//! therefore overlaps: it starts one revision early, and the events of that revision are dropped.
 
 use quoin_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
@@ -22,6 +26,14 @@ pub(crate) struct Resume {
     created: bool,
     /// Fragments of a response whose last one is missing.
     fragments: Option<WatchResponse>,
+    /// Start revision of the current stream.
+    start_revision: i64,
+    /// The highest revision that the current stream has named.
+    stream_revision: i64,
+    /// No stream starts before this revision: 1, or a compaction that an overlap ran into.
+    start_revision_min: i64,
+    /// The current stream was opened by [`Resume::open_overlapping`].
+    is_overlapping: bool,
 }
 
 /// What to do with a response.
@@ -33,6 +45,8 @@ pub(crate) enum Step {
     Deliver(WatchResponse),
     /// Nothing new in it.
     Skip,
+    /// Only the overlap was compacted: the next stream does without it.
+    Reopen,
     /// The watch is over.
     End(Error),
 }
@@ -45,6 +59,10 @@ impl Resume {
             next_revision,
             created: false,
             fragments: None,
+            start_revision: 0,
+            stream_revision: 0,
+            start_revision_min: 1,
+            is_overlapping: false,
         }
     }
 
@@ -52,17 +70,43 @@ impl Resume {
     /// forgotten: it comes again.
     pub(crate) fn open(&mut self) -> WatchCreateRequest {
         self.fragments = None;
+        self.start_revision = self.next_revision;
+        self.stream_revision = 0;
+        self.is_overlapping = false;
         WatchCreateRequest {
             start_revision: self.next_revision,
             ..self.request.clone()
         }
     }
 
+    /// Like [`Resume::open`], but one revision early if there is one.
+    pub(crate) fn open_overlapping(&mut self) -> WatchCreateRequest {
+        let mut request = self.open();
+        self.is_overlapping = true;
+        self.start_revision -= i64::from(self.next_revision > self.start_revision_min);
+        request.start_revision = self.start_revision;
+        request
+    }
+
+    /// Whether the start of the current stream may be what keeps the server from reporting
+    /// progress.
+    pub(crate) fn needs_overlap(&self) -> bool {
+        !self.is_overlapping && self.start_revision > self.stream_revision
+    }
+
     pub(crate) fn handle(&mut self, response: WatchResponse) -> Step {
         if response.canceled {
+            if self.start_revision < response.compact_revision
+                && response.compact_revision <= self.next_revision
+                && self.is_overlapping
+            {
+                self.start_revision_min = response.compact_revision;
+                return Step::Reopen;
+            }
             return Step::End(cancellation(response));
         }
         let revision = response.header.map_or(0, |header| header.revision);
+        self.stream_revision = self.stream_revision.max(revision);
         if response.created {
             if self.next_revision == 0 {
                 self.next_revision = revision + 1;
@@ -86,6 +130,7 @@ impl Resume {
     /// a server answers no progress request while a watcher starts in the future. No event comes
     /// twice: if `revision` had one for this watcher, `next_revision` is beyond it already.
     pub(crate) fn synced(&mut self, revision: i64) {
+        self.stream_revision = self.stream_revision.max(revision);
         if self.fragments.is_none() {
             self.next_revision = self.next_revision.max(revision);
         }
@@ -265,5 +310,20 @@ mod tests {
                 ..
             }
         ));
+    }
+
+    #[test]
+    fn a_compacted_overlap_does_not_end_the_watch() {
+        let mut resume = Resume::new(WatchCreateRequest::default());
+        resume.handle(created(7));
+        let compacted = |compact_revision| WatchResponse {
+            canceled: true,
+            compact_revision,
+            ..response(0, &[])
+        };
+        assert_eq!(resume.open_overlapping().start_revision, 7);
+        assert!(matches!(resume.handle(compacted(8)), Step::Reopen));
+        assert_eq!(resume.open_overlapping().start_revision, 8);
+        assert!(matches!(resume.handle(compacted(9)), Step::End(_)));
     }
 }

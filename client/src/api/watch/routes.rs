@@ -7,6 +7,9 @@
 //!
 //! Invariant: a watcher that replays history is never credited with an answer to a request from
 //! before its creation, which etcd may send after the confirmation. It would skip events.
+//!
+//! The queue of requests keeps room for the cancellation of every watcher. When the rest is full,
+//! new watchers go to a new stream, and progress requests wait for a later tick.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -52,10 +55,10 @@ pub(super) struct Inbox {
 /// The watchers of one stream.
 #[derive(Debug)]
 pub(super) struct Routes {
-    /// Holds a create and a cancel request per watcher at most, and a few progress requests.
-    requests: mpsc::UnboundedSender<WatchRequest>,
+    /// Has at least one free slot per route.
+    requests: mpsc::Sender<WatchRequest>,
     routes: HashMap<i64, Route>,
-    /// Ids whose create request is unanswered, oldest first.
+    /// Ids whose create request is unanswered, oldest first; no more than `requests` holds.
     pending: VecDeque<i64>,
     /// Counts from 0 as a server does, because etcd's proxy ignores the id of a request.
     next_id: i64,
@@ -63,10 +66,23 @@ pub(super) struct Routes {
     pub(super) is_open: bool,
     /// The highest revision in any response.
     revision: i64,
-    /// Progress requests without an answer, including those that will never get one.
+    /// Progress requests without an answer. The server drops a request without a word, so this
+    /// is an upper limit of the answers to come; [`Quiet`] brings it back to 0.
     unanswered_count: usize,
     /// When the last progress request was sent, if no answer has come since.
     waiting_since: Option<Instant>,
+    quiet: Quiet,
+}
+
+/// Detects that no progress answer is under way: an answer, then silence, then a single request
+/// with a prompt answer. Age alone proves nothing, since an answer can sit behind many events.
+#[derive(Clone, Copy, Debug)]
+enum Quiet {
+    No,
+    /// The last message in either direction was a progress answer, at this time.
+    Since(Instant),
+    /// After [`QUIET_MIN`] of that, one progress request was sent at this time.
+    Probed(Instant),
 }
 
 #[derive(Debug)]
@@ -84,13 +100,14 @@ struct Route {
 /// A user's request for progress.
 #[derive(Clone, Copy, Debug)]
 struct Ask {
+    /// When the user last asked.
     at: Instant,
     /// Answers to skip, because their requests were under way already.
     stale_count: usize,
 }
 
 impl Routes {
-    pub(super) fn new(requests: mpsc::UnboundedSender<WatchRequest>) -> Self {
+    pub(super) fn new(requests: mpsc::Sender<WatchRequest>) -> Self {
         Self {
             requests,
             routes: HashMap::new(),
@@ -100,10 +117,16 @@ impl Routes {
             revision: 0,
             unanswered_count: 0,
             waiting_since: None,
+            quiet: Quiet::No,
         }
     }
 
-    /// Adds a watcher and sends its create request.
+    /// Whether one more watcher may join.
+    pub(super) fn has_room(&self) -> bool {
+        self.is_open && self.free_count() >= 2 && self.pending.len() < self.requests.max_capacity()
+    }
+
+    /// Adds a watcher and sends its create request. Needs [`Routes::has_room`].
     pub(super) fn attach(&mut self, mut request: WatchCreateRequest) -> Inbox {
         let id = self.next_id;
         self.next_id += 1;
@@ -142,12 +165,12 @@ impl Routes {
 
     /// Asks for progress on behalf of a watcher's user.
     pub(super) fn ask(&mut self, id: i64, now: Instant) {
-        let is_first = self.routes.values().all(|route| route.ask.is_none());
+        let is_first = !self.is_asked(now);
         let stale_count = self.unanswered_count.min(IN_FLIGHT_COUNT_MAX);
         if let Some(route) = self.routes.get_mut(&id) {
             // Asking again and again must not put the answer off for ever.
             let at = now;
-            route.ask.get_or_insert(Ask { at, stale_count });
+            route.ask.get_or_insert(Ask { at, stale_count }).at = now;
         }
         if is_first {
             self.request_progress(now);
@@ -162,12 +185,14 @@ impl Routes {
     ) -> Option<(i64, mpsc::Sender<Item>, Item)> {
         let (id, revision) = (response.watch_id, response.header.map_or(0, |h| h.revision));
         self.revision = self.revision.max(revision);
+        let quiet = std::mem::replace(&mut self.quiet, Quiet::No);
         if response.created && response.canceled {
             self.handle_refusal(&response);
             return None;
         }
         if id == WHOLE_STREAM && !response.canceled {
-            self.handle_progress(&response, revision, now);
+            let is_last = matches!(quiet, Quiet::Probed(at) if now < at + QUIET_MIN);
+            self.handle_progress(&response, is_last, now);
             return None;
         }
         if response.created
@@ -187,10 +212,7 @@ impl Routes {
 
     /// Sends a progress request if one is due. Returns the time until the next call.
     pub(super) fn tick(&mut self, now: Instant) -> Duration {
-        for route in self.routes.values_mut() {
-            route.ask.take_if(|ask| now >= ask.at + REFRESH_INTERVAL);
-        }
-        let is_asked = self.routes.values().any(|route| route.ask.is_some());
+        let is_asked = self.is_asked(now);
         let pause = if is_asked {
             RETRY_PAUSE
         } else {
@@ -214,6 +236,17 @@ impl Routes {
         pause
     }
 
+    /// Whether a user has asked lately. An older request waits for the stream's own ones.
+    fn is_asked(&self, now: Instant) -> bool {
+        let mut asks = self.routes.values().filter_map(|route| route.ask);
+        asks.any(|ask| now < ask.at + REFRESH_INTERVAL)
+    }
+
+    /// Free slots in the queue of requests, without those kept for cancellations.
+    fn free_count(&self) -> usize {
+        self.requests.capacity().saturating_sub(self.routes.len())
+    }
+
     /// A refusal has no id: it answers the oldest create request. The stream takes no more
     /// watchers, because its token may have expired, and a proxy's ids are now off by one.
     fn handle_refusal(&mut self, refusal: &WatchResponse) {
@@ -230,12 +263,19 @@ impl Routes {
         }
     }
 
-    fn handle_progress(&mut self, answer: &WatchResponse, revision: i64, now: Instant) {
-        self.unanswered_count = self.unanswered_count.saturating_sub(1);
+    /// `is_last`: no other answer is under way.
+    fn handle_progress(&mut self, answer: &WatchResponse, is_last: bool, now: Instant) {
+        let revision = answer.header.map_or(0, |header| header.revision);
+        self.unanswered_count = match is_last {
+            true => 0,
+            false => self.unanswered_count.saturating_sub(1),
+        };
         self.waiting_since = None;
+        self.quiet = Quiet::Since(now);
         let mut is_wanted_again = false;
         for route in self.routes.values_mut() {
             is_wanted_again |= route.handle_progress(answer, revision);
+            route.earlier_count = route.earlier_count.min(self.unanswered_count);
         }
         if is_wanted_again {
             self.request_progress(now);
@@ -243,6 +283,13 @@ impl Routes {
     }
 
     fn request_progress(&mut self, now: Instant) {
+        if self.free_count() == 0 {
+            return;
+        }
+        self.quiet = match self.quiet {
+            Quiet::Since(at) if now >= at + QUIET_MIN => Quiet::Probed(now),
+            _ => Quiet::No,
+        };
         self.unanswered_count += 1;
         self.waiting_since = Some(now);
         self.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
@@ -250,8 +297,8 @@ impl Routes {
 
     fn send(&self, request: RequestUnion) {
         let request_union = Some(request);
-        // If the stream has ended, its reader tells every watcher.
-        let _ = self.requests.send(WatchRequest { request_union });
+        // Callers have made sure of room. If the stream has ended, its reader tells every watcher.
+        let _ = self.requests.try_send(WatchRequest { request_union });
     }
 }
 
@@ -292,6 +339,10 @@ pub(super) const WHOLE_STREAM: i64 = -1;
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Before a user's progress request is repeated; etcd syncs watchers every 100 ms.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Requests that wait for the transport, plus the watchers of the stream.
+pub(super) const REQUESTS_COUNT_MAX: usize = 32 * 1024;
+/// Far above a round trip: a server that has sent nothing for this long has nothing queued.
+const QUIET_MIN: Duration = Duration::from_secs(1);
 /// The stream's own progress request, and one for users.
 const IN_FLIGHT_COUNT_MAX: usize = 2;
 
@@ -326,7 +377,7 @@ mod tests {
     }
 
     fn routes() -> Routes {
-        Routes::new(mpsc::unbounded_channel().0)
+        Routes::new(mpsc::channel(REQUESTS_COUNT_MAX).0)
     }
 
     #[test]
@@ -369,5 +420,55 @@ mod tests {
         routes.ask(asking.id, later);
         routes.tick(later + RETRY_PAUSE);
         assert_eq!(evicted(), [false, true, true]);
+    }
+
+    #[test]
+    fn a_user_is_answered_however_long_the_server_takes() {
+        let (mut routes, now) = (routes(), Instant::now());
+        let mut asking = confirmed(&mut routes, 2);
+        routes.ask(asking.id, now);
+        let later = now + 2 * REFRESH_INTERVAL;
+        assert_eq!(routes.tick(later), REFRESH_INTERVAL);
+        routes.handle(response(WHOLE_STREAM, 10), later);
+        assert!(matches!(asking.items.try_recv(), Ok(Item::Response(_))));
+    }
+
+    #[test]
+    fn dropped_progress_requests_are_forgotten_on_a_quiet_stream_only() {
+        for is_busy in [false, true] {
+            let (mut routes, start) = (routes(), Instant::now());
+            let first = confirmed(&mut routes, 0);
+            for round in 0..100 {
+                let now = start + round * REFRESH_INTERVAL;
+                routes.tick(now);
+                if is_busy {
+                    routes.handle(response(first.id, 10), now);
+                }
+                if round >= 98 {
+                    routes.handle(response(WHOLE_STREAM, 10), now);
+                }
+            }
+            let mut replaying = confirmed(&mut routes, 2);
+            let now = start + 100 * REFRESH_INTERVAL;
+            routes.ask(replaying.id, now);
+            routes.handle(response(WHOLE_STREAM, 10), now);
+            assert_eq!(replaying.items.try_recv().is_ok(), !is_busy);
+        }
+    }
+
+    #[test]
+    fn a_stream_that_sends_nothing_fills_up_but_loses_no_cancellation() {
+        let (requests, mut queue) = mpsc::channel(8);
+        let (mut routes, now) = (Routes::new(requests), Instant::now());
+        let attach = |_| routes.has_room().then(|| confirmed(&mut routes, 0).id);
+        let ids: Vec<_> = (0..100).filter_map(attach).collect();
+        assert_eq!(ids, [0, 1, 2, 3]);
+        routes.tick(now);
+        ids.into_iter().for_each(|id| routes.evict(id));
+        assert!(!routes.has_room());
+        let sent = std::iter::from_fn(|| queue.try_recv().ok()?.request_union);
+        let cancels = sent.filter(|sent| matches!(sent, RequestUnion::CancelRequest(_)));
+        assert_eq!(cancels.count(), 4);
+        assert!(routes.has_room());
     }
 }

@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex, Weak};
 
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep};
-use tokio_stream::wrappers::UnboundedReceiverStream;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use quoin_proto::etcdserverpb::watch_client::WatchClient;
 use quoin_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
-use super::routes::{End, Inbox, Item, REFRESH_INTERVAL, RETRY_PAUSE, Routes};
+use super::routes::{End, Inbox, Item, REFRESH_INTERVAL, REQUESTS_COUNT_MAX, RETRY_PAUSE, Routes};
 use crate::Error;
 use crate::retry::{Core, demand_leader, within};
 use crate::task::{OwnedTask, lock};
@@ -101,12 +101,12 @@ impl Subscription {
         let receive_max = core.config.receive_bytes_max;
         let limit = core.config.request_timeout.map(|limit| limit / 2);
         let open = core.open(request, move |channel, request| async move {
-            let (requests, queue) = mpsc::unbounded_channel();
+            let (requests, queue) = mpsc::channel(REQUESTS_COUNT_MAX);
             let (mut metadata, extensions, create) = request.into_parts();
             demand_leader(&mut metadata);
             let mut routes = Routes::new(requests);
             let inbox = routes.attach(create);
-            let queue = UnboundedReceiverStream::new(queue);
+            let queue = ReceiverStream::new(queue);
             let request = tonic::Request::from_parts(metadata, extensions, queue);
             let mut client = WatchClient::new(channel).max_decoding_message_size(receive_max);
             let response = within(limit, client.watch(request)).await?;
@@ -142,7 +142,7 @@ impl Drop for Subscription {
 impl Stream {
     fn attach(&self, request: &WatchCreateRequest) -> Option<Inbox> {
         let mut routes = lock(&self.state.routes);
-        routes.is_open.then(|| routes.attach(request.clone()))
+        routes.has_room().then(|| routes.attach(request.clone()))
     }
 }
 

@@ -10,12 +10,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
 use tonic::Code;
 
 use quoin_proto::etcdserverpb::WatchResponse;
 
 use super::resume::{Resume, Step};
-use super::routes::{End, Item, WHOLE_STREAM};
+use super::routes::{End, Item, RETRY_PAUSE, WHOLE_STREAM};
 use super::stream::Subscription;
 use crate::Client;
 use crate::error::{Error, ServerErrorKind};
@@ -27,6 +28,8 @@ pub(crate) struct Task {
     resume: Resume,
     responses: mpsc::Sender<Result<WatchResponse, Error>>,
     progress: mpsc::Receiver<()>,
+    /// The user's request for progress has no answer yet. Every new stream repeats it.
+    is_asked: bool,
     /// Taken when the watch exists or cannot.
     created: Option<oneshot::Sender<Result<(), Error>>>,
     /// Tokens that were rejected since a stream was last confirmed.
@@ -41,6 +44,8 @@ enum Ended {
     Lost(Error),
     /// A private one may go on.
     Evicted,
+    /// The watch goes on with another start revision.
+    Reopened,
     /// The watch is over.
     Failed(Error),
     /// Nobody listens.
@@ -60,6 +65,7 @@ impl Task {
             resume,
             responses,
             progress,
+            is_asked: false,
             created: Some(created),
             renewals_count: 0,
             is_connected: Arc::default(),
@@ -71,13 +77,17 @@ impl Task {
         loop {
             let ended = self.follow_one_stream(is_private).await;
             self.is_connected.store(false, Ordering::Relaxed);
-            is_private = matches!(ended, Ended::Evicted);
+            is_private = match ended {
+                Ended::Reopened => is_private,
+                _ => matches!(ended, Ended::Evicted),
+            };
             match ended {
                 Ended::Lost(error) if error.server_kind() == Some(ServerErrorKind::NoLeader) => {
                     tracing::warn!("the member of a watch has no leader, resuming at another");
                 }
                 Ended::Lost(error) => tracing::debug!(%error, "watch stream lost, resuming"),
                 Ended::Evicted => tracing::debug!("watch moves to a private stream"),
+                Ended::Reopened => {}
                 Ended::Failed(error) => return self.fail(error).await,
                 Ended::Dropped => return,
             }
@@ -93,7 +103,11 @@ impl Task {
     }
 
     async fn follow_one_stream(&mut self, is_private: bool) -> Ended {
-        let (core, request) = (self.client.core.clone(), self.resume.open());
+        let core = self.client.core.clone();
+        let request = match self.is_asked {
+            true => self.resume.open_overlapping(),
+            false => self.resume.open(),
+        };
         let watch_id = request.watch_id;
         let mut subscription = match Subscription::open(&core, request, is_private).await {
             Ok(subscription) => subscription,
@@ -103,7 +117,8 @@ impl Task {
         // member. Later ones wait as long as the connection answers pings.
         let limit = core.config.request_timeout;
         let limit = limit.map_or(Duration::MAX, |limit| limit / 2);
-        let mut late = std::pin::pin!(tokio::time::sleep(limit));
+        let mut late = std::pin::pin!(sleep(limit));
+        let mut unanswered = std::pin::pin!(sleep(RETRY_PAUSE));
         let error = loop {
             let is_connected = self.is_connected.load(Ordering::Relaxed);
             tokio::select! {
@@ -120,7 +135,16 @@ impl Task {
                     Err(End::Evicted) => return Ended::Evicted,
                     Err(End::Broken(error)) => break error,
                 },
-                Some(()) = self.progress.recv(), if is_connected => subscription.request_progress(),
+                Some(()) = self.progress.recv(), if is_connected => {
+                    if !std::mem::replace(&mut self.is_asked, true) {
+                        unanswered.set(sleep(RETRY_PAUSE));
+                    }
+                    subscription.request_progress();
+                }
+                // Only after the server's silence: if there were writes, they may be compacted.
+                () = &mut unanswered, if self.is_asked && self.resume.needs_overlap() => {
+                    return Ended::Reopened;
+                }
                 () = &mut late, if self.created.is_some() => {
                     subscription.retire_stream();
                     core.balancer.was_late(subscription.stream.index);
@@ -145,9 +169,16 @@ impl Task {
         if response.created && !response.canceled {
             self.renewals_count = 0;
             self.is_connected.store(true, Ordering::Relaxed);
+            if self.is_asked {
+                from.request_progress();
+            }
+        }
+        if response.watch_id == WHOLE_STREAM && !response.canceled {
+            self.is_asked = false;
         }
         match self.resume.handle(response) {
             Step::Skip => None,
+            Step::Reopen => Some(Ended::Reopened),
             Step::End(error) if error.is_of_token() => Some(self.renew(error, from).await),
             Step::End(error) => Some(Ended::Failed(error)),
             Step::Created => {
