@@ -84,9 +84,10 @@ impl Probe {
                 reason,
                 is_rejected: true,
                 ..
-            } if !reason.contains("plain text") => {
-                (format!("the TLS handshake failed: {reason}"), REJECTED)
-            }
+            } if !reason.contains("plain text") => (
+                format!("the TLS handshake failed: {reason}"),
+                rejected(reason),
+            ),
             _ if is_peer_port(endpoint).await => {
                 ("this looks like the port for peers".to_owned(), PEER_PORT)
             }
@@ -124,6 +125,18 @@ fn unreachable(status: &tonic::Status) -> (String, &'static str) {
         _ => NO_ROUTE,
     };
     (format!("cannot connect: {last}"), next_step)
+}
+
+/// The next step after a rejected TLS handshake. An alert from the member reads "remote error".
+fn rejected(reason: &str) -> &'static str {
+    match (
+        reason.contains("certificate"),
+        reason.starts_with("remote error"),
+    ) {
+        (true, true) => CLIENT_CERTIFICATE,
+        (true, false) => MEMBER_CERTIFICATE,
+        (false, _) => TLS_SETTINGS,
+    }
 }
 
 /// Goes by the usual number, or by the member list that only etcd's peer port serves.
@@ -176,8 +189,12 @@ const PEER_PORT: &str = "Next: put the member's client URL into --endpoints; its
     default";
 const PROTOCOL: &str = "Next: check that this is a client port and not the port for peers, \
     and use https:// if and only if the member serves TLS there";
-const REJECTED: &str = "Next: --cacert must be the CA of the member's certificate, which must \
-    name this host; --cert and --key must be of a CA in the member's --trusted-ca-file";
+const MEMBER_CERTIFICATE: &str = "Next: give the CA of the member's certificate as --cacert. That \
+    certificate must be valid now and name the host in --endpoints";
+const CLIENT_CERTIFICATE: &str = "Next: give --cert and --key of a client certificate that is \
+    valid now and signed by a CA in the member's --trusted-ca-file";
+const TLS_SETTINGS: &str = "Next: read the reason in the member's log. It may want --cert and \
+    --key, or other TLS versions or cipher suites";
 const SILENT: &str = "Next: read the member's log. It may be paused or overloaded, or have started \
     without a majority of the members, which it waits for before it serves";
 const NO_LEADER: &str = "Next: start or reconnect members until a majority is together. 'get \
@@ -190,3 +207,43 @@ const SLOW: &str = "Next: raise --command-timeout, and look for slow requests in
 const PROBE_LIMIT: Duration = Duration::from_millis(1500);
 /// Shorter than [`PROBE_LIMIT`], so that a silent host is reported as unreachable.
 const DIAL_LIMIT: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The advice for a server that answers a TLS hello with this fatal alert.
+    async fn advice_for_alert(alert: u8) -> String {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = format!("https://{}", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            socket.write_all(&[21, 3, 3, 0, 2, 2, alert]).await.unwrap();
+            // Closing with unread bytes would reset the connection.
+            let _ = socket.read_to_end(&mut Vec::new()).await;
+        });
+        // Without the probe's short limits, which a busy machine would exceed.
+        let mut config = Config::new([endpoint]);
+        config.dial_timeout = Duration::from_secs(60);
+        config.request_timeout = None;
+        let builder = Client::builder(config).tls(Tls::new().insecure_skip_verify());
+        Probe(builder.build().unwrap()).explain().await
+    }
+
+    #[tokio::test]
+    async fn the_advice_names_the_side_whose_certificate_was_rejected() {
+        // unknown_ca, certificate_required and protocol_version (RFC 8446, section 6).
+        for (alert, next_step) in [
+            (48, CLIENT_CERTIFICATE),
+            (116, CLIENT_CERTIFICATE),
+            (70, TLS_SETTINGS),
+        ] {
+            let advice = advice_for_alert(alert).await;
+            assert!(advice.starts_with("Cause: https://"), "{advice}");
+            assert!(advice.ends_with(next_step), "{advice}");
+        }
+        let own =
+            "tls: failed to verify certificate: x509: certificate signed by unknown authority";
+        assert_eq!(rejected(own), MEMBER_CERTIFICATE);
+    }
+}

@@ -10,13 +10,14 @@ use crate::verbs::{group, leaf, switch, value};
 pub(crate) fn snapshot() -> Command {
     group("snapshot", "Copies of a store in a file").subcommands([
         leaf("save", "Save the state of a member to a file", "file"),
-        leaf("status", "What a file holds", "file"),
+        leaf("status", "What a file holds", "file").arg(lock_timeout()),
         leaf(
             "restore",
             "Make the data directory of a member of a new cluster from a file",
             "file",
         )
         .args(new_member())
+        .arg(lock_timeout())
         .arg(switch(
             "skip-hash-check",
             "take the file even without its SHA-256, or with a wrong one",
@@ -27,6 +28,12 @@ pub(crate) fn snapshot() -> Command {
             "accepted and ignored",
         )),
     ])
+}
+
+/// etcdutl's `--timeout`. It is not global, where it would pass for `--command-timeout`.
+pub(crate) fn lock_timeout() -> Arg {
+    let help = "etcdutl's wait for a file lock; accepted and ignored";
+    value("timeout", "", help)
 }
 
 /// `import`

@@ -1,7 +1,8 @@
-//! The command lines of make-mirror, check and hashkv.
+//! The command lines of make-mirror, check, hashkv and migrate.
 
 use clap::Command;
 
+use crate::file_verbs::lock_timeout;
 use crate::verbs::{group, leaf, switch, value};
 
 /// `make-mirror`
@@ -67,5 +68,17 @@ pub(crate) fn hash_kv() -> Command {
             "",
             "where the file is unpacked; the temporary directory by default",
         ),
+        lock_timeout(),
+    ])
+}
+
+/// `migrate`
+pub(crate) fn migrate() -> Command {
+    let about = "Changes nothing: says what replaces etcdutl's migrate";
+    leaf("migrate", about, "").args([
+        value("data-dir", "", "data directory; required"),
+        value("target-version", "", "version of etcd, as X.Y; required"),
+        switch("force", "accepted and ignored"),
+        lock_timeout(),
     ])
 }

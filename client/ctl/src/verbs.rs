@@ -302,6 +302,7 @@ fn cluster_commands() -> Vec<Command> {
         ]),
         leaf("defrag", "Give free space back to the file system", "").args([
             cluster(),
+            crate::file_verbs::lock_timeout(),
             value(
                 "data-dir",
                 "",
@@ -440,6 +441,7 @@ fn other_commands() -> Vec<Command> {
         crate::tool_verbs::make_mirror(),
         crate::tool_verbs::check(),
         crate::tool_verbs::hash_kv(),
+        crate::tool_verbs::migrate(),
         leaf(
             "completion",
             "Print the completion script for a shell",
@@ -547,6 +549,18 @@ mod tests {
         ] {
             assert!(parse(line).is_ok(), "{line:?}");
         }
+    }
+
+    #[test]
+    fn only_the_verbs_of_etcdutl_take_its_timeout() {
+        let takes = |verb: &str| {
+            let line: Vec<_> = verb.split(' ').chain(["--timeout=1s"]).collect();
+            parse(&line).is_ok()
+        };
+        for verb in ["defrag", "hashkv", "snapshot status", "snapshot restore"] {
+            assert!(takes(verb), "{verb}");
+        }
+        assert!(!takes("get"));
     }
 
     #[test]

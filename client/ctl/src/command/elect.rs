@@ -47,7 +47,7 @@ async fn observe(election: &Election, printer: Printer) -> Result<(), Failure> {
         };
         let leader = leader.map_err(|error| {
             let text = format!("elect: observer lost ({})", describe(&error));
-            Failure::new(STATUS_ERROR, text)
+            Failure::new(STATUS_ERROR, text).because(&error)
         })?;
         printer.print(&Reply::Get(RangeResponse {
             header: Some(leader.header()),

@@ -15,6 +15,7 @@ mod get;
 mod lease;
 mod lock;
 mod member;
+mod migrate;
 mod mirror;
 mod move_leader;
 mod put;
@@ -67,6 +68,7 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<(), Failure> {
         "version" => version::run(),
         "options" => crate::verbs::print_options(),
         "make-mirror" => mirror::run(flags).await,
+        "migrate" => migrate::run(flags),
         "completion" => completion::run(flags),
         "hashkv" => upkeep::hash_kv(flags).await,
         _ => run_below(verb, matches).await,

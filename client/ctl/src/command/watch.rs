@@ -39,13 +39,15 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
                 exec: exec(flags)?,
                 asked,
             };
-            follow.run(request).await?;
-            Err(Failure::new(
-                STATUS_INTERRUPTED,
-                "watch is canceled by the server",
-            ))
+            Err(canceled(follow.run(request).await?.as_ref()))
         }
     }
+}
+
+/// How the command ends after the server has ended its only watch.
+fn canceled(reason: Option<&Error>) -> Failure {
+    let failure = Failure::new(STATUS_INTERRUPTED, "watch is canceled by the server");
+    reason.into_iter().fold(failure, Failure::because)
 }
 
 /// `ETCDCTL_WATCH_KEY` and `ETCDCTL_WATCH_RANGE_END`, which stand for the
@@ -158,7 +160,7 @@ async fn follow_input(
                             exec,
                             asked,
                         };
-                        watches.spawn(follow.run(request));
+                        watches.spawn(async { follow.run(request).await.map(drop) });
                     }
                     Err(failure) => {
                         crate::complain(&format!("Invalid command {line} ({})", failure.text))
@@ -194,18 +196,18 @@ struct Follow {
 }
 
 impl Follow {
-    /// Returns when the server ends the watch.
-    async fn run(mut self, request: WatchCreateRequest) -> Result<(), Failure> {
+    /// Returns when the server ends the watch, with its reason.
+    async fn run(mut self, request: WatchCreateRequest) -> Result<Option<Error>, Failure> {
         let mut watcher = match self.client.watch(Watch::from(request)).await {
             Ok(watcher) => watcher,
-            Err(error) => return self.end(&error),
+            Err(error) => return self.end(&error).map(|()| Some(error)),
         };
         loop {
             tokio::select! {
                 response = watcher.next() => match response {
                     Some(Ok(response)) => self.print(response).await?,
-                    Some(Err(error)) => return self.end(&error),
-                    None => return Ok(()),
+                    Some(Err(error)) => return self.end(&error).map(|()| Some(error)),
+                    None => return Ok(None),
                 },
                 Ok(()) = self.asked.changed() => watcher.request_progress()?,
             }
@@ -305,5 +307,14 @@ mod tests {
         let line = next_line(&mut lines, &mut watches);
         let line = tokio::time::timeout(Duration::from_secs(30), line).await;
         assert_eq!(line.unwrap().unwrap_err().text, "failed");
+    }
+
+    #[test]
+    fn a_watch_that_ends_without_a_leader_gets_a_diagnosis() {
+        let error =
+            quoin_client::ServerError::new(tonic::Code::Unavailable, "etcdserver: no leader");
+        let failure = canceled(Some(&error.into()));
+        assert_eq!(failure.status, STATUS_INTERRUPTED);
+        assert!(failure.suspects.is_some());
     }
 }
