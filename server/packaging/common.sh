@@ -5,6 +5,7 @@ root=$(cd -P "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 target=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")
 cargo_home=$(realpath -ms "${CARGO_HOME:-$HOME/.cargo}")
 triple=$(uname -m)-unknown-linux-musl
+musl_notice=/usr/share/doc/musl/copyright
 
 fail() {
   echo "${0##*/}: $*" >&2
@@ -16,10 +17,27 @@ need() {
   command -v "$1" >/dev/null || fail "$1 is not in PATH; install $2"
 }
 
+need_notices() {
+  need cargo rustup
+  [ -f "$musl_notice" ] || fail "musl's licence is not at $musl_notice; install musl-tools"
+}
+
 need_packing_tools() {
   need dpkg-deb dpkg
   need help2man help2man
-  need readelf binutils
+  need_notices
   [ -n "${SOURCE_DATE_EPOCH:-}" ] || git -C "$root" rev-parse --verify --quiet HEAD >/dev/null ||
     fail "packages are dated by the last commit; use a git clone or set SOURCE_DATE_EPOCH"
+}
+
+# version_of BINARIES
+version_of() {
+  [[ -x $1/quoin && -x $1/quoinctl ]] || fail "$1 must have quoin and quoinctl"
+  "$1/quoinctl" --version | sed -n 's/^quoinctl version: //p'
+}
+
+# Makes the folder $scratch, which is removed at the end of the script.
+make_scratch() {
+  scratch=$(mktemp -d)
+  trap 'rm -rf "$scratch"' EXIT
 }

@@ -1,0 +1,19 @@
+# docker build -t quoin:0.1.0 .
+
+FROM rust:1.95-bookworm AS build
+RUN apt-get update \
+ && apt-get install --yes --no-install-recommends ca-certificates musl-tools \
+ && rustup target add "$(uname -m)-unknown-linux-musl"
+WORKDIR /src
+COPY . .
+RUN server/packaging/build --binaries-only \
+ && server/packaging/image-root target/*-linux-musl/dist /image
+
+# No USER and no ENTRYPOINT, as in etcd's image: kubeadm runs `etcd` as root on a directory of the
+# host. Everything else should choose a user, and any will do.
+FROM scratch
+COPY --from=build /image/ /
+ENV PATH=/usr/local/bin
+WORKDIR /var/lib/quoin
+EXPOSE 2379 2380
+CMD ["quoin"]
