@@ -1,0 +1,86 @@
+# shellcheck shell=bash disable=SC2154
+# The checks that run cargo.
+
+check_licenses() {
+  need cargo-deny "it with: cargo install --locked cargo-deny"
+  (cd "$root" && cargo deny --locked check licenses sources bans)
+}
+
+check_install() {
+  local bytes
+  need ip iproute2
+  SECONDS=0
+  cargo install --locked --profile dist --git "file://$root" \
+    quoin-server quoinctl --target-dir "$target/check/install" --root installed
+  bytes=$(stat -c %s installed/bin/quoin)
+  ok "installed in $SECONDS s; the server has $bytes bytes"
+  isolated three_members installed/bin
+  ((bytes <= 25000000)) || fail "the server is larger than 25 MB"
+}
+
+check_crates() {
+  local crate name build=$scratch/build
+  need ip iproute2
+  unpack
+  git clone --quiet "$root" clone
+  # cargo caches packaged crates by version and by this path, so each run needs a new path.
+  rm -rf "$target/check/crates/package"
+  mkdir -p "$target/check/crates"
+  ln -s "$target/check/crates" "$build"
+  (cd clone && cargo package --locked -p quoin-proto -p quoin-tls -p quoin-client \
+    --target-dir "$build")
+  ok "cargo package has verified the crates"
+
+  mkdir -p crates user/src
+  cat >user/Cargo.toml <<END
+[package]
+name = "user"
+edition = "2024"
+
+[workspace]
+
+[dependencies]
+quoin-client = "$(version_of archive/bin)"
+tokio = { version = "1", features = ["macros", "rt"] }
+
+[patch.crates-io]
+END
+  for name in quoin-proto quoin-tls quoin-client; do
+    crate=("$build/package/$name"-*.crate)
+    mkdir "crates/$name"
+    tar -xmf "${crate[0]}" -C "crates/$name" --strip-components=1
+    echo "$name = { path = \"../crates/$name\" }" >>user/Cargo.toml
+  done
+  rm -rf clone
+  cat >user/src/main.rs <<'END'
+use quoin_client::{Client, Config};
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let endpoints: Vec<String> = std::env::args().skip(1).collect();
+    let client = Client::new(Config::new(endpoints.clone()))?;
+    client.put(("greeting", "hello")).await?;
+    for endpoint in endpoints {
+        let member = Client::new(Config::new([endpoint]))?;
+        assert_eq!(member.get_text("greeting").await?.as_deref(), Some("hello"));
+    }
+    Ok(())
+}
+END
+  # Without a lock file, like any new crate: the newest versions that the client allows.
+  (cd user && cargo build --target-dir "$build")
+  isolated three_members archive/bin "$build/debug/user"
+  ok "a new crate on the packaged client writes, and reads from each member"
+}
+
+check_reproducible() {
+  unpack
+  (
+    umask 077
+    git clone --quiet "$root" clone
+    env -u CARGO_TARGET_DIR TZ=Asia/Tokyo clone/server/packaging/build
+  )
+  diff "$target/packages/SHA256SUMS" clone/target/packages/SHA256SUMS ||
+    fail "the builds differ; was target/packages built from this commit, without changes?"
+  ok "the same SHA-256 from another path, umask and time zone"
+}

@@ -1,0 +1,125 @@
+# shellcheck shell=bash disable=SC2154
+# The Debian package on three minimal Debian hosts, each with systemd as its process 1.
+
+check_debian() {
+  local base=$target/check/debian cgroup status=0
+  need_root
+  need lintian lintian
+  need mmdebstrap mmdebstrap
+  unpack
+  cp "$deb" quoin.deb
+
+  if [ ! -d "$base" ]; then
+    rm -rf "$base.part" && mkdir -p "$base.part"
+    mmdebstrap --quiet --variant=essential --include=systemd,adduser bookworm "$base.part"
+    mv "$base.part" "$base"
+  fi
+  # systemd needs a cgroup to manage. Each host gets a new one below ours.
+  cgroup=$(findmnt -t cgroup2 -nfo TARGET)$(sed -n 's/^0:://p' /proc/self/cgroup)/quoin-check-$$
+  mkdir -p "$cgroup"/{1,2,3}
+  isolated debian_hosts "$base" "$cgroup" || status=$?
+  eventually find "$cgroup" -depth -type d -delete
+  [ $status = 0 ] || exit $status
+  lintian --allow-root --fail-on error,warning quoin.deb
+  ok "lintian finds no error and no warning"
+}
+
+# boot N BASE CGROUP: starts host N on an overlay of BASE, with the kernel's settings read-only.
+boot() {
+  local top=$scratch/host$1
+  echo 0 >"$3/$1/cgroup.procs"
+  mkdir "$top"{,.upper,.work}
+  mount -t overlay -o "lowerdir=$2,upperdir=$top.upper,workdir=$top.work" overlay "$top"
+  mount -t tmpfs -o mode=755 tmpfs "$top/dev"
+  cp -a /dev/{null,zero,full,random,urandom,tty} "$top/dev"
+  mount -t devpts --mkdir -o newinstance,ptmxmode=666 devpts "$top/dev/pts"
+  ln -s pts/ptmx "$top/dev/ptmx"
+  echo "127.0.0.1 localhost" >"$top/etc/hosts"
+  cp quoin.deb "$top"
+  # shellcheck disable=SC2016
+  exec nsenter --net="/run/netns/host$1" unshare --pid --mount --uts --ipc --cgroup --fork sh -ec '
+    cd "$0"
+    mount -t proc proc proc
+    mount -o bind,ro proc/sys proc/sys
+    mount -t sysfs -o ro sysfs sys
+    mount -t cgroup2 cgroup2 sys/fs/cgroup
+    pivot_root . mnt
+    umount -l /mnt
+    exec setpriv --bounding-set=-sys_module,-sys_time,-sys_boot,-sys_rawio,-syslog \
+      env -i container=check /lib/systemd/systemd --unit=multi-user.target' "$top"
+}
+
+# on N COMMAND...
+on() {
+  nsenter --all --target "${init[$1]}" env -i PATH=/usr/sbin:/usr/bin "${@:2}"
+}
+
+# unit_has N PROPERTY VALUE
+unit_has() {
+  eventually prints "$3" on "$1" systemctl show quoin --value --property="$2"
+}
+
+debian_hosts() {
+  local n pid id init=() ctl=archive/bin/quoinctl
+  add_bridge
+  for n in 1 2 3; do
+    add_host $n
+    boot $n "$1" "$2" >"host$n.log" 2>&1 &
+    eventually pgrep --parent $! --exact systemd
+    init[n]=$(child_of $!)
+    eventually on $n systemctl is-active multi-user.target
+    on $n dpkg --install /quoin.deb >>dpkg.log
+    unit_has $n ActiveState inactive
+  done
+  same "findings about the unit" "" "$(on 1 systemd-analyze verify --man=no quoin.service 2>&1)"
+
+  on 1 systemctl start quoin
+  on 1 quoinctl put alone yes >/dev/null
+  on 1 systemctl stop quoin
+  unit_has 1 Result success
+  on 1 rm -r /var/lib/quoin
+  ok "installing starts nothing; the unchanged configuration serves on localhost"
+
+  for n in 1 2 3; do
+    on $n sed -i -E "/^#ETCD_(NAME|LISTEN|ADVERTISE|INITIAL)/s/^#//
+      /^ETCD_INITIAL_CLUSTER=/!{s/=m1/=m$n/; s/10\.0\.0\.1/10.0.0.$n/}" /etc/default/quoin
+  done
+  on 1 systemctl enable --quiet --now --no-block quoin
+  eventually on 1 test -d /var/lib/quoin/member
+  unit_has 1 ActiveState activating
+  on 2 systemctl enable --quiet --now quoin
+  on 3 systemctl enable --quiet --now quoin
+  unit_has 1 ActiveState active
+  serves $ctl 10.0.0.{1,2,3}:2379
+  same "owner of the data" "quoin 700" "$(on 1 stat -c '%U %a' /var/lib/quoin)"
+  on 1 quoinctl snapshot save /tmp/backup.db >/dev/null 2>&1
+  ok "three members serve with the sample configuration; the first waited for its quorum"
+
+  on 2 systemctl kill --signal=KILL quoin
+  unit_has 2 NRestarts 1
+  unit_has 2 ActiveState active
+  ok "a killed member is restarted"
+
+  on 1 cp /etc/default/quoin /saved
+  pid=$(on 1 systemctl show quoin --value --property=MainPID)
+  on 1 dpkg --install /quoin.deb >>dpkg.log
+  unit_has 1 MainPID "$pid"
+  on 1 systemctl restart quoin
+  serves $ctl 10.0.0.{1,2,3}:2379
+  ok "an upgrade keeps the configuration and leaves the restart to the operator"
+
+  id=$(on 1 quoinctl member list | awk -F', ' '$3 == "m3" { print $1 }')
+  eventually on 1 quoinctl member remove "$id"
+  unit_has 3 SubState dead
+  unit_has 3 NRestarts 0
+  ok "a removed member stays down"
+
+  on 1 dpkg --purge quoin >>dpkg.log
+  same "files after a purge" "" "$(on 1 find /etc /usr -name 'quoin*')"
+  unit_has 1 MainPID 0
+  on 1 dpkg --install /quoin.deb >>dpkg.log
+  on 1 cp /saved /etc/default/quoin
+  on 1 systemctl start quoin
+  same "keys after a purge" 3 "$(on 1 quoinctl get --prefix via/ --keys-only | grep -c via/)"
+  ok "a purge stops the member and keeps its data"
+}

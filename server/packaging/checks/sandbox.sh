@@ -1,0 +1,88 @@
+# shellcheck shell=bash disable=SC2154
+# Assertions, namespaces and a cluster for the checks. The working directory is $scratch.
+
+ok() {
+  echo "ok: $*"
+}
+
+# same WHAT EXPECTED ACTUAL
+same() {
+  [ "$2" = "$3" ] || fail "$1: expected '$2', got '$3'"
+}
+
+# prints EXPECTED COMMAND...
+prints() {
+  local actual
+  actual=$("${@:2}") || true
+  echo "$actual"
+  [ "$actual" = "$1" ]
+}
+
+# eventually COMMAND...: repeats it until it succeeds, for up to three minutes.
+eventually() {
+  local deadline=$((SECONDS + 180))
+  until "$@" >last.log 2>&1; do
+    ((SECONDS < deadline)) || fail "timed out: $*"$'\n'"$(tail last.log)"
+    sleep 0.5
+  done
+}
+
+need_root() {
+  [ "$EUID" = 0 ] || fail "this check needs root"
+}
+
+# isolated FUNCTION ARGUMENT...: runs it without a network. What it starts or mounts ends with it.
+isolated() {
+  local user=()
+  need ip iproute2
+  [ "$EUID" = 0 ] || user=(--map-root-user)
+  unshare "${user[@]}" --net --pid --mount-proc --kill-child "$here/check" --inside "$@"
+}
+
+# Makes the network 10.0.0.0/24, in which the caller is 10.0.0.254.
+add_bridge() {
+  mount -t tmpfs tmpfs /run
+  ip link add bridge0 type bridge
+  ip address add 10.0.0.254/24 dev bridge0
+  ip link set bridge0 up
+}
+
+# add_host N: makes the network namespace hostN, with the address 10.0.0.N.
+add_host() {
+  ip netns add "host$1"
+  ip link add "to$1" master bridge0 up type veth peer name eth0 netns "host$1"
+  ip -n "host$1" address add "10.0.0.$1/24" dev eth0
+  ip -n "host$1" link set eth0 up
+  ip -n "host$1" link set lo up
+}
+
+# The process that a background `unshare --fork` has started.
+child_of() {
+  pgrep --parent "$1"
+}
+
+# serves QUOINCTL ENDPOINT...: each member reads what another has written.
+serves() {
+  local endpoint last=${*: -1} value=$RANDOM
+  for endpoint in "${@:2}"; do
+    eventually "$1" --endpoints="$endpoint" endpoint health
+  done
+  for endpoint in "${@:2}"; do
+    eventually "$1" --endpoints="$last" put "via/$last" "$value"
+    eventually prints "$value" "$1" --endpoints="$endpoint" get "via/$last" --print-value-only
+    last=$endpoint
+  done
+}
+
+# three_members BINARIES [COMMAND...]: they serve; COMMAND then runs with their endpoints.
+three_members() {
+  local n cluster=m1=http://127.0.0.1:2380,m2=http://127.0.0.2:2380,m3=http://127.0.0.3:2380
+  for n in 1 2 3; do
+    "$1/quoin" --name="m$n" --initial-cluster="$cluster" \
+      --{listen,advertise}-client-urls="http://127.0.0.$n:2379" \
+      --{listen,initial-advertise}-peer-urls="http://127.0.0.$n:2380" 2>"m$n.log" &
+  done
+  serves "$1/quoinctl" 127.0.0.{1,2,3}:2379
+  ok "three members serve"
+  [ $# = 1 ] || "${@:2}" 127.0.0.{1,2,3}:2379
+}
