@@ -1,5 +1,6 @@
 //! What a newcomer is shown: a write, a read and a watch on three members.
 
+use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use quoin_proto::etcdserverpb::kv_client::KvClient;
@@ -9,16 +10,17 @@ use quoin_proto::etcdserverpb::watch_request::RequestUnion;
 use quoin_proto::etcdserverpb::{
     PutRequest, RangeRequest, StatusRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
+use quoin_tls::{Credentials, Identity, Settings};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, Streaming};
 
-use crate::{auth, service::status};
+use crate::{auth, config::Url, peer::GrpcConnector, service::status};
 
 use super::LocalError;
 use super::arguments::Arguments;
 use super::paint::Paint;
-use super::settings::{MemberPlan, Plan};
+use super::settings::{BASE_PORT, CLIENT_NAME, MemberPlan, Plan, tls_files};
 
 /// Clients of one member over one connection.
 #[derive(Clone, Debug)]
@@ -30,11 +32,21 @@ pub(crate) struct Clients {
 
 impl Clients {
     /// Connects when first used.
-    pub(crate) fn to(url: &str) -> Result<Self, LocalError> {
-        let channel = Endpoint::from_shared(url.to_owned())
-            .map_err(|error| LocalError(format!("{url}: {error}")))?
-            .connect_timeout(Duration::from_secs(1))
-            .connect_lazy();
+    pub(crate) fn to(member: &MemberPlan) -> Result<Self, LocalError> {
+        let failed = |error: &dyn Display| LocalError(format!("{}: {error}", member.client_url));
+        let url = Url::parse(&member.client_url).map_err(|error| failed(&error))?;
+        let mut settings = Settings::default();
+        if let Some(directory) = &member.certificates {
+            let [ca, certificate, key] = tls_files(directory, CLIENT_NAME);
+            settings.trusted_ca = Some(ca.into());
+            settings.identity = Some(Identity::new(certificate, key));
+        }
+        let credentials = Credentials::load(settings).map_err(|error| failed(&error))?;
+        let tls = credentials.connector(&["h2"]);
+        let channel = Endpoint::from_shared(format!("http://{}", url.address()))
+            .map_err(|error| failed(&error))?
+            .connect_timeout(CALL_PATIENCE)
+            .connect_with_connector_lazy(GrpcConnector { url, tls });
         Ok(Self {
             kv: KvClient::new(channel.clone()),
             watch: WatchClient::new(channel.clone()),
@@ -65,7 +77,7 @@ fn needs_user(status: &Status) -> bool {
 /// What is being started.
 pub(crate) fn starting_text(plan: &Plan, arguments: &Arguments, paint: Paint) -> String {
     let count = plan.members.len();
-    let directory = arguments.directory.display();
+    let directory = arguments.directory().display();
     let noun = if count == 1 { "member" } else { "members" };
     let mut text = format!(
         "\n  {}  {count} {noun} in {directory}\n\n",
@@ -85,16 +97,26 @@ pub(crate) fn starting_text(plan: &Plan, arguments: &Arguments, paint: Paint) ->
             paint.cyan(name)
         );
     }
+    if plan.has_moved {
+        text += &format!("\n  A port of the default --base-port {BASE_PORT} is in use.\n");
+    }
+    if let Some(directory) = plan.certificates() {
+        let directory = directory.display();
+        text += &format!("\n  Every port requires a certificate; they are in {directory}.\n");
+    }
+    if cfg!(unoptimised) {
+        text += "\n  This build is not optimised: measure speed with a release build.\n";
+    }
     text
 }
 
 /// Runs the demonstration, saying each step.
 pub(crate) async fn show(
-    plan: &Plan,
+    members: &[MemberPlan],
     paint: Paint,
     say: &mut dyn FnMut(&str),
 ) -> Result<(), LocalError> {
-    let member = |at: usize| plan.members.get(at % plan.members.len());
+    let member = |at: usize| members.get(at % members.len().max(1));
     let (Some(writer), Some(reader), Some(watcher)) = (member(0), member(1), member(2)) else {
         return Err(LocalError("a cluster needs a member".to_owned()));
     };
@@ -111,7 +133,7 @@ pub(crate) async fn show(
             status.code()
         ))
     };
-    match steps.show_leader(plan, say).await {
+    match steps.show_leader(members, say).await {
         Err(status) if needs_user(&status) => {
             say("\n  Authentication is enabled: no demonstration. Add --user to the commands.\n");
             return Ok(());
@@ -122,23 +144,6 @@ pub(crate) async fn show(
     steps.show_latency(say).await.map_err(failed)
 }
 
-/// What to do next.
-pub(crate) fn next_text(plan: &Plan, paint: Paint) -> String {
-    let endpoints = plan.endpoints();
-    let comment = |text: &str| paint.dim(text);
-    format!(
-        "\n  {}\n\n    export ETCDCTL_ENDPOINTS={endpoints}\n\n    \
-         quoinctl --endpoints={endpoints} put hello world\n    \
-         etcdctl put hello world        {}\n    \
-         etcdctl watch --prefix ''      {}\n    \
-         etcdctl endpoint status -w table\n\n  {}\n",
-        paint.bold("Try next"),
-        comment("# etcd's own client works too"),
-        comment("# in another terminal"),
-        comment("Ctrl-C stops all members. The data stays; starting again continues with it."),
-    )
-}
-
 struct Steps<'a> {
     paint: Paint,
     writer: &'a MemberPlan,
@@ -147,8 +152,12 @@ struct Steps<'a> {
 }
 
 impl Steps<'_> {
-    async fn show_leader(&self, plan: &Plan, say: &mut dyn FnMut(&str)) -> Result<(), Status> {
-        for member in &plan.members {
+    async fn show_leader(
+        &self,
+        members: &[MemberPlan],
+        say: &mut dyn FnMut(&str),
+    ) -> Result<(), Status> {
+        for member in members {
             let mut clients = clients(member)?;
             let status = clients
                 .maintenance
@@ -341,7 +350,7 @@ impl tokio_stream::Stream for KeepOpen {
 }
 
 fn clients(member: &MemberPlan) -> Result<Clients, Status> {
-    Clients::to(&member.client_url).map_err(|error| Status::internal(error.to_string()))
+    Clients::to(member).map_err(|error| Status::internal(error.to_string()))
 }
 
 async fn next_events(events: &mut Streaming<WatchResponse>) -> Result<WatchResponse, Status> {

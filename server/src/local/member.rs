@@ -2,21 +2,31 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::net::TcpListener;
+use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, getppid, kill_process};
 use tokio::process::{Child, Command};
 
-use super::settings::MemberPlan;
+use super::settings::{MemberPlan, check_ports, tls_files};
 use super::{LocalError, MEMBER_COMMAND};
 
 /// A running member.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) plan: MemberPlan,
+    /// The process id.
+    pub(crate) id: u32,
     child: Child,
+}
+
+/// How a member's process ended.
+#[derive(Debug)]
+pub(crate) struct End {
+    /// For people.
+    pub(crate) text: String,
+    pub(crate) is_removal: bool,
 }
 
 /// In the member process: binds its life to its parent's, and returns the
@@ -61,17 +71,21 @@ fn terminate_with_parent() -> io::Result<()> {
 
 impl Member {
     /// Starts the process.
-    pub(crate) fn start(plan: &MemberPlan, initial_cluster: &str) -> Result<Self, LocalError> {
+    pub(crate) fn start(
+        program: &Path,
+        plan: &MemberPlan,
+        initial_cluster: &str,
+    ) -> Result<Self, LocalError> {
         let name = &plan.name;
         let failed = |error: io::Error| LocalError(format!("cannot start {name}: {error}"));
-        check_port(&plan.client_url)?;
-        check_port(&plan.peer_url)?;
+        check_ports(plan.ports)
+            .map_err(|reason| LocalError(format!("cannot start {name}: {reason}")))?;
         let log: File = OpenOptions::new()
             .create(true)
             .append(true)
             .open(&plan.log_file)
             .map_err(failed)?;
-        let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+        let mut command = Command::new(program);
         for (variable, _) in std::env::vars_os() {
             // A variable and its flag exclude each other.
             if variable.to_string_lossy().starts_with("ETCD_") {
@@ -90,6 +104,7 @@ impl Member {
             .arg(format!("--initial-advertise-peer-urls={}", plan.peer_url))
             .arg(format!("--initial-cluster={initial_cluster}"))
             .arg("--initial-cluster-token=quoin-local")
+            .args(tls_flags(plan))
             .stdin(Stdio::null())
             .stdout(log.try_clone().map_err(failed)?)
             .stderr(log)
@@ -99,23 +114,27 @@ impl Member {
         let child = command.spawn().map_err(failed)?;
         Ok(Self {
             plan: plan.clone(),
+            id: child.id().unwrap_or_default(),
             child,
         })
     }
 
     /// Resolves when the process has ended. Cancel-safe.
-    pub(crate) async fn ended(&mut self) -> LocalError {
+    pub(crate) async fn ended(&mut self) -> End {
         let status = self.child.wait().await;
-        let how = match status {
-            Ok(status) => describe(status),
-            Err(error) => error.to_string(),
+        let is_removal = status.as_ref().is_ok_and(ExitStatus::success);
+        let (name, log) = (&self.plan.name, self.plan.log_file.display());
+        let text = match status {
+            Ok(_) if is_removal => format!("{name} was removed from the cluster"),
+            // A signal ended it, so its log has no reason.
+            Ok(status) if status.code().is_none() => format!("{name} ended ({status})"),
+            Ok(status) => format!(
+                "{name} ended by itself ({status}); the end of {log}:\n{}",
+                last_lines(&self.plan)
+            ),
+            Err(error) => format!("{name} cannot be waited for: {error}"),
         };
-        LocalError(format!(
-            "{} ended by itself ({how}); the end of {}:\n{}",
-            self.plan.name,
-            self.plan.log_file.display(),
-            last_lines(&self.plan)
-        ))
+        End { text, is_removal }
     }
 
     /// Asks the process to end.
@@ -149,17 +168,21 @@ impl Member {
     }
 }
 
-fn describe(status: ExitStatus) -> String {
-    status.to_string()
-}
-
-fn check_port(url: &str) -> Result<(), LocalError> {
-    let address = url.trim_start_matches("http://");
-    TcpListener::bind(address).map(drop).map_err(|error| {
-        LocalError(format!(
-            "port of {address} cannot be had ({error}); choose another --base-port"
-        ))
-    })
+/// The flags for mutual TLS on both ports; none without certificates.
+fn tls_flags(plan: &MemberPlan) -> Vec<String> {
+    let Some(directory) = &plan.certificates else {
+        return Vec::new();
+    };
+    let [ca, certificate, key] = tls_files(directory, &plan.name);
+    let flags = |side| {
+        [
+            format!("--{side}trusted-ca-file={}", ca.display()),
+            format!("--{side}cert-file={}", certificate.display()),
+            format!("--{side}key-file={}", key.display()),
+            format!("--{side}client-cert-auth"),
+        ]
+    };
+    ["", "peer-"].into_iter().flat_map(flags).collect()
 }
 
 fn last_lines(plan: &MemberPlan) -> String {

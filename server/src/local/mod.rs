@@ -4,12 +4,14 @@
 //! their log lines in files there. They cannot outlive the command: each asks
 //! the kernel to be told when its parent goes. A short demonstration writes on
 //! one member, reads on another and watches on a third. Starting again with the
-//! same directory continues with its data.
+//! same directory continues with its data. When a member ends the others go on,
+//! and SIGUSR1 starts it again.
 
 mod arguments;
 mod cluster;
 mod demonstration;
 mod member;
+mod next_steps;
 mod paint;
 mod settings;
 
@@ -18,6 +20,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
 use clap::Parser as _;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 pub use member::prepare_member;
 
@@ -67,14 +70,15 @@ pub fn run(arguments: &[String]) -> ExitCode {
 }
 
 async fn run_until_stopped(arguments: &Arguments) -> Result<Option<TerminationSignal>, LocalError> {
-    let mut signals =
-        Signals::listen().map_err(|error| LocalError(format!("cannot catch signals: {error}")))?;
+    let failed = |error| LocalError(format!("cannot catch signals: {error}"));
+    let mut signals = Signals::listen().map_err(failed)?;
+    let restarts = signal(SignalKind::user_defined1()).map_err(failed)?;
     let paint = Paint::new(io::stdout().is_terminal());
-    let plan = settings::claim(arguments)?;
-    let mut cluster = Cluster::start(plan)?;
+    let (plan, _lock) = settings::claim(arguments)?;
+    let mut cluster = Cluster::new(plan, paint)?;
     let result = tokio::select! {
         signal = signals.next() => Ok(Some(signal)),
-        result = show_and_stay(&mut cluster, arguments, paint) => result.map(|()| None),
+        result = show_and_stay(&mut cluster, arguments, paint, restarts) => result.map(|()| None),
     };
     if arguments.exit_after_demo || result.is_err() || matches!(result, Ok(Some(_))) {
         say(&format!("\n  {}\n", paint.dim("stopping all members")));
@@ -87,19 +91,32 @@ async fn show_and_stay(
     cluster: &mut Cluster,
     arguments: &Arguments,
     paint: Paint,
+    mut restarts: Signal,
 ) -> Result<(), LocalError> {
+    let environment = next_steps::write_environment(cluster.plan())?;
     say(&demonstration::starting_text(
         cluster.plan(),
         arguments,
         paint,
     ));
-    cluster.wait_ready(&mut |line| say(line), paint).await?;
-    demonstration::show(cluster.plan(), paint, &mut |line| say(line)).await?;
+    cluster.start_missing();
+    cluster.wait_ready().await?;
+    let running: Vec<_> = cluster.running().iter().map(|it| it.plan.clone()).collect();
+    demonstration::show(&running, paint, &mut |line| say(line)).await?;
     if arguments.exit_after_demo {
-        return Ok(());
+        return match cluster.down().first() {
+            Some(member) => Err(LocalError(format!("{} is down; see above", member.name))),
+            None => Ok(()),
+        };
     }
-    say(&demonstration::next_text(cluster.plan(), paint));
-    cluster.wait_for_a_death().await
+    say(&next_steps::next_text(cluster, &environment, paint));
+    loop {
+        cluster.advise();
+        tokio::select! {
+            result = cluster.report_next_end() => result?,
+            _ = restarts.recv() => cluster.restart(),
+        }
+    }
 }
 
 /// Writes to the terminal; a reader that went away is not our error.

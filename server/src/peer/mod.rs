@@ -7,11 +7,12 @@
 mod accept;
 mod dial;
 mod etcd;
+mod grpc;
 mod network;
 mod schemes;
 mod stream;
 
 pub(crate) use etcd::{EtcdDetector, MIGRATION_ADVICE, is_etcd};
+pub(crate) use grpc::GrpcConnector;
 pub(crate) use network::PeerNetwork;
 pub(crate) use schemes::warn_of_unserved_tls;
-pub(crate) use stream::{Socket, connect, server_name};

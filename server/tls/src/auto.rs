@@ -73,7 +73,7 @@ fn generate(hosts: &[String], years: u64) -> Result<(String, String), rcgen::Err
     Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
 }
 
-fn write(path: &Path, text: &str, mode: u32) -> io::Result<()> {
+pub(crate) fn write(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     let _ = fs::remove_file(&temporary);
     let mut options = OpenOptions::new();

@@ -15,6 +15,7 @@
 
 mod acceptor;
 mod address;
+mod authority;
 mod auto;
 mod certificate;
 mod connector;
@@ -32,6 +33,7 @@ mod trust;
 mod verifier;
 
 pub use acceptor::{Acceptor, HANDSHAKE_TIMEOUT, is_handshake_start};
+pub use authority::trial_authority;
 pub use auto::self_signed;
 pub use certificate::PeerCertificate;
 pub use connector::Connector;

@@ -1,31 +1,25 @@
 //! The gRPC calls of v3 discovery: one connection to one endpoint, with TLS and a login.
 
 use std::future::Future;
-use std::io;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
-use hyper_util::rt::TokioIo;
 use quoin_proto::etcdserverpb::{
     AuthenticateRequest, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest,
     auth_client::AuthClient, kv_client::KvClient, watch_client::WatchClient,
     watch_request::RequestUnion,
 };
 use quoin_proto::mvccpb::KeyValue;
-use quoin_raft::transport::TcpDialer;
-use quoin_tls::{Connector, Credentials, Identity, Settings, TlsStream};
-use tokio_util::either::Either;
+use quoin_tls::{Connector, Credentials, Identity, Settings};
 use tonic::metadata::AsciiMetadataValue;
-use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
 use super::{Failure, RegistryError};
 use crate::base::error_chain::error_chain;
 use crate::config::{RegistryConfig, RegistryLogin, Url};
-use crate::peer::{self, Socket};
+use crate::peer::GrpcConnector;
 
 /// Opens sessions with the settings of the `--discovery-*` flags.
 pub(super) struct Dialer<'a> {
@@ -53,7 +47,7 @@ impl<'a> Dialer<'a> {
     pub(super) async fn open(&self, url: &Url) -> Result<Session, Failure> {
         let config = self.config;
         let failed = |error: tonic::transport::Error| Failure::Retry(error_chain(&error));
-        // The URI only names the authority; `Connect` chooses socket and TLS.
+        // The URI only names the authority; the connector chooses socket and TLS.
         let authority = url.socket_path().map_or(url.address(), |_| "localhost");
         let mut endpoint = Endpoint::from_shared(format!("http://{authority}")).map_err(failed)?;
         if !config.dial_timeout.is_zero() {
@@ -64,7 +58,7 @@ impl<'a> Dialer<'a> {
                 .http2_keep_alive_interval(config.keepalive_time.max(KEEPALIVE_MIN))
                 .keep_alive_timeout(config.keepalive_timeout);
         }
-        let connect = Connect {
+        let connect = GrpcConnector {
             url: url.clone(),
             tls: self.tls.clone(),
         };
@@ -201,33 +195,6 @@ impl Session {
 /// The end of the range below a prefix that ends in `/`: `0` is the next character.
 fn prefix_end(prefix: &str) -> Bytes {
     format!("{}0", prefix.trim_end_matches('/')).into()
-}
-
-/// Gives tonic its connections.
-struct Connect {
-    url: Url,
-    tls: Connector,
-}
-
-impl tower_service::Service<Uri> for Connect {
-    type Response = TokioIo<Either<Socket, TlsStream<Socket>>>;
-    type Error = io::Error;
-    type Future = BoxFuture<'static, io::Result<Self::Response>>;
-
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _uri: Uri) -> Self::Future {
-        let (url, tls) = (self.url.clone(), self.tls.clone());
-        Box::pin(async move {
-            let socket = peer::connect(&TcpDialer::default(), &url).await?;
-            Ok(TokioIo::new(match url.is_tls() {
-                true => Either::Right(tls.connect(peer::server_name(&url), socket).await?),
-                false => Either::Left(socket),
-            }))
-        })
-    }
 }
 
 /// gRPC clients never ping more often; servers close connections that do.

@@ -1,0 +1,10 @@
+//! Sets `cfg(unoptimised)`, with which `quoin local` warns against measuring such a build.
+
+#[expect(clippy::print_stdout, reason = "cargo reads it")]
+fn main() {
+    println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rustc-check-cfg=cfg(unoptimised)");
+    if std::env::var("OPT_LEVEL").is_ok_and(|level| level == "0") {
+        println!("cargo::rustc-cfg=unoptimised");
+    }
+}
