@@ -10,7 +10,7 @@ use std::{
 };
 
 use quoin_raft::{Node, ProposeError, ReadIndexError};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use super::{agreement, identity::Identity, leadership, stores::Stores};
 use crate::{
@@ -21,7 +21,8 @@ use crate::{
     duties::{self, InitialCheck},
     proposal::{LeaderView, Limits, Proposer, ReadError, ReadGate, Refusal, Registry},
     service::{
-        Context, HeaderSource, LeaderCalls, LeaseIds, Meter, Reconfigurer, RequestLimits, SlowLog,
+        Context, HeaderSource, LeaderCalls, LeaseIds, Meter, Reconfigurer, RequestLimits,
+        SNAPSHOTS_MAX, SlowLog,
     },
     telemetry::metrics::Metrics,
     watch::Hub,
@@ -198,6 +199,7 @@ impl Plan {
             lease_ids: Arc::new(LeaseIds::new(self.parts.member_id, SystemTime::now())),
             metrics: Arc::clone(&self.parts.metrics),
             slow: Arc::new(SlowLog::new(config)),
+            snapshot_places: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
         }
     }
 }

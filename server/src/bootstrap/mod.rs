@@ -30,6 +30,8 @@ mod tls;
 pub use identity::IdentityError;
 pub(crate) use identity::{FORMAT as IDENTITY_FORMAT, Ids};
 pub(crate) use log_mark::{LOG_MARK, PARTIAL_MEMBER};
+#[doc(hidden)]
+pub use server::{Embedding, start_embedded};
 pub use server::{MemberEnd, Server, start};
 #[doc(hidden)]
 pub use simulated::{Ground, Observer, Seen, SimulatedMember};

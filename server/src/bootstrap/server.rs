@@ -9,9 +9,11 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use quoin_proto::quoinpb::MemberAttributes;
 use quoin_raft::storage::create_directory;
-use quoin_raft::{LogStore, Node, Placement};
+use quoin_raft::transport::Transport;
+use quoin_raft::{Leadership, LogStore, Node, Placement};
 use tokio::{sync::watch, time::timeout};
 
 use super::{
@@ -71,11 +73,36 @@ pub enum MemberEnd {
     Failed(String),
 }
 
+/// What `quoin-testkit` adds to a member that runs in its process.
+#[doc(hidden)]
+pub struct Embedding {
+    /// Wraps the transport between members.
+    pub wrap: Box<dyn FnOnce(Arc<dyn Transport>) -> Arc<dyn Transport> + Send>,
+    /// Raft starts when this resolves, so that founders can hold their first election at once.
+    pub barrier: BoxFuture<'static, ()>,
+}
+
+impl std::fmt::Debug for Embedding {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Embedding")
+    }
+}
+
 /// Opens everything below `config` and starts the member.
 ///
 /// # Errors
 /// See [`StartError`]; nothing is left running.
 pub async fn start(config: Arc<ServerConfig>, metrics: Arc<Metrics>) -> Result<Server, StartError> {
+    start_embedded(config, metrics, None).await
+}
+
+/// As [`start`].
+#[doc(hidden)]
+pub async fn start_embedded(
+    config: Arc<ServerConfig>,
+    metrics: Arc<Metrics>,
+    embedding: Option<Embedding>,
+) -> Result<Server, StartError> {
     let BoundListeners {
         peer,
         client,
@@ -109,7 +136,12 @@ pub async fn start(config: Arc<ServerConfig>, metrics: Arc<Metrics>) -> Result<S
     let plan = Plan::new(&config, &identity, &stores, Arc::clone(&metrics));
     let handler = Arc::new(plan.leader_calls.clone());
     let applier = plan.applier(&stores);
-    let transport = Arc::new(peer::EtcdDetector::new(network.transport()));
+    let mut transport: Arc<dyn Transport> = Arc::new(peer::EtcdDetector::new(network.transport()));
+    if let Some(Embedding { wrap, barrier }) = embedding {
+        let (cluster_id, member_id) = (identity.cluster_id, identity.member_id);
+        quoin_raft::answer_during(&*transport, cluster_id, member_id, barrier).await;
+        transport = wrap(transport);
+    }
     let node = Node::start_on(raft_config, log_store, applier, transport, handler).await?;
     peer::warn_of_unserved_tls(
         &config,
@@ -278,6 +310,12 @@ impl Server {
         Ok(())
     }
 
+    /// Who leads, as far as this member knows.
+    #[doc(hidden)]
+    pub fn watch_leader(&self) -> watch::Receiver<Leadership> {
+        self.node.watch_leader()
+    }
+
     fn serve_metrics(&self, listeners: Vec<Bound>) -> Result<(), StartError> {
         for bound in listeners {
             let url = bound.url.as_str().to_owned();
@@ -309,6 +347,7 @@ impl Server {
 
     /// Stops in order: endless streams end, other requests are drained,
     /// leadership is handed over, Raft stops, the state is checkpointed.
+    /// With no `patience`, nothing is drained or handed over.
     pub async fn shutdown(self, patience: Duration) {
         self.hub.close();
         let cut = self.serving.shutdown(patience).await;
@@ -318,7 +357,9 @@ impl Server {
                 "closed client connections that did not end"
             );
         }
-        self.hand_over(patience).await;
+        if !patience.is_zero() {
+            self.hand_over(patience).await;
+        }
         self.tasks.stop();
         self.node.shutdown().await;
         let backend = self.context.backend.clone();
@@ -328,6 +369,7 @@ impl Server {
             tracing::warn!(%error, "the last checkpoint failed; the log has everything");
         }
         self.tasks.join(patience).await;
+        self.context.metrics.disconnect();
     }
 
     /// Moves leadership to another voter, so that the cluster need not wait

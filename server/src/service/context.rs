@@ -45,6 +45,8 @@ pub(crate) struct RequestLimits {
 /// The parts of a running member that answer requests. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Context {
+    /// One permit for each snapshot that may be sent to clients at once.
+    pub(crate) snapshot_places: Arc<tokio::sync::Semaphore>,
     pub(crate) header: HeaderSource,
     pub(crate) limits: RequestLimits,
     pub(crate) meter: Meter,

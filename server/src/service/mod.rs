@@ -56,3 +56,4 @@ pub use methods::{METHODS, Method};
 pub(crate) use reconfigurer::Reconfigurer;
 pub(crate) use router::Router;
 pub(crate) use slow::SlowLog;
+pub(crate) use snapshot::SNAPSHOTS_MAX;

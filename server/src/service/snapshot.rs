@@ -16,7 +16,7 @@ use futures_util::{Stream, stream};
 use quoin_proto::etcdserverpb::SnapshotResponse;
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -34,11 +34,9 @@ const CHUNK_BYTES: usize = 32 * 1024;
 /// Messages that wait for the client.
 const CHUNKS_WAITING_MAX: usize = 16;
 /// Snapshots sent at once: each holds up compaction, and costs a processor.
-const SNAPSHOTS_MAX: usize = 2;
+pub(crate) const SNAPSHOTS_MAX: usize = 2;
 /// How long a client may take nothing.
 const STALL_MAX: Duration = Duration::from_secs(300);
-
-static PLACES: Semaphore = Semaphore::const_new(SNAPSHOTS_MAX);
 
 /// Begins to send the state of now.
 ///
@@ -48,7 +46,7 @@ pub(super) fn open(context: &Context) -> Result<SnapshotStream, Status> {
     // In this order: what is found from here on is seen by one of the two.
     let divergence = context.quarantine.subscribe();
     context.check_sound()?;
-    let place = PLACES.try_acquire();
+    let place = context.snapshot_places.clone().try_acquire_owned();
     let place = place.map_err(|_taken| status::too_many_snapshots(SNAPSHOTS_MAX))?;
     let (sender, receiver) = mpsc::channel(CHUNKS_WAITING_MAX);
     let (context, runtime) = (context.clone(), Handle::current());
@@ -89,7 +87,7 @@ type Message = Option<Result<SnapshotResponse, Status>>;
 /// Reads the store and hands it to the stream. Blocks.
 fn send(
     context: &Context,
-    _place: &SemaphorePermit<'static>,
+    _place: &OwnedSemaphorePermit,
     runtime: Handle,
     sender: mpsc::Sender<Message>,
 ) {

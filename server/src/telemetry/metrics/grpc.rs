@@ -3,9 +3,10 @@
 //! The router asks once for the handles of each row of its method table: a call
 //! then costs plain atomic additions, no label lookup.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus::{Error, Histogram, HistogramVec, IntCounter, IntCounterVec};
 
 use super::api_versions::ApiVersions;
@@ -16,6 +17,8 @@ use super::registrar::Registrar;
 pub struct GrpcMetrics {
     started: IntCounterVec,
     handled: IntCounterVec,
+    /// The methods whose series of `handled` the next scrape creates.
+    incomplete: Mutex<Vec<Arc<Handled>>>,
     received: IntCounterVec,
     sent: IntCounterVec,
     /// Only with `--metrics=extensive`.
@@ -41,8 +44,7 @@ pub enum CallType {
 #[derive(Clone, Debug)]
 pub struct MethodMetrics {
     started: IntCounter,
-    /// By status code.
-    handled: Vec<IntCounter>,
+    handled: Arc<Handled>,
     received: IntCounter,
     sent: IntCounter,
     handling: Option<Histogram>,
@@ -50,6 +52,24 @@ pub struct MethodMetrics {
     received_bytes: IntCounter,
     sent_bytes: IntCounter,
     versions: Arc<ApiVersions>,
+}
+
+/// The ended calls of one method. A series is created by its first call or the first scrape:
+/// creating the 17 of every method was a sixth of the work of starting an empty member.
+#[derive(Debug)]
+struct Handled {
+    family: IntCounterVec,
+    labels: [String; 3],
+    by_code: [OnceLock<IntCounter>; GRPC_CODES_COUNT],
+}
+
+impl Handled {
+    fn counter(&self, code: usize) -> Option<&IntCounter> {
+        let ([kind, service, name], label) = (&self.labels, *CODES.get(code)?);
+        let labels = [kind.as_str(), service, name, label];
+        let create = || self.family.with_label_values(&labels);
+        Some(self.by_code.get(code)?.get_or_init(create))
+    }
 }
 
 impl GrpcMetrics {
@@ -72,6 +92,7 @@ impl GrpcMetrics {
         Ok(Self {
             started: make.counter_vec("grpc_server_started_total", "Calls begun.", &labels)?,
             handled: make.counter_vec("grpc_server_handled_total", "Calls ended.", &with_code)?,
+            incomplete: Mutex::default(),
             received: make.counter_vec(
                 "grpc_server_msg_received_total",
                 "Messages received.",
@@ -102,17 +123,31 @@ impl GrpcMetrics {
             CallType::BidiStream => ("bidi_stream", &self.stream_versions),
         };
         let labels = [kind, service, name];
-        let of_code = |code: &&str| self.handled.with_label_values(&[kind, service, name, code]);
+        let handled = Arc::new(Handled {
+            family: self.handled.clone(),
+            labels: labels.map(str::to_owned),
+            by_code: Default::default(),
+        });
+        self.incomplete.lock().push(Arc::clone(&handled));
         let handling = self.handling.as_ref();
         MethodMetrics {
             started: self.started.with_label_values(&labels),
-            handled: CODES.iter().map(of_code).collect(),
+            handled,
             received: self.received.with_label_values(&labels),
             sent: self.sent.with_label_values(&labels),
             handling: handling.map(|family| family.with_label_values(&labels)),
             received_bytes: self.received_bytes.clone(),
             sent_bytes: self.sent_bytes.clone(),
             versions: Arc::clone(versions),
+        }
+    }
+
+    /// Creates the series that no call has touched, so that a scrape has every code.
+    pub(super) fn complete(&self) {
+        for handled in self.incomplete.lock().drain(..) {
+            for code in 0..GRPC_CODES_COUNT {
+                handled.counter(code);
+            }
         }
     }
 }
@@ -138,7 +173,7 @@ impl MethodMetrics {
 
     /// Counts a call that ended with this status code.
     pub fn handled(&self, code: usize) {
-        if let Some(counter) = self.handled.get(code) {
+        if let Some(counter) = self.handled.counter(code) {
             counter.inc();
         }
     }

@@ -99,6 +99,13 @@ impl Metrics {
         self.hooks.lock().push(Box::new(hook));
     }
 
+    /// Drops the hooks and sources. They hold parts of the member that hold these metrics, so
+    /// until then neither is freed.
+    pub(crate) fn disconnect(&self) {
+        self.hooks.lock().clear();
+        self.sources.lock().clear();
+    }
+
     /// Exports a number that is read when a scrape comes.
     pub fn add_source(
         &self,
@@ -136,6 +143,7 @@ impl Metrics {
         for hook in hooks.iter() {
             hook(self);
         }
+        self.grpc.complete();
         let mut families = self.registry.gather();
         drop(hooks);
         for source in self.sources.lock().iter() {
