@@ -46,9 +46,7 @@ fn damage(folder: &Path) -> PathBuf {
     let mut damaged = None;
     for path in files_under(folder) {
         let mut bytes = fs::read(&path).unwrap();
-        let places = bytes.windows(MARK.len()).enumerate();
-        let places = places.filter(|(_, window)| *window == MARK.as_bytes());
-        let places: Vec<usize> = places.map(|(place, _)| place).collect();
+        let places: Vec<usize> = memchr::memmem::find_iter(&bytes, MARK).collect();
         if !places.is_empty() {
             places.iter().for_each(|place| bytes[*place] ^= 0x01);
             fs::write(&path, bytes).unwrap();

@@ -304,11 +304,7 @@ fn flip_stored_bit(cluster: &Cluster, position: usize, is_sealed: bool) {
     let mut flipped = 0;
     for path in files_under(&member.data.join("member/backend")) {
         let mut bytes = fs::read(&path).unwrap();
-        let find = |bytes: &[u8]| {
-            let mut windows = bytes.windows(MARK.len());
-            windows.position(|window| window == MARK.as_bytes())
-        };
-        while let Some(at) = find(&bytes) {
+        while let Some(at) = memchr::memmem::find(&bytes, MARK.as_bytes()) {
             let block = (0..=at).rev().find_map(|from| sealed_block(&bytes, from));
             bytes[at] ^= 1;
             flipped += 1;

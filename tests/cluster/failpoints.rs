@@ -52,13 +52,15 @@ fn the_server_has_failpoints_exactly_in_debug_builds() {
             .chain(PLANTS)
             .map(|listed| listed.name.as_bytes())
     };
-    let firsts: BTreeSet<u8> = names().filter_map(|name| name.first().copied()).collect();
+    // One search for each first word with its hyphen, such as `wal-`: the binary has 100 MB.
+    let words = names().filter_map(|name| name.split_inclusive(|byte| *byte == b'-').next());
+    let words: BTreeSet<&[u8]> = words.collect();
     let server = binaries::quoin().unwrap();
     assert_eq!(binaries::has_failpoints(&server), is_built_in());
     let binary = fs::read(server).unwrap();
     let mut found = BTreeSet::new();
-    for (at, byte) in binary.iter().enumerate() {
-        if firsts.contains(byte) {
+    for word in words {
+        for at in memchr::memmem::find_iter(&binary, word) {
             found.extend(names().find(|name| binary[at..].starts_with(name)));
         }
     }

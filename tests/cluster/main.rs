@@ -42,6 +42,7 @@ mod power_loss;
 mod proxy;
 mod quoinctl;
 mod quorum;
+mod readme;
 mod recover;
 mod registry;
 mod replication;

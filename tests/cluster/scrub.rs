@@ -28,7 +28,7 @@ async fn a_page_that_redb_cannot_parse_is_reported_and_ends_no_member() {
     let file = file.unwrap();
     let writer = fs::File::options().write(true).open(file).unwrap();
     for (number, page) in fs::read(file).unwrap().chunks(PAGE_BYTES).enumerate() {
-        if page.windows(MARK.len()).any(|part| part == MARK.as_bytes()) {
+        if memchr::memmem::find(page, MARK.as_bytes()).is_some() {
             let offset = (number * PAGE_BYTES) as u64;
             writer.write_all_at(&[page[0] ^ 0x40], offset).unwrap();
         }

@@ -1,12 +1,8 @@
 //! Ending on purpose: leadership handed over, nothing left behind.
 
-use std::{
-    process::{Command, Stdio},
-    time::Duration,
-};
+use std::time::Duration;
 
 use quoin_tests::{
-    binaries,
     cluster::{Cluster, Options},
     wait,
 };
@@ -49,29 +45,6 @@ async fn a_terminated_leader_hands_over_before_it_ends() {
     cluster.start_all().unwrap();
     cluster.wait_ready().await.unwrap();
     assert_eq!(get(&cluster, leader, "k").await.as_deref(), Some("w"));
-}
-
-#[tokio::test]
-async fn a_local_cluster_runs_its_demo_and_leaves_nothing_behind() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut command = Command::new(binaries::quoin().unwrap());
-    command
-        .args(["local", "--exit-after-demo"])
-        .current_dir(folder.path());
-    command.stdin(Stdio::null());
-    let run = tokio::task::spawn_blocking(move || command.output().unwrap());
-    let output = tokio::time::timeout(wait::DEADLINE * 2, run)
-        .await
-        .unwrap()
-        .unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        output.status.success(),
-        "{}\n{text}\n{errors}",
-        output.status
-    );
-    assert!(!text.is_empty(), "the demo says what it does");
 }
 
 #[tokio::test]

@@ -15,27 +15,15 @@ use quoin_tests::{
 };
 use tonic::Code;
 
-use crate::support::{get, local, put, put_once, revision};
+use crate::support::{get, incompressible, local, put, put_once, revision};
 
 /// Longest wait for space to come back, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// A value that does not compress: the next one of a sequence.
-fn value(seed: u64, bytes: usize) -> Vec<u8> {
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut next = || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state as u8
-    };
-    (0..bytes).map(|_| next()).collect()
-}
-
 async fn put_value(cluster: &Cluster, key: &str, seed: u64) -> Result<(), tonic::Status> {
     let request = PutRequest {
         key: key.to_owned().into(),
-        value: value(seed, 200_000).into(),
+        value: incompressible(seed, 200_000).into(),
         ..PutRequest::default()
     };
     cluster.kv(0).unwrap().put(request).await.map(drop)
@@ -209,7 +197,7 @@ async fn a_small_quota_is_left_by_compaction_and_defragmentation() {
         assert!((16_384..fresh.db_size).contains(&fresh.db_size_in_use));
         let fill = |seed| PutRequest {
             key: "fill".into(),
-            value: value(seed, 4096).into(),
+            value: incompressible(seed, 4096).into(),
             ..PutRequest::default()
         };
         let mut count = 0;

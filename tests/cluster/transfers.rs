@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use quoin_proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, maintenance_client::MaintenanceClient,
 };
@@ -60,14 +61,10 @@ fn noise(cluster: &Cluster) -> Arc<Noise> {
 
 /// What hardly compresses, so that blocks and chunks have their size.
 fn value(seed: usize) -> String {
-    let mut state = seed as u64 + 1;
-    let mut next = || {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        char::from(b'!' + (state >> 57) as u8 % 90)
-    };
-    (0..VALUE_BYTES).map(|_| next()).collect()
+    let bytes = crate::support::incompressible(seed as u64, VALUE_BYTES);
+    let mut text = BASE64_STANDARD.encode(bytes);
+    text.truncate(VALUE_BYTES);
+    text
 }
 
 /// Waits until so many bytes have gone to the late member.

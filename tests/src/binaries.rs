@@ -71,7 +71,7 @@ pub fn has_failpoints(server: &Path) -> bool {
     let name = b"apply-before-commit";
     let folders = env::var_os("PATH").unwrap_or_default();
     let binary = read_program(server, &folders).unwrap_or_default();
-    binary.windows(name.len()).any(|bytes| bytes == name)
+    memchr::memmem::find(&binary, name).is_some()
 }
 
 /// The bytes of a program; `folders` is a list like `PATH`.

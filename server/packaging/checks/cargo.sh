@@ -6,12 +6,37 @@ check_licenses() {
   (cd "$root" && cargo deny --locked check licenses sources bans)
 }
 
+# The README's block of shell commands with this number.
+readme_block() {
+  awk -v n="$1" '/^```/ { inside = /sh$/ && ++seen == n; next } inside' "$root/README.md"
+}
+
+check_readme() {
+  git clone --quiet "$root" clone
+  # The namespace has no network.
+  (cd clone && cargo fetch --quiet --locked)
+  isolated first_command
+}
+
+first_command() {
+  SECONDS=0
+  cd clone || exit
+  env -u CARGO_TARGET_DIR sh -ec "$(readme_block 1)" >../local.log &
+  until grep -qs Ctrl-C ../local.log; do
+    kill -0 $! || fail "the first command has ended: $(cat ../local.log)"
+    sleep 1
+  done
+  same "the second block" $'OK\nhello\nworld' "$(sh -ec "$(readme_block 2)")"
+  ok "three members and quoinctl work after $SECONDS s"
+}
+
 check_install() {
   local bytes
   need ip iproute2
+  git clone --quiet "$root" clone
   SECONDS=0
-  cargo install --locked --profile dist --git "file://$root" \
-    quoin-server quoinctl --target-dir "$target/check/install" --root installed
+  (cd clone && CARGO_INSTALL_ROOT=$scratch/installed sh -ec "$(readme_block 4)")
+  rm -rf clone
   bytes=$(stat -c %s installed/bin/quoin)
   ok "installed in $SECONDS s; the server has $bytes bytes"
   isolated three_members installed/bin

@@ -34,6 +34,9 @@ pub enum Error {
         /// The engine's answer.
         source: Arc<dyn std::error::Error + Send + Sync>,
     },
+    /// The engine is a feature that this build lacks. It says nothing about the data.
+    #[error("this build has no engine {0}; use one with the default features")]
+    EngineMissing(&'static str),
     /// A read that must not wait for the disk would have to.
     #[error("not in memory")]
     NotInMemory,

@@ -105,7 +105,7 @@ impl Backend {
     ///
     /// The directory cannot be read, is corrupt, or is not ours.
     pub fn open(config: Config, durability: Arc<dyn Durability>) -> Result<Self, Error> {
-        let opener = config.engine.opener(config.engine_cache_bytes_max);
+        let opener = config.engine.opener(config.engine_cache_bytes_max)?;
         Self::open_with(config, durability, opener)
     }
 

@@ -65,7 +65,7 @@ impl ServerConfig {
         }
     }
 
-    fn check_initial_cluster(&self, hosts: &mut Hosts) -> Result<(), String> {
+    pub(crate) fn check_initial_cluster(&self, hosts: &mut Hosts) -> Result<(), String> {
         let Some(own) = self
             .initial_cluster
             .iter()

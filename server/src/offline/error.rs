@@ -133,6 +133,14 @@ impl OfflineError {
         }
     }
 
+    /// Whether the cause lies with this machine or build, so that the state may be sound.
+    pub(super) fn is_local(&self) -> bool {
+        matches!(
+            self,
+            Self::NoRoom { .. } | Self::Backend(backend::Error::EngineMissing(_))
+        )
+    }
+
     /// Tells a full `work_directory` from damage of the state that was copied there.
     pub(super) fn of_copy(self, work_directory: &Path) -> Self {
         let is_full = match &self {

@@ -330,7 +330,7 @@ fn read_state(
     };
     let mut state = match State::read(&survivor.backend_directory, owner, log, work, told) {
         Ok(state) => state,
-        Err(error @ OfflineError::NoRoom { .. }) => return Some(Err(error)),
+        Err(error) if error.is_local() => return Some(Err(error)),
         Err(error) => {
             report
                 .damage
@@ -395,7 +395,7 @@ fn lend(
         member_id: used.report.member_id,
     };
     let state = match State::read(&used.backend_directory, owner, log, work, told) {
-        Err(error @ OfflineError::NoRoom { .. }) => return Some(Err(error)),
+        Err(error) if error.is_local() => return Some(Err(error)),
         read => read.ok()?,
     };
     if state.cut.is_some() || state.last != end {

@@ -12,7 +12,9 @@ mod memory;
 mod redb;
 mod redb_nowait;
 mod redb_uncached;
+#[cfg(feature = "sled")]
 mod sled;
+#[cfg(feature = "sled")]
 mod sled_metadata;
 
 use std::fmt::Debug;
@@ -28,6 +30,7 @@ use super::state_directory::disk_bytes;
 pub(super) use self::memory::MemoryOpener;
 pub(super) use self::redb::RedbOpener;
 pub(super) use self::redb::redb_on;
+#[cfg(feature = "sled")]
 pub(super) use self::sled::SledOpener;
 
 /// Which engine keeps the blocks.
@@ -63,11 +66,14 @@ impl EngineKind {
     }
 
     /// How engines of this kind are created and opened.
-    pub(super) fn opener(self, cache_bytes_max: usize) -> Arc<dyn OpenEngine> {
+    pub(super) fn opener(self, cache_bytes_max: usize) -> Result<Arc<dyn OpenEngine>, Error> {
         match self {
-            Self::Sled => Arc::new(SledOpener { cache_bytes_max }),
-            Self::Redb => Arc::new(RedbOpener { cache_bytes_max }),
-            Self::Memory => Arc::new(MemoryOpener::default()),
+            #[cfg(feature = "sled")]
+            Self::Sled => Ok(Arc::new(SledOpener { cache_bytes_max })),
+            #[cfg(not(feature = "sled"))]
+            Self::Sled => Err(Error::EngineMissing(self.name())),
+            Self::Redb => Ok(Arc::new(RedbOpener { cache_bytes_max })),
+            Self::Memory => Ok(Arc::new(MemoryOpener::default())),
         }
     }
 }

@@ -179,7 +179,7 @@ fn a_directory_of_another_engine_is_refused() {
     commit(&backend, 1, 10);
     backend.close().unwrap();
     drop(backend);
-    place.opener = EngineKind::Sled.opener(1 << 20);
+    place.opener = EngineKind::Sled.opener(1 << 20).unwrap();
     let error = place.try_open(place.config()).unwrap_err();
     assert!(matches!(error, Error::WrongEngine { .. }), "{error}");
 }

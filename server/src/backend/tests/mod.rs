@@ -48,7 +48,7 @@ impl Place {
     fn new(kind: EngineKind) -> Self {
         let opener = match kind {
             EngineKind::Memory => Arc::new(MemoryOpener::durable()),
-            kind => kind.opener(1 << 20),
+            kind => kind.opener(1 << 20).unwrap(),
         };
         Self {
             directory: tempfile::tempdir().unwrap(),

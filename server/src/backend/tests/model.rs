@@ -40,9 +40,10 @@ impl State {
             tombstone: is_delete,
         };
         let seed = revision.main as u8 ^ sub as u8;
-        let value = (0..value_len)
-            .map(|at| seed.wrapping_add((at % 251) as u8))
-            .collect();
+        let period = (0..value_len.min(251)).map(|at| seed.wrapping_add(at as u8));
+        let mut value = period.collect::<Vec<_>>().repeat(value_len.div_ceil(251));
+        value.truncate(value_len);
+        let value = value.into();
         let record = Record { info, value };
         self.live.insert(revision, record.clone());
         record

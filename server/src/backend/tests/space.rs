@@ -5,8 +5,6 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use rand::rngs::SmallRng;
-use rand::{RngExt, SeedableRng};
 
 use super::{Place, wait};
 use crate::backend::state_directory::disk_bytes;
@@ -22,9 +20,17 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 /// What cannot be compressed, a function of the revision.
 pub(super) fn value(main: i64) -> Vec<u8> {
-    let mut value = vec![0; VALUE_BYTES];
-    SmallRng::seed_from_u64(main as u64).fill(&mut value[..]);
-    value
+    // Indexing alone: unoptimised, an iterator or a library's generator is much slower.
+    let (mut value, mut at) = ([0; VALUE_BYTES], 0);
+    let mut state = (main as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+    while at < VALUE_BYTES {
+        state ^= state << 13;
+        state ^= state >> 7;
+        state ^= state << 17;
+        value[at] = state as u8;
+        at += 1;
+    }
+    value.to_vec()
 }
 
 /// Commits entry `index`, with a row that tells it.

@@ -7,6 +7,7 @@
 
 mod figures;
 mod index;
+#[cfg(feature = "profiler")]
 mod profile;
 
 use http::StatusCode;
@@ -25,7 +26,10 @@ pub(super) async fn answer(
     match name {
         "" => index::answer(),
         "cmdline" => command_line(),
+        #[cfg(feature = "profiler")]
         "profile" => profile::answer(number(query, "seconds"), as_text).await,
+        #[cfg(not(feature = "profiler"))]
+        "profile" => not_offered(name, "this build lacks the feature `profiler`"),
         "heap" | "goroutine" if !as_text => not_offered(name, NO_BINARY_FORM),
         "heap" => figures::heap(),
         "goroutine" => figures::tasks(&probe.activity()),

@@ -63,6 +63,10 @@ impl CpuSampling {
     /// # Errors
     /// Another one is under way, or the system refuses.
     pub(crate) fn start() -> Result<Self, SamplingError> {
+        if !has_symbols() {
+            let reason = "this binary is stripped; build one with `cargo build --release`";
+            return Err(SamplingError::Failed(reason.to_owned()));
+        }
         // Interrupted inside the C library, a thread may hold the locks that
         // walking its stack takes.
         let builder = pprof::ProfilerGuardBuilder::default()
@@ -121,6 +125,16 @@ impl CpuProfile {
             .map(|(stack, count)| format!("{stack} {count}\n"))
             .collect()
     }
+}
+
+/// Whether the binary names its functions: without names, every stack would be empty.
+fn has_symbols() -> bool {
+    let mut has_name = false;
+    backtrace::trace(|frame| {
+        backtrace::resolve_frame(frame, |symbol| has_name |= symbol.name().is_some());
+        false
+    });
+    has_name
 }
 
 fn frame(symbol: &pprof::Symbol) -> Frame {

@@ -4,11 +4,14 @@
 //! the process at a fixed rate of its CPU time, [`threads`] and [`memory`] read
 //! what the kernel and the allocator count anyway.
 
+#[cfg(feature = "profiler")]
 mod cpu;
 mod memory;
+#[cfg(feature = "profiler")]
 mod pprof_format;
 mod threads;
 
+#[cfg(feature = "profiler")]
 pub(crate) use cpu::{CpuProfile, CpuSampling, SamplingError};
 pub(crate) use memory::memory;
 pub(crate) use threads::threads;

@@ -179,7 +179,7 @@ fn judge(load: impl Fn() -> Loaded) -> Verdict {
     match once {
         Ok(loaded) => {
             let _ = (
-                loaded.config.check_first_boot(),
+                quoin_server::fuzzing::check_first_boot(&loaded.config),
                 config::start_line(&loaded.config, true, 2),
             );
             let _ = loaded.config.bootstrap_members();

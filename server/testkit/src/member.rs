@@ -1,0 +1,219 @@
+//! One member: its ports, its configuration, and the thread that runs it.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quoin_raft::Leadership;
+use quoin_server::base::error_chain::error_chain;
+use quoin_server::bootstrap::{self, Embedding, MemberEnd, StartError};
+use quoin_server::config::{self, LoadError, ServerConfig};
+use quoin_server::telemetry::metrics::Metrics;
+use tokio::net::TcpSocket;
+use tokio::sync::{Barrier, oneshot, watch};
+
+use crate::Error;
+use crate::partition::Partition;
+
+/// What a member that has not failed is doing.
+#[derive(Clone, Debug)]
+pub(crate) enum State {
+    Stopped,
+    Starting,
+    Running {
+        leadership: watch::Receiver<Leadership>,
+        serves: bool,
+    },
+    Removed,
+}
+
+/// Written by the member's thread; the error is why the member failed.
+type SharedState = Arc<Mutex<Result<State, String>>>;
+
+#[derive(Debug)]
+pub(crate) struct Member {
+    config: Arc<ServerConfig>,
+    /// For clients and for peers.
+    ports: [Port; 2],
+    pub(crate) partition: Arc<Partition>,
+    state: SharedState,
+    /// Dropping it tells the thread to stop.
+    stop: Option<oneshot::Sender<()>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Member {
+    /// The founders of a cluster below `directory`, all stopped.
+    pub(crate) fn configure(
+        count: usize,
+        directory: &Path,
+        flags: &[&str],
+    ) -> Result<Vec<Self>, Error> {
+        let ports = (0..count).map(|_| Ok([Port::reserve()?, Port::reserve()?]));
+        let ports: Vec<_> = ports
+            .collect::<io::Result<_>>()
+            .map_err(|error| Error(format!("cannot reserve a loopback port: {error}")))?;
+        let founders = ports.iter().enumerate();
+        let founders = founders.map(|(number, [_, peer])| format!("m{number}={}", peer.url));
+        let founders = founders.collect::<Vec<_>>().join(",");
+        let member = |(number, [client, peer]): (usize, [Port; 2])| {
+            let data = directory.join(format!("m{number}"));
+            let mut arguments = vec![
+                "--unsafe-no-fsync".to_owned(),
+                "--wal-segment-bytes=262144".to_owned(),
+                "--rpc-threads=0".to_owned(),
+            ];
+            // Of a repeated flag, the last counts.
+            arguments.extend(flags.iter().map(ToString::to_string));
+            arguments.extend([
+                format!("--name=m{number}"),
+                format!("--data-dir={}", data.display()),
+                format!("--listen-client-urls={}", client.url),
+                format!("--advertise-client-urls={}", client.url),
+                format!("--listen-peer-urls={}", peer.url),
+                format!("--initial-advertise-peer-urls={}", peer.url),
+                format!("--initial-cluster={founders}"),
+            ]);
+            Ok(Self {
+                config: Arc::new(config::load(&arguments, &[]).map_err(refusal)?.config),
+                ports: [client, peer],
+                partition: Arc::default(),
+                state: Arc::new(Mutex::new(Ok(State::Stopped))),
+                stop: None,
+                thread: None,
+            })
+        };
+        ports.into_iter().enumerate().map(member).collect()
+    }
+
+    pub(crate) fn endpoint(&self) -> String {
+        self.ports[0].url.clone()
+    }
+
+    pub(crate) fn state(&self) -> Result<State, Error> {
+        let has_ended = self.thread.as_ref().is_some_and(JoinHandle::is_finished);
+        let state = match self.state.lock().clone() {
+            Ok(State::Starting | State::Running { .. }) if has_ended => Err("a panic".to_owned()),
+            state => state,
+        };
+        state.map_err(|reason| Error(format!("member {} failed: {reason}", self.config.name)))
+    }
+
+    /// Spawns the thread of a stopped member. Raft starts when all have reached `barrier`.
+    pub(crate) fn start(&mut self, barrier: Arc<Barrier>) -> Result<(), Error> {
+        let (config, state) = (Arc::clone(&self.config), Arc::clone(&self.state));
+        let partition = Arc::clone(&self.partition);
+        let embedding = Embedding {
+            wrap: Box::new(move |transport| partition.around(transport)),
+            barrier: Box::pin(async move { drop(barrier.wait().await) }),
+        };
+        let (stop, stopped) = oneshot::channel();
+        let work = move || {
+            let mut builder = tokio::runtime::Builder::new_current_thread();
+            let end = match builder.enable_all().build() {
+                Ok(runtime) => runtime.block_on(run(config, embedding, &state, stopped)),
+                Err(error) => Err(error.to_string()),
+            };
+            *state.lock() = end;
+        };
+        *self.state.lock() = Ok(State::Starting);
+        let thread = thread::Builder::new()
+            .name(format!("quoin-{}", self.config.name))
+            // What the server's main thread has; unoptimised futures need it.
+            .stack_size(8 << 20)
+            .spawn(work)
+            .map_err(|error| Error(format!("cannot start a thread: {error}")))?;
+        (self.stop, self.thread) = (Some(stop), Some(thread));
+        Ok(())
+    }
+
+    /// Returns when the thread has ended, and with it the member's runtime. Cancel-safe.
+    pub(crate) async fn stop(&mut self) {
+        self.stop = None;
+        while self.thread.as_ref().is_some_and(|it| !it.is_finished()) {
+            tokio::time::sleep(crate::POLL_INTERVAL).await;
+        }
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        self.stop = None;
+        if let Some(thread) = self.thread.take() {
+            // The panic hook has reported a panic of the thread already.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Runs the member until it ends or `stop` resolves, and returns its last state.
+async fn run(
+    config: Arc<ServerConfig>,
+    embedding: Embedding,
+    state: &SharedState,
+    mut stop: oneshot::Receiver<()>,
+) -> Result<State, String> {
+    let metrics = Metrics::new(config.metrics_extensive).map_err(|error| error.to_string())?;
+    let started = tokio::select! {
+        started = bootstrap::start_embedded(config, Arc::new(metrics), Some(embedding)) => started,
+        _ = &mut stop => return Ok(State::Stopped),
+    };
+    let mut server = match started {
+        Err(StartError::Removed) => return Ok(State::Removed),
+        started => started.map_err(|error| error_chain(&error))?,
+    };
+    let (leadership, stopped) = (server.watch_leader(), server.stopped());
+    let publish = |serves| {
+        let leadership = leadership.clone();
+        *state.lock() = Ok(State::Running { leadership, serves });
+    };
+    let serve = async {
+        publish(false);
+        server.ready().await.map_err(|error| error_chain(&error))?;
+        publish(true);
+        std::future::pending().await
+    };
+    let end = tokio::select! {
+        _ = stop => Ok(State::Stopped),
+        end = stopped => match end {
+            MemberEnd::Removed => Ok(State::Removed),
+            MemberEnd::Failed(reason) => Err(reason),
+        },
+        failed = serve => failed,
+    };
+    server.shutdown(Duration::ZERO).await;
+    end
+}
+
+fn refusal(error: LoadError) -> Error {
+    let reason = match error {
+        LoadError::Syntax(text) | LoadError::Refused { error: text, .. } => text,
+        other => format!("{other:?}"),
+    };
+    Error(format!("the server refuses its flags: {reason}"))
+}
+
+/// A loopback port that the kernel gives to nobody else, even while its member is stopped.
+#[derive(Debug)]
+struct Port {
+    url: String,
+    /// Bound but not listening. Linux lets the member's listener share the port, since both set
+    /// `SO_REUSEADDR`. Other systems do not, so there the port is only known to have been free.
+    _socket: Option<TcpSocket>,
+}
+
+impl Port {
+    fn reserve() -> io::Result<Self> {
+        let socket = TcpSocket::new_v4()?;
+        socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
+        socket.set_reuseaddr(true)?;
+        Ok(Self {
+            url: format!("http://{}", socket.local_addr()?),
+            _socket: cfg!(target_os = "linux").then_some(socket),
+        })
+    }
+}
