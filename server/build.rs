@@ -1,6 +1,5 @@
 //! Sets `cfg(unoptimised)`, with which `quoin local` warns against measuring such a build.
 
-#[expect(clippy::print_stdout, reason = "cargo reads it")]
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rustc-check-cfg=cfg(unoptimised)");

@@ -73,11 +73,13 @@ pub enum MemberEnd {
     Failed(String),
 }
 
+type WrapTransport = dyn FnOnce(Arc<dyn Transport>) -> Arc<dyn Transport> + Send;
+
 /// What `quoin-testkit` adds to a member that runs in its process.
 #[doc(hidden)]
 pub struct Embedding {
     /// Wraps the transport between members.
-    pub wrap: Box<dyn FnOnce(Arc<dyn Transport>) -> Arc<dyn Transport> + Send>,
+    pub wrap: Box<WrapTransport>,
     /// Raft starts when this resolves, so that founders can hold their first election at once.
     pub barrier: BoxFuture<'static, ()>,
 }

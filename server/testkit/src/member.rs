@@ -109,7 +109,9 @@ impl Member {
         let partition = Arc::clone(&self.partition);
         let embedding = Embedding {
             wrap: Box::new(move |transport| partition.around(transport)),
-            barrier: Box::pin(async move { drop(barrier.wait().await) }),
+            barrier: Box::pin(async move {
+                barrier.wait().await;
+            }),
         };
         let (stop, stopped) = oneshot::channel();
         let work = move || {
