@@ -260,13 +260,10 @@ const BATCH: BatchId = BatchId {
 /// Odd, so that frames of a stream are cut anywhere.
 const CHUNK_BYTES: usize = 997;
 
-/// The check of a first boot, with a resolver that knows no name: a fuzzer's hosts must not
-/// reach DNS.
+/// The check of a first boot, without DNS.
 ///
 /// # Errors
 /// The text of the refusal.
 pub fn check_first_boot(config: &crate::config::ServerConfig) -> Result<(), String> {
-    config.check_initial_cluster(&mut crate::base::hosts::Hosts::new(Box::new(|_| {
-        Vec::new()
-    })))
+    config.check_initial_cluster(&mut crate::base::hosts::Hosts::offline())
 }

@@ -30,6 +30,14 @@ impl Hosts {
         }))
     }
 
+    /// Resolves no name and never retries: a fuzzer's hosts must not reach DNS.
+    pub(crate) fn offline() -> Self {
+        Self {
+            deadline: Instant::now(),
+            ..Self::new(Box::new(|_| Vec::new()))
+        }
+    }
+
     pub(crate) fn new(lookup: Lookup) -> Self {
         Self {
             lookup,

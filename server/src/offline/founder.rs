@@ -41,6 +41,16 @@ impl Founder {
     /// # Errors
     /// [`OfflineError::Flags`] with the server's text.
     pub fn from_flags(flags: &[String]) -> Result<Self, OfflineError> {
+        Self::resolving(flags, Hosts::system())
+    }
+
+    /// The same without DNS, for the fuzzer.
+    #[doc(hidden)]
+    pub fn from_flags_offline(flags: &[String]) -> Result<Self, OfflineError> {
+        Self::resolving(flags, Hosts::offline())
+    }
+
+    fn resolving(flags: &[String], mut hosts: Hosts) -> Result<Self, OfflineError> {
         let loaded = config::load(flags, &[]).map_err(|error| OfflineError::Flags(text(error)))?;
         let mut config = loaded.config;
         // The server replaces this default by its own name and URLs. Here that would hide a
@@ -49,7 +59,7 @@ impl Founder {
             let is_default = |member: &config::InitialMember| member.name == "default";
             config.initial_cluster.retain(is_default);
         }
-        let checked = config.await_first_boot(&mut Hosts::system());
+        let checked = config.await_first_boot(&mut hosts);
         checked.map_err(OfflineError::Flags)?;
         let (members, cluster_id) = config.bootstrap_members();
         let own = members.iter().find(|member| member.name == config.name);

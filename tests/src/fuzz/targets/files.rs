@@ -355,7 +355,7 @@ fn directory_seeds() -> Vec<Vec<u8>> {
 
 /// Founders are made from flags; used by the target of those.
 pub(super) fn founder(flags: &[String]) {
-    let _ = Founder::from_flags(flags);
+    let _ = Founder::from_flags_offline(flags);
 }
 
 const PAGE_HEADER_BYTES: usize = 16;
