@@ -1,4 +1,4 @@
-//! What each method of `Cluster` does to real members.
+//! Tests that `Cluster` starts, stops, restarts and partitions real members.
 
 use std::fs;
 use std::net::TcpStream;
