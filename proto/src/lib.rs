@@ -134,6 +134,22 @@ pub mod quoinrepairpb {
     include!("generated/quoinrepairpb.rs");
 }
 
+/// Package quoinapipb: history, revert and load statistics.
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    unused_qualifications,
+    clippy::all,
+    clippy::allow_attributes_without_reason,
+    clippy::wildcard_imports,
+    clippy::use_self,
+    clippy::too_many_lines,
+    reason = "generated from proto/definitions/quoin.proto, which carries the documentation"
+)]
+pub mod quoinapipb {
+    include!("generated/quoinapipb.rs");
+}
+
 /// Server sides of the services, one module per package.
 #[allow(
     missing_docs,
@@ -164,6 +180,11 @@ pub mod server {
     pub mod quoinrepairpb {
         include!("generated/server/quoinrepairpb.rs");
     }
+    /// Service of package quoinapipb.
+    pub mod quoinapipb {
+        include!("generated/server/quoinapipb.rs");
+    }
+
     /// Service of package grpc.health.v1.
     pub mod health {
         include!("generated/server/grpc.health.v1.rs");

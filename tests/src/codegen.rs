@@ -12,7 +12,7 @@ use prost::Message as _;
 use prost_types::FileDescriptorSet;
 
 /// The definition files, relative to `proto/definitions`.
-const DEFINITIONS: [&str; 8] = [
+const DEFINITIONS: [&str; 9] = [
     "kv.proto",
     "auth.proto",
     "rpc.proto",
@@ -21,10 +21,11 @@ const DEFINITIONS: [&str; 8] = [
     "health.proto",
     "internal.proto",
     "repair.proto",
+    "quoin.proto",
 ];
 
 /// Packages whose messages are generated; each becomes one module.
-const PACKAGES: [&str; 8] = [
+const PACKAGES: [&str; 9] = [
     "mvccpb",
     "authpb",
     "etcdserverpb",
@@ -33,6 +34,7 @@ const PACKAGES: [&str; 8] = [
     "grpc.health.v1",
     "quoinpb",
     "quoinrepairpb",
+    "quoinapipb",
 ];
 
 /// Replies whose server side is written over stored bytes.
@@ -74,7 +76,7 @@ pub fn generate(definitions: &Path) -> io::Result<BTreeMap<String, String>> {
 /// # Errors
 /// A definition does not compile.
 pub fn gateway_descriptors(definitions: &Path) -> io::Result<Vec<u8>> {
-    let files = ["rpc.proto", "lock.proto", "election.proto"];
+    let files = ["rpc.proto", "lock.proto", "election.proto", "quoin.proto"];
     let mut descriptors = protox::compile(files, [definitions]).map_err(io::Error::other)?;
     for file in &mut descriptors.file {
         file.source_code_info = None;
