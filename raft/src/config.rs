@@ -6,9 +6,11 @@
 //! an option is a constant of `limits` with the reason beside it.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::blocking::Blocking;
+use crate::log_store::Cipher;
 use crate::origin::Origin;
 
 /// One member of the cluster as Raft knows it.
@@ -35,6 +37,8 @@ pub struct WalConfig {
     pub spare_segments_count: usize,
     /// Skip every fsync: power loss then loses acknowledged writes.
     pub unsafe_no_fsync: bool,
+    /// Seals the entries that are written, and opens sealed ones.
+    pub cipher: Option<Arc<dyn Cipher>>,
 }
 
 impl WalConfig {
@@ -45,6 +49,7 @@ impl WalConfig {
             segment_bytes: 64 << 20,
             spare_segments_count: 1,
             unsafe_no_fsync: false,
+            cipher: None,
         }
     }
 }

@@ -53,7 +53,7 @@ pub use error::{
     StateMachineError, StopReason, TransferError,
 };
 pub use log_store::entry_pool::{EntryBuffer, EntryPool};
-pub use log_store::{Durable, Entries, LogExamination, LogStore, Quorums};
+pub use log_store::{Cipher, Durable, Entries, LogExamination, LogStore, Quorums};
 pub use metrics::{Counter, Metrics, PeerMetrics};
 pub use node::{LeaderHandler, Leadership, MembershipChange, Node, Status};
 pub use origin::Origin;

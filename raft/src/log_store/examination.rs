@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use quoin_wal::Position;
 
-use super::{entry_codec, stored};
+use super::{Cipher, cipher, entry_codec, rewrite, stored};
 use crate::applier::committed;
 use crate::config::Member;
 use crate::error::Error;
@@ -23,6 +23,7 @@ pub struct LogExamination {
     term: u64,
     committed: Option<LogId>,
     damage: Option<String>,
+    cipher: Option<Arc<dyn Cipher>>,
 }
 
 impl LogExamination {
@@ -31,6 +32,11 @@ impl LogExamination {
     /// # Errors
     /// The directory cannot be read, or a member has it open.
     pub fn open(directory: &Path) -> Result<Self, Error> {
+        if rewrite::is_under_way(directory) {
+            let directory = directory.display();
+            let text = format!("{directory} is being encrypted; start its member once to finish");
+            return Err(Error::Config(text));
+        }
         let wal = quoin_wal::Examination::open(directory)?;
         let recovery = wal.recovery();
         let mut damage = wal.damage().map(ToString::to_string);
@@ -51,7 +57,14 @@ impl LogExamination {
             committed: mark.flatten().as_ref().map(shown),
             wal,
             damage,
+            cipher: None,
         })
+    }
+
+    /// The same log, whose sealed entries `cipher` opens.
+    #[must_use]
+    pub fn with_cipher(self, cipher: Option<Arc<dyn Cipher>>) -> Self {
+        Self { cipher, ..self }
     }
 
     /// Cluster and member it was written for, if any segment says so.
@@ -172,6 +185,7 @@ impl Entries<'_> {
         let Some(entry) = self.chunk.next() else {
             return Ok(None);
         };
+        let entry = cipher::open(self.log.cipher.as_ref(), entry)?;
         let entry = entry_codec::from_wal(entry).map_err(|error| Error::Corrupt {
             what: "entry",
             reason: error.to_string(),

@@ -10,6 +10,7 @@
 //! into the log that can block.
 
 mod behind;
+mod cipher;
 mod durable;
 pub(crate) mod entry_cache;
 pub(crate) mod entry_codec;
@@ -17,6 +18,7 @@ pub(crate) mod entry_pool;
 mod examination;
 mod forced;
 mod reader;
+mod rewrite;
 mod storage;
 mod weights;
 
@@ -30,6 +32,7 @@ use parking_lot::Mutex;
 use quoin_wal::storage::{FileStorage, Storage};
 use quoin_wal::{Log, LogIdentity, Pump, Recovery, TornTail};
 
+pub use cipher::Cipher;
 pub use durable::Durable;
 pub use examination::{Entries, LogExamination, Quorums};
 
@@ -119,6 +122,7 @@ impl LogStore {
             shared: Arc::new(Shared {
                 wal,
                 storage,
+                cipher: config.wal.cipher.clone(),
                 state: Mutex::new(state),
                 pool,
                 metrics,
@@ -246,6 +250,7 @@ impl fmt::Debug for LogStore {
 pub(crate) struct Shared {
     pub(crate) wal: Log,
     storage: Arc<dyn Storage>,
+    cipher: Option<Arc<dyn Cipher>>,
     pub(crate) state: Mutex<State>,
     pub(crate) pool: EntryPool,
     pub(crate) metrics: Arc<Metrics>,

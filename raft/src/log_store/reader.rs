@@ -16,7 +16,8 @@ use futures_util::Stream;
 use futures_util::stream;
 use openraft::RaftLogReader;
 
-use super::{LogStore, Shared, entry_codec};
+use super::{LogStore, Shared, cipher, entry_codec};
+use crate::error::Error;
 use crate::types::{Entry, TypeConfig, Vote};
 
 impl RaftLogReader<TypeConfig> for LogStore {
@@ -133,7 +134,7 @@ impl Shared {
         &self,
         mut range: Range<u64>,
         bytes_max: usize,
-    ) -> Result<Vec<quoin_wal::Entry>, quoin_wal::Error> {
+    ) -> Result<Vec<quoin_wal::Entry>, Error> {
         loop {
             match self.wal.read(range.clone(), bytes_max) {
                 // Each round narrows the range, and an empty range is never refused.
@@ -142,7 +143,10 @@ impl Shared {
                 {
                     range = range.start.max(first)..range.end.min(next);
                 }
-                result => return result,
+                result => {
+                    let open = |entry| cipher::open(self.cipher.as_ref(), entry);
+                    return result?.into_iter().map(open).collect();
+                }
             }
         }
     }

@@ -12,7 +12,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use quoin_failpoint::{failpoint, planted};
 use quoin_wal::Position;
 
-use super::{LogStore, entry_codec};
+use super::{LogStore, cipher, entry_codec};
 use crate::error::Error;
 use crate::types::{Entry, LogId, TypeConfig};
 
@@ -98,6 +98,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 state.cache.push(entry);
             }
         }
+        cipher::seal(self.shared.cipher.as_ref(), &mut records);
         let metrics = Arc::clone(&self.shared.metrics);
         let done = Box::new(move |result: Result<(), quoin_wal::Error>| {
             if result.is_ok() {

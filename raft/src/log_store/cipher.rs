@@ -1,0 +1,58 @@
+//! Encryption of the entries in the log's files.
+//!
+//! Only the payloads of normal entries are sealed, bound to their index and term; a bit of the
+//! tag marks them. Peers and the cache get plain entries, so members with and without
+//! encryption work together.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quoin_wal::Entry;
+
+use crate::error::Error;
+use crate::types::Tag;
+
+const SEALED: u8 = 0x80;
+
+/// Authenticated encryption under keys that the caller manages. Any thread may call it.
+pub trait Cipher: Debug + Send + Sync {
+    /// Encrypts `plain` under a new nonce, and binds it to `context`.
+    fn seal(&self, context: &[u8], plain: &[u8]) -> Bytes;
+
+    /// Decrypts what `seal` returned for the same `context`.
+    ///
+    /// # Errors
+    /// Why the bytes are not that.
+    fn open(&self, context: &[u8], sealed: &[u8]) -> Result<Bytes, &'static str>;
+}
+
+/// Seals the normal entries among `entries`, if there is a cipher.
+pub(super) fn seal(cipher: Option<&Arc<dyn Cipher>>, entries: &mut [Entry]) {
+    let Some(cipher) = cipher else { return };
+    for entry in entries {
+        if entry.kind == Tag::Normal as u8 {
+            entry.payload = cipher.seal(&context(entry), &entry.payload);
+            entry.kind |= SEALED;
+        }
+    }
+}
+
+/// The entry as it was before [`seal`].
+pub(super) fn open(cipher: Option<&Arc<dyn Cipher>>, mut entry: Entry) -> Result<Entry, Error> {
+    if entry.kind != Tag::Normal as u8 | SEALED {
+        return Ok(entry);
+    }
+    let cipher = cipher.ok_or("it is encrypted, and the member's keyring is missing");
+    let opened = cipher.and_then(|cipher| cipher.open(&context(&entry), &entry.payload));
+    entry.payload = opened.map_err(|reason| Error::Corrupt {
+        what: "entry",
+        reason: format!("index {}: {reason}", entry.index + 1),
+    })?;
+    entry.kind = Tag::Normal as u8;
+    Ok(entry)
+}
+
+fn context(entry: &Entry) -> [u8; 16] {
+    (u128::from(entry.term) << 64 | u128::from(entry.index)).to_le_bytes()
+}
