@@ -4,6 +4,7 @@ pub mod backend;
 pub mod base;
 pub mod bbolt;
 pub mod config;
+pub mod encryption;
 pub mod etcd_file;
 #[doc(hidden)]
 pub mod fuzzing;

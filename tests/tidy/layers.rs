@@ -23,6 +23,7 @@ const MODULES: &[(&str, u8, &[&str])] = &[
     ("peer", 4, &["listener"]),
     ("listener", 4, &["gateway", "ops", "service"]),
     ("gateway", 4, &["ops", "service"]),
+    ("console", 4, &["gateway", "ops"]),
     ("ops", 4, &[]),
     ("service", 4, &[]),
     ("apply", 3, &["proposal"]),
@@ -34,12 +35,15 @@ const MODULES: &[(&str, u8, &[&str])] = &[
     ("alarm", 2, &[]),
     ("etcd_file", 2, &[]),
     ("agreement", 2, &[]),
+    ("time_marks", 2, &[]),
+    ("top", 2, &[]),
     ("mvcc", 1, &["backend"]),
     ("backend", 1, &[]),
     ("config", 0, &["base"]),
     ("telemetry", 0, &["config", "base"]),
     ("base", 0, &[]),
     ("bbolt", 0, &[]),
+    ("encryption", 0, &["base"]),
 ];
 
 #[test]

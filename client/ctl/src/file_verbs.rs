@@ -9,8 +9,9 @@ use crate::verbs::{group, leaf, switch, value};
 /// `snapshot`
 pub(crate) fn snapshot() -> Command {
     group("snapshot", "Copies of a store in a file").subcommands([
-        leaf("save", "Save the state of a member to a file", "file"),
-        leaf("status", "What a file holds", "file").arg(lock_timeout()),
+        leaf("save", "Save the state of a member to a file", "file")
+            .arg(key_file("seal the file with this key")),
+        leaf("status", "What a file holds", "file").args([lock_timeout(), key_file(OPENS)]),
         leaf(
             "restore",
             "Make the data directory of a member of a new cluster from a file",
@@ -34,6 +35,28 @@ pub(crate) fn snapshot() -> Command {
 pub(crate) fn lock_timeout() -> Arg {
     let help = "etcdutl's wait for a file lock; accepted and ignored";
     value("timeout", "", help)
+}
+
+/// `--encryption-key-file`
+pub(crate) fn key_file(help: &'static str) -> Arg {
+    value("encryption-key-file", "", help)
+}
+
+/// Help of [`key_file`] in a verb that only reads.
+pub(crate) const OPENS: &str = "key of what is encrypted";
+/// Help of [`key_file`] in a verb that reads and makes something.
+pub(crate) const OPENS_AND_SEALS: &str = "key of what is encrypted; also encrypts what is made";
+
+/// `encryption`
+pub(crate) fn encryption() -> Command {
+    group("encryption", "Keys for encryption at rest").subcommands([
+        leaf("new-key", "Make a key file", "file"),
+        leaf(
+            "rotate",
+            "Put a new key in front of those in a key file",
+            "file",
+        ),
+    ])
 }
 
 /// `import`
@@ -114,12 +137,14 @@ pub(crate) fn export() -> Command {
             "",
             "where a copy of its state is opened; beside the file by default",
         ),
+        key_file("key of an encrypted --data-dir; the file is plain text, for etcd"),
     ])
 }
 
 /// Flags that describe a member that is to be made.
-fn new_member() -> [Arg; 12] {
+fn new_member() -> [Arg; 13] {
     [
+        key_file(OPENS_AND_SEALS),
         value("data-dir", "", "directory to make; <name>.etcd by default"),
         value(
             "wal-dir",

@@ -2,7 +2,7 @@
 
 use clap::Command;
 
-use crate::file_verbs::lock_timeout;
+use crate::file_verbs::{OPENS, key_file, lock_timeout};
 use crate::verbs::{group, leaf, switch, value};
 
 /// `make-mirror`
@@ -68,6 +68,7 @@ pub(crate) fn hash_kv() -> Command {
             "",
             "where the file is unpacked; the temporary directory by default",
         ),
+        key_file(OPENS),
         lock_timeout(),
     ])
 }

@@ -303,6 +303,7 @@ fn cluster_commands() -> Vec<Command> {
         leaf("defrag", "Give free space back to the file system", "").args([
             cluster(),
             crate::file_verbs::lock_timeout(),
+            crate::file_verbs::key_file(crate::file_verbs::OPENS),
             value(
                 "data-dir",
                 "",
@@ -422,6 +423,9 @@ fn recover() -> Command {
         "accept-missing-writes",
         "even if acknowledged writes may be missing",
     ))
+    .arg(crate::file_verbs::key_file(
+        crate::file_verbs::OPENS_AND_SEALS,
+    ))
     .args(founder.map(|(name, default, help)| value(name, default, help)))
 }
 
@@ -431,6 +435,7 @@ fn other_commands() -> Vec<Command> {
         crate::file_verbs::import(),
         crate::file_verbs::export(),
         crate::file_verbs::verify(),
+        crate::file_verbs::encryption(),
         leaf("lock", "Hold a lock", "name [command]").arg(value(
             "ttl",
             "10",

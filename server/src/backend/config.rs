@@ -4,9 +4,11 @@
 //! backend decides how much memory or time it may take.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use prometheus::Histogram;
+use quoin_raft::Cipher;
 
 use super::engine::EngineKind;
 use crate::telemetry::metrics::DiskMetrics;
@@ -56,6 +58,8 @@ pub struct Config {
     pub purged_index: u64,
     /// Where commits, defragmentations and received snapshots are timed, if anywhere.
     pub metrics: Option<DiskMetrics>,
+    /// Seals the rows of every engine that is created, and opens sealed ones.
+    pub cipher: Option<Arc<dyn Cipher>>,
 }
 
 impl Config {
@@ -81,6 +85,7 @@ impl Config {
             verifies_files: false,
             purged_index: 0,
             metrics: None,
+            cipher: None,
         }
     }
 

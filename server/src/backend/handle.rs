@@ -26,7 +26,7 @@ use super::cold::ColdStore;
 use super::collect::Collector;
 use super::config::{Config, Durability};
 use super::digest::Digest;
-use super::engine::{Engine, OpenEngine};
+use super::engine::{Engine, OpenEngine, SealedOpener};
 use super::error::Error;
 use super::export::Snapshot;
 use super::page::PageMap;
@@ -156,6 +156,13 @@ impl Backend {
     /// recovered, later the last checkpoint or the last installed snapshot.
     pub fn recovered(&self) -> Recovered {
         self.shared().durable.lock().clone()
+    }
+
+    /// Whether the state on disk, if there is one, is encrypted.
+    pub fn is_sealed(&self) -> bool {
+        let view = self.shared().view.load();
+        let cold = view.directory.cold.as_ref();
+        cold.is_none_or(|cold| cold.engine().is_ok_and(Engine::is_sealed))
     }
 
     /// Calls `f` for every record in revision order, without values. Records that
@@ -386,6 +393,13 @@ impl Shared {
         opener: Arc<dyn OpenEngine>,
         state: StateDirectory,
     ) -> Self {
+        let opener: Arc<dyn OpenEngine> = match config.cipher.clone() {
+            Some(cipher) => Arc::new(SealedOpener {
+                inner: opener,
+                cipher,
+            }),
+            None => opener,
+        };
         let view = Arc::new(View::default());
         let collector = Collector::recovered(
             vec![],

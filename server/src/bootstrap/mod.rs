@@ -11,6 +11,7 @@ mod backend_upkeep;
 mod budget_metrics;
 mod core;
 mod discovery;
+mod encryption;
 mod forced;
 mod founding;
 mod identity;

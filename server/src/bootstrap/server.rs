@@ -18,6 +18,7 @@ use tokio::{sync::watch, time::timeout};
 
 use super::{
     core::{Core, Plan},
+    encryption::Encryption,
     forced,
     identity::{Identity, open_origin},
     log_mark::{adopt_log, check_finished},
@@ -112,16 +113,16 @@ pub async fn start_embedded(
     } = listener::bind_all(&config)?;
     check_finished(&config)?;
     let tls = Tls::load(&config)?;
+    let encryption = Encryption::load(&config)?;
     let network = PeerNetwork::new(peer, tls.peer(&[]));
     create_directories(&config)?;
+    LogStore::finish_rewrite(&config.wal_directory)?;
     let mut identity = Identity::open(&config, &network).await?;
-    let log_store = LogStore::open(&raft_config(&config, &identity))?;
-    adopt_log(&config.wal_directory);
+    let (log_store, stores) = open_data(&config, &identity, encryption.as_ref(), &metrics).await?;
     if log_store.is_new() {
         identity.find_founders(&config).await?;
     }
     let mut raft_config = raft_config(&config, &identity);
-    let stores = stores::open(&config, &identity, &log_store, metrics.disk.clone())?;
     if log_store.is_new() && stores.backend.recovered().applied.is_some() {
         let path = config.wal_directory.display().to_string();
         return Err(StartError::LogMissing { path });
@@ -151,9 +152,39 @@ pub async fn start_embedded(
         &mixed_up::members(&identity, &stores),
     );
     let core = plan.assemble(&config, &stores, &node);
+    if let Some(encryption) = encryption {
+        (core.tasks).spawn_until_stopped("key rotation", encryption.follow_key_file());
+    }
     let server = assemble(&config, &identity, core, &metrics, client, &tls);
     server.serve_metrics(metrics_listeners)?;
     Ok(server)
+}
+
+/// Opens the log, then the state. Both are encrypted first where that was just turned on.
+async fn open_data(
+    config: &ServerConfig,
+    identity: &Identity,
+    encryption: Option<&Encryption>,
+    metrics: &Metrics,
+) -> Result<(LogStore, stores::Stores), StartError> {
+    let mut raft = raft_config(config, identity);
+    raft.wal.cipher = encryption.map(Encryption::cipher);
+    let mut log = LogStore::open(&raft)?;
+    adopt_log(&config.wal_directory);
+    if let Some(encryption) = encryption {
+        log = encryption.convert(config, identity, &raft, log).await?;
+    }
+    let stores = stores::open(
+        config,
+        identity,
+        &log,
+        metrics.disk.clone(),
+        raft.wal.cipher,
+    )?;
+    if let Some(encryption) = encryption {
+        encryption.confirm(&stores.backend)?;
+    }
+    Ok((log, stores))
 }
 
 fn create_directories(config: &ServerConfig) -> Result<(), StartError> {

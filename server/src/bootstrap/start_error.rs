@@ -83,6 +83,18 @@ pub enum StartError {
         /// Why.
         reason: String,
     },
+    /// The key for encryption at rest is missing, wrong or unreadable.
+    #[error(transparent)]
+    Encryption(#[from] crate::encryption::Error),
+    /// The state was not moved into an encrypted engine.
+    #[error(
+        "the state in {path} is not encrypted yet; make sure that the volume has room for a second \
+         copy of it, and start again with the same key"
+    )]
+    NotEncrypted {
+        /// The member's directory.
+        path: String,
+    },
     /// The keys of `--auth-token=jwt` cannot be used.
     #[error(transparent)]
     AuthToken(#[from] crate::auth::KeyError),

@@ -45,9 +45,11 @@ pub(super) fn open(
     identity: &Identity,
     log: &quoin_raft::LogStore,
     metrics: DiskMetrics,
+    cipher: Option<Arc<dyn quoin_raft::Cipher>>,
 ) -> Result<Stores, StartError> {
     let mut settings = backend_config(config, identity)?;
     settings.metrics = Some(metrics);
+    settings.cipher = cipher;
     settings.scrub_interval = config.backend.scrub_interval;
     settings.scrub_bytes_per_second = config.backend.scrub_bytes_per_second;
     settings.purged_index = log.purged_index();

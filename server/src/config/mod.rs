@@ -26,6 +26,7 @@ mod resolve;
 mod resolved;
 mod table;
 mod tls;
+mod traces;
 mod url;
 mod verify;
 mod yaml;
@@ -48,6 +49,7 @@ pub use resolved::{
     LogFormat, LogLevel, LogOutput, LogRotation, LogsConfig, Quota, ServerConfig,
 };
 pub use tls::{TlsConfig, TlsEndpoint};
+pub use traces::TracesConfig;
 pub use url::{Scheme, Url, UrlError};
 pub use verify::ADVERTISE_CLIENT_URLS_UNSET;
 

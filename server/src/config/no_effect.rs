@@ -90,6 +90,10 @@ fn missing_prerequisite(name: &str, values: &Values, gates: &FeatureGates) -> Op
         "discovery-srv" => return None,
         "discovery-srv-name" => (has("discovery-srv"), "needs discovery-srv"),
         _ if name.starts_with("discovery-") => (has("discovery-token"), "needs discovery-token"),
+        _ if name.starts_with("distributed-tracing-") => (
+            values.bool("enable-distributed-tracing"),
+            "needs enable-distributed-tracing",
+        ),
         "initial-cluster-token" => (!has("discovery-token"), "discovery-token replaces it"),
         "log-rotation-config-json" => (
             values.bool("enable-log-rotation"),

@@ -137,6 +137,10 @@ pub(super) fn resolve(
         enable_grpc_gateway: values.bool("enable-grpc-gateway"),
         metrics_extensive: values.text("metrics") == "extensive",
         enable_pprof: values.bool("enable-pprof") || logs.level == LogLevel::Debug,
+        enable_console: values.bool("enable-console"),
+        encryption_key_file: optional_path(values, "encryption-key-file"),
+        audit_log: optional_path(values, "audit-log"),
+        traces: super::traces::resolve(values)?,
         fsync: !values.bool("unsafe-no-fsync"),
         memory_mlock: values.bool("memory-mlock"),
         adopt_etcd_data: values.bool("adopt-etcd-data"),
@@ -153,6 +157,11 @@ pub(super) fn resolve(
         state_digest_interval: values.duration("state-digest-interval"),
         rpc_threads_count: rpc_threads_count(values.text("rpc-threads"))?,
     })
+}
+
+fn optional_path(values: &Values, flag: &str) -> Option<PathBuf> {
+    let text = values.text(flag);
+    (!text.is_empty()).then(|| text.into())
 }
 
 fn timing(values: &Values) -> Result<(Duration, Duration), Refusal> {

@@ -111,6 +111,14 @@ pub struct ServerConfig {
     pub metrics_extensive: bool,
     /// Whether profiles are served below `/debug/pprof/`.
     pub enable_pprof: bool,
+    /// Client ports serve the web console.
+    pub enable_console: bool,
+    /// The keys for encryption at rest; `None` stores plain text.
+    pub encryption_key_file: Option<PathBuf>,
+    /// Where writes, administrative calls and refusals are recorded, if anywhere.
+    pub audit_log: Option<PathBuf>,
+    /// Where traces go; `None` without `--enable-distributed-tracing`.
+    pub traces: Option<super::TracesConfig>,
     /// Whether log and checkpoints are really synced; false loses data.
     pub fsync: bool,
     /// Whether the pages of the process are locked in memory.

@@ -33,6 +33,9 @@ pub enum ImportError {
         /// The system's answer.
         source: io::Error,
     },
+    /// It is sealed, and the key is missing or wrong.
+    #[error(transparent)]
+    Sealed(#[from] crate::encryption::Error),
     /// It is no bbolt file, or a damaged one.
     #[error("{path}: {source}")]
     File {

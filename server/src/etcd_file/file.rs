@@ -2,8 +2,8 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
@@ -12,14 +12,15 @@ use sha2::{Digest, Sha256};
 use super::layout::{CONSISTENT_INDEX, TERM};
 use super::{ImportError, TRAILER_BYTES};
 use crate::backend::Applied;
-use crate::bbolt::{Bucket, Database, ReadError};
+use crate::bbolt::{Bucket, Database, ReadError, Source};
+use crate::encryption::{BackupReader, KeyFile};
 
 /// An opened file, a snapshot or a member's own.
 #[derive(Debug)]
 pub struct EtcdFile {
     path: PathBuf,
-    file: File,
-    database: Database,
+    file: Arc<BackupReader>,
+    database: Database<Arc<BackupReader>>,
     buckets: Vec<Bucket>,
     /// Length of the file without a SHA-256 behind it.
     content_bytes: u64,
@@ -41,12 +42,26 @@ impl From<ReadError> for Walk {
     }
 }
 
+impl Source for Arc<BackupReader> {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_exact_at(buffer, offset)
+    }
+}
+
 impl EtcdFile {
     /// Opens `path` and finds its buckets. Does not look at the SHA-256.
     ///
     /// # Errors
     /// It cannot be read, or is no bbolt file.
     pub fn open(path: &Path) -> Result<Self, ImportError> {
+        Self::open_with(path, None)
+    }
+
+    /// Like [`Self::open`], for a file that may be sealed with `key`.
+    ///
+    /// # Errors
+    /// As [`Self::open`], or the key is missing or wrong.
+    pub fn open_with(path: &Path, key: Option<&KeyFile>) -> Result<Self, ImportError> {
         let failed = |source| ImportError::Io {
             path: path.to_owned(),
             source,
@@ -57,7 +72,8 @@ impl EtcdFile {
             return Err(failed(io::Error::other("not a regular file")));
         }
         lock(&file).map_err(failed)?;
-        let length = metadata.len();
+        let file = Arc::new(BackupReader::open(file, path, key)?);
+        let length = file.length();
         // Pages of at least 512 bytes, and then perhaps a SHA-256. Source: etcd.
         let has_trailer = length % 512 == TRAILER_BYTES as u64;
         let content_bytes = if has_trailer {
@@ -69,8 +85,7 @@ impl EtcdFile {
             path: path.to_owned(),
             source,
         };
-        let source = file.try_clone().map_err(failed)?;
-        let database = Database::open(source, content_bytes).map_err(damaged)?;
+        let database = Database::open(Arc::clone(&file), content_bytes).map_err(damaged)?;
         let buckets = database.buckets().map_err(damaged)?;
         let path = path.to_owned();
         Ok(Self {

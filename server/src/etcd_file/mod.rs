@@ -14,6 +14,7 @@ mod import;
 mod layout;
 mod log;
 mod members;
+mod pairs;
 mod record;
 mod status;
 mod wal;

@@ -14,6 +14,7 @@ use std::ops::Range;
 
 use bytes::{BufMut, Bytes};
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
+use quoin_proto::mvccpb::KeyValue;
 
 use super::Error;
 
@@ -164,6 +165,18 @@ impl Record {
     /// Whether this records a deletion: a put has a version of at least 1.
     pub fn is_tombstone(&self) -> bool {
         self.version == 0
+    }
+
+    /// The pair as a message, sharing the memory of the record.
+    pub fn to_pair(&self) -> KeyValue {
+        KeyValue {
+            key: self.key(),
+            create_revision: self.create_revision,
+            mod_revision: self.mod_revision,
+            version: self.version,
+            value: self.value(),
+            lease: self.lease,
+        }
     }
 
     /// The encoding of all fields.

@@ -92,7 +92,12 @@ pub(super) fn adopt(config: &ServerConfig, steps: &[Step]) -> Result<(), EtcdErr
     if !is_etcds() {
         return Ok(());
     }
-    let opened = EtcdMember::open(data, Some(&config.wal_directory), HashCheck::IfPresent);
+    let opened = EtcdMember::open(
+        data,
+        Some(&config.wal_directory),
+        HashCheck::IfPresent,
+        None,
+    );
     let etcd = match opened {
         Ok(etcd) if config.adopt_etcd_data => etcd,
         Ok(etcd) if etcd.log.as_ref().is_some_and(EtcdLog::is_restored) => etcd,
@@ -167,6 +172,8 @@ fn founder(
         data_directory: staging.to_owned(),
         wal_directory: None,
         engine: engine(config)?,
+        // The start that follows encrypts the directory.
+        key: None,
         ids: Ids {
             cluster_id: log.cluster_id,
             member_id: log.member_id,

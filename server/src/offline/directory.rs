@@ -24,6 +24,7 @@ use crate::{
     backend::{self, Applied, Backend, Recovered, Snapshot, Staging},
     bootstrap::Ids,
     cluster::origin,
+    encryption::Keyring,
 };
 
 /// A data directory in the making. Dropping it removes what was written.
@@ -55,7 +56,12 @@ impl NewDirectory {
             member_id: founder.ids.member_id,
         };
         make_directory(&member.path().join("snap"))?;
-        let config = backend::Config::new(member.path().join("backend"), founder.engine, owner);
+        let mut config = backend::Config::new(member.path().join("backend"), founder.engine, owner);
+        if let Some(key) = &founder.key {
+            let keyring = Keyring::new(key);
+            keyring.save(member.path(), true)?;
+            config.cipher = Some(Arc::new(keyring));
+        }
         failpoint!("offline-directory-before-stage");
         let backend = Backend::open(config, Arc::new(backend::Unlogged))?;
         let staging = backend.stage()?;

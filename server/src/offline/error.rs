@@ -41,6 +41,9 @@ pub enum OfflineError {
         /// The directory.
         path: PathBuf,
     },
+    /// The key for encryption at rest is missing, wrong or unreadable.
+    #[error(transparent)]
+    Encryption(#[from] crate::encryption::Error),
     /// There is no member's data.
     #[error("{} holds no data of a quoin member (no directory `member`)", path.display())]
     NoMember {

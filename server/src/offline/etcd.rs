@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Founder, NewDirectory, OfflineError};
 use crate::backend::{Applied, Recovered};
+use crate::encryption::KeyFile;
 use crate::etcd_file::{Changes, EtcdFile, EtcdWal, FileStatus, Import, ImportError, WalCheck};
 
 /// Where the members of a cluster made from a file begin. Source: etcdutl, term.
@@ -67,7 +68,19 @@ impl EtcdSource {
     /// # Errors
     /// The file is damaged, or not one of etcd's.
     pub fn open(path: &Path, check: HashCheck) -> Result<Self, ImportError> {
-        let file = EtcdFile::open(path)?;
+        Self::open_with(path, check, None)
+    }
+
+    /// Like [`Self::open`], for a file that may be sealed with `key`.
+    ///
+    /// # Errors
+    /// As [`Self::open`], or the key is missing or wrong.
+    pub fn open_with(
+        path: &Path,
+        check: HashCheck,
+        key: Option<&KeyFile>,
+    ) -> Result<Self, ImportError> {
+        let file = EtcdFile::open_with(path, key)?;
         match check {
             HashCheck::Required => file.verify_hash()?,
             HashCheck::IfPresent if file.has_hash() => file.verify_hash()?,
@@ -156,6 +169,6 @@ impl EtcdSource {
 ///
 /// # Errors
 /// The file is damaged, or not one of etcd's.
-pub fn etcd_file_status(path: &Path) -> Result<FileStatus, ImportError> {
-    FileStatus::of(&EtcdFile::open(path)?)
+pub fn etcd_file_status(path: &Path, key: Option<&KeyFile>) -> Result<FileStatus, ImportError> {
+    FileStatus::of(&EtcdFile::open_with(path, key)?)
 }

@@ -37,8 +37,9 @@ impl EtcdMember {
         path: &Path,
         wal_directory: Option<&Path>,
         check: HashCheck,
+        key: Option<&super::KeyFile>,
     ) -> Result<Self, EtcdError> {
-        let source = EtcdSource::open(&database_in(path)?, check)?;
+        let source = EtcdSource::open_with(&database_in(path)?, check, key)?;
         let database = source.file.position()?;
         let wal_directory = wal_directory.map(Path::to_owned);
         let mut log = None;

@@ -31,10 +31,11 @@ impl EtcdPlan {
     pub fn examine(
         sources: &[(PathBuf, Option<PathBuf>)],
         check: HashCheck,
+        key: Option<&super::KeyFile>,
     ) -> Result<Self, EtcdError> {
         let (mut others, mut unusable) = (Vec::new(), Vec::new());
         for (path, wal_directory) in sources {
-            match EtcdMember::open(path, wal_directory.as_deref(), check) {
+            match EtcdMember::open(path, wal_directory.as_deref(), check, key) {
                 Ok(member) => others.push(member),
                 Err(EtcdError::Import(error)) if !matches!(error, ImportError::Io { .. }) => {
                     let reason = error_chain(&error);
@@ -218,7 +219,7 @@ mod tests {
     fn a_log_of_a_term_that_a_quorum_never_reached_is_not_proven() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/testdata/etcd_file/moved");
         let sources = ["m1", "m2", "m3"].map(|name| (root.join(name), None));
-        let mut plan = EtcdPlan::examine(&sources, HashCheck::IfPresent).unwrap();
+        let mut plan = EtcdPlan::examine(&sources, HashCheck::IfPresent, None).unwrap();
         plan.others[0].log.as_mut().unwrap().term = 1;
         assert!(plan.proof().is_ok());
         plan.others[1].log.as_mut().unwrap().term = 1;

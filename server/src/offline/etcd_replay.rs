@@ -54,6 +54,8 @@ pub(super) fn replay(
     let founder = Founder {
         data_directory: scratch.to_owned(),
         wal_directory: None,
+        // The source lies on disk in plain text, and so does its replayed copy.
+        key: None,
         ..founder.clone()
     };
     source.make(founder.clone(), Changes::default())?;

@@ -73,6 +73,7 @@ fn export(data: &Path, wal: Option<&Path>, work: &Path) -> i64 {
     let source = Source {
         data_directory: data.to_owned(),
         wal_directory: wal.map(Path::to_owned),
+        key: None,
     };
     let state = StateExport::open(&source, work, &mut |_| {}).unwrap();
     assert!(state.is_whole, "{:?}", state.damage);
@@ -110,7 +111,7 @@ fn rows(snapshot: &Path) -> Vec<String> {
 
 fn plan(sources: &[&Path]) -> Result<EtcdPlan, EtcdError> {
     let sources: Vec<_> = sources.iter().map(|path| (path.into(), None)).collect();
-    EtcdPlan::examine(&sources, HashCheck::IfPresent)
+    EtcdPlan::examine(&sources, HashCheck::IfPresent, None)
 }
 
 fn flip(path: &Path, offset: usize) {

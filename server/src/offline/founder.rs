@@ -13,6 +13,7 @@ use crate::{
     base::hosts::Hosts,
     bootstrap::{Ids, stores::engine_kind},
     config::{self, LoadError, ServerConfig},
+    encryption::KeyFile,
 };
 
 const DEFAULT_CLUSTER_FLAG: &str = "--initial-cluster=default=http://localhost:2380";
@@ -25,6 +26,8 @@ pub struct Founder {
     /// Directory of the log, if it is not below `data_directory`.
     pub(super) wal_directory: Option<PathBuf>,
     pub(super) engine: EngineKind,
+    /// Encrypts the directory, if there is one.
+    pub(super) key: Option<KeyFile>,
     pub(super) ids: Ids,
     /// What the ids were made with.
     pub(super) token: String,
@@ -35,8 +38,8 @@ pub struct Founder {
 impl Founder {
     /// Reads flags of `quoin`, each `--name=value`: `--data-dir`, `--wal-dir`, `--name`,
     /// `--initial-cluster`, `--initial-cluster-token`,
-    /// `--initial-advertise-peer-urls`, `--backend-engine`. Neither environment
-    /// nor other flags count.
+    /// `--initial-advertise-peer-urls`, `--backend-engine`, `--encryption-key-file`. Neither
+    /// environment nor other flags count.
     ///
     /// # Errors
     /// [`OfflineError::Flags`] with the server's text.
@@ -65,6 +68,7 @@ impl Founder {
         let own = members.iter().find(|member| member.name == config.name);
         let member_id = own.map(|member| member.id).unwrap_or_default();
         let engine = engine(&config)?;
+        let key = config.encryption_key_file.as_deref().map(KeyFile::read);
         let members = members.into_iter().map(|member| quoin_raft::Member {
             id: member.id,
             name: member.name,
@@ -76,6 +80,7 @@ impl Founder {
             data_directory: config.data_directory,
             token: config.initial_cluster_token,
             engine,
+            key: key.transpose()?,
             ids: Ids {
                 cluster_id,
                 member_id,

@@ -43,7 +43,10 @@ pub use survivor::{Position, Report};
 pub use upkeep::{defragment_directory, etcd_file_hash};
 pub use verdict::{Electorate, Verdict};
 
-pub use crate::etcd_file::{Changes, ExportError, FileStatus, Import, ImportError, WalCheck};
+pub use crate::encryption::{BackupWriter, KeyFile, create_key_file, rotate_key_file};
+pub use crate::etcd_file::{
+    Changes, EtcdFile, ExportError, FileStatus, Import, ImportError, WalCheck,
+};
 pub use crate::mvcc::HashKv;
 
 #[cfg(test)]

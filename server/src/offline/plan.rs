@@ -15,12 +15,14 @@ use super::{
 use crate::{agreement::Quarantine, backend, base::error_chain::error_chain};
 
 /// A surviving directory.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Source {
     /// The data directory.
     pub data_directory: PathBuf,
     /// Directory of the log, if it is not below it.
     pub wal_directory: Option<PathBuf>,
+    /// Opens the directory if it is encrypted.
+    pub key: Option<super::KeyFile>,
 }
 
 impl Source {
@@ -30,10 +32,12 @@ impl Source {
             Some((data, wal)) if !Path::new(text).exists() => Self {
                 data_directory: data.into(),
                 wal_directory: Some(wal.into()),
+                key: None,
             },
             _ => Self {
                 data_directory: text.into(),
                 wal_directory: None,
+                key: None,
             },
         }
     }
@@ -328,7 +332,8 @@ fn read_state(
         cluster_id: report.cluster_id,
         member_id: report.member_id,
     };
-    let mut state = match State::read(&survivor.backend_directory, owner, log, work, told) {
+    let cipher = survivor.cipher.clone();
+    let mut state = match State::read(&survivor.backend_directory, owner, cipher, log, work, told) {
         Ok(state) => state,
         Err(error) if error.is_local() => return Some(Err(error)),
         Err(error) => {
@@ -394,7 +399,14 @@ fn lend(
         cluster_id: used.report.cluster_id,
         member_id: used.report.member_id,
     };
-    let state = match State::read(&used.backend_directory, owner, log, work, told) {
+    let state = match State::read(
+        &used.backend_directory,
+        owner,
+        used.cipher.clone(),
+        log,
+        work,
+        told,
+    ) {
         Err(error) if error.is_local() => return Some(Err(error)),
         read => read.ok()?,
     };

@@ -8,8 +8,12 @@ use std::path::{Path, PathBuf};
 
 use quoin_raft::{LogExamination, LogStore, WalConfig};
 
-use super::{error::OfflineError, state::State, survivor::Position};
-use crate::{backend, bootstrap::Ids, mvcc::ReadTransaction};
+use super::{
+    error::OfflineError,
+    state::State,
+    survivor::{Position, cipher_in},
+};
+use crate::{backend, bootstrap::Ids, encryption::KeyFile, mvcc::ReadTransaction};
 
 /// A member's state as after a start, with everything in its log applied, committed
 /// or not. No member can start on the directory meanwhile.
@@ -33,7 +37,10 @@ impl Restarted {
     ///
     /// # Errors
     /// A member would not start on it, or the log cannot be applied to its end.
-    pub fn open(data_directory: &Path) -> Result<Option<Self>, OfflineError> {
+    pub fn open(
+        data_directory: &Path,
+        key: Option<&KeyFile>,
+    ) -> Result<Option<Self>, OfflineError> {
         let member = data_directory.join("member");
         let wal = member.join("wal");
         let Some(ids) = Ids::read(&member)? else {
@@ -48,7 +55,8 @@ impl Restarted {
         let config = quoin_raft::Config::new(member_id, cluster_id, Vec::new(), wal_config);
         // Repairs the end of the log, as a start does.
         let is_new = LogStore::open(&config)?.is_new();
-        let log = LogExamination::open(&wal)?;
+        let cipher = cipher_in(&member, key)?;
+        let log = LogExamination::open(&wal)?.with_cipher(cipher.clone());
         if let Some(damage) = log.damage() {
             return Err(OfflineError::Unusable(damage.to_owned()));
         }
@@ -57,7 +65,7 @@ impl Restarted {
             cluster_id,
             member_id,
         };
-        let state = State::open(&directory, &directory, owner, &log, &mut |_| {})?;
+        let state = State::open(&directory, &directory, owner, cipher, &log, &mut |_| {})?;
         if let Some(cut) = &state.cut {
             return Err(OfflineError::Unusable(cut.clone()));
         }

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use quoin_raft::{LogExamination, Payload, Quorums, StateMachine as _};
+use quoin_raft::{Cipher, LogExamination, Payload, Quorums, StateMachine as _};
 use tempfile::TempDir;
 
 use super::{
@@ -88,6 +88,7 @@ impl State {
     pub(super) fn read(
         from: &Path,
         owner: backend::Identity,
+        cipher: Option<Arc<dyn Cipher>>,
         log: &LogExamination,
         work_directory: &Path,
         told: Told<'_>,
@@ -100,7 +101,7 @@ impl State {
             .map_err(of_copy)?;
         let copy = directory.path().join("backend");
         copy_backend(from, &copy, told).map_err(of_copy)?;
-        let mut state = Self::open(&copy, from, owner, log, told).map_err(of_copy)?;
+        let mut state = Self::open(&copy, from, owner, cipher, log, told).map_err(of_copy)?;
         state._directory = Some(directory);
         Ok(state)
     }
@@ -111,6 +112,7 @@ impl State {
         directory: &Path,
         from: &Path,
         owner: backend::Identity,
+        cipher: Option<Arc<dyn Cipher>>,
         log: &LogExamination,
         told: Told<'_>,
     ) -> Result<Self, OfflineError> {
@@ -119,6 +121,7 @@ impl State {
         let mut config = backend::Config::new(directory, kind, owner);
         // Everything is read anyway, and a panic of the engine would end the whole tool.
         config.verifies_files = true;
+        config.cipher = cipher;
         let backend = Backend::open(config, Arc::new(backend::Unlogged))?;
         verify(&backend, from, told)?;
         let store = Store::open(backend.clone()).map_err(OfflineError::state(from))?;

@@ -4,15 +4,17 @@
 use std::{
     io,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
-use quoin_raft::{LogExamination, Origin};
+use quoin_raft::{Cipher, LogExamination, Origin};
 use serde::Serialize;
 
 use super::{error::OfflineError, plan::Source};
 use crate::{
     backend::{self, disk_bytes},
     bootstrap::{IDENTITY_FORMAT, Ids},
+    encryption::{self, KeyFile, Keyring},
     etcd_file::etcd_file_in,
 };
 
@@ -84,6 +86,8 @@ pub struct Report {
 pub(super) struct Survivor {
     pub(super) report: Report,
     pub(super) backend_directory: PathBuf,
+    /// Opens log and state, if they are encrypted.
+    pub(super) cipher: Option<Arc<dyn Cipher>>,
     pub(super) origin: Origin,
     /// `None` if it cannot even be listed.
     pub(super) log: Option<LogExamination>,
@@ -110,7 +114,15 @@ impl Survivor {
             return Err(OfflineError::EtcdData { path });
         }
         let mut damage = Vec::new();
+        let cipher = match cipher_in(&member, source.key.as_ref()) {
+            Err(error @ encryption::Error::Unreadable { .. }) => {
+                damage.push(error.to_string());
+                None
+            }
+            opened => opened?,
+        };
         let log = open_log(&source.data_directory, &wal, &mut damage)?;
+        let log = log.map(|log| log.with_cipher(cipher.clone()));
         let ids = who(&member, log.as_ref(), &mut damage)?;
         let mut size_bytes = disk_bytes(&source.data_directory);
         if !wal.starts_with(&source.data_directory) {
@@ -154,6 +166,7 @@ impl Survivor {
         Ok(Self {
             report,
             backend_directory: member.join("backend"),
+            cipher,
             // `who` has reported a file that cannot be read.
             origin: Ids::read_origin(&member).unwrap_or_default(),
             log,
@@ -177,6 +190,14 @@ impl Survivor {
             None => log.first_index() == checkpoint.index.saturating_add(1),
         }
     }
+}
+
+/// The cipher of the member in `directory`; `None` if it is not encrypted.
+pub(super) fn cipher_in(
+    directory: &Path,
+    key: Option<&KeyFile>,
+) -> Result<Option<Arc<dyn Cipher>>, encryption::Error> {
+    Ok(Keyring::open(directory, key)?.map(|keyring| Arc::new(keyring) as _))
 }
 
 /// The log, unless it cannot be read at all. One in use is refused.

@@ -100,6 +100,7 @@ fn made(data: PathBuf, keys: &[&'static str]) -> Source {
     Source {
         data_directory: data,
         wal_directory: None,
+        key: None,
     }
 }
 
@@ -159,6 +160,7 @@ fn what_cannot_be_looked_at_is_not_called_absent() {
     let source = Source {
         data_directory: root.path().to_owned(),
         wal_directory: None,
+        key: None,
     };
     let text = Survivor::open(&source).unwrap_err().to_string();
     assert!(text.starts_with("cannot look at"), "{text}");

@@ -3,7 +3,12 @@
 
 use std::{os::unix::fs::MetadataExt as _, path::Path, sync::Arc};
 
-use super::{EtcdError, EtcdSource, Founder, HashCheck, OfflineError, Source, survivor::Survivor};
+use quoin_raft::Cipher;
+
+use super::{
+    EtcdError, EtcdSource, Founder, HashCheck, KeyFile, OfflineError, Source,
+    survivor::{Survivor, cipher_in},
+};
 use crate::{
     backend::{self, Backend, disk_bytes},
     etcd_file::Changes,
@@ -19,8 +24,9 @@ pub fn etcd_file_hash(
     path: &Path,
     revision: i64,
     work_directory: &Path,
+    key: Option<&KeyFile>,
 ) -> Result<HashKv, EtcdError> {
-    let source = EtcdSource::open(path, HashCheck::IfPresent)?;
+    let source = EtcdSource::open_with(path, HashCheck::IfPresent, key)?;
     // Readable by the owner only: the copy holds every value.
     let scratch = tempfile::Builder::new()
         .prefix("quoin-hashkv-")
@@ -28,13 +34,15 @@ pub fn etcd_file_hash(
         .tempdir_in(work_directory)
         .map_err(OfflineError::io("create a directory in", work_directory))?;
     let data = scratch.path().join("data");
-    let founder = Founder::from_flags(&[format!("--data-dir={}", data.display())])?;
+    let mut founder = Founder::from_flags(&[format!("--data-dir={}", data.display())])?;
+    founder.key = key.cloned();
     let owner = backend::Identity {
         cluster_id: founder.cluster_id(),
         member_id: founder.member_id(),
     };
     source.make(founder, Changes::default())?;
-    let backend = open(&data.join("member/backend"), owner)?;
+    let cipher = cipher_in(&data.join("member"), key).map_err(OfflineError::from)?;
+    let backend = open(&data.join("member/backend"), owner, cipher)?;
     let store = Store::open(backend).map_err(OfflineError::state(path))?;
     let hash = store.hash_kv(revision);
     hash.map_err(|error| EtcdError::refused(path, error.to_string()))
@@ -69,7 +77,7 @@ pub fn defragment_directory(source: &Source) -> Result<(u64, u64), OfflineError>
             cluster_id: report.cluster_id,
             member_id: report.member_id,
         };
-        let backend = open(directory, owner)?;
+        let backend = open(directory, owner, survivor.cipher.clone())?;
         let runtime = tokio::runtime::Builder::new_current_thread().build();
         let runtime = runtime.map_err(OfflineError::io("start a runtime for", directory))?;
         runtime.block_on(backend.defragment())?;
@@ -78,10 +86,15 @@ pub fn defragment_directory(source: &Source) -> Result<(u64, u64), OfflineError>
     Ok((before_bytes, disk_bytes(directory)))
 }
 
-fn open(directory: &Path, owner: backend::Identity) -> Result<Backend, OfflineError> {
+fn open(
+    directory: &Path,
+    owner: backend::Identity,
+    cipher: Option<Arc<dyn Cipher>>,
+) -> Result<Backend, OfflineError> {
     let engine = backend::engine_in(directory)?.unwrap_or_default();
     let mut config = backend::Config::new(directory, engine, owner);
     // Finds damage before anything is rewritten.
     config.verifies_files = true;
+    config.cipher = cipher;
     Ok(Backend::open(config, Arc::new(backend::Unlogged))?)
 }

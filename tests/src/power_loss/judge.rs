@@ -184,7 +184,7 @@ impl<'a> Judge<'a> {
 fn open_unlocked(data: &Path) -> Result<Option<Restarted>, OfflineError> {
     let started = Instant::now();
     loop {
-        match Restarted::open(data) {
+        match Restarted::open(data, None) {
             Err(OfflineError::Log(error)) if error.is_locked() && started.elapsed() < LOCK_MAX => {
                 // There is no event to wait for: the lock is a file lock.
                 std::thread::sleep(LOCK_POLL);

@@ -7,13 +7,13 @@ use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 
 use quoin_server::offline::{
-    Changes, EtcdPlan, EtcdSource, Founder, HashCheck, Import, Source, StateExport, WalCheck,
-    etcd_file_status,
+    Changes, EtcdPlan, EtcdSource, Founder, HashCheck, Import, KeyFile, Source, StateExport,
+    WalCheck, etcd_file_status,
 };
 use serde_json::{Value, json};
 
 use super::recover::{aside, reporter};
-use super::snapshot;
+use super::{encryption, snapshot};
 use crate::connect;
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
@@ -23,8 +23,9 @@ use crate::output::{Reply, size};
 pub(super) async fn status(flags: Flags<'_>) -> Result<(), Failure> {
     let path = one_file(flags, "snapshot status requires exactly one argument")?;
     let printer = connect::printer(flags)?;
+    let key = encryption::key(flags)?;
     aside(move || {
-        let status = etcd_file_status(&path).map_err(|error| failure(&error))?;
+        let status = etcd_file_status(&path, key.as_ref()).map_err(|error| failure(&error))?;
         printer.print(&Reply::FileStatus(status))
     })
     .await
@@ -99,6 +100,7 @@ pub(super) async fn export(flags: Flags<'_>) -> Result<(), Failure> {
             "" => None,
             given => Some(given.into()),
         },
+        key: encryption::key(flags)?,
     };
     let work = match flags.text("work-dir") {
         // Beside what will be written, where there must be room anyway.
@@ -172,6 +174,7 @@ struct Target {
     accepts_no_auth: bool,
     etcd_wal_directory: Option<PathBuf>,
     accepts_missing_writes: bool,
+    key: Option<KeyFile>,
 }
 
 impl Target {
@@ -219,6 +222,7 @@ impl Target {
                 given => Some(given.into()),
             },
             accepts_missing_writes: flags.switch("accept-missing-writes")?,
+            key: encryption::key(flags)?,
         })
     }
 
@@ -230,7 +234,8 @@ impl Target {
         check: HashCheck,
     ) -> Result<(Import, i64, Option<String>), Failure> {
         let founder = Founder::from_flags(&self.flags).map_err(|error| failure(&error))?;
-        let mut source = EtcdSource::open(path, check).map_err(|error| failure(&error))?;
+        let mut source = EtcdSource::open_with(path, check, self.key.as_ref())
+            .map_err(|error| failure(&error))?;
         let wal = source.check_wal(self.etcd_wal_directory.as_deref());
         let wal = wal.map_err(|error| failure(&error))?;
         let note = wal.map(|wal| self.judge_wal(path, wal)).transpose()?;
@@ -251,7 +256,8 @@ impl Target {
         check: HashCheck,
     ) -> Result<(Import, i64, Option<String>), Failure> {
         let founder = Founder::from_flags(&self.flags).map_err(|error| failure(&error))?;
-        let plan = EtcdPlan::examine(sources, check).map_err(|error| failure(&error))?;
+        let plan = EtcdPlan::examine(sources, check, self.key.as_ref())
+            .map_err(|error| failure(&error))?;
         crate::output::write((plan.report().join("\n") + "\n").as_bytes())?;
         let note = match plan.proof() {
             Ok(proof) => format!("Proven: no acknowledged write is missing: {proof}."),
@@ -381,7 +387,8 @@ const NOT_WHOLE: &str = "acknowledged writes may be missing in the file, because
     is not whole; name its directory with --wal-dir if it is elsewhere, or export another member";
 
 /// Passed on as they are.
-const FLAGS_OF_THE_SERVER: [&str; 6] = [
+const FLAGS_OF_THE_SERVER: [&str; 7] = [
+    "encryption-key-file",
     "wal-dir",
     "name",
     "initial-cluster",

@@ -9,6 +9,7 @@ mod defrag;
 mod del;
 mod downgrade;
 mod elect;
+mod encryption;
 mod endpoint;
 mod etcd_file;
 mod get;
@@ -91,6 +92,7 @@ async fn run_below(group: &str, matches: &ArgMatches) -> Result<(), Failure> {
         "auth" => auth::run(verb, flags).await,
         "user" => user::run(verb, flags).await,
         "role" => role::run(verb, flags).await,
+        "encryption" => encryption::run(verb, flags).await,
         "check" => check::run(verb, flags).await,
         _ => Err(Failure::arguments(format!(
             "unknown command \"{group} {verb}\""

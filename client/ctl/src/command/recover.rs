@@ -15,11 +15,12 @@ use crate::output::Printer;
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let (plan, apply) = (flags.switch("plan")?, flags.switch("apply")?);
-    let sources: Vec<Source> = flags
-        .texts()
-        .iter()
-        .map(|text| Source::parse(text))
-        .collect();
+    let key = super::encryption::key(flags)?;
+    let source = |text: &String| Source {
+        key: key.clone(),
+        ..Source::parse(text)
+    };
+    let sources: Vec<Source> = flags.texts().iter().map(source).collect();
     if plan == apply || sources.is_empty() {
         let text = "recover expects --plan or --apply, and the data directories that survived";
         return Err(Failure::arguments(text));
@@ -95,7 +96,13 @@ impl Target {
             return Err(Failure::arguments(text));
         }
         let mut server = Vec::new();
-        for name in ["data-dir", "wal-dir", "name", "initial-advertise-peer-urls"] {
+        for name in [
+            "data-dir",
+            "wal-dir",
+            "name",
+            "initial-advertise-peer-urls",
+            "encryption-key-file",
+        ] {
             let value = flags.text(name);
             if !value.is_empty() {
                 server.push(format!("--{name}={value}"));

@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use quoin_client::{Client, Error};
+use quoin_server::offline::{BackupWriter, KeyFile};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use super::etcd_file;
+use super::{encryption, etcd_file};
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_CONNECTION, STATUS_INTERRUPTED, describe};
 use crate::flags::Flags;
@@ -42,7 +43,7 @@ async fn run_save(flags: Flags<'_>) -> Result<(), Failure> {
             "snapshot save expects one argument <filename>",
         ));
     };
-    let version = save(flags, path).await?;
+    let version = save(flags, path, encryption::key(flags)?).await?;
     let mut text = format!("Snapshot saved at {path}\n");
     if !version.is_empty() {
         text.push_str(&format!("Server version {version}\n"));
@@ -61,7 +62,7 @@ pub(super) async fn export(flags: Flags<'_>) -> Result<(), Failure> {
     if !flags.text("data-dir").is_empty() {
         return etcd_file::export(flags).await;
     }
-    save(flags, path).await?;
+    save(flags, path, None).await?;
     let text = format!(
         "Exported to {path}. Make an etcd of it: etcdutl snapshot restore {path} --data-dir <new directory>\n"
     );
@@ -69,7 +70,7 @@ pub(super) async fn export(flags: Flags<'_>) -> Result<(), Failure> {
 }
 
 /// Returns the version that the server names.
-async fn save(flags: Flags<'_>, path: &str) -> Result<String, Failure> {
+async fn save(flags: Flags<'_>, path: &str, key: Option<KeyFile>) -> Result<String, Failure> {
     connect::printer(flags)?;
     let client = connect::client(flags, Patience::Endless).await;
     let client = client.map_err(|failure| match failure.status {
@@ -88,7 +89,7 @@ async fn save(flags: Flags<'_>, path: &str) -> Result<String, Failure> {
     let part = PathBuf::from(format!("{}.part", path.display()));
     // Open until the end, which keeps others from the temporary name.
     let out = create(&part).map_err(|error| file(&part, &error))?;
-    let result = download(&client, endpoint, &part, &out).await;
+    let result = download(&client, endpoint, &part, &out, key).await;
     let renamed = result.and_then(|version| {
         rename(&part, path).map_err(|error| file(path, &error))?;
         log::json("saved", &[("path", json!(path.display().to_string()))]);
@@ -105,7 +106,8 @@ async fn download(
     client: &Client,
     endpoint: &str,
     part: &Path,
-    mut out: &File,
+    target: &File,
+    key: Option<KeyFile>,
 ) -> Result<String, Failure> {
     let started = Instant::now();
     let name = json!(part.display().to_string());
@@ -113,6 +115,7 @@ async fn download(
     let mut snapshot = client.snapshot().await.map_err(stream)?;
     log::json("opened snapshot stream; downloading", &[]);
     log::json("fetching snapshot", &[("endpoint", json!(endpoint))]);
+    let mut out = BackupWriter::new(target, key.as_ref()).map_err(|error| file(part, &error))?;
     let mut version = String::new();
     let mut written = Written::default();
     let progress = Progress::start("saving");
@@ -130,7 +133,8 @@ async fn download(
     drop(progress);
     log::json("completed snapshot read; closing", &[]);
     written.verify()?;
-    out.sync_all().map_err(|error| file(part, &error))?;
+    let synced = out.finish().and_then(|()| target.sync_all());
+    synced.map_err(|error| file(part, &error))?;
     log::json(
         "fetched snapshot",
         &[

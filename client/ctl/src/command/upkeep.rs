@@ -29,9 +29,10 @@ pub(super) async fn hash_kv(flags: Flags<'_>) -> Result<(), Failure> {
         "" => std::env::temp_dir(),
         given => given.into(),
     };
+    let key = super::encryption::key(flags)?;
     let _progress = Progress::start("hashing");
     aside(move || {
-        let hash = etcd_file_hash(&path, revision, &work);
+        let hash = etcd_file_hash(&path, revision, &work, key.as_ref());
         let hash = hash.map_err(|error| Failure::new(STATUS_ERROR, error_chain(&error)))?;
         printer.print(&Reply::FileHash(hash))
     })
@@ -50,6 +51,7 @@ pub(super) async fn defragment(flags: Flags<'_>) -> Result<(), Failure> {
         wal_directory: flags
             .is_given("wal-dir")
             .then(|| flags.text("wal-dir").into()),
+        key: super::encryption::key(flags)?,
     };
     let _progress = Progress::start("defragmenting");
     aside(move || {

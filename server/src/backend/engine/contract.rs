@@ -10,8 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 
 use super::{
-    Change, Engine, EngineTable, MemoryOpener, OpenEngine, RedbOpener, RowKey, SledOpener,
+    Change, Engine, EngineTable, MemoryOpener, OpenEngine, RedbOpener, RowKey, SealedOpener,
+    SledOpener,
 };
+use crate::encryption::{KeyFile, Keyring};
 
 fn openers() -> [Arc<dyn OpenEngine>; 3] {
     [
@@ -25,9 +27,14 @@ fn openers() -> [Arc<dyn OpenEngine>; 3] {
     ]
 }
 
-/// Runs a case on a new engine of every kind.
+/// Runs a case on a new engine of every kind, plain and sealed.
 fn on_every_engine(case: impl Fn(&dyn OpenEngine, &Path)) {
-    for opener in openers() {
+    let cipher = Arc::new(Keyring::new(&KeyFile::ephemeral()));
+    let sealed = openers().map(|inner| {
+        let cipher = Arc::clone(&cipher) as _;
+        Arc::new(SealedOpener { inner, cipher }) as Arc<dyn OpenEngine>
+    });
+    for opener in openers().into_iter().chain(sealed) {
         let root = tempfile::tempdir().unwrap();
         case(opener.as_ref(), &root.path().join("state"));
     }

@@ -12,6 +12,7 @@ mod memory;
 mod redb;
 mod redb_nowait;
 mod redb_uncached;
+mod sealed;
 #[cfg(feature = "sled")]
 mod sled;
 #[cfg(feature = "sled")]
@@ -30,6 +31,7 @@ use super::state_directory::disk_bytes;
 pub(super) use self::memory::MemoryOpener;
 pub(super) use self::redb::RedbOpener;
 pub(super) use self::redb::redb_on;
+pub(super) use self::sealed::SealedOpener;
 #[cfg(feature = "sled")]
 pub(super) use self::sled::SledOpener;
 
@@ -187,6 +189,11 @@ pub(super) trait Engine: Debug + Send + Sync {
     /// Called by the writing thread between two commits; may stall reads.
     fn drop_caches(&self) -> Result<(), Error> {
         Ok(())
+    }
+
+    /// Whether the values of its rows are encrypted on disk.
+    fn is_sealed(&self) -> bool {
+        false
     }
 }
 

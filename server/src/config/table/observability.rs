@@ -65,35 +65,47 @@ pub(super) const OBSERVABILITY: &[Flag] = &[
         "100ms",
         "Log an apply that takes longer.",
     ),
-    ineffective(
+    honoured(
+        "audit-log",
+        Text,
+        "",
+        "File for a JSON line per write, administrative call and refusal.",
+    ),
+    honoured(
+        "enable-console",
+        Bool,
+        "false",
+        "Serve the web console at /console on client ports.",
+    ),
+    honoured(
         "enable-distributed-tracing",
         Bool,
         "false",
-        "quoin exports no traces.",
+        "Export spans of calls by OTLP over gRPC.",
     ),
-    ineffective(
+    honoured(
         "distributed-tracing-address",
         Text,
         "localhost:4317",
-        "quoin exports no traces.",
+        "The receiver of spans, without TLS.",
     ),
-    ineffective(
+    honoured(
         "distributed-tracing-service-name",
         Text,
         "etcd",
-        "quoin exports no traces.",
+        "service.name of the spans.",
     ),
-    ineffective(
+    honoured(
         "distributed-tracing-instance-id",
         Text,
         "",
-        "quoin exports no traces.",
+        "service.instance.id of the spans; --name by default.",
     ),
-    ineffective(
+    honoured(
         "distributed-tracing-sampling-rate",
         super::Kind::Signed,
         "0",
-        "quoin exports no traces.",
+        "Calls per million that are traced; one with a traceparent follows that.",
     ),
 ];
 

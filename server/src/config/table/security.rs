@@ -161,6 +161,12 @@ pub(super) const SECURITY: &[Flag] = &[
         "*",
         "Hosts accepted from HTTP clients; empty or * for all.",
     ),
+    honoured(
+        "encryption-key-file",
+        Text,
+        "",
+        "Encrypt the log and the state; see `quoinctl encryption new-key`.",
+    ),
 ];
 
 pub(super) const AUTH: &[Flag] = &[

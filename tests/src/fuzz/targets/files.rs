@@ -132,7 +132,7 @@ fn etcd_file(input: &[u8]) -> Verdict {
     let directory = TempDir::new().map_err(|error| error.to_string())?;
     let path = directory.path().join("file");
     fs::write(&path, image(input)).map_err(|error| error.to_string())?;
-    let status = etcd_file_status(&path);
+    let status = etcd_file_status(&path, None);
     let Ok(source) = EtcdSource::open(&path, HashCheck::Skipped) else {
         return Ok(());
     };
@@ -228,6 +228,7 @@ fn data_directory(input: &[u8]) -> Verdict {
     let source = Source {
         data_directory: directory.path().join("data"),
         wal_directory: None,
+        key: None,
     };
     let plan = quoin_server::offline::Plan::make(&[source], directory.path(), &mut |_| {});
     if let Ok(plan) = plan {

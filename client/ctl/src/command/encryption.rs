@@ -1,0 +1,60 @@
+//! encryption new-key, rotate and status, and the key file that other verbs take.
+
+use std::path::Path;
+
+use quoin_server::base::error_chain::error_chain;
+use quoin_server::offline::{KeyFile, create_key_file, rotate_key_file};
+
+use crate::failure::{Failure, STATUS_ERROR};
+use crate::flags::Flags;
+use crate::output;
+
+pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
+    let [path] = &flags.texts()[..] else {
+        return Err(Failure::arguments(format!(
+            "encryption {verb} expects one file"
+        )));
+    };
+    let text = if verb == "rotate" {
+        let id = rotate_key_file(Path::new(path))
+            .map_err(|error| failure(&error))?
+            .id();
+        format!(
+            "Added key {id} to {path}. A member that reads this file changes to it in a second;\n\
+             `quoinctl encryption status` shows when. Keep the old keys for older backups.\n"
+        )
+    } else if Path::new(path).exists() {
+        let text = format!("{path} exists; `quoinctl encryption rotate` adds a key to a key file");
+        return Err(Failure::new(STATUS_ERROR, text));
+    } else {
+        let id = create_key_file(Path::new(path))
+            .map_err(|error| failure(&error))?
+            .id();
+        format!(
+            "Wrote key {id} to {path}. Give it to members with --encryption-key-file.\n\
+             Keep a copy away from the data: nothing can be read without it.\n"
+        )
+    };
+    output::write(text.as_bytes())
+}
+
+/// The keys of `--encryption-key-file`, if it is given.
+pub(super) fn key(flags: Flags<'_>) -> Result<Option<KeyFile>, Failure> {
+    let path = match flags.text("encryption-key-file") {
+        // An unset shell variable must not turn into a plain backup.
+        "" if flags.is_given("encryption-key-file") => {
+            return Err(Failure::arguments(
+                "--encryption-key-file is empty; give a path",
+            ));
+        }
+        "" => return Ok(None),
+        path => Path::new(path),
+    };
+    KeyFile::read(path)
+        .map(Some)
+        .map_err(|error| failure(&error))
+}
+
+fn failure(error: &(dyn std::error::Error + 'static)) -> Failure {
+    Failure::new(STATUS_ERROR, error_chain(error))
+}

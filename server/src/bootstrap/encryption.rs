@@ -1,0 +1,116 @@
+//! Encryption at rest in a member's life: the check of the key before anything is changed, the
+//! conversion of a plain directory, and rotation while the member runs.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use quoin_raft::{Cipher, LogStore};
+
+use super::{identity::Identity, start_error::StartError, stores};
+use crate::{
+    backend::{Backend, Unlogged},
+    base::{blocking, error_chain::error_chain},
+    config::ServerConfig,
+    encryption::{self, KeyFile, Keyring},
+};
+
+/// How often a running member reads its key file.
+const KEY_FILE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The keys of an encrypted member.
+#[derive(Clone, Debug)]
+pub(super) struct Encryption {
+    pub(super) keyring: Arc<Keyring>,
+    key_file: PathBuf,
+    member_directory: PathBuf,
+}
+
+impl Encryption {
+    /// Reads the keys, and writes nothing; `None` for a member without encryption.
+    pub(super) fn load(config: &ServerConfig) -> Result<Option<Self>, encryption::Error> {
+        let (path, member_directory) = (&config.encryption_key_file, config.member_directory());
+        let file = path.as_deref().map(KeyFile::read).transpose()?;
+        let stored = Keyring::open(&member_directory, file.as_ref())?;
+        Ok(file.zip(path.clone()).map(|(file, key_file)| Self {
+            keyring: Arc::new(stored.unwrap_or_else(|| Keyring::new(&file))),
+            key_file,
+            member_directory,
+        }))
+    }
+
+    pub(super) fn cipher(&self) -> Arc<dyn Cipher> {
+        Arc::clone(&self.keyring) as _
+    }
+
+    /// Stores a new keyring, and rewrites the state and the log if they may hold plain text. The
+    /// next start resumes an interrupted conversion. The open `log` keeps other processes out.
+    pub(super) async fn convert(
+        &self,
+        config: &ServerConfig,
+        identity: &Identity,
+        raft: &quoin_raft::Config,
+        log: LogStore,
+    ) -> Result<LogStore, StartError> {
+        if self.keyring.is_converted() {
+            return Ok(log);
+        }
+        self.keyring.save(&self.member_directory, false)?;
+        if log.is_new() {
+            return Ok(log);
+        }
+        tracing::info!("encrypting the data directory: the state, step 1 of 2");
+        let mut settings = stores::backend_config(config, identity)?;
+        settings.cipher = Some(self.cipher());
+        settings.purged_index = log.purged_index();
+        let directory = settings.directory.clone();
+        let backend = Backend::open(settings, Arc::new(Unlogged));
+        let backend = backend.map_err(|error| error.with_advice(&directory))?;
+        if !backend.is_sealed() {
+            backend.defragment().await?;
+        }
+        backend.close()?;
+        tracing::info!("encrypting the data directory: the log, step 2 of 2");
+        Ok(log.rewrite(raft)?)
+    }
+
+    /// Records whether the conversion is done, and refuses to run on a plain state.
+    pub(super) fn confirm(&self, backend: &Backend) -> Result<(), StartError> {
+        let is_sealed = backend.is_sealed();
+        if self.keyring.is_converted() != is_sealed {
+            self.keyring.save(&self.member_directory, is_sealed)?;
+        }
+        if !is_sealed {
+            let path = self.member_directory.display().to_string();
+            return Err(StartError::NotEncrypted { path });
+        }
+        tracing::info!(key = self.keyring.key_id(), "encryption at rest is on");
+        Ok(())
+    }
+
+    /// Rotates whenever the key file gets a new first key. Runs until dropped.
+    pub(super) async fn follow_key_file(self) {
+        let mut last_failure = String::new();
+        loop {
+            let own = self.clone();
+            let rotated = blocking::spawn(move || own.rotate(&own.key_file)).await;
+            let Ok(rotated) = rotated else { return };
+            match rotated.map_err(|error| error_chain(&error)) {
+                Ok(true) => tracing::info!(key = self.keyring.key_id(), "rotated encryption key"),
+                Ok(false) => last_failure.clear(),
+                Err(error) if error == last_failure => {}
+                Err(error) => {
+                    tracing::error!(error, "the key file is unusable; fix it before a restart");
+                    last_failure = error;
+                }
+            }
+            tokio::time::sleep(KEY_FILE_INTERVAL).await;
+        }
+    }
+
+    fn rotate(&self, key_file: &Path) -> Result<bool, encryption::Error> {
+        (self.keyring).rotate(&self.member_directory, &KeyFile::read(key_file)?)
+    }
+}

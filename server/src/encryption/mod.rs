@@ -1,0 +1,21 @@
+//! Encryption at rest: key files, a member's data keys, and sealed backups.
+//!
+//! The operator's [`KeyFile`] wraps the data keys in a member's [`Keyring`], which seals log
+//! entries and engine rows. Neither key encrypts anything itself: each writer derives an
+//! AES-256-GCM key from a new random salt and counts its nonces in memory (`secret`), so no nonce
+//! depends on what a crash or a truncation left on disk. Bytes: docs/formats/encryption.md.
+
+mod backup;
+mod error;
+mod key_file;
+mod keyring;
+mod secret;
+
+#[cfg(test)]
+mod tests;
+
+pub(crate) use backup::BackupReader;
+pub use backup::BackupWriter;
+pub use error::Error;
+pub use key_file::{KeyFile, create_key_file, rotate_key_file};
+pub use keyring::Keyring;
