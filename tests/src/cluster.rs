@@ -16,6 +16,7 @@ use quoin_proto::etcdserverpb::{
     StatusRequest, StatusResponse, kv_client::KvClient, lease_client::LeaseClient,
     maintenance_client::MaintenanceClient, watch_client::WatchClient,
 };
+use quoin_server::encryption::create_key_file;
 use tempfile::TempDir;
 use tonic::{
     Code, Status,
@@ -109,6 +110,7 @@ pub struct Cluster {
     interposed: bool,
     recorder: Option<Recorder>,
     tls: Option<TlsFiles>,
+    key_file: Option<PathBuf>,
     folder: Option<TempDir>,
     ports: Vec<Reservation>,
 }
@@ -144,8 +146,14 @@ impl Cluster {
             .then(|| TlsFiles::write(folder.path()))
             .transpose()?;
         let tls_flags = tls.iter().flat_map(TlsFiles::member_flags);
+        let key_file = options.encrypted.then(|| folder.path().join("members.key"));
+        let mut key_flag = None;
+        if let Some(path) = &key_file {
+            create_key_file(path).map_err(|error| Error::malformed(path, error.to_string()))?;
+            key_flag = Some(format!("--encryption-key-file={}", path.display()));
+        }
         let (flags, environment) = (
-            tls_flags.chain(options.flags).collect(),
+            tls_flags.chain(key_flag).chain(options.flags).collect(),
             options.environment,
         );
         let mut cluster = Self {
@@ -158,6 +166,7 @@ impl Cluster {
             interposed: options.interposed,
             recorder: recorder.transpose()?,
             tls,
+            key_file,
             folder: Some(folder),
             ports: Vec::new(),
         };
@@ -266,6 +275,12 @@ impl Cluster {
     #[must_use]
     pub fn tls(&self) -> Option<&TlsFiles> {
         self.tls.as_ref()
+    }
+
+    /// The members' key file, with [`Options::encrypted`]. It is outside their data directories.
+    #[must_use]
+    pub fn key_file(&self) -> Option<&Path> {
+        self.key_file.as_deref()
     }
 
     /// The trace, if there is one. Members have their position plus 1 as tags.
@@ -393,25 +408,6 @@ impl Cluster {
     pub fn wires(&self) -> Result<&Wires> {
         let wires = self.wires.as_ref();
         wires.ok_or_else(|| Error::malformed("cluster", "there are no wires to cut"))
-    }
-
-    /// Gives one member flags of its own, from its next start on.
-    ///
-    /// # Errors
-    /// There is no such member.
-    pub fn set_flags(&mut self, position: usize, flags: &[&str]) -> Result<()> {
-        let flags = flags.iter().map(|flag| (*flag).to_owned());
-        self.member_mut(position)?.flags = flags.collect();
-        Ok(())
-    }
-
-    /// Gives one member a binary of its own, from its next start on.
-    ///
-    /// # Errors
-    /// There is no such member.
-    pub fn set_member_binary(&mut self, position: usize, binary: Option<PathBuf>) -> Result<()> {
-        self.member_mut(position)?.binary = binary;
-        Ok(())
     }
 
     /// Runs another binary from the next start of a member on.

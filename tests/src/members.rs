@@ -1,9 +1,9 @@
-//! Members that come and go while a cluster runs.
+//! Members that come and go while a cluster runs, and the settings of single members.
 //!
 //! Positions are never used again: a removed member keeps its own, without a
 //! process.
 
-use std::result;
+use std::{path::PathBuf, result};
 
 use quoin_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
@@ -41,6 +41,25 @@ impl Cluster {
             format!("--initial-advertise-peer-urls={}", member.peer_url()),
             format!("--initial-cluster={}", all.collect::<Vec<_>>().join(",")),
         ])
+    }
+
+    /// Gives one member flags of its own, from its next start on.
+    ///
+    /// # Errors
+    /// There is no such member.
+    pub fn set_flags(&mut self, position: usize, flags: &[&str]) -> Result<()> {
+        let flags = flags.iter().map(|flag| (*flag).to_owned());
+        self.member_mut(position)?.flags = flags.collect();
+        Ok(())
+    }
+
+    /// Gives one member a binary of its own, from its next start on.
+    ///
+    /// # Errors
+    /// There is no such member.
+    pub fn set_member_binary(&mut self, position: usize, binary: Option<PathBuf>) -> Result<()> {
+        self.member_mut(position)?.binary = binary;
+        Ok(())
     }
 
     /// Adds a member by a call to the one at `through`, and starts nothing;

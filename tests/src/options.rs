@@ -26,6 +26,8 @@ pub struct Options {
     pub recorded: bool,
     /// Client and peer ports use mutual TLS.
     pub tls: bool,
+    /// Members encrypt their data directories with one shared key file.
+    pub encrypted: bool,
 }
 
 impl Options {
@@ -43,6 +45,7 @@ impl Options {
             place: None,
             recorded: false,
             tls: false,
+            encrypted: false,
         }
     }
 
@@ -51,6 +54,13 @@ impl Options {
     #[must_use]
     pub fn tls(mut self) -> Self {
         self.tls = true;
+        self
+    }
+
+    /// Gives every member the same key file: see [`crate::cluster::Cluster::key_file`].
+    #[must_use]
+    pub fn encrypted(mut self) -> Self {
+        self.encrypted = true;
         self
     }
 
