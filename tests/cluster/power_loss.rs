@@ -1,5 +1,5 @@
 //! The short form of `faults power-loss`: images of what members' disks may hold after
-//! a loss of power, with a fixed seed and a fresh one.
+//! a loss of power, with a fixed seed and a fresh one, with encryption and without.
 
 use quoin_tests::power_loss::{self, NO_FSYNC, Outcome, Plant, Settings};
 
@@ -16,12 +16,15 @@ async fn images(change: impl FnOnce(&mut Settings), engine: &str, seed: u64) -> 
 async fn nothing_acknowledged_is_lost_with_the_power() {
     for engine in ["sled", "redb"] {
         for seed in [1, rand::random_range(1_000..1_000_000)] {
-            let outcome = images(|_| {}, engine, seed).await;
+            // Each engine, and each kind of seed, runs once with a key and once without.
+            let encrypted = (engine == "sled") == (seed == 1);
+            let outcome = images(|settings| settings.encrypted = encrypted, engine, seed).await;
             let violations = outcome.violations;
             assert!(
                 violations.is_empty(),
-                "{engine}, seed {seed}: {violations:#?}"
+                "{engine}, seed {seed}, encrypted {encrypted}: {violations:#?}"
             );
+            assert_eq!(outcome.plain_writes_count == 0, encrypted, "{engine}");
             assert_eq!(outcome.images_count, 60);
             assert!(outcome.started_count > 0 && outcome.acknowledged_count > 60);
         }
@@ -30,9 +33,10 @@ async fn nothing_acknowledged_is_lost_with_the_power() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_majority_holds_what_was_acknowledged_when_all_members_lose_power() {
-    let seed = rand::random_range(1_000..1_000_000);
+    let seed: u64 = rand::random_range(1_000..1_000_000);
     let three = |settings: &mut Settings| {
         settings.members_count = 3;
+        settings.encrypted = seed.is_multiple_of(2);
         settings.images_count = 30;
         settings.steps_count = 3;
     };

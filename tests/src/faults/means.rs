@@ -32,6 +32,8 @@ pub struct Means {
     pub has_failpoints: bool,
     /// Client and peer ports use mutual TLS.
     pub tls: bool,
+    /// Members encrypt their data directories, which are searched for plain text in the end.
+    pub encrypted: bool,
     /// Further flags of every member.
     pub flags: Vec<String>,
     /// Environment variables of every member.
@@ -48,6 +50,7 @@ impl Default for Means {
             has_interpose: cfg!(target_os = "linux"),
             has_failpoints: quoin_failpoint::is_built_in(),
             tls: false,
+            encrypted: false,
             flags: Vec::new(),
             variables: Vec::new(),
         }
@@ -137,6 +140,7 @@ impl Means {
         ];
         let options = Options {
             tls: self.tls,
+            encrypted: self.encrypted,
             ..Options::new(self.members_count)
         };
         let options = match self.has_interpose && self.server == Server::Quoin {

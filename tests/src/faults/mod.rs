@@ -19,6 +19,7 @@ pub mod live;
 pub mod means;
 pub mod nemesis;
 pub mod outside;
+mod plaintext;
 pub mod plan;
 pub mod recorder;
 pub mod report;

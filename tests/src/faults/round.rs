@@ -22,6 +22,7 @@ use super::{
     means::Means,
     nemesis::{Nemesis, Recovery, Span},
     outside::{self, Outside},
+    plaintext,
     plan::{Planned, plan},
     recorder::{Asked, Call, Recorder},
     told::Told,
@@ -128,8 +129,13 @@ pub async fn carry_out(settings: &Settings, plan: &[Planned]) -> Result<Outcome>
 
 async fn own_round(means: &Means, settings: &Settings, plan: &[Planned]) -> Result<Outcome> {
     let cluster = Cluster::start(means.options(settings.seed)).await?;
+    if means.encrypted {
+        plaintext::write_canary(&cluster).await?;
+    }
     let addresses = Addresses::new(cluster.wired_urls());
     let round = Round::begin(addresses.clone(), "", 1, settings, plan);
+    // The key that `Round::last_revision` writes.
+    let last_key = round.shared.wire.name(round.workload.keys_count());
     let (recorder, told) = (
         Arc::clone(&round.shared.recorder),
         round.shared.told.clone(),
@@ -148,6 +154,10 @@ async fn own_round(means: &Means, settings: &Settings, plan: &[Planned]) -> Resu
     violations.append(&mut nemesis.problems);
     violations.extend(verdict::panics(&outcome.logs));
     violations.extend(verdict::divergences(&outcome.logs, &outcome.spans));
+    if means.encrypted {
+        let found = plaintext::find(&mut nemesis.cluster, &last_key);
+        violations.extend(found.unwrap_or_else(|error| vec![error.to_string()]));
+    }
     Ok(outcome)
 }
 

@@ -13,6 +13,7 @@ use prost::Message;
 use quoin_proto::mvccpb::KeyValue;
 use quoin_server::{
     base::{error_chain::error_chain, key_range::KeyRange},
+    encryption::KeyFile,
     mvcc::{RangeQuery, ReadTransaction},
     offline::{OfflineError, Position, Restarted},
 };
@@ -26,6 +27,8 @@ use super::{
 #[derive(Debug)]
 pub(super) struct Judge<'a> {
     truth: &'a Truth,
+    /// The members' key, if they ran with one.
+    key: Option<KeyFile>,
     /// Digests by the last entry they are of: a function of the log.
     digests: HashMap<(u64, u64, u64), u128>,
     /// Hashes of everything stored by revision and compact revision.
@@ -42,9 +45,10 @@ pub(super) enum Found {
 }
 
 impl<'a> Judge<'a> {
-    pub(super) fn new(truth: &'a Truth) -> Self {
+    pub(super) fn new(truth: &'a Truth, key: Option<KeyFile>) -> Self {
         Self {
             truth,
+            key,
             digests: HashMap::new(),
             hashes: HashMap::new(),
         }
@@ -85,7 +89,7 @@ impl<'a> Judge<'a> {
     }
 
     fn open(&mut self, image: &Path) -> Result<Found, Wrong> {
-        let opened = open_unlocked(&image.join("data"));
+        let opened = open_unlocked(&image.join("data"), self.key.as_ref());
         let opened = opened.map_err(|error| {
             Kind::from(&error).because(format!("does not open: {}", error_chain(&error)))
         })?;
@@ -181,10 +185,10 @@ impl<'a> Judge<'a> {
 
 /// Opens an image. A process that another thread is starting holds everything that is
 /// open here for a moment, locks too.
-fn open_unlocked(data: &Path) -> Result<Option<Restarted>, OfflineError> {
+fn open_unlocked(data: &Path, key: Option<&KeyFile>) -> Result<Option<Restarted>, OfflineError> {
     let started = Instant::now();
     loop {
-        match Restarted::open(data, None) {
+        match Restarted::open(data, key) {
             Err(OfflineError::Log(error)) if error.is_locked() && started.elapsed() < LOCK_MAX => {
                 // There is no event to wait for: the lock is a file lock.
                 std::thread::sleep(LOCK_POLL);

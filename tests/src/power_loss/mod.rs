@@ -5,7 +5,7 @@
 //! been lost then: data that was not synced is there in part (`content`), names whose
 //! directory was not synced may be missing (`names`). A `judge` opens each image
 //! with the code that members open their data with; some are started for real. A [`Plant`]
-//! shows that missing syncs are seen.
+//! shows that missing syncs are seen. `plaintext` checks what encrypted members wrote.
 //!
 //! Assumed of a disk: a page of 512 or 4096 bytes is written as a whole or not, and a
 //! sync that returned is kept.
@@ -16,6 +16,7 @@ mod judge;
 mod load;
 mod loss;
 mod names;
+mod plaintext;
 mod plant;
 mod round;
 mod run;

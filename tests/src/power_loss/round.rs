@@ -7,11 +7,13 @@ use std::{
 };
 
 use quoin_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use quoin_server::encryption::KeyFile;
 
 use super::{
     disk::Disk,
     judge::Judge,
     loss::Loss,
+    plaintext,
     run::{Plan, Run},
     truth::Truth,
     violation::{Kind, Violation, Wrong},
@@ -38,6 +40,8 @@ pub struct Settings {
     pub started_every: u64,
     /// Things that happen beside the load.
     pub steps_count: u64,
+    /// Members run with a key file, and must write no key or value in plain text.
+    pub encrypted: bool,
     /// Further flags of the members.
     pub flags: Vec<String>,
     /// Part of the paths whose syncs are forgotten, to see that it is seen; empty:
@@ -62,6 +66,8 @@ pub struct Outcome {
     pub records_count: u64,
     /// Acknowledged writes.
     pub acknowledged_count: u64,
+    /// Writes in the trace that contain a known key or value in plain text.
+    pub plain_writes_count: usize,
     /// Time for the run.
     pub run_time: Duration,
     /// Time for the images.
@@ -79,6 +85,7 @@ impl Settings {
             images_count: 100,
             started_every: 25,
             steps_count: 12,
+            encrypted: false,
             flags: Vec::new(),
             forgotten: String::new(),
             sought: &[],
@@ -96,6 +103,7 @@ pub async fn run(settings: &Settings) -> Result<Outcome> {
         seed: settings.seed,
         engine: settings.engine.clone(),
         members_count: settings.members_count,
+        encrypted: settings.encrypted,
         flags: settings.flags.clone(),
         steps_count: settings.steps_count,
     };
@@ -108,6 +116,14 @@ pub async fn run(settings: &Settings) -> Result<Outcome> {
     let run = Run::record(&plan, &place).await?;
     let run_time = started.elapsed();
     check_complete(&run)?;
+    let plain_writes = plaintext::writes(&run.records, &run.truth)?;
+    let leak = plain_writes.first().filter(|_| settings.encrypted);
+    let leak = leak.map(|position| Violation {
+        place: format!("record {position}"),
+        wrong: vec![Kind::Plaintext.because("a key or value was written in plain text")],
+    });
+    let key = run.cluster.key_file().map(KeyFile::read).transpose();
+    let key = key.map_err(|error| Error::malformed("key file", error.to_string()))?;
     let folder = tempfile::Builder::new()
         .prefix("quoin-images-")
         .tempdir_in(&place);
@@ -119,7 +135,7 @@ pub async fn run(settings: &Settings) -> Result<Outcome> {
         disks: (0..settings.members_count)
             .map(|_| Disk::new(&settings.forgotten))
             .collect(),
-        judge: Judge::new(&run.truth),
+        judge: Judge::new(&run.truth, key),
         truth: &run.truth,
         cluster: run.cluster,
         folders: (0..settings.members_count)
@@ -127,7 +143,9 @@ pub async fn run(settings: &Settings) -> Result<Outcome> {
             .collect(),
         acknowledged: 0,
         outcome: Outcome {
+            violations: leak.into_iter().collect(),
             records_count: run.records.len() as u64,
+            plain_writes_count: plain_writes.len(),
             run_time,
             ..Outcome::default()
         },
@@ -304,10 +322,15 @@ impl Images<'_> {
             let image = disk.after(&loss, random);
             image.write(&folder.join(format!("m{member}")))?;
         }
+        let mut flag = "";
+        if let Some(key_file) = self.cluster.key_file() {
+            fs::copy(key_file, folder.join("members.key")).map_err(Error::io("keep the key"))?;
+            flag = " --encrypted";
+        }
         let what = format!(
             "{text}\n\nbefore record {position}, revision {} acknowledged, {loss:?}\n\
              again, with other timing: faults power-loss --engine {engine} --from {seed} \
-             --images {} --members {}\n",
+             --images {} --members {}{flag}\n",
             self.acknowledged, self.settings.images_count, self.settings.members_count
         );
         fs::write(folder.join("README"), what).map_err(Error::io("describe an image"))

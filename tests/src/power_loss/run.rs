@@ -22,6 +22,8 @@ pub(super) struct Plan {
     pub(super) seed: u64,
     pub(super) engine: String,
     pub(super) members_count: usize,
+    /// Members run with a key file.
+    pub(super) encrypted: bool,
     /// Further flags.
     pub(super) flags: Vec<String>,
     /// Things that happen beside the load.
@@ -44,7 +46,11 @@ impl Run {
     /// Members do not do what they must; the run is of no use then.
     pub(super) async fn record(plan: &Plan, place: &Path) -> Result<Self> {
         let mut random = Random::new(plan.seed);
-        let options = Options::new(plan.members_count)
+        let options = Options {
+            encrypted: plan.encrypted,
+            ..Options::new(plan.members_count)
+        };
+        let options = options
             .recorded()
             .place(place)
             .flags(FLAGS)

@@ -19,6 +19,8 @@ pub enum Kind {
     Untrue,
     /// A member that was started on it does not serve what it has to.
     Started,
+    /// An encrypted member wrote a key or a value in plain text.
+    Plaintext,
     /// It does not open for a reason that is neither in the log nor in the state.
     Other,
 }

@@ -273,6 +273,7 @@ impl Matrix {
             round::Target::Own(means) => {
                 command.push_str(&format!(" --nodes {}", self.nodes));
                 command.push_str(if means.tls { " --tls" } else { "" });
+                command.push_str(if means.encrypted { " --encrypted" } else { "" });
             }
             round::Target::Outside(outside) => {
                 if side.may_disturb {

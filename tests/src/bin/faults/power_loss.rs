@@ -29,6 +29,9 @@ pub(crate) struct PowerLoss {
     /// Members that lose power together; without it, three in every fourth run.
     #[arg(long)]
     members: Option<usize>,
+    /// Runs members with a key file; a write of a key or value in plain text is a violation.
+    #[arg(long)]
+    encrypted: bool,
     /// Runs members with --unsafe-no-fsync. They lose what they acknowledged.
     #[arg(long)]
     unsafe_no_fsync: bool,
@@ -133,6 +136,7 @@ impl PowerLoss {
             from,
             per_run: 125,
             members: None,
+            encrypted: false,
             unsafe_no_fsync: false,
             forget: String::new(),
             planted: false,
@@ -183,6 +187,7 @@ impl PowerLoss {
         };
         let mut settings = Settings::new(engine.name(), seed);
         settings.members_count = self.members.unwrap_or(members_count);
+        settings.encrypted = self.encrypted;
         settings.forgotten.clone_from(&self.forget);
         settings.output.clone_from(&self.output);
         if self.unsafe_no_fsync {

@@ -54,6 +54,10 @@ pub(crate) struct Soak {
     /// Starts the clusters with mutual TLS on client and peer ports.
     #[arg(long)]
     tls: bool,
+    /// Starts the members with a key file, and searches their files for plain text after each
+    /// round. With --other-binary, that build must support encryption too.
+    #[arg(long)]
+    encrypted: bool,
     #[command(flatten)]
     matrix: Matrix,
     #[command(flatten)]
@@ -107,6 +111,9 @@ impl Soak {
                 "--tls needs a cluster that is started here: --target quoin or etcd".into(),
             );
         }
+        if self.encrypted && self.target != Target::Quoin {
+            return Err("--encrypted needs --target quoin".into());
+        }
         let matrix = self.matrix.allowed(&self.target, self.disturb)?;
         let entry = self.record.begin(Verb::Soak, self.target.name())?;
         let means = Means {
@@ -114,6 +121,7 @@ impl Soak {
             other_binary: self.other_binary.clone(),
             members_count: matrix.nodes,
             tls: self.tls,
+            encrypted: self.encrypted,
             ..Means::default()
         };
         let side = Side {
