@@ -97,6 +97,8 @@ pub(crate) type DataMetrics =
 /// Rare requests of the server.
 pub(crate) enum Command {
     Request {
+        /// `None` for whoever leads.
+        member: Option<u64>,
         payload: bytes::Bytes,
         reply: oneshot::Sender<Result<bytes::Bytes, crate::error::ForwardError>>,
     },

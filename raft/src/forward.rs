@@ -214,7 +214,18 @@ impl<S: StateMachine> Core<S> {
             let core = Arc::clone(&self);
             tokio::spawn(async move {
                 match command {
-                    Command::Request { payload, reply } => core.request(payload, reply).await,
+                    Command::Request {
+                        member: None,
+                        payload,
+                        reply,
+                    } => core.request(payload, reply).await,
+                    Command::Request {
+                        member: Some(member),
+                        payload,
+                        reply,
+                    } => {
+                        let _ = reply.send(core.request_member(member, payload).await);
+                    }
                     Command::Membership { change, reply } => {
                         // Detached from the caller: a change must not be left
                         // half done because nobody waits any more.
@@ -256,6 +267,23 @@ impl<S: StateMachine> Core<S> {
                 next = self.back_off(wait) => wait = next,
                 () = reply.closed() => return,
             }
+        }
+    }
+
+    async fn request_member(&self, member: u64, payload: Bytes) -> Result<Bytes, ForwardError> {
+        let link = self.link(member, Class::Control);
+        let frame = link.call(Kind::Request, Bytes::new(), vec![payload]).await;
+        let frame = frame.map_err(|(LinkError::NotSent(reason) | LinkError::Lost(reason))| {
+            ForwardError::Unavailable(reason)
+        })?;
+        match (frame.kind, Forwarded::decode(frame.payload)) {
+            (Kind::RequestReply, Ok(Forwarded::Done(bytes))) => Ok(bytes),
+            (Kind::RequestReply, Ok(Forwarded::Refused(text) | Forwarded::Failed(text))) => {
+                Err(ForwardError::Handler(text))
+            }
+            (kind, _) => Err(ForwardError::Unavailable(format!(
+                "the member answered {kind:?}"
+            ))),
         }
     }
 

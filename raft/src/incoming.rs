@@ -342,7 +342,7 @@ async fn answer<S: StateMachine>(
 }
 
 async fn request_here<S: StateMachine>(core: &Core<S>, payload: Bytes) -> Forwarded {
-    if !core.is_leader() {
+    if !core.is_leader() && !core.handler.is_for_any_member(&payload) {
         return Forwarded::Refused("not the leader".into());
     }
     match core.handler.handle(payload).await {

@@ -39,6 +39,11 @@ pub trait LeaderHandler: Send + Sync + 'static {
     /// Called on the raft thread of the leader: hand over, do not compute.
     fn handle(&self, payload: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
 
+    /// Whether `handle` answers this payload also on a member that does not lead.
+    fn is_for_any_member(&self, _payload: &[u8]) -> bool {
+        false
+    }
+
     /// The name under which a member has published itself; `None` if it has never
     /// run. Called on the raft thread of any member.
     fn published_name(&self, _member: u64) -> Option<String> {
@@ -217,11 +222,28 @@ impl Node {
     /// # Errors
     /// See [`ForwardError`].
     pub async fn request_leader(&self, payload: Bytes) -> Result<Bytes, ForwardError> {
+        self.request(None, payload).await
+    }
+
+    /// Runs the [`LeaderHandler`] of another member, once; see
+    /// [`LeaderHandler::is_for_any_member`].
+    ///
+    /// # Errors
+    /// See [`ForwardError`].
+    pub async fn request_member(&self, member: u64, payload: Bytes) -> Result<Bytes, ForwardError> {
+        self.request(Some(member), payload).await
+    }
+
+    async fn request(&self, member: Option<u64>, payload: Bytes) -> Result<Bytes, ForwardError> {
         let (reply, result) = oneshot::channel();
         let sent = self
             .inner
             .commands
-            .send(Command::Request { payload, reply })
+            .send(Command::Request {
+                member,
+                payload,
+                reply,
+            })
             .await;
         sent.map_err(|_| ForwardError::Stopped)?;
         result.await.unwrap_or(Err(ForwardError::Stopped))

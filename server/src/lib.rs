@@ -18,6 +18,8 @@ pub mod process;
 pub mod proxy;
 pub mod service;
 pub mod telemetry;
+#[doc(hidden)]
+pub mod top;
 pub mod watch;
 
 mod agreement;
@@ -26,6 +28,7 @@ mod apply;
 mod auth;
 pub mod bootstrap;
 mod cluster;
+mod console;
 mod duties;
 mod gateway;
 mod peer;

@@ -18,7 +18,7 @@ use quoin_proto::{
 use quoin_raft::{Committed, LogId, Payload, StateMachineError};
 
 use super::{
-    CompactionWatch, State, authorize, kv, long, snapshot,
+    CompactionWatch, State, authorize, kv, long, revert, snapshot,
     tally::{SlowApplies, Stopwatch, Tally},
     txn,
 };
@@ -31,7 +31,7 @@ use crate::{
     mvcc::WriteTransaction,
     proposal::{
         Applied, ApplyError, Envelope, Outcome, Passage, Registry, Reply,
-        frame::{FrameError, FrameReader, has_auth_command},
+        frame::{FrameError, FrameReader, has_auth_command, has_revert},
     },
     telemetry::metrics::Metrics,
     watch::{self, Hub, Published},
@@ -228,7 +228,12 @@ impl Applier {
                 stopwatch.restart();
                 outcome
             }
-            (None, None) => Err(ApplyError::Unknown),
+            (None, None) => {
+                let request = envelope.revert.as_ref().ok_or(ApplyError::Unknown)?;
+                let outcome = revert::apply(&self.state, context, envelope.caller(), request);
+                stopwatch.restart();
+                outcome
+            }
         }
     }
 
@@ -552,7 +557,8 @@ impl quoin_raft::StateMachine for Applier {
     fn is_long(&self, entry: &Committed) -> bool {
         let state = &self.state;
         matches!(&entry.payload, Payload::Normal(frame)
-            if long::is_long(frame, &state.store, &state.lessor)
+            if has_revert(frame)
+                || long::is_long(frame, &state.store, &state.lessor)
                 || (has_auth_command(frame) && state.auth.state().is_large()))
     }
 

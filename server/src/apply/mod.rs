@@ -13,6 +13,7 @@ mod compaction;
 mod kv;
 mod long;
 mod query;
+mod revert;
 mod snapshot;
 mod state;
 mod tally;

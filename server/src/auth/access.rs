@@ -7,6 +7,7 @@
 use quoin_proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest, request_op::Request,
 };
+use quoin_proto::quoinapipb::RevertRequest;
 
 use super::Error;
 
@@ -90,6 +91,14 @@ impl Accesses for DeleteRangeRequest {
             check(Need::Keys(Access::read(&self.key, &self.range_end)))?;
         }
         Ok(())
+    }
+}
+
+/// Apply adds the leases, which it finds in the history.
+impl Accesses for RevertRequest {
+    fn try_for_each(&self, check: Check<'_>) -> Result<(), Error> {
+        check(Need::Keys(Access::read(&self.key, &self.range_end)))?;
+        check(Need::Keys(Access::write(&self.key, &self.range_end)))
     }
 }
 

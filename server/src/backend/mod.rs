@@ -73,5 +73,5 @@ pub use self::space::Sizes;
 pub use self::stage::Staging;
 pub(crate) use self::state_directory::{FORMAT, disk_bytes, engine_in};
 pub use self::stream_writer::StreamWriter;
-pub(crate) use self::table::AUTH_ENFORCED_ROW;
 pub use self::table::Table;
+pub(crate) use self::table::{AUTH_ENFORCED_ROW, TIME_MARK_ID};

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use bytes::Bytes;
 
-use super::block::{Block, BlockEntry};
+use super::block::{BLOCK_BYTES_MAX, Block, BlockEntry};
 use super::cold::ColdStore;
 use super::digest::Digest;
 use super::error::Error;
@@ -196,6 +196,42 @@ impl ReadTransaction {
         }
         let mut visit = |hot: &HotRecord| Ok(f(hot.revision, &hot.record()));
         self.view.segments.for_each_after(after, to, &mut visit)
+    }
+
+    /// Calls `f` for the records in memory, and for those of blocks worth about `bytes_max`, each
+    /// with the number of records that it stands for. The chance of a block is proportional to its
+    /// size, so a few large values are not missed. The block cache is left alone.
+    ///
+    /// # Errors
+    ///
+    /// A block could not be read or is corrupt.
+    pub fn sample(&self, bytes_max: u64, f: &mut dyn FnMut(&[u8], f64)) -> Result<(), Error> {
+        let (directory, hot) = (&self.view.directory, self.view.segments.first_revision());
+        let is_cold = |revision| hot.is_none_or(|hot| revision < hot);
+        let blocks = || directory.blocks().filter(|entry| is_cold(entry.first));
+        let total_bytes: u64 = blocks().map(|entry| u64::from(entry.block_bytes)).sum();
+        let step = match total_bytes > bytes_max {
+            true => total_bytes / (bytes_max / BLOCK_BYTES_MAX as u64).max(1),
+            false => 1,
+        };
+        let mut passed = 0;
+        for entry in blocks() {
+            let (before, bytes) = (passed / step, u64::from(entry.block_bytes));
+            passed += bytes;
+            if let (true, Some(cold)) = (passed / step > before, &directory.cold) {
+                let weight = step.max(bytes) as f64 / bytes as f64;
+                let block = cold.block_uncached(entry)?;
+                let records = block.records().filter(|(revision, _)| is_cold(*revision));
+                records.for_each(|(_, record)| f(&record, weight));
+            }
+        }
+        let (after, to) = (Revision::ZERO, self.view.last_revision());
+        self.view
+            .segments
+            .for_each_after(after, to, &mut |hot: &HotRecord| {
+                f(&hot.record(), 1.0);
+                Ok(ControlFlow::Continue(()))
+            })
     }
 
     /// The part of a scan below the oldest record in memory.

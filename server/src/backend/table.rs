@@ -7,6 +7,10 @@
 /// without authentication must not open a state that has it.
 pub(crate) const AUTH_ENFORCED_ROW: &[u8] = b"quoinEnforced";
 
+/// The rows of [`Table::Members`] whose ids differ from this one in the low 16 bits alone hold time
+/// marks.
+pub(crate) const TIME_MARK_ID: u64 = u64::from_be_bytes(*b"timemk\0\0");
+
 /// One small table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]

@@ -160,6 +160,13 @@ impl Connections {
         named.collect()
     }
 
+    /// The address of a client, for reports.
+    pub fn name_of(&self, client: Client) -> String {
+        let table = self.0.lock();
+        let row = table.rows.get(&client.connection);
+        name(client.connection, row.and_then(|row| row.remote))
+    }
+
     pub(super) fn note_held_back(&self, client: Client, budget: &'static str) {
         if let Some(row) = self.0.lock().rows.get_mut(&client.connection) {
             *row.held_back.entry(budget).or_default() += 1;

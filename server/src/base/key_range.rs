@@ -61,6 +61,35 @@ impl KeyRange {
         Self::From(Bytes::from_static(&[0]))
     }
 
+    /// The keys that begin with `prefix`.
+    pub fn prefix(prefix: &[u8]) -> Self {
+        // The empty key does not exist, and permissions on everything begin at this one.
+        let start = Bytes::copy_from_slice(if prefix.is_empty() { &[0] } else { prefix });
+        let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else {
+            return Self::From(start);
+        };
+        let end = [&prefix[..last], &[prefix[last] + 1]].concat().into();
+        Self::Until { start, end }
+    }
+
+    /// The part of a range of keys that is not below `key`.
+    #[must_use]
+    pub fn starting_at(self, key: &[u8]) -> Self {
+        match key > self.start() {
+            true => Self::new(Bytes::copy_from_slice(key), self.range_end()),
+            false => self,
+        }
+    }
+
+    /// The `range_end` of the API that describes this range.
+    pub fn range_end(&self) -> Bytes {
+        match self {
+            Self::One(_) => Bytes::new(),
+            Self::From(_) => Bytes::from_static(&[0]),
+            Self::Until { end, .. } => end.clone(),
+        }
+    }
+
     /// The keys of this set that follow `key`, which is in it.
     #[must_use]
     pub fn after(&self, key: &[u8]) -> Self {

@@ -21,8 +21,8 @@ use crate::{
     duties::{self, InitialCheck},
     proposal::{LeaderView, Limits, Proposer, ReadError, ReadGate, Refusal, Registry},
     service::{
-        Context, HeaderSource, LeaderCalls, LeaseIds, Meter, Reconfigurer, RequestLimits,
-        SNAPSHOTS_MAX, SlowLog,
+        Context, HeaderSource, LeaderCalls, LeaseIds, Meter, Observers, PeerCalls, Reconfigurer,
+        RequestLimits, SNAPSHOTS_MAX, SlowLog, Top,
     },
     telemetry::metrics::Metrics,
     watch::Hub,
@@ -34,6 +34,7 @@ pub(super) struct Core {
     pub(super) tasks: TaskSet,
     pub(super) hub: Hub,
     pub(super) registry: Registry,
+    pub(super) top: Top,
     /// Comes before serving, where it was asked for.
     pub(super) initial_check: Option<InitialCheck>,
     /// A background duty failed in a way that must stop the process.
@@ -44,7 +45,8 @@ pub(super) struct Core {
 pub(super) struct Plan {
     parts: Parts,
     budgets: Budgets,
-    pub(super) leader_calls: LeaderCalls,
+    pub(super) peer_calls: PeerCalls,
+    observers: Arc<Observers>,
     /// There was a state when this member started.
     has_run: bool,
 }
@@ -56,6 +58,7 @@ impl Plan {
         identity: &Identity,
         stores: &Stores,
         metrics: Arc<Metrics>,
+        observers: Observers,
     ) -> Self {
         let owner = crate::backend::Identity {
             cluster_id: identity.cluster_id,
@@ -71,23 +74,33 @@ impl Plan {
             registry: Registry::new(
                 identity.member_id,
                 rand::random(),
-                // Half of it may pass before the request is awake again.
-                config.warning_unary_request_duration / 2,
+                match observers.tracer {
+                    // Any write may be traced, and then needs the times of its entry.
+                    Some(_) => Duration::ZERO,
+                    // Half of it may pass before the request is awake again.
+                    None => config.warning_unary_request_duration / 2,
+                },
             ),
             quota_bytes: (config.quota != Quota::Disabled).then(|| config.quota.bytes_max()),
             warn_apply_above: config.warning_apply_duration,
             ..Parts::new(stores, owner, Arc::clone(&metrics))
         };
+        let leader = LeaderCalls::new(
+            stores.lessor.clone(),
+            stores.cluster.clone(),
+            stores.alarms.clone(),
+            tokio::runtime::Handle::current(),
+            stores.agreement.clone(),
+            stores.quarantine.clone(),
+            Arc::clone(&metrics),
+        );
         Self {
-            leader_calls: LeaderCalls::new(
-                stores.lessor.clone(),
-                stores.cluster.clone(),
-                stores.alarms.clone(),
-                tokio::runtime::Handle::current(),
-                stores.agreement.clone(),
-                stores.quarantine.clone(),
-                Arc::clone(&metrics),
-            ),
+            peer_calls: PeerCalls {
+                leader,
+                top: Arc::default(),
+                runtime: tokio::runtime::Handle::current(),
+            },
+            observers: Arc::new(observers),
             has_run: parts.applied.index() > 0,
             parts,
             budgets,
@@ -108,12 +121,12 @@ impl Plan {
             leadership::follow(node.watch_leader(), stores.quarantine.clone(), leader_view),
         );
         let context = self.context(config, stores, node, leader, &tasks);
-        self.leader_calls.open(
+        self.peer_calls.leader.open(
             context.gate.clone(),
             node.watch_leader(),
             context.proposer.clone(),
         );
-        self.leader_calls.open_membership(Reconfigurer::new(
+        self.peer_calls.leader.open_membership(Reconfigurer::new(
             node.clone(),
             stores.cluster.clone(),
             Rules {
@@ -125,7 +138,11 @@ impl Plan {
         let failure = spawn_duties(config, &context, &tasks);
         let hub = self.parts.hub.clone();
         tasks.spawn_until_stopped("watch hub", async move { hub.run().await });
+        let top = Top::new(context.clone(), self.parts.hub.clone());
+        tasks.spawn_until_stopped("load statistics", top.clone().close_windows());
+        self.peer_calls.top.get_or_init(|| top.clone());
         Core {
+            top,
             initial_check: agreement::initial_check(config, &context, self.has_run),
             context,
             tasks,
@@ -198,7 +215,12 @@ impl Plan {
             closing: self.parts.hub.closed(),
             lease_ids: Arc::new(LeaseIds::new(self.parts.member_id, SystemTime::now())),
             metrics: Arc::clone(&self.parts.metrics),
-            slow: Arc::new(SlowLog::new(config)),
+            slow: Arc::new(SlowLog::new(
+                config,
+                self.parts.member_id,
+                Arc::clone(&self.observers),
+            )),
+            observers: Arc::clone(&self.observers),
             snapshot_places: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
         }
     }
@@ -327,6 +349,9 @@ fn spawn_duties(
             leader.clone(),
         ),
     );
+    let (store, cluster) = (context.store.clone(), context.cluster.clone());
+    let marks = duties::mark_time(member_id, store, cluster, proposer.clone(), leader.clone());
+    tasks.spawn_until_stopped("time marks", marks);
     tasks.spawn_until_stopped(
         "cluster version",
         duties::decide_version(member_id, proposer, context.cluster.clone(), leader),

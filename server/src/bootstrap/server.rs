@@ -31,15 +31,22 @@ use super::{
 use crate::{
     base::{blocking, task_set::TaskSet},
     config::ServerConfig,
+    console::Console,
     duties::{self, InitialCheck},
     gateway::Gateway,
     listener::{self, Bound, BoundListeners, Options, Serving},
     ops::{self, Endpoints, HttpHandler},
     peer::{self, PeerNetwork},
-    service::{Context, Router},
-    telemetry::metrics::Metrics,
+    service::{Context, Observers, Router},
+    telemetry::{
+        audit::AuditLog,
+        metrics::{Metrics, SourceKind},
+    },
     watch::Hub,
 };
+
+/// How long a stopping member waits for its last audit lines and spans to be written.
+const OBSERVERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running member. Dropping it without [`Server::shutdown`] stops nothing
 /// in order; the log makes that safe, as it does a crash.
@@ -116,6 +123,8 @@ pub async fn start_embedded(
     let encryption = Encryption::load(&config)?;
     let network = PeerNetwork::new(peer, tls.peer(&[]));
     create_directories(&config)?;
+    let keyring = encryption.as_ref().map(|it| Arc::clone(&it.keyring));
+    let observers = Observers::open(&config, keyring).map_err(StartError::Observers)?;
     LogStore::finish_rewrite(&config.wal_directory)?;
     let mut identity = Identity::open(&config, &network).await?;
     let (log_store, stores) = open_data(&config, &identity, encryption.as_ref(), &metrics).await?;
@@ -136,8 +145,8 @@ pub async fn start_embedded(
     if config.force_new_cluster && !log_store.is_new() {
         raft_config.refused_members = forced::leave_alone(&identity, &log_store, &stores)?;
     }
-    let plan = Plan::new(&config, &identity, &stores, Arc::clone(&metrics));
-    let handler = Arc::new(plan.leader_calls.clone());
+    let plan = Plan::new(&config, &identity, &stores, Arc::clone(&metrics), observers);
+    let handler = Arc::new(plan.peer_calls.clone());
     let applier = plan.applier(&stores);
     let mut transport: Arc<dyn Transport> = Arc::new(peer::EtcdDetector::new(network.transport()));
     if let Some(Embedding { wrap, barrier }) = embedding {
@@ -240,6 +249,7 @@ fn assemble(
         tasks,
         hub,
         registry,
+        top,
         initial_check,
         failure,
     } = core;
@@ -260,12 +270,12 @@ fn assemble(
     };
     super::metrics::connect(metrics, &context, &registry, &hub);
     super::budget_metrics::connect(metrics, &context.meter.budgets);
+    export_audit_losses(metrics, &context.observers);
     super::backend_upkeep::export_scrub(metrics, &context.backend);
     let probe: Arc<dyn ops::Probe> = Arc::new(probe);
-    let router = Router::new(config, context.clone(), &hub, &tasks);
-    let gateway = Gateway::if_enabled(config, &router, &context, serving.tasks());
-    let client_http =
-        Endpoints::client_port(config, Arc::clone(&probe), Arc::clone(metrics), gateway);
+    let router = Router::new(config, context.clone(), &hub, top, &tasks);
+    let gateway = Gateway::new(config, &router, &context, serving.tasks());
+    let client_http = client_http(config, Arc::clone(&probe), Arc::clone(metrics), gateway);
     let metrics_http = Endpoints::metrics_port(probe, Arc::clone(metrics));
     let attributes = MemberAttributes {
         member_id: identity.member_id,
@@ -285,12 +295,40 @@ fn assemble(
         attributes,
         client,
         serves_clients,
-        client_http: Arc::new(client_http),
+        client_http,
         metrics_http: Arc::new(metrics_http),
         hub,
         initial_check,
         defrag_bytes_min: config.backend.bootstrap_defrag_bytes_min,
         failure,
+    }
+}
+
+fn export_audit_losses(metrics: &Metrics, observers: &Arc<Observers>) {
+    if observers.audit.is_some() {
+        let observers = Arc::clone(observers);
+        metrics.add_source(
+            SourceKind::Counter,
+            "quoin_audit_lost_lines_total",
+            "Lines that the audit log dropped because its file took no more.",
+            &[],
+            move || observers.audit.as_ref().map_or(0, AuditLog::lost_total) as f64,
+        );
+    }
+}
+
+/// What a client port answers beside gRPC.
+fn client_http(
+    config: &ServerConfig,
+    probe: Arc<dyn ops::Probe>,
+    metrics: Arc<Metrics>,
+    gateway: Gateway,
+) -> Arc<dyn HttpHandler> {
+    let public = (config.enable_grpc_gateway).then(|| Arc::new(gateway.clone()) as _);
+    let endpoints = Arc::new(Endpoints::client_port(config, probe, metrics, public));
+    match config.enable_console {
+        true => Arc::new(Console::new(config, gateway, endpoints)),
+        false => endpoints,
     }
 }
 
@@ -402,6 +440,13 @@ impl Server {
             tracing::warn!(%error, "the last checkpoint failed; the log has everything");
         }
         self.tasks.join(patience).await;
+        let observers = Arc::clone(&self.context.observers);
+        // A disk or a receiver that hangs must not keep the member from ending.
+        let _ = timeout(
+            OBSERVERS_TIMEOUT,
+            blocking::spawn(move || observers.close()),
+        )
+        .await;
         self.context.metrics.disconnect();
     }
 

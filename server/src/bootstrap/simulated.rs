@@ -26,7 +26,7 @@ use crate::{
     config::ServerConfig,
     duties,
     mvcc::Store,
-    service::{Call, Loopback, Router},
+    service::{Call, Loopback, Observers, Router},
     telemetry::metrics::Metrics,
 };
 
@@ -116,8 +116,8 @@ impl SimulatedMember {
             return Err(StartError::Removed);
         }
         raft.stands = !stores.quarantine.is_active();
-        let plan = Plan::new(&config, &identity, &stores, metrics);
-        let handler = Arc::new(plan.leader_calls.clone());
+        let plan = Plan::new(&config, &identity, &stores, metrics, Observers::default());
+        let handler = Arc::new(plan.peer_calls.clone());
         let machine = Observed {
             applier: plan.applier(&stores),
             stores: stores.clone(),
@@ -137,7 +137,13 @@ impl SimulatedMember {
         });
         Ok(Self {
             node,
-            router: Router::new(&config, core.context.clone(), &core.hub, &core.tasks),
+            router: Router::new(
+                &config,
+                core.context.clone(),
+                &core.hub,
+                core.top.clone(),
+                &core.tasks,
+            ),
             core,
             stores,
         })

@@ -86,6 +86,9 @@ pub enum StartError {
     /// The key for encryption at rest is missing, wrong or unreadable.
     #[error(transparent)]
     Encryption(#[from] crate::encryption::Error),
+    /// The audit log or the tracer cannot be opened.
+    #[error("{0}")]
+    Observers(String),
     /// The state was not moved into an encrypted engine.
     #[error(
         "the state in {path} is not encrypted yet; make sure that the volume has room for a second \

@@ -17,6 +17,8 @@ pub(crate) enum Feature {
     Auth,
     /// Transactions nested more than 48 deep.
     DeepTxn,
+    /// The revert command.
+    Revert,
 }
 
 impl Feature {
@@ -25,6 +27,7 @@ impl Feature {
         match self {
             Self::Auth => "auth",
             Self::DeepTxn => "deep-txn",
+            Self::Revert => "revert",
         }
     }
 
@@ -33,13 +36,14 @@ impl Feature {
         match self {
             Self::Auth => "users, roles and authentication",
             Self::DeepTxn => "transactions nested more than 48 deep",
+            Self::Revert => "reverts",
         }
     }
 }
 
 /// The attributes by which a member announces the features of this release.
 pub(crate) fn announcement(member_id: u64) -> MemberAttributes {
-    let names = [Feature::Auth, Feature::DeepTxn].map(Feature::name);
+    let names = [Feature::Auth, Feature::DeepTxn, Feature::Revert].map(Feature::name);
     MemberAttributes {
         member_id: !member_id,
         name: format!("{PREFIX}{}", names.join(",")),

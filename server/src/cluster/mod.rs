@@ -8,6 +8,7 @@
 mod features;
 pub(crate) mod origin;
 mod reconfiguration;
+mod time_marks;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,6 +25,7 @@ use quoin_proto::{
 
 pub(crate) use features::{Feature, announcement};
 pub(crate) use reconfiguration::{Candidate, Reconfiguration, ReconfigurationError, Rules, View};
+pub(crate) use time_marks::{TimeMark, unix_milliseconds};
 
 /// Row of [`crate::backend::Table::Cluster`] that holds the feature level.
 pub(crate) const VERSION_ROW: &[u8] = b"clusterVersion";

@@ -1,7 +1,7 @@
 //! What a member does by itself, besides answering requests.
 //!
 //! Leader only: expiring leases, compacting automatically, deciding the
-//! feature level, asking for comparisons of the state. Every member: publishing
+//! feature level, marking time, asking for comparisons of the state. Every member: publishing
 //! its own attributes, and acting on comparisons. All of it goes through the log
 //! like a client's request, so a duty carried out twice, or by a leader that was
 //! just deposed, does no harm.
@@ -14,6 +14,7 @@ mod initial_check;
 mod lagging_leader;
 mod lease_expiry;
 mod publish;
+mod time_marks;
 
 pub(crate) use agreement::AgreementDuty;
 pub(crate) use auth_warning::run as warn_of_suspended_auth;
@@ -23,3 +24,4 @@ pub(crate) use initial_check::InitialCheck;
 pub(crate) use lagging_leader::run as hand_over_when_lagging;
 pub(crate) use lease_expiry::run as run_lease_expiry;
 pub(crate) use publish::{decide_version, publish_attributes};
+pub(crate) use time_marks::run as mark_time;

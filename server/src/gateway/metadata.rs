@@ -47,8 +47,8 @@ pub(super) fn from_headers(headers: &HeaderMap) -> Result<HeaderMap, Status> {
 
 /// The metadata key of a header. Keys that start with `grpc-` belong to the transport.
 fn forwarded_as(name: &HeaderName) -> Option<HeaderName> {
-    if name == AUTHORIZATION {
-        return Some(AUTHORIZATION);
+    if name == AUTHORIZATION || name == "traceparent" {
+        return Some(name.clone());
     }
     let key = name.as_str().strip_prefix("grpc-metadata-")?;
     key.parse().ok().filter(|_| !key.starts_with("grpc-"))

@@ -19,6 +19,7 @@ use std::{future::Future, pin::Pin, sync::Arc};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::Method;
 use http_body_util::BodyExt as _;
+use prost_reflect::MethodDescriptor;
 
 use self::call::{Caller, Input};
 use crate::{
@@ -33,6 +34,7 @@ use crate::{
 const JSON_EXPANSION: usize = 2;
 
 /// Answers the requests below `/v3/` and `/v3beta/`.
+#[derive(Clone)]
 pub(crate) struct Gateway {
     caller: Caller,
     auth: AuthStore,
@@ -43,14 +45,14 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// The gateway in front of `router`, unless `--enable-grpc-gateway=false`.
-    pub(crate) fn if_enabled(
+    /// The gateway in front of `router`.
+    pub(crate) fn new(
         config: &ServerConfig,
         router: &Router,
         context: &Context,
         tasks: &TaskSet,
-    ) -> Option<Arc<dyn HttpHandler>> {
-        let gateway = Self {
+    ) -> Self {
+        Self {
             caller: Caller {
                 router: router.clone(),
                 json_bytes_max: router.message_bytes_max().saturating_mul(JSON_EXPANSION),
@@ -58,13 +60,20 @@ impl Gateway {
             auth: context.auth.clone(),
             trusts_certificates: config.tls.client.settings.client_cert_auth,
             tasks: tasks.clone(),
-        };
-        config.enable_grpc_gateway.then(|| Arc::new(gateway) as _)
+        }
+    }
+
+    /// Answers a POST of the console. A browser may have to show a certificate to connect; the
+    /// call ignores it, and its user is that of the token.
+    pub(crate) async fn answer_console(&self, route: &str, request: HttpRequest) -> HttpResponse {
+        match routes::find_for_console(route) {
+            Some(method) => self.post(method, &connection_of(&request), request).await,
+            None => response::failure(&error::not_found()),
+        }
     }
 
     async fn answer(&self, request: HttpRequest) -> HttpResponse {
-        let connection = request.extensions().get::<Arc<ConnectionInfo>>();
-        let connection = connection.cloned().unwrap_or_default();
+        let connection = connection_of(&request);
         if connection.common_name.is_some() && self.trusts_certificates && self.auth.is_enforced() {
             return response::common_name_refusal();
         }
@@ -74,6 +83,15 @@ impl Gateway {
         if websocket::is_requested(request.headers()) {
             return websocket::accept(request, method, connection, &self.caller, &self.tasks);
         }
+        self.post(method, &connection, request).await
+    }
+
+    async fn post(
+        &self,
+        method: &'static MethodDescriptor,
+        connection: &ConnectionInfo,
+        request: HttpRequest,
+    ) -> HttpResponse {
         if request.method() != Method::POST {
             return response::failure(&error::method_not_allowed());
         }
@@ -82,7 +100,7 @@ impl Gateway {
         let input = Input::Body(chunks.boxed());
         match self
             .caller
-            .call(method, &head.headers, &connection, input)
+            .call(method, &head.headers, connection, input)
             .await
         {
             Ok(lines) if method.is_server_streaming() => response::streamed(lines).await,
@@ -90,6 +108,10 @@ impl Gateway {
             Err(status) => response::failure(&status),
         }
     }
+}
+
+fn connection_of(request: &HttpRequest) -> Arc<ConnectionInfo> {
+    request.extensions().get().cloned().unwrap_or_default()
 }
 
 impl HttpHandler for Gateway {

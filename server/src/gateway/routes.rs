@@ -62,6 +62,16 @@ const ROUTES: [(&str, &str); 51] = [
     ("election/observe", "Election.Observe"),
 ];
 
+/// Quoin's own service, which only the console's path serves: `/v3/` stays etcd's.
+const CONSOLE_ROUTES: [(&str, &str); 6] = [
+    ("quoin/history", "Quoin.History"),
+    ("quoin/diff", "Quoin.Diff"),
+    ("quoin/revision-at", "Quoin.RevisionAt"),
+    ("quoin/revert", "Quoin.Revert"),
+    ("quoin/list", "Quoin.List"),
+    ("quoin/top", "Quoin.Top"),
+];
+
 /// Built at the first request, so that a member without gateway clients pays nothing.
 static METHODS: LazyLock<HashMap<&str, MethodDescriptor>> = LazyLock::new(|| {
     let pool = DescriptorPool::decode(DESCRIPTORS).expect("the descriptors are generated");
@@ -71,7 +81,8 @@ static METHODS: LazyLock<HashMap<&str, MethodDescriptor>> = LazyLock::new(|| {
         let method = service.methods().find(|found| found.name() == method)?;
         Some((path, method))
     };
-    ROUTES.into_iter().filter_map(resolve).collect()
+    let routes = ROUTES.into_iter().chain(CONSOLE_ROUTES);
+    routes.filter_map(resolve).collect()
 });
 
 /// The method that `path` calls.
@@ -79,6 +90,11 @@ pub(super) fn find(path: &str) -> Option<&'static MethodDescriptor> {
     let route = path
         .strip_prefix("/v3/")
         .or_else(|| path.strip_prefix("/v3beta/"))?;
+    METHODS.get(route).filter(|_| !route.starts_with("quoin/"))
+}
+
+/// The method at `route` below the console's path.
+pub(super) fn find_for_console(route: &str) -> Option<&'static MethodDescriptor> {
     METHODS.get(route)
 }
 

@@ -116,7 +116,8 @@ fn is_grpc(request: &HttpRequest, traffic: Traffic, is_tls: bool) -> bool {
         // In plain text, a call with a wrong content type gets gRPC's refusal, as from etcd.
         || (!is_tls
             && request.method() == http::Method::POST
-            && !is_gateway_path(request.uri().path()))
+            && !is_gateway_path(request.uri().path())
+            && !request.uri().path().starts_with("/console/"))
 }
 
 async fn answer_http(

@@ -104,6 +104,7 @@ impl Member {
             .arg(format!("--initial-advertise-peer-urls={}", plan.peer_url))
             .arg(format!("--initial-cluster={initial_cluster}"))
             .arg("--initial-cluster-token=quoin-local")
+            .arg("--enable-console")
             .args(tls_flags(plan))
             .stdin(Stdio::null())
             .stdout(log.try_clone().map_err(failed)?)

@@ -101,6 +101,10 @@ pub(super) fn next_text(cluster: &Cluster, environment: &[String], paint: Paint)
     let file = cluster.plan().directory.join(ENVIRONMENT_FILE);
     let file = file.display();
     text += &format!("\n  The exports are also in {file}. They work for etcdctl too.\n");
+    if let Some(first) = cluster.running().first() {
+        let address = paint.bold(format!("{}/console", first.plan.client_url));
+        text += &format!("  The web console is at {address}\n");
+    }
     if let [first, _, _, ..] = cluster.running() {
         let name = &first.plan.name;
         text += &format!("  Kill {name}, and the others serve on:\n");

@@ -8,7 +8,7 @@
 
 use std::ops::ControlFlow;
 
-use crate::backend::Table;
+use crate::backend::{TIME_MARK_ID, Table};
 use crate::base::{key_range::KeyRange, revision::Revision};
 
 use super::tree_index::for_each_alive;
@@ -74,6 +74,10 @@ pub(super) fn of_everything(view: &ReadTransaction) -> Result<u32, Error> {
     for table in AGREED {
         hash = crc32c::crc32c_append(hash, &[table.number()]);
         for (key, value) in view.records.rows(table) {
+            // A mark follows a write by up to a second, and would change the hash of an idle store.
+            if table == Table::Members && key.starts_with(&TIME_MARK_ID.to_be_bytes()[..6]) {
+                continue;
+            }
             hash = crc32c::crc32c_append(hash, &key);
             hash = crc32c::crc32c_append(hash, &value);
         }

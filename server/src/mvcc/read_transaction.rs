@@ -209,7 +209,7 @@ impl ReadTransaction {
     }
 
     /// The main revision to read at.
-    fn resolve(&self, requested: i64) -> Result<i64, Error> {
+    pub(super) fn resolve(&self, requested: i64) -> Result<i64, Error> {
         self.refuse_future(requested)?;
         if requested <= 0 {
             return Ok(self.revision());

@@ -103,6 +103,11 @@ impl TreeIndex {
         self.keys.entry(key)?.put_at(main, &self.histories)
     }
 
+    /// The newest change of `key` up to `main`, which may be a deletion.
+    pub(super) fn change_at(&self, key: &[u8], main: i64) -> Option<Change> {
+        self.keys.entry(key)?.change_at(main, &self.histories)
+    }
+
     /// Where counts at `main` are kept; `None` while that revision may still change.
     pub(super) fn recent_counts(&self, main: i64) -> Option<&RecentCounts> {
         (main < self.newest_main).then_some(&self.recent_counts)

@@ -303,6 +303,13 @@ impl WriteTransaction {
         change.map(|change| KeyInfo::of(change, self)).transpose()
     }
 
+    /// The revision of the last put or deletion of `key`, own changes included. Below the compact
+    /// revision it may be 0, as for a key that never existed.
+    pub fn last_change(&self, key: &[u8]) -> i64 {
+        let change = self.undo.index.read().change_at(key, self.current());
+        change.map_or(0, Change::main)
+    }
+
     /// Newest revision: one above that of the request before as soon as the
     /// request under way has changed anything.
     pub fn current(&self) -> i64 {

@@ -98,14 +98,14 @@ pub(super) fn origin(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 /// The host and port that a request names: HTTP/2's `:authority`, or the Host header.
-fn authority(request: &HttpRequest) -> &str {
+pub(crate) fn authority(request: &HttpRequest) -> &str {
     let in_target = request.uri().authority().map(Authority::as_str);
     let in_header = || request.headers().get(HOST)?.to_str().ok();
     in_target.or_else(in_header).unwrap_or_default()
 }
 
 /// A Host header without its port.
-fn host_name(given: &str) -> &str {
+pub(crate) fn host_name(given: &str) -> &str {
     if let Some(bracketed) = given.strip_prefix('[') {
         return bracketed.split(']').next().unwrap_or(bracketed);
     }

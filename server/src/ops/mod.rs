@@ -19,6 +19,7 @@ mod respond;
 mod version;
 
 pub use self::http::{BoxError, HttpBody, HttpHandler, HttpRequest, HttpResponse, full_body};
+pub(crate) use access::{authority, host_name};
 pub(crate) use endpoints::is_gateway_path;
 pub use endpoints::{Endpoints, endpoints};
 pub use probe::{Activity, Alarm, Probe, ProbeFuture, Versions};

@@ -4,11 +4,18 @@
 //! without authentication skip the caller, which is harmless while nothing is enforced.
 
 use bytes::Bytes;
-use quoin_proto::quoinpb::command::Request;
+use quoin_proto::{quoinapipb::RevertRequest, quoinpb::command::Request};
 
 use crate::auth::{Action, AuthCommand, Caller, Identity};
 
-/// One command of a batch frame. It holds either `request` or `auth`.
+/// Most keys that one revert changes. Apply enforces this and the next, so every release must.
+pub(crate) const REVERT_KEYS_MAX: usize = 100_000;
+/// Most bytes of their keys and values: one entry's changes stay in memory until a checkpoint.
+pub(crate) const REVERT_BYTES_MAX: usize = 32 << 20;
+/// Longest encoded revert: the bytes above with the framing of each pair, well within a peer frame.
+pub(crate) const REVERT_MESSAGE_BYTES_MAX: usize = REVERT_BYTES_MAX + 32 * REVERT_KEYS_MAX;
+
+/// One command of a batch frame. It holds one of `request`, `auth` and `revert`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Envelope {
     #[prost(
@@ -27,6 +34,8 @@ pub(crate) struct Envelope {
     pub(crate) is_internal: bool,
     #[prost(message, optional, boxed, tag = "103")]
     pub(crate) auth: Option<Box<AuthCommand>>,
+    #[prost(message, optional, boxed, tag = "104")]
+    pub(crate) revert: Option<Box<RevertRequest>>,
 }
 
 impl Envelope {
@@ -53,6 +62,14 @@ impl Envelope {
         let action = Some(action);
         Self {
             auth: Some(Box::new(AuthCommand { action })),
+            ..Self::of(identity)
+        }
+    }
+
+    /// A client's revert.
+    pub(crate) fn revert(identity: Option<&Identity>, request: RevertRequest) -> Self {
+        Self {
+            revert: Some(Box::new(request)),
             ..Self::of(identity)
         }
     }

@@ -18,6 +18,8 @@ const VERSION: u8 = 1;
 /// The version of a frame with an auth command. The layout is the same; the number stops a
 /// release without authentication, which would otherwise skip the command and serve on.
 const VERSION_AUTH: u8 = 2;
+/// The version of a frame with a revert, for the same reason. It may have auth commands too.
+const VERSION_REVERT: u8 = 3;
 /// Version, origin, batch, count.
 const HEADER_BYTES: usize = 1 + 8 + 8 + 4;
 /// Length prefix of a command.
@@ -37,7 +39,7 @@ pub(crate) struct BatchId {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
     /// Written by a newer build, or damaged.
-    #[error("batch frame has version {found}, this build reads versions up to {VERSION_AUTH}")]
+    #[error("batch frame has version {found}, this build reads versions up to {VERSION_REVERT}")]
     Version {
         /// The version found.
         found: u8,
@@ -81,8 +83,10 @@ impl FrameBuilder {
     /// Appends one command.
     pub(crate) fn push(&mut self, command: &Envelope, encoded_bytes: usize) {
         let frame = self.buffer.bytes_mut();
-        if let (Some(_), Some(version)) = (&command.auth, frame.first_mut()) {
-            *version = VERSION_AUTH;
+        match frame.first_mut() {
+            Some(version) if command.revert.is_some() => *version = VERSION_REVERT,
+            Some(version) if command.auth.is_some() => *version = VERSION_AUTH.max(*version),
+            _ => {}
         }
         frame.put_u32_le(u32::try_from(encoded_bytes).unwrap_or(u32::MAX));
         let before = frame.len();
@@ -117,7 +121,7 @@ impl FrameReader {
     pub(crate) fn open(mut frame: Bytes) -> Result<Self, FrameError> {
         need(&frame, HEADER_BYTES)?;
         let version = frame.get_u8();
-        if version != VERSION && version != VERSION_AUTH {
+        if !(VERSION..=VERSION_REVERT).contains(&version) {
             return Err(FrameError::Version { found: version });
         }
         let id = BatchId {
@@ -162,9 +166,14 @@ impl Iterator for FrameReader {
     }
 }
 
-/// Whether an encoded frame holds an auth command.
+/// Whether an encoded frame holds an auth command, and no revert.
 pub(crate) fn has_auth_command(frame: &[u8]) -> bool {
     frame.first() == Some(&VERSION_AUTH)
+}
+
+/// Whether an encoded frame holds a revert.
+pub(crate) fn has_revert(frame: &[u8]) -> bool {
+    frame.first() == Some(&VERSION_REVERT)
 }
 
 fn next_command(rest: &mut Bytes) -> Result<Envelope, FrameError> {

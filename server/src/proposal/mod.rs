@@ -25,7 +25,7 @@ pub(crate) mod stages;
 
 pub(crate) use applied::Applied;
 pub use coalescing::Coalescing;
-pub(crate) use envelope::Envelope;
+pub(crate) use envelope::{Envelope, REVERT_BYTES_MAX, REVERT_KEYS_MAX, REVERT_MESSAGE_BYTES_MAX};
 pub(crate) use lost::failing_lost_entries;
 pub(crate) use outcome::{ApplyError, Outcome, Reply};
 pub(crate) use proposer::{LeaderView, Limits, ProposalError, ProposeFn, Proposer, Refusal};

@@ -76,7 +76,7 @@ pub(crate) fn parts_count(encoded: &[u8]) -> usize {
 }
 
 /// The length-delimited fields of a message.
-fn messages_in(mut encoded: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+pub(crate) fn messages_in(mut encoded: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     std::iter::from_fn(move || {
         while !encoded.is_empty() {
             let (tag, wire_type) = encoding::decode_key(&mut encoded).ok()?;

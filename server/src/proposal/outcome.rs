@@ -43,6 +43,14 @@ pub(crate) enum Outcome {
         /// Current revision of the store.
         revision: i64,
     },
+    /// A revert was made; the counts are those of its reply.
+    Revert {
+        /// Current revision of the store.
+        revision: i64,
+        put: i64,
+        deleted: i64,
+        lease_gone: i64,
+    },
     /// A command without a reply of its own.
     Done,
 }
@@ -87,6 +95,12 @@ pub(crate) enum ApplyError {
     /// The CORRUPT alarm is active.
     #[error("corrupt cluster")]
     Corrupt,
+    /// A key of a revert changed after its caller had looked.
+    #[error("a key changed at revision {revision}")]
+    Changed { key: bytes::Bytes, revision: i64 },
+    /// A revert is over its limits.
+    #[error("the revert is too large")]
+    RevertTooLarge,
     /// The caller lacks a permission, or an auth command breaks a rule.
     #[error(transparent)]
     Auth(#[from] crate::auth::Error),

@@ -15,6 +15,8 @@ use std::{
 
 use quoin_raft::{Histogram, Stages};
 
+use crate::telemetry::traces::Stage;
+
 /// Stages of the entries that carry this member's own requests.
 #[derive(Debug, Default)]
 pub(crate) struct StageMetrics {
@@ -103,6 +105,37 @@ impl RequestStages {
             apply: between(committed, times.applied),
             reply: between(times.applied, now),
         }
+    }
+
+    /// The known stages in order, for traces and reports. The leader's three are parts of `commit`.
+    pub(crate) fn list(&self) -> Vec<Stage> {
+        let known = |length: Option<Duration>| length.unwrap_or_default();
+        let packed = known(self.queue);
+        let committed = packed + known(self.commit);
+        let appended = committed.saturating_sub(known(self.replicate));
+        let stages = [
+            ("queue", Duration::ZERO, self.queue, false),
+            ("commit", packed, self.commit, false),
+            (
+                "propose",
+                appended.saturating_sub(known(self.propose)),
+                self.propose,
+                true,
+            ),
+            ("fsync", appended, self.fsync, true),
+            ("replicate", appended, self.replicate, true),
+            ("apply", committed, self.apply, false),
+            ("reply", committed + known(self.apply), self.reply, false),
+        ];
+        let stage = |(name, offset, length, is_part): (_, _, Option<_>, _)| {
+            Some(Stage {
+                name,
+                offset,
+                length: length?,
+                is_part,
+            })
+        };
+        stages.into_iter().filter_map(stage).collect()
     }
 }
 

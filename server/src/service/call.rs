@@ -7,10 +7,11 @@
 use std::{fmt, sync::Arc};
 
 use http::{HeaderMap, HeaderValue};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Request, Status};
 
-use super::{deadline, status};
+use super::{deadline, observation::Notes, status};
 use crate::{
     auth::Identity,
     base::{budget::Client, connection::ConnectionInfo},
@@ -30,6 +31,10 @@ pub(crate) struct Call {
     pub(super) requires_leader: bool,
     /// `None` for a call made inside the process.
     pub(super) connection: Option<Arc<ConnectionInfo>>,
+    /// The caller's W3C trace context.
+    pub(super) traceparent: Option<HeaderValue>,
+    /// `Some` for a call that is audited or traced.
+    pub(super) notes: Option<Arc<Mutex<Notes>>>,
 }
 
 /// The caller's proof of identity.
@@ -63,6 +68,7 @@ impl Call {
                 "token" => token = token.or(Some(value)),
                 "authorization" => authorization = authorization.or(Some(value)),
                 "grpcgateway-accept" => is_from_gateway = true,
+                "traceparent" => call.traceparent = Some(value.clone()),
                 "hasleader" => call.requires_leader |= value == "true",
                 "grpc-timeout" => call.deadline = deadline::from_header(value)?,
                 "client-api-version" if std::str::from_utf8(value.as_bytes()).is_err() => {

@@ -12,7 +12,10 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::{Call, HeaderSource, LeaseIds, Meter, SlowLog, leader_calls::LeaderCall, status};
+use super::{
+    Call, HeaderSource, LeaseIds, Meter, Observers, SlowLog, audit::Effect,
+    leader_calls::LeaderCall, status,
+};
 use crate::{
     agreement::{Agreement, Quarantine, Ring},
     alarm::Alarms,
@@ -22,7 +25,7 @@ use crate::{
     cluster::Cluster,
     lease::Lessor,
     mvcc::Store,
-    proposal::{LeaderView, Outcome, ProposalError, Proposer, ReadGate},
+    proposal::{LeaderView, Outcome, ProposalError, Proposer, ReadGate, RequestStages},
     telemetry::metrics::{Metrics, OutcomeDurations},
 };
 
@@ -67,6 +70,7 @@ pub(crate) struct Context {
     pub(crate) metrics: Arc<Metrics>,
     /// Says which requests took too long.
     pub(crate) slow: Arc<SlowLog>,
+    pub(crate) observers: Arc<Observers>,
     /// Cancelled when the member stops: streams without an end of their own
     /// end then.
     pub(crate) closing: CancellationToken,
@@ -144,7 +148,12 @@ impl Context {
         let unanswered =
             |status: &Status| matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded);
         timer.finish(!result.as_ref().is_err_and(unanswered));
-        self.slow.command(&brief, started, result.as_ref(), &times);
+        (self.slow).command(call, &brief, started, result.as_ref(), &times);
+        call.note(|notes| {
+            notes.effect = result.as_ref().map(Effect::of).unwrap_or_default();
+            let stages = RequestStages::of(&times, started, std::time::Instant::now());
+            notes.stages = Some((started, stages.list()));
+        });
         result
     }
 

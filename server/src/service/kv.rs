@@ -41,7 +41,7 @@ const INLINE_PARTS_MAX: usize = 1024;
 /// A decoded transaction.
 #[derive(Debug)]
 pub(super) struct Txn {
-    request: TxnRequest,
+    pub(super) request: TxnRequest,
     /// Reported after the caller is authorized.
     validity: Result<(), Status>,
     /// For the decoded form, if it has many parts.
@@ -85,9 +85,10 @@ impl KvService {
             .range_duration
             .observe(result.is_ok(), reading.elapsed());
         let times = ReadTimes::ending_now(started, reading);
+        times.note(call);
         self.context
             .slow
-            .range(request, result.as_ref().ok(), times, metrics);
+            .range(call, request, result.as_ref().ok(), times, metrics);
         result
     }
 
@@ -170,7 +171,8 @@ impl KvService {
         tally.add_to(&context.metrics.mvcc);
         let times = ReadTimes::ending_now(started, reading);
         let size = result.as_ref().map_or(0, |sent| sent.message_bytes);
-        (context.slow).read_only_txn(&request, branch, size, times, &context.metrics);
+        times.note(call);
+        (context.slow).read_only_txn(call, &request, branch, size, times, &context.metrics);
         result
     }
 }

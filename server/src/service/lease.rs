@@ -16,7 +16,9 @@ use quoin_proto::{
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Call, Context, leader_calls::LeaderCall, lease_lists, quota, status};
+use super::{
+    Call, Context, audit, leader_calls::LeaderCall, lease_lists, quota, status, subject::Subject,
+};
 use crate::{auth::Mode, lease, proposal::Outcome};
 
 /// Renewals of one stream that are under way at once: hundreds per second, even if each takes
@@ -182,7 +184,10 @@ async fn renew(
     if context.auth.is_enforced() && authorize().is_err() {
         // Boxed: each renewal's future is allocated, and without a refusal it stays small.
         Box::pin(context.catch_up_for_auth()).await;
-        authorize()?;
+        authorize().inspect_err(|refusal| {
+            let path = "/etcdserverpb.Lease/LeaseKeepAlive";
+            audit::write_refusal(context, call, path, Subject::Lease(request.id), refusal);
+        })?;
     }
     let header = Some(context.current_header());
     let reply = context.ask_leader(&LeaderCall::KeepAlive(request)).await?;

@@ -219,7 +219,7 @@ impl Meter {
         (self.stall_timeout / 6).max(Duration::from_millis(10))
     }
 
-    async fn wait(&self, budget: &Budget, bytes: usize) -> Result<Charge, Status> {
+    pub(super) async fn wait(&self, budget: &Budget, bytes: usize) -> Result<Charge, Status> {
         // Most charges are granted at once, and need no timer.
         let mut acquire = pin!(budget.acquire(self.client, bytes));
         if let std::task::Poll::Ready(charge) = futures_util::poll!(&mut acquire) {

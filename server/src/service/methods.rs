@@ -19,6 +19,8 @@ pub struct Method {
     pub(super) on_learner: bool,
     /// A quarantined member serves it: the call reports on the quarantine or ends it.
     pub(super) in_quarantine: bool,
+    /// It changes nothing by itself, so the audit log has only its refusals.
+    pub(super) only_reads: bool,
 }
 
 /// The code that answers a method. The frequent calls bypass tonic's generated services.
@@ -33,6 +35,7 @@ pub(super) enum Handler {
     TimeToLive,
     Leases,
     KeepAlive,
+    Revert,
     Generated(ServiceName),
 }
 
@@ -48,6 +51,7 @@ pub(super) enum ServiceName {
     Election,
     Health,
     Repair,
+    Quoin,
 }
 
 /// What a caller needs while authentication is enforced.
@@ -75,6 +79,7 @@ const fn method(path: &'static str, handler: Handler, permission: Permission) ->
         is_streaming: false,
         on_learner: false,
         in_quarantine: false,
+        only_reads: false,
     }
 }
 
@@ -103,6 +108,11 @@ impl Method {
         self
     }
 
+    const fn reading(mut self) -> Self {
+        self.only_reads = true;
+        self
+    }
+
     const fn on_learner(mut self) -> Self {
         self.on_learner = true;
         self
@@ -117,74 +127,86 @@ impl Method {
 /// Every method.
 #[rustfmt::skip]
 pub static METHODS: &[Method] = {
-    use Handler::{DeleteRange, Grant, KeepAlive, Leases, Put, Range, TimeToLive, Txn, Watch};
+    use Handler::{
+        DeleteRange, Grant, KeepAlive, Leases, Put, Range, Revert, TimeToLive, Txn, Watch,
+    };
     use Permission::{PerMessage, PerRequest, Public, Root, User};
-    use ServiceName::{Auth, Cluster, Election, Health, Kv, Lease, Lock, Maintenance, Repair};
+    use ServiceName::{Auth, Cluster, Election, Health, Kv, Lease, Lock, Maintenance, Quoin, Repair};
     &[
         // A learner serves only serializable ranges; the handler rejects the others.
-        method("/etcdserverpb.KV/Range", Range, PerRequest).on_learner(),
-        tonic("/etcdserverpb.KV/RangeStream", Kv, PerRequest).streaming(),
+        method("/etcdserverpb.KV/Range", Range, PerRequest).reading().on_learner(),
+        tonic("/etcdserverpb.KV/RangeStream", Kv, PerRequest).reading().streaming(),
         method("/etcdserverpb.KV/Put", Put, PerRequest),
         method("/etcdserverpb.KV/DeleteRange", DeleteRange, PerRequest),
         method("/etcdserverpb.KV/Txn", Txn, PerRequest),
         tonic("/etcdserverpb.KV/Compact", Kv, Root),
 
-        method("/etcdserverpb.Watch/Watch", Watch, PerMessage).streaming(),
+        method("/etcdserverpb.Watch/Watch", Watch, PerMessage).reading().streaming(),
 
         method("/etcdserverpb.Lease/LeaseGrant", Grant, User),
         tonic("/etcdserverpb.Lease/LeaseRevoke", Lease, User),
-        method("/etcdserverpb.Lease/LeaseKeepAlive", KeepAlive, PerMessage).streaming(),
-        method("/etcdserverpb.Lease/LeaseTimeToLive", TimeToLive, User),
-        method("/etcdserverpb.Lease/LeaseLeases", Leases, User),
+        method("/etcdserverpb.Lease/LeaseKeepAlive", KeepAlive, PerMessage).reading().streaming(),
+        method("/etcdserverpb.Lease/LeaseTimeToLive", TimeToLive, User).reading(),
+        method("/etcdserverpb.Lease/LeaseLeases", Leases, User).reading(),
 
         tonic("/etcdserverpb.Cluster/MemberAdd", Cluster, Root),
         tonic("/etcdserverpb.Cluster/MemberRemove", Cluster, Root),
         tonic("/etcdserverpb.Cluster/MemberUpdate", Cluster, Root),
         tonic("/etcdserverpb.Cluster/MemberPromote", Cluster, Root),
         // In quarantine a linearizable list fails at its read barrier.
-        tonic("/etcdserverpb.Cluster/MemberList", Cluster, User).in_quarantine(),
+        tonic("/etcdserverpb.Cluster/MemberList", Cluster, User).reading().in_quarantine(),
 
         tonic("/etcdserverpb.Maintenance/Alarm", Maintenance, User),
-        tonic("/etcdserverpb.Maintenance/Status", Maintenance, User).on_learner().in_quarantine(),
+        tonic("/etcdserverpb.Maintenance/Status", Maintenance, User)
+            .reading().on_learner().in_quarantine(),
         tonic("/etcdserverpb.Maintenance/Defragment", Maintenance, Root),
-        tonic("/etcdserverpb.Maintenance/Hash", Maintenance, Root),
-        tonic("/etcdserverpb.Maintenance/HashKV", Maintenance, Root).in_quarantine(),
+        tonic("/etcdserverpb.Maintenance/Hash", Maintenance, Root).reading(),
+        tonic("/etcdserverpb.Maintenance/HashKV", Maintenance, Root).reading().in_quarantine(),
         tonic("/etcdserverpb.Maintenance/Snapshot", Maintenance, Root).streaming().on_learner(),
         tonic("/etcdserverpb.Maintenance/MoveLeader", Maintenance, Root),
         tonic("/etcdserverpb.Maintenance/Downgrade", Maintenance, Root),
 
         tonic("/etcdserverpb.Auth/Authenticate", Auth, Public),
-        tonic("/etcdserverpb.Auth/AuthStatus", Auth, PerRequest),
+        tonic("/etcdserverpb.Auth/AuthStatus", Auth, PerRequest).reading(),
         tonic("/etcdserverpb.Auth/AuthEnable", Auth, Root),
         tonic("/etcdserverpb.Auth/AuthDisable", Auth, Root),
         tonic("/etcdserverpb.Auth/UserAdd", Auth, Root),
-        tonic("/etcdserverpb.Auth/UserGet", Auth, User),
-        tonic("/etcdserverpb.Auth/UserList", Auth, Root),
+        tonic("/etcdserverpb.Auth/UserGet", Auth, User).reading(),
+        tonic("/etcdserverpb.Auth/UserList", Auth, Root).reading(),
         tonic("/etcdserverpb.Auth/UserDelete", Auth, Root),
         tonic("/etcdserverpb.Auth/UserChangePassword", Auth, Root),
         tonic("/etcdserverpb.Auth/UserGrantRole", Auth, Root),
         tonic("/etcdserverpb.Auth/UserRevokeRole", Auth, Root),
         tonic("/etcdserverpb.Auth/RoleAdd", Auth, Root),
-        tonic("/etcdserverpb.Auth/RoleGet", Auth, User),
-        tonic("/etcdserverpb.Auth/RoleList", Auth, Root),
+        tonic("/etcdserverpb.Auth/RoleGet", Auth, User).reading(),
+        tonic("/etcdserverpb.Auth/RoleList", Auth, Root).reading(),
         tonic("/etcdserverpb.Auth/RoleDelete", Auth, Root),
         tonic("/etcdserverpb.Auth/RoleGrantPermission", Auth, Root),
         tonic("/etcdserverpb.Auth/RoleRevokePermission", Auth, Root),
 
-        tonic("/v3lockpb.Lock/Lock", Lock, PerMessage),
-        tonic("/v3lockpb.Lock/Unlock", Lock, PerMessage),
+        // These write through the router, which audits each of those calls.
+        tonic("/v3lockpb.Lock/Lock", Lock, PerMessage).reading(),
+        tonic("/v3lockpb.Lock/Unlock", Lock, PerMessage).reading(),
 
-        tonic("/v3electionpb.Election/Campaign", Election, PerMessage),
-        tonic("/v3electionpb.Election/Proclaim", Election, PerMessage),
-        tonic("/v3electionpb.Election/Leader", Election, PerMessage),
-        tonic("/v3electionpb.Election/Observe", Election, PerMessage).streaming(),
-        tonic("/v3electionpb.Election/Resign", Election, PerMessage),
+        tonic("/v3electionpb.Election/Campaign", Election, PerMessage).reading(),
+        tonic("/v3electionpb.Election/Proclaim", Election, PerMessage).reading(),
+        tonic("/v3electionpb.Election/Leader", Election, PerMessage).reading(),
+        tonic("/v3electionpb.Election/Observe", Election, PerMessage).reading().streaming(),
+        tonic("/v3electionpb.Election/Resign", Election, PerMessage).reading(),
 
-        tonic("/grpc.health.v1.Health/Check", Health, Public).on_learner().in_quarantine(),
-        tonic("/grpc.health.v1.Health/List", Health, Public).in_quarantine(),
-        tonic("/grpc.health.v1.Health/Watch", Health, Public)
+        tonic("/grpc.health.v1.Health/Check", Health, Public)
+            .reading().on_learner().in_quarantine(),
+        tonic("/grpc.health.v1.Health/List", Health, Public).reading().in_quarantine(),
+        tonic("/grpc.health.v1.Health/Watch", Health, Public).reading()
             .streaming().on_learner().in_quarantine(),
 
         tonic("/quoinrepairpb.Repair/Repair", Repair, Root).in_quarantine(),
+
+        tonic("/quoinapipb.Quoin/History", Quoin, PerRequest).reading(),
+        tonic("/quoinapipb.Quoin/Diff", Quoin, PerRequest).reading(),
+        tonic("/quoinapipb.Quoin/RevisionAt", Quoin, User).reading(),
+        method("/quoinapipb.Quoin/Revert", Revert, User),
+        tonic("/quoinapipb.Quoin/List", Quoin, PerRequest).reading(),
+        tonic("/quoinapipb.Quoin/Top", Quoin, Root).reading().on_learner(),
     ]
 };

@@ -6,6 +6,7 @@
 //! stand on.
 
 mod accounting;
+mod audit;
 mod auth;
 mod authorization;
 mod beside;
@@ -30,6 +31,8 @@ mod loopback;
 mod maintenance;
 mod meter;
 mod methods;
+mod observation;
+mod quoin;
 mod quota;
 mod range_stream;
 mod reconfigure_call;
@@ -41,6 +44,7 @@ mod slow;
 mod snapshot;
 pub(crate) mod status;
 mod streaming;
+mod subject;
 mod unary;
 mod validate;
 mod watch;
@@ -53,6 +57,8 @@ pub(crate) use lease_id::LeaseIds;
 pub use loopback::Loopback;
 pub(crate) use meter::{Buffered, Meter};
 pub use methods::{METHODS, Method};
+pub(crate) use observation::Observers;
+pub(crate) use quoin::{PeerCalls, Top};
 pub(crate) use reconfigurer::Reconfigurer;
 pub(crate) use router::Router;
 pub(crate) use slow::SlowLog;

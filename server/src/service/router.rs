@@ -12,13 +12,16 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body::Body as HttpBody;
 use http_body_util::{BodyExt as _, Full};
 use prost::Message;
-use quoin_proto::etcdserverpb::{LeaseLeasesRequest, RangeRequest};
+use quoin_proto::etcdserverpb::{
+    LeaseGrantRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest,
+};
 use quoin_proto::server::{
     etcdserverpb::{
         auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
         lease_server::LeaseServer, maintenance_server::MaintenanceServer,
     },
     health::health_server::HealthServer,
+    quoinapipb::quoin_server::QuoinServer,
     quoinrepairpb::repair_server::RepairServer,
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
@@ -31,6 +34,7 @@ use crate::{
     auth::Identity,
     base::{budget::Client, connection::ConnectionInfo, task_set::TaskSet},
     config::ServerConfig,
+    proposal::REVERT_MESSAGE_BYTES_MAX,
     telemetry::metrics::MethodMetrics,
     watch::Hub,
 };
@@ -49,9 +53,13 @@ use super::{
     maintenance::MaintenanceService,
     meter::Admission,
     methods::{Handler, METHODS, Method, Permission, ServiceName},
+    observation::Observation,
+    quoin::{QuoinService, Top},
     repair::RepairService,
     reply::ReplyBody,
-    status, streaming, unary,
+    status, streaming,
+    subject::Subject,
+    unary,
     watch::WatchService,
 };
 
@@ -81,6 +89,7 @@ struct Services {
     health: Arc<HealthService>,
     defrag_calls: DefragCalls,
     repair: Arc<RepairService>,
+    quoin: Arc<QuoinService>,
     context: Context,
     tasks: TaskSet,
     /// Largest message taken from a client, bytes.
@@ -91,7 +100,13 @@ struct Services {
 
 impl Router {
     /// Services over `context`; their background work runs in `tasks`.
-    pub(crate) fn new(config: &ServerConfig, context: Context, hub: &Hub, tasks: &TaskSet) -> Self {
+    pub(crate) fn new(
+        config: &ServerConfig,
+        context: Context,
+        hub: &Hub,
+        top: Top,
+        tasks: &TaskSet,
+    ) -> Self {
         let route = |method: &'static Method| {
             let counters = context.metrics.grpc.method(method.path, method.call_type());
             (method.path, (method, Arc::new(counters)))
@@ -113,6 +128,10 @@ impl Router {
             )),
             defrag_calls,
             repair: Arc::new(RepairService::new(context.clone())),
+            quoin: Arc::new(QuoinService {
+                context: context.clone(),
+                top,
+            }),
             tasks: tasks.clone(),
             message_bytes_max: context.limits.request_bytes_max + MESSAGE_OVERHEAD_BYTES,
             trusts_certificates: config.tls.client.settings.client_cert_auth,
@@ -188,7 +207,7 @@ impl Router {
 
     async fn serve_gzip<B>(
         &self,
-        method: &Method,
+        method: &'static Method,
         call: Call,
         request: Request<B>,
     ) -> Result<Response<ReplyBody>, Status>
@@ -204,8 +223,23 @@ impl Router {
 
     async fn serve<B>(
         &self,
-        method: &Method,
-        mut call: Call,
+        method: &'static Method,
+        call: Call,
+        request: Request<B>,
+    ) -> Result<Response<ReplyBody>, Status>
+    where
+        B: HttpBody<Data = Bytes> + Send + 'static,
+        B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
+    {
+        let mut seen = Observation::begin(&self.services.context, method, call);
+        let result = self.dispatch(&mut seen, request).await;
+        seen.end(&result);
+        result
+    }
+
+    async fn dispatch<B>(
+        &self,
+        seen: &mut Observation<'_>,
         request: Request<B>,
     ) -> Result<Response<ReplyBody>, Status>
     where
@@ -214,89 +248,120 @@ impl Router {
     {
         let services = &*self.services;
         let kv = &services.kv;
-        match method.handler {
+        match seen.method.handler {
             Handler::Range => {
-                let (message, _charge): (RangeRequest, _) =
-                    services.receive(method, &mut call, request).await?;
+                let (message, _charge): (RangeRequest, _) = services
+                    .receive(seen, request, |it| Subject::Range(it))
+                    .await?;
                 if !message.serializable && services.context.node.is_learner() {
                     return Err(status::not_supported_for_learner());
                 }
-                kv.range(&call, message).await.map(unary::succeeded)
+                kv.range(&seen.call, message).await.map(unary::succeeded)
             }
             Handler::Put => {
-                let (message, _charge) = services.receive(method, &mut call, request).await?;
-                kv.put(&mut call, message).await.map(unary::succeeded)
+                let (message, _charge) = services
+                    .receive(seen, request, |it| Subject::Put(it))
+                    .await?;
+                kv.put(&mut seen.call, message).await.map(unary::succeeded)
             }
             Handler::DeleteRange => {
-                let (message, _charge) = services.receive(method, &mut call, request).await?;
-                kv.delete_range(&mut call, message)
-                    .await
-                    .map(unary::succeeded)
+                let (message, _charge) = services
+                    .receive(seen, request, |it| Subject::Delete(it))
+                    .await?;
+                (kv.delete_range(&mut seen.call, message).await).map(unary::succeeded)
             }
             Handler::Txn => {
-                let (framed, _charge) = services.receive_framed(&call, request.into_body()).await?;
-                let txn = kv.decode_txn(&call, framed).await?;
-                services.admit(method, &mut call).await?;
-                kv.txn(&mut call, txn).await.map(unary::succeeded)
+                let (framed, _charge) = services
+                    .receive_framed(&seen.call, request.into_body())
+                    .await?;
+                let bytes = framed.len();
+                let txn = kv.decode_txn(&seen.call, framed).await?;
+                seen.request(Subject::Txn(&txn.request), bytes);
+                services.admit(seen.method, &mut seen.call).await?;
+                kv.txn(&mut seen.call, txn).await.map(unary::succeeded)
             }
             Handler::Grant => {
-                let (message, _charge) = services.receive(method, &mut call, request).await?;
-                let reply = unary::framed(&services.lease.grant(&call, message).await?);
-                let reply = services.context.meter.of(call.client()).whole(reply).await;
-                Ok(unary::succeeded(ReplyBody::whole(reply)))
+                let lease: fn(&LeaseGrantRequest) -> Subject<'_> = |it| Subject::Lease(it.id);
+                let (message, _charge) = services.receive(seen, request, lease).await?;
+                let reply = services.lease.grant(&seen.call, message).await?;
+                Ok(services.whole(&seen.call, unary::framed(&reply)).await)
             }
             Handler::TimeToLive | Handler::Leases => {
-                Box::pin(self.serve_lease_list(method, call, request)).await
+                Box::pin(self.serve_lease_list(seen, request)).await
             }
             Handler::Watch => {
-                services.admit(method, &mut call).await?;
-                let requests = services.receive_stream(&call, request, "watch");
-                Ok(streaming::reply(services.watch.open(call, requests)))
+                services.admit(seen.method, &mut seen.call).await?;
+                let requests = services.receive_stream(&seen.call, request, "watch");
+                Ok(streaming::reply(
+                    services.watch.open(seen.call.clone(), requests),
+                ))
             }
             Handler::KeepAlive => {
-                services.admit(method, &mut call).await?;
-                let requires_leader = call.requires_leader;
-                let requests = services.receive_stream(&call, request, "lease-keepalive");
-                let replies = services.lease.keep_alive(call, requests);
-                Ok(match requires_leader {
+                services.admit(seen.method, &mut seen.call).await?;
+                let requests = services.receive_stream(&seen.call, request, "lease-keepalive");
+                let replies = services.lease.keep_alive(seen.call.clone(), requests);
+                Ok(match seen.call.requires_leader {
                     true => streaming::reply(services.watch.leader_loss.ending(replies)),
                     false => streaming::reply(replies),
                 })
             }
+            Handler::Revert => Box::pin(self.serve_revert(seen, request)).await,
             Handler::Generated(service) => {
-                Box::pin(self.serve_generated(method, service, call, request)).await
+                Box::pin(self.serve_generated(service, seen, request)).await
             }
         }
+    }
+
+    /// Answers Revert, whose message may be far larger than any other.
+    async fn serve_revert<B>(
+        &self,
+        seen: &mut Observation<'_>,
+        request: Request<B>,
+    ) -> Result<Response<ReplyBody>, Status>
+    where
+        B: HttpBody<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
+    {
+        let services = &*self.services;
+        // Also before the message, so that only a user can make this member read that much.
+        services.admit(seen.method, &mut seen.call).await?;
+        let (body, meter) = (request.into_body(), || services.meter(&seen.call));
+        let (framed, _charge) = unary::receive(body, REVERT_MESSAGE_BYTES_MAX, meter).await?;
+        let bytes = framed.len();
+        let message = QuoinService::decode_revert(framed).await?;
+        seen.request(Subject::Revert(&message), bytes);
+        services.admit(seen.method, &mut seen.call).await?;
+        let reply = services.quoin.propose_revert(&seen.call, message).await?;
+        Ok(services.whole(&seen.call, unary::framed(&reply)).await)
     }
 
     /// Answers LeaseTimeToLive or LeaseLeases, whose lists are encoded where they are built.
     async fn serve_lease_list<B>(
         &self,
-        method: &Method,
-        mut call: Call,
+        seen: &mut Observation<'_>,
         request: Request<B>,
     ) -> Result<Response<ReplyBody>, Status>
     where
         B: HttpBody<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
     {
         let (services, context) = (&*self.services, &self.services.context);
-        let reply = if method.handler == Handler::Leases {
-            let (LeaseLeasesRequest {}, _) = services.receive(method, &mut call, request).await?;
-            lease_lists::leases(context, &call, |reply| unary::framed(&reply)).await?
+        let reply = if seen.method.handler == Handler::Leases {
+            let (LeaseLeasesRequest {}, _) = services
+                .receive(seen, request, |_| Subject::Lease(0))
+                .await?;
+            lease_lists::leases(context, &seen.call, |reply| unary::framed(&reply)).await?
         } else {
-            let (message, _) = services.receive(method, &mut call, request).await?;
-            lease_lists::time_to_live(context, &call, message, |reply| unary::framed(&reply))
+            let lease: fn(&LeaseTimeToLiveRequest) -> Subject<'_> = |it| Subject::Lease(it.id);
+            let (message, _) = services.receive(seen, request, lease).await?;
+            lease_lists::time_to_live(context, &seen.call, message, |reply| unary::framed(&reply))
                 .await?
         };
-        let reply = context.meter.of(call.client()).whole(reply).await;
-        Ok(unary::succeeded(ReplyBody::whole(reply)))
+        Ok(services.whole(&seen.call, reply).await)
     }
 
     async fn serve_generated<B>(
         &self,
-        method: &Method,
         service: ServiceName,
-        mut call: Call,
+        seen: &mut Observation<'_>,
         request: Request<B>,
     ) -> Result<Response<ReplyBody>, Status>
     where
@@ -304,21 +369,26 @@ impl Router {
     {
         let services = &*self.services;
         let (mut head, body) = request.into_parts();
-        let (message, mut charge) = services.receive_framed(&call, body).await?;
+        let (message, mut charge) = services.receive_framed(&seen.call, body).await?;
+        seen.request(
+            Subject::Encoded(&message[unary::PREFIX_BYTES..]),
+            message.len(),
+        );
+        let (method, call) = (seen.method, &mut seen.call);
         // A lock waits for as long as it is held, and its inner calls need `requests` too.
         let mut buffered = services.context.meter.of(call.client()).buffered();
         if method.is_lasting() {
             buffered.cover(message.len())?;
             drop(charge.take());
         }
-        services.admit(method, &mut call).await?;
+        services.admit(method, call).await?;
         let (replies, client) = (
             services.context.meter.budgets.replies.clone(),
             call.client(),
         );
         let is_defrag = method.path == "/etcdserverpb.Maintenance/Defragment";
         let _out_of_service = is_defrag.then(|| services.defrag_calls.begin());
-        head.extensions.insert(call);
+        head.extensions.insert(call.clone());
         let request = Request::from_parts(head, Body::new(Full::new(message)));
         let Ok(response) = self.call_generated(service, request).await;
         // tonic has encoded each piece already; handlers of large replies wait before.
@@ -371,6 +441,7 @@ impl Router {
             ServiceName::Lock => call!(LockServer::new(concurrency())),
             ServiceName::Election => call!(ElectionServer::new(concurrency())),
             ServiceName::Health => call!(HealthServer::from_arc(services.health.clone())),
+            ServiceName::Quoin => call!(QuoinServer::from_arc(services.quoin.clone())),
             ServiceName::Repair => call!(RepairServer::from_arc(services.repair.clone())),
         }
     }
@@ -434,18 +505,26 @@ impl Services {
     /// Reads the one message of a call, then admits the call.
     async fn receive<B, M>(
         &self,
-        method: &Method,
-        call: &mut Call,
+        seen: &mut Observation<'_>,
         request: Request<B>,
+        subject: fn(&M) -> Subject<'_>,
     ) -> Result<(M, Option<Admission>), Status>
     where
         B: HttpBody<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
         M: Message + Default,
     {
-        let (framed, charge) = self.receive_framed(call, request.into_body()).await?;
+        let (framed, charge) = self.receive_framed(&seen.call, request.into_body()).await?;
+        let bytes = framed.len();
         let message = unary::decode(framed)?;
-        self.admit(method, call).await?;
+        seen.request(subject(&message), bytes);
+        self.admit(seen.method, &mut seen.call).await?;
         Ok((message, charge))
+    }
+
+    /// The reply that consists of one framed message, charged to its caller.
+    async fn whole(&self, call: &Call, message: Bytes) -> Response<ReplyBody> {
+        let message = self.context.meter.of(call.client()).whole(message).await;
+        unary::succeeded(ReplyBody::whole(message))
     }
 
     /// The messages of a call as they come. `api` labels its failures.

@@ -8,22 +8,25 @@
 
 use std::{
     fmt::Display,
+    sync::Arc,
     time::{Duration, Instant, SystemTime},
 };
 
 use prost::Message;
 use quoin_proto::{
     etcdserverpb::{RangeRequest, TxnRequest},
+    quoinapipb::{self, SlowCall},
     raw::response_op::Response,
 };
 use tonic::Status;
 
-use super::keys_reply::Sent;
+use super::{Observers, keys_reply::Sent};
 use crate::{
     apply::{Brief, Key},
+    cluster::unix_milliseconds,
     config::ServerConfig,
     proposal::{KeysReply, Outcome, RequestStages, Times},
-    telemetry::{logs, logs::LineBudget, metrics::Metrics},
+    telemetry::{logs, logs::LineBudget, metrics::Metrics, traces::Stage},
 };
 
 /// Writes the lines. One for all services.
@@ -34,6 +37,9 @@ pub(crate) struct SlowLog {
     /// `--warning-unary-request-duration`.
     unary_above: Duration,
     budget: LineBudget,
+    member_id: u64,
+    /// Keep the latest slow calls for `Top`.
+    observers: Arc<Observers>,
 }
 
 /// When a read passed what.
@@ -48,6 +54,7 @@ pub(crate) struct ReadTimes {
 /// One call as `request stats` shows it; -1 stands for what etcd does not
 /// count.
 struct Call<'a> {
+    context: &'a super::Call,
     method: &'static str,
     took: Duration,
     request_count: i64,
@@ -92,12 +99,14 @@ macro_rules! request_stats {
 
 impl SlowLog {
     /// The configured thresholds.
-    pub(crate) fn new(config: &ServerConfig) -> Self {
+    pub(crate) fn new(config: &ServerConfig, member_id: u64, observers: Arc<Observers>) -> Self {
         let apply_above = config.warning_apply_duration;
         let unary_above = config.warning_unary_request_duration;
         Self {
             apply_above,
             unary_above,
+            member_id,
+            observers,
             budget: LineBudget::for_slower_than(apply_above.min(unary_above)),
         }
     }
@@ -105,6 +114,7 @@ impl SlowLog {
     /// Notes a command that went through the log, or failed to.
     pub(crate) fn command(
         &self,
+        context: &super::Call,
         brief: &Brief,
         started: Instant,
         result: Result<&Outcome, &Status>,
@@ -122,6 +132,7 @@ impl SlowLog {
         };
         let counted = brief.operations_count(succeeded);
         self.stats(&Call {
+            context,
             method: brief.method,
             took,
             request_count: counted.map_or(-1, signed),
@@ -138,6 +149,7 @@ impl SlowLog {
     /// Notes a range that was read, or could not be.
     pub(super) fn range(
         &self,
+        context: &super::Call,
         request: &RangeRequest,
         result: Option<&Sent>,
         times: ReadTimes,
@@ -159,6 +171,7 @@ impl SlowLog {
         }
         if self.is_worth_stats(took) {
             self.stats(&Call {
+                context,
                 method: "/etcdserverpb.KV/Range",
                 took,
                 request_count: 0,
@@ -176,6 +189,7 @@ impl SlowLog {
     /// Notes a transaction that only read, with its [`branch_of`] and the size of its reply.
     pub(super) fn read_only_txn(
         &self,
+        context: &super::Call,
         request: &TxnRequest,
         (succeeded, count): (bool, usize),
         size: usize,
@@ -197,6 +211,7 @@ impl SlowLog {
         }
         if self.is_worth_stats(took) {
             self.stats(&Call {
+                context,
                 method: brief.method,
                 took,
                 request_count: brief.operations_count(succeeded).map_or(-1, signed),
@@ -240,9 +255,29 @@ impl SlowLog {
         if call.took <= self.unary_above {
             let none: Option<u64> = None;
             request_stats!(tracing::Level::DEBUG, call, none);
-        } else if let Some(suppressed) = self.budget.take() {
+            return;
+        }
+        if let Some(suppressed) = self.budget.take() {
             request_stats!(tracing::Level::WARN, call, told(suppressed));
         }
+        let stages = call
+            .read
+            .map_or_else(|| call.write.list(), |read| read.list());
+        let stages = stages.iter().map(|stage| quoinapipb::Stage {
+            name: stage.name.to_owned(),
+            seconds: stage.length.as_secs_f64(),
+        });
+        let caller = call.context.caller();
+        self.observers.top.add_slow_call(SlowCall {
+            member_id: self.member_id,
+            time: unix_milliseconds(),
+            method: call.method.to_owned(),
+            request: call.content.to_string(),
+            client: caller.client(),
+            user: caller.user.unwrap_or_default().to_owned(),
+            seconds: call.took.as_secs_f64(),
+            stages: stages.collect(),
+        });
     }
 }
 
@@ -255,6 +290,25 @@ impl ReadTimes {
             reading,
             ended: Instant::now(),
         }
+    }
+
+    /// Gives the stages to the trace of `call`, if it has one.
+    pub(super) fn note(&self, call: &super::Call) {
+        call.note(|notes| notes.stages = Some((self.started, self.list())));
+    }
+
+    fn list(&self) -> Vec<Stage> {
+        let stage = |name, offset, length| Stage {
+            name,
+            offset,
+            length,
+            is_part: false,
+        };
+        let waited = self.read_index();
+        vec![
+            stage("read-index", Duration::ZERO, waited),
+            stage("range", waited, self.range()),
+        ]
     }
 
     fn took(&self) -> Duration {

@@ -14,7 +14,7 @@ use crate::{
     auth,
     cluster::ReconfigurationError,
     mvcc,
-    proposal::{ApplyError, Outcome, ProposalError, ReadError},
+    proposal::{ApplyError, Outcome, ProposalError, REVERT_BYTES_MAX, REVERT_KEYS_MAX, ReadError},
 };
 
 macro_rules! statuses {
@@ -326,6 +326,12 @@ pub(crate) fn apply(error: &ApplyError) -> Status {
         ApplyError::NoSpace => no_space(),
         ApplyError::Corrupt => corrupt(),
         ApplyError::Auth(error) => auth(error),
+        ApplyError::Changed { key, revision } => Status::failed_precondition(format!(
+            "quoin: key {} changed at revision {revision}, after it was looked at; nothing was \
+             reverted, look again",
+            crate::apply::Key(key)
+        )),
+        ApplyError::RevertTooLarge => revert_too_large(),
         ApplyError::Unknown | ApplyError::NotInMemory | ApplyError::Store { .. } => internal(error),
     }
 }
@@ -432,6 +438,57 @@ pub(crate) fn mvcc(error: &mvcc::Error) -> Status {
 /// Apply answered with an outcome of another command: a bug, told as one.
 pub(crate) fn unexpected_outcome(outcome: &Outcome) -> Status {
     Status::internal(format!("quoin: outcome of another command: {outcome:?}"))
+}
+
+/// A request of Quoin's own service breaks `rule`.
+pub(crate) fn invalid(rule: &str) -> Status {
+    Status::invalid_argument(format!("quoin: {rule}"))
+}
+
+/// A revert is over its limits.
+pub(crate) fn revert_too_large() -> Status {
+    let (keys, mebibytes) = (REVERT_KEYS_MAX, REVERT_BYTES_MAX >> 20);
+    invalid(&format!(
+        "a revert changes at most {keys} keys and {mebibytes} MiB; revert longer prefixes one by one"
+    ))
+}
+
+/// A time after `now`, this member's clock in milliseconds.
+pub(crate) fn future_time(now: i64) -> Status {
+    let now = utc(now);
+    Status::out_of_range(format!(
+        "quoin: that time is in the future; here it is {now}"
+    ))
+}
+
+/// A time before the `oldest` time mark.
+pub(crate) fn unmarked_time(oldest: Option<i64>) -> Status {
+    let known = oldest.map_or("there is none yet".to_owned(), |it| {
+        format!("the oldest is of {}", utc(it))
+    });
+    Status::out_of_range(format!(
+        "quoin: no time mark is that old, {known}; give a revision"
+    ))
+}
+
+fn utc(milliseconds: i64) -> String {
+    let since = std::time::Duration::from_millis(milliseconds.unsigned_abs());
+    crate::telemetry::logs::utc(std::time::UNIX_EPOCH + since)
+}
+
+/// Whether a call was refused for its caller's identity or permissions.
+pub(crate) fn is_auth_refusal(status: &Status) -> bool {
+    use auth::Error::{LoginFailed, NoPasswordUser, OldRevision, UserEmpty};
+    let is = |error| auth(&error).message() == status.message();
+    match status.code() {
+        Code::PermissionDenied | Code::Unauthenticated => true,
+        Code::InvalidArgument | Code::Unknown => {
+            [UserEmpty, LoginFailed, OldRevision, NoPasswordUser]
+                .into_iter()
+                .any(is)
+        }
+        _ => false,
+    }
 }
 
 #[cfg(test)]

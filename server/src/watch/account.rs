@@ -15,7 +15,7 @@ use crate::base::budget::{Budget, Charge, Client};
 /// Pays for the responses of one stream.
 pub(super) struct Account {
     budget: Budget,
-    client: Client,
+    pub(super) client: Client,
     credit: Option<Credit>,
 }
 

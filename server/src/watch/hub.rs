@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::blocking;
 use crate::base::budget::Client;
+use crate::base::key_range::KeyRange;
 
 use super::config::Config;
 use super::eviction::SWEEP_INTERVAL;
@@ -199,6 +200,29 @@ impl Hub {
     #[must_use]
     pub fn metrics(&self) -> MetricsSnapshot {
         self.shared.metrics.snapshot()
+    }
+
+    /// Watchers that are open now.
+    #[must_use]
+    pub fn watchers_count(&self) -> usize {
+        self.shared.watchers_count()
+    }
+
+    /// Revisions behind, range and client of the `count` watchers that lag most. Walks all.
+    #[must_use]
+    pub fn most_lagging(&self, count: usize) -> Vec<(i64, KeyRange, Client)> {
+        let (revision, mut lagging) = (self.shared.history.revision(), Vec::new());
+        self.shared.group.for_each(|watcher| {
+            if watcher.mode() == Mode::Lagging && watcher.next() <= revision {
+                lagging.push((revision + 1 - watcher.next(), Arc::clone(watcher)));
+            }
+        });
+        lagging.sort_by_key(|(behind, _)| std::cmp::Reverse(*behind));
+        let rows = lagging.into_iter().take(count).map(|(behind, watcher)| {
+            let client = watcher.stream.state.lock().account.client;
+            (behind, watcher.wish.range.clone(), client)
+        });
+        rows.collect()
     }
 
     /// Hands out what was published, then lets laggards catch up.

@@ -235,7 +235,10 @@ impl Proposer {
         command: Envelope,
     ) -> Result<(Reply, Times), ProposalError> {
         let encoded_bytes = command.encoded_len();
-        let bytes_max = self.limits.request_bytes_max;
+        let bytes_max = match command.revert {
+            Some(_) => super::REVERT_MESSAGE_BYTES_MAX,
+            None => self.limits.request_bytes_max,
+        };
         if encoded_bytes + REQUEST_HEADER_BYTES > bytes_max {
             return Err(ProposalError::TooLarge {
                 bytes: encoded_bytes,

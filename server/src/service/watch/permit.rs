@@ -13,13 +13,14 @@ use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
 };
+use quoin_proto::etcdserverpb::RangeRequest;
 use tonic::Status;
 
 use super::stream::Permit;
 use crate::{
     auth::{Access, Identity},
     base::key_range::KeyRange,
-    service::{Call, Context},
+    service::{Call, Context, audit, subject::Subject},
 };
 
 /// Checks watchers against this member's auth state.
@@ -47,14 +48,18 @@ impl CallerPermit {
     }
 
     fn authorize(&self, call: &Call, range: &KeyRange) -> Result<Option<Identity>, Status> {
-        let range_end: &[u8] = match range {
-            KeyRange::One(_) => &[],
-            KeyRange::Until { end, .. } => end,
-            KeyRange::From(_) => &[0],
-        };
-        let access = Access::read(range.start(), range_end);
+        let range_end = range.range_end();
+        let access = Access::read(range.start(), &range_end);
         let check = |user: Option<&Identity>| self.context.auth.check(user, [access]);
-        self.context.authorize(call, check)
+        self.context.authorize(call, check).inspect_err(|refusal| {
+            let read = RangeRequest {
+                key: range.start_key().clone(),
+                range_end: range_end.clone(),
+                ..RangeRequest::default()
+            };
+            let path = "/etcdserverpb.Watch/Watch";
+            audit::write_refusal(&self.context, call, path, Subject::Range(&read), refusal);
+        })
     }
 }
 

@@ -49,6 +49,10 @@ pub const PLANTS: &[Listed] = &[
         "a change of the membership does not join the state",
     ),
     plant(
+        "apply-revert-over-change",
+        "a revert overwrites a key that changed after its caller had looked",
+    ),
+    plant(
         "apply-expiry-of-old-leader",
         "a lease is revoked on the word of a leader that was deposed",
     ),

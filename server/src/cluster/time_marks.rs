@@ -1,0 +1,127 @@
+//! Time marks: the leader's statements that the store was at a revision at a time.
+//!
+//! Marks are always on, so a new kind of command would make every upgrade a one-way step. They
+//! travel like the announcements of `features` instead: as attributes under ids that no member
+//! has, which every release stores alike. The ids form rings of seconds, minutes and hours. A mark
+//! overwrites its slot in each, so the state stays bounded and the past gets coarser with age.
+
+use std::time::{Duration, SystemTime};
+
+use quoin_proto::quoinpb::MemberAttributes;
+
+use super::Cluster;
+use crate::backend::TIME_MARK_ID;
+
+/// Milliseconds of a slot, and slots: an hour of seconds, a day of minutes, 90 days of hours.
+const RINGS: [(i64, u64); 3] = [(1000, 3600), (60_000, 1440), (3_600_000, 2160)];
+/// For this many milliseconds a deposed leader may still mark a revision that is outdated.
+const STALE_MAX: i64 = 10_000;
+
+/// The store was at `revision` at `time`, in milliseconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TimeMark {
+    pub(crate) revision: i64,
+    pub(crate) time: i64,
+}
+
+/// The stored marks, in no order. Lookups do not assume that the leaders' clocks ascend.
+#[derive(Debug)]
+pub(crate) struct Timeline(Vec<TimeMark>);
+
+impl TimeMark {
+    /// The attributes that store this mark, one for each ring.
+    pub(crate) fn attributes(self) -> [MemberAttributes; RINGS.len()] {
+        let mut next_ring = TIME_MARK_ID;
+        RINGS.map(|(slot_length, slots_count)| {
+            let member_id = next_ring + (self.time / slot_length).unsigned_abs() % slots_count;
+            next_ring += slots_count;
+            MemberAttributes {
+                member_id,
+                name: format!("{}@{}", self.revision, self.time),
+                client_urls: Vec::new(),
+            }
+        })
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let (revision, time) = name.split_once('@')?;
+        Some(Self {
+            revision: revision.parse().ok()?,
+            time: time.parse().ok()?,
+        })
+    }
+}
+
+impl Cluster {
+    /// The marks that this member has applied.
+    pub(crate) fn timeline(&self) -> Timeline {
+        let state = self.state.read();
+        let slots = state.attributes.range(TIME_MARK_ID..=TIME_MARK_ID | 0xffff);
+        Timeline(
+            slots
+                .filter_map(|(_, slot)| TimeMark::parse(&slot.name))
+                .collect(),
+        )
+    }
+}
+
+impl Timeline {
+    /// The last mark at or before `time`.
+    pub(crate) fn at(&self, time: i64) -> Option<TimeMark> {
+        let before = || self.0.iter().filter(|mark| mark.time <= time);
+        let latest = before().map(|mark| mark.time).max()?;
+        let recent = before().filter(|mark| mark.time > latest - STALE_MAX);
+        recent
+            .max_by_key(|mark| (mark.revision, -mark.time))
+            .copied()
+    }
+
+    /// The first mark that includes `revision`.
+    pub(crate) fn first_with(&self, revision: i64) -> Option<TimeMark> {
+        let later = self.0.iter().filter(|mark| mark.revision >= revision);
+        later.min_by_key(|mark| (mark.revision, mark.time)).copied()
+    }
+
+    /// The highest revision that is marked.
+    pub(crate) fn last_revision(&self) -> Option<i64> {
+        self.0.iter().map(|mark| mark.revision).max()
+    }
+}
+
+/// This member's clock, in milliseconds since 1970.
+pub(crate) fn unix_milliseconds() -> i64 {
+    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or(Duration::ZERO);
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn timeline(marks: impl IntoIterator<Item = (i64, i64)>) -> Timeline {
+        let cluster = Cluster::default();
+        for (revision, time) in marks {
+            let slots = TimeMark { revision, time }.attributes();
+            slots.into_iter().for_each(|slot| cluster.publish(slot));
+        }
+        cluster.timeline()
+    }
+
+    #[test]
+    fn the_last_hour_has_seconds_and_what_is_older_has_minutes() {
+        let marks = timeline((0..8000).map(|second| (second, second * 1000)));
+        assert!(marks.0.len() < 3800);
+        assert_eq!(marks.at(7_000_500).unwrap().revision, 7000);
+        assert_eq!(marks.at(1_000_500).unwrap().revision, 959);
+        assert_eq!(marks.first_with(1000).unwrap().time, 1_019_000);
+        assert_eq!((marks.at(58_000), marks.first_with(8000)), (None, None));
+    }
+
+    #[test]
+    fn a_deposed_leader_and_a_wrong_clock_do_not_move_other_times() {
+        let (now, year) = (1_800_000_000_000, 31_557_600_123);
+        let stale = (90, now + 2000);
+        let marks = timeline([(100, now), stale, (200, now - year), (300, now + year)]);
+        assert_eq!(marks.at(now + 60_000).unwrap().revision, 100);
+    }
+}

@@ -1,0 +1,216 @@
+//! History, Diff, RevisionAt and List: linearizable reads in pages of bounded size.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use prost::Message;
+use quoin_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue, quoinapipb as pb};
+use tonic::Status;
+
+use super::{QuoinService, count_within};
+use crate::{
+    base::key_range::KeyRange,
+    cluster::{TimeMark, unix_milliseconds},
+    mvcc::{self, ReadTransaction, record::Record},
+    service::{
+        Call,
+        beside::{self, Lane},
+        status,
+    },
+};
+
+/// A page ends with the item that brings it to this size.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+/// Milliseconds by which a client's clock may be ahead when it asks for the present.
+const CLOCK_SKEW_MAX: i64 = 5000;
+
+/// The items of one reply.
+struct Page<T> {
+    items: Vec<T>,
+    count_max: usize,
+    bytes: usize,
+}
+
+impl<T: Message> Page<T> {
+    fn new(limit: i64, max: usize) -> Self {
+        Self {
+            items: Vec::new(),
+            count_max: count_within(limit, max),
+            bytes: 0,
+        }
+    }
+
+    /// Adds an item, or breaks if the page was full already.
+    fn push(&mut self, item: impl FnOnce() -> T) -> ControlFlow<()> {
+        if self.items.len() == self.count_max || self.bytes >= PAGE_BYTES_MAX {
+            return ControlFlow::Break(());
+        }
+        let item = item();
+        self.bytes += item.encoded_len();
+        self.items.push(item);
+        ControlFlow::Continue(())
+    }
+}
+
+impl QuoinService {
+    pub(super) async fn versions(
+        &self,
+        call: &Call,
+        request: pb::HistoryRequest,
+    ) -> Result<pb::HistoryResponse, Status> {
+        let (header, cluster) = (self.context.header.clone(), self.context.cluster.clone());
+        let range = KeyRange::One(request.key.clone());
+        self.read(call, &range, move |view| {
+            let (timeline, now) = (cluster.timeline(), unix_milliseconds());
+            let first_marked = timeline.first_with(0).map(|mark| mark.revision);
+            let (mut page, mut more) = (Page::new(request.limit, 1000), false);
+            let last = Some(request.before_revision).filter(|before| *before > 0);
+            view.versions(&request.key, last.unwrap_or(i64::MAX) - 1, &mut |record| {
+                let revision = record.mod_revision();
+                let pushed = page.push(|| pb::Version {
+                    kv: Some(copy_of(&record, false)),
+                    deleted: record.is_tombstone(),
+                    time: timeline.first_with(revision).map_or(now, |mark| mark.time),
+                    unmarked: first_marked.is_none_or(|first| revision <= first),
+                });
+                more = pushed.is_break();
+                pushed
+            })?;
+            Ok(pb::HistoryResponse {
+                header: Some(header.with_revision(view.revision())),
+                versions: page.items,
+                more,
+                compact_revision: view.compact_revision(),
+            })
+        })
+        .await
+    }
+
+    pub(super) async fn differences(
+        &self,
+        call: &Call,
+        request: pb::DiffRequest,
+    ) -> Result<pb::DiffResponse, Status> {
+        if request.from_revision < 1 || request.to_revision < 0 {
+            return Err(status::invalid(
+                "from_revision begins at 1, to_revision at 0",
+            ));
+        }
+        let (header, lessor) = (self.context.header.clone(), self.context.lessor.clone());
+        let range = KeyRange::new(request.key.clone(), request.range_end.clone());
+        self.read(call, &range.clone(), move |view| {
+            let to = Some(request.to_revision).filter(|to| *to > 0);
+            let to_revision = to.unwrap_or(view.revision());
+            let (mut page, mut next_key) = (Page::new(request.limit, 10_000), Bytes::new());
+            view.diff(&range, (request.from_revision, to_revision), &mut |found| {
+                let lease = found.before.as_ref().map_or(0, Record::lease);
+                let pushed = page.push(|| pb::Change {
+                    before: found.before.map(|it| copy_of(&it, request.keys_only)),
+                    after: found.after.map(|it| copy_of(&it, request.keys_only)),
+                    lease_gone: lease != 0 && !lessor.contains(lease),
+                });
+                pushed.map_break(|()| next_key = found.key)
+            })?;
+            Ok(pb::DiffResponse {
+                header: Some(header.with_revision(view.revision())),
+                changes: page.items,
+                next_key,
+                to_revision,
+            })
+        })
+        .await
+    }
+
+    pub(super) async fn entries(
+        &self,
+        call: &Call,
+        request: pb::ListRequest,
+    ) -> Result<pb::ListResponse, Status> {
+        let header = self.context.header.clone();
+        self.read(call, &KeyRange::prefix(&request.prefix), move |view| {
+            let (mut page, mut next_key) = (Page::new(request.limit, 1000), Bytes::new());
+            let mut visit = |key: &[u8], count: Option<i64>| {
+                let key = Bytes::copy_from_slice(key);
+                let pushed = page.push(|| pb::ListEntry {
+                    key: key.clone(),
+                    is_prefix: count.is_some(),
+                    count: count.unwrap_or(1),
+                });
+                pushed.map_break(|()| next_key = key)
+            };
+            let (prefix, start) = (&request.prefix, &request.start_key);
+            match &request.contains[..] {
+                [] => view.children(prefix, start, &mut visit),
+                part => view.search(prefix, start, part, &mut visit),
+            }
+            Ok(pb::ListResponse {
+                header: Some(header.with_revision(view.revision())),
+                entries: page.items,
+                next_key,
+            })
+        })
+        .await
+    }
+
+    pub(super) async fn marked_revision(
+        &self,
+        time: i64,
+    ) -> Result<pb::RevisionAtResponse, Status> {
+        let context = &self.context;
+        let asked = unix_milliseconds();
+        if time > asked + CLOCK_SKEW_MAX {
+            return Err(status::future_time(asked));
+        }
+        context.linearize().await?;
+        let (revision, timeline) = (context.store.revision(), context.cluster.timeline());
+        let present = (time >= asked).then_some(TimeMark { revision, time });
+        let mark = present.or_else(|| timeline.at(time));
+        let oldest = || timeline.first_with(0).map(|mark| mark.time);
+        let mark = mark.ok_or_else(|| status::unmarked_time(oldest()))?;
+        Ok(pb::RevisionAtResponse {
+            header: Some(context.header.with_revision(revision)),
+            revision: mark.revision,
+            marked_time: mark.time,
+        })
+    }
+
+    /// Runs `work` off the connection's thread, between the two permission checks of a read.
+    async fn read<T: Send + 'static>(
+        &self,
+        call: &Call,
+        range: &KeyRange,
+        work: impl FnOnce(&ReadTransaction) -> Result<T, mvcc::Error> + Send + 'static,
+    ) -> Result<T, Status> {
+        let context = &self.context;
+        let needed = RangeRequest {
+            key: range.start_key().clone(),
+            range_end: range.range_end(),
+            ..RangeRequest::default()
+        };
+        if needed.key.is_empty() {
+            return Err(status::empty_key());
+        }
+        context.begin_read(call, &needed, false).await?;
+        // The router charges the reply once it exists; this waits until there is room for one.
+        let meter = context.meter.of(call.client());
+        let _room = meter.wait(&meter.budgets.replies, PAGE_BYTES_MAX).await?;
+        let store = context.store.clone();
+        let found = beside::run(Lane::Walk, move || work(&store.read())).await?;
+        context.authorize_read(call, &needed)?;
+        found.map_err(|error| status::mvcc(&error))
+    }
+}
+
+/// A pair in memory of its own: a slice would keep the record's whole block alive.
+fn copy_of(record: &Record, without_value: bool) -> KeyValue {
+    let value = if without_value {
+        &[]
+    } else {
+        record.value_bytes()
+    };
+    KeyValue {
+        key: Bytes::copy_from_slice(record.key_bytes()),
+        value: Bytes::copy_from_slice(value),
+        ..record.to_pair()
+    }
+}

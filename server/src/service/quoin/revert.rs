@@ -1,0 +1,109 @@
+//! Revert: checks the request's form and sends it through the log. `apply/revert` decides.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use quoin_proto::quoinapipb::{RevertRequest, RevertResponse};
+use tonic::Status;
+
+use super::QuoinService;
+use crate::{
+    base::key_range::KeyRange,
+    cluster::Feature,
+    proposal::{Envelope, Outcome, REVERT_KEYS_MAX, RequestStages, nesting},
+    service::{
+        Call,
+        audit::Effect,
+        beside::{self, Lane},
+        status, unary,
+    },
+};
+
+/// The fields of a request beside its pairs and deletions that have a length.
+const RANGE_FIELDS_COUNT: usize = 2;
+
+impl QuoinService {
+    /// Decodes and validates the message, off the connection's thread.
+    pub(in crate::service) async fn decode_revert(framed: Bytes) -> Result<RevertRequest, Status> {
+        let decode = move || {
+            // Before decoding, because two bytes on the wire become a whole pair in memory.
+            let mut parts = nesting::messages_in(&framed[unary::PREFIX_BYTES..]);
+            if parts.nth(REVERT_KEYS_MAX + RANGE_FIELDS_COUNT).is_some() {
+                return Err(status::revert_too_large());
+            }
+            drop(parts);
+            let request = unary::decode(framed)?;
+            validate(&request).map(|()| request)
+        };
+        beside::run(Lane::Short, decode).await?
+    }
+
+    pub(in crate::service) async fn propose_revert(
+        &self,
+        call: &Call,
+        request: RevertRequest,
+    ) -> Result<RevertResponse, Status> {
+        let context = &self.context;
+        context.require_feature(Feature::Revert).await?;
+        // Apply checks again. This keeps a caller without permission from filling the log.
+        context.authorize_read(call, &request)?;
+        let sizes = request.pairs.iter().map(|it| it.key.len() + it.value.len());
+        context.check_quota(1 + sizes.sum::<usize>()).await?;
+        let (command, started) = (Envelope::revert(call.identity(), request), Instant::now());
+        let answer = context.proposer.submit(call.client(), command).await;
+        let (reply, times) = answer.map_err(|error| status::proposal(&error))?;
+        let outcome = reply.map_err(|error| status::apply(&error))?;
+        call.note(|notes| {
+            notes.effect = Effect::of(&outcome);
+            notes.stages = Some((
+                started,
+                RequestStages::of(&times, started, Instant::now()).list(),
+            ));
+        });
+        match outcome {
+            Outcome::Revert {
+                revision,
+                put,
+                deleted,
+                lease_gone,
+            } => Ok(RevertResponse {
+                header: Some(context.header.with_revision(revision)),
+                put,
+                deleted,
+                lease_gone,
+            }),
+            other => Err(status::unexpected_outcome(&other)),
+        }
+    }
+}
+
+fn validate(request: &RevertRequest) -> Result<(), Status> {
+    if request.key.is_empty() {
+        return Err(status::empty_key());
+    }
+    if request.seen_revision < 1 || !(0..=request.seen_revision).contains(&request.to_revision) {
+        return Err(status::invalid(
+            "seen_revision begins at 1, and to_revision is not above it",
+        ));
+    }
+    let (puts, deletions) = (request.pairs.iter().map(|it| &it.key), &request.deletions);
+    let mut keys = puts.clone().chain(deletions).peekable();
+    if request.to_revision != 0 && keys.peek().is_some() {
+        return Err(status::invalid(
+            "give either to_revision, or pairs and deletions",
+        ));
+    }
+    let range = KeyRange::new(request.key.clone(), request.range_end.clone());
+    let is_valid = keys.all(|key| range.contains(key))
+        && deletions.is_sorted_by(|one, next| one < next)
+        && puts.clone().is_sorted_by(|one, next| one < next)
+        && puts
+            .clone()
+            .all(|key| deletions.binary_search(key).is_err());
+    match is_valid {
+        true => Ok(()),
+        false => Err(status::invalid(
+            "pairs and deletions must ascend, differ and be in the range",
+        )),
+    }
+}

@@ -1,0 +1,201 @@
+//! The audit log's file: a bounded queue of lines, and a thread that appends them.
+//!
+//! A call never waits for this file. While the disk refuses writes, the thread retries and lines
+//! queue up; those that do not fit are counted, and a line says how many are missing in its place.
+
+use std::{
+    fs::{self, File, OpenOptions},
+    io::{self, Write as _},
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
+    path::{Path, PathBuf},
+    sync::Arc,
+    thread::JoinHandle,
+    time::{Duration, SystemTime},
+};
+
+use parking_lot::{Condvar, Mutex};
+use serde_json::json;
+
+use super::logs;
+
+/// Some 30,000 lines.
+const QUEUE_BYTES_MAX: usize = 8 << 20;
+/// Lines of this time share one write.
+const BATCH_PAUSE: Duration = Duration::from_millis(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// An open audit log.
+#[derive(Debug)]
+pub(crate) struct AuditLog {
+    shared: Arc<Shared>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    queue: Mutex<Queue>,
+    /// The queue is no longer empty, or is closed.
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    lines: Vec<u8>,
+    /// Lines dropped behind `lines`.
+    lost_count: u64,
+    lost_total: u64,
+    is_closed: bool,
+}
+
+impl AuditLog {
+    /// Opens or creates the file, for its owner alone, and starts the thread.
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+        let shared = Arc::<Shared>::default();
+        let writer = Writer {
+            file: append_to(path)?,
+            path: path.to_owned(),
+            shared: Arc::clone(&shared),
+        };
+        let thread = std::thread::Builder::new().name("audit".to_owned());
+        let thread = Mutex::new(Some(thread.spawn(|| writer.run())?));
+        Ok(Self { shared, thread })
+    }
+
+    /// Queues one line, which has no line feed.
+    pub(crate) fn write(&self, line: &[u8]) {
+        let mut queue = self.shared.queue.lock();
+        // Once a line is lost, so are all until the thread takes the queue: the gap has one place.
+        if queue.lost_count > 0 || queue.lines.len() > QUEUE_BYTES_MAX {
+            queue.lost_count += 1;
+            queue.lost_total += 1;
+            return;
+        }
+        if queue.lines.is_empty() {
+            self.shared.changed.notify_one();
+        }
+        queue.lines.extend_from_slice(line);
+        queue.lines.push(b'\n');
+    }
+
+    /// Lines that were dropped since the start.
+    pub(crate) fn lost_total(&self) -> u64 {
+        self.shared.queue.lock().lost_total
+    }
+
+    /// Writes and syncs what is queued, and ends the thread. Blocks.
+    pub(crate) fn close(&self) {
+        self.shared.queue.lock().is_closed = true;
+        self.shared.changed.notify_one();
+        let thread = self.thread.lock().take();
+        // The panic hook has reported a panic of the thread.
+        let _ = thread.map(JoinHandle::join);
+    }
+}
+
+impl Drop for AuditLog {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+struct Writer {
+    file: File,
+    path: PathBuf,
+    shared: Arc<Shared>,
+}
+
+impl Writer {
+    fn run(mut self) {
+        while let Some(lines) = self.next_batch() {
+            self.append(&lines);
+            std::thread::sleep(BATCH_PAUSE);
+        }
+        // A pipe or a terminal cannot be synced.
+        let _ = self.file.sync_data();
+    }
+
+    fn next_batch(&self) -> Option<Vec<u8>> {
+        let mut queue = self.shared.queue.lock();
+        let is_idle = |queue: &mut Queue| queue.lines.is_empty() && !queue.is_closed;
+        self.shared.changed.wait_while(&mut queue, is_idle);
+        let mut lines = std::mem::take(&mut queue.lines);
+        if queue.lost_count > 0 {
+            let lost = std::mem::take(&mut queue.lost_count);
+            let gap = json!({"time": logs::utc(SystemTime::now()), "lost_lines": lost});
+            lines.extend_from_slice(format!("{gap}\n").as_bytes());
+        }
+        (!lines.is_empty()).then_some(lines)
+    }
+
+    /// Retries until all is written or the log is closed.
+    fn append(&mut self, lines: &[u8]) {
+        let (mut written, mut has_failed) = (0, false);
+        while written < lines.len() {
+            if self.follow_path() {
+                // A line that the old file has in part goes whole into the new one.
+                let end = lines[..written].iter().rposition(|byte| *byte == b'\n');
+                written = end.map_or(0, |end| end + 1);
+            }
+            match self.file.write(&lines[written..]) {
+                Ok(count) => written += count,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => {
+                    if !std::mem::replace(&mut has_failed, true) {
+                        let path = self.path.display();
+                        tracing::error!(%path, %error, "cannot write the audit log; retrying");
+                    }
+                    if self.shared.queue.lock().is_closed {
+                        return;
+                    }
+                    std::thread::sleep(RETRY_PAUSE);
+                }
+            }
+        }
+        if has_failed {
+            tracing::info!("the audit log is written again");
+        }
+    }
+
+    /// Opens the path anew if the file was rotated or removed. Returns whether it did.
+    fn follow_path(&mut self) -> bool {
+        let id = |found: io::Result<fs::Metadata>| found.ok().map(|it| (it.dev(), it.ino()));
+        id(fs::metadata(&self.path)) != id(self.file.metadata())
+            && append_to(&self.path).map(|file| self.file = file).is_ok()
+    }
+}
+
+fn append_to(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.append(true).create(true).mode(0o600).open(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_full_disk_loses_what_the_queue_cannot_hold_and_the_next_file_says_how_much() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("audit");
+        std::os::unix::fs::symlink("/dev/full", &path).unwrap();
+        let log = AuditLog::open(&path).unwrap();
+        (0..30).for_each(|_| log.write(&vec![b'x'; 1 << 20]));
+        let lost_count = log.lost_total();
+        assert!(lost_count >= 14, "{lost_count}");
+
+        fs::remove_file(&path).unwrap();
+        while !path.exists() {
+            std::thread::sleep(BATCH_PAUSE);
+        }
+        log.close();
+        let text = fs::read_to_string(&path).unwrap();
+        let (gaps, lines): (Vec<_>, Vec<_>) = text.lines().partition(|it| it.starts_with('{'));
+        let lost = |gap: &&str| {
+            serde_json::from_str::<serde_json::Value>(gap).unwrap()["lost_lines"].as_u64()
+        };
+        assert_eq!(gaps.iter().filter_map(lost).sum::<u64>(), lost_count);
+        assert_eq!(lines.len() as u64, 30 - lost_count);
+        assert!(lines.iter().all(|line| line.len() == 1 << 20));
+    }
+}
