@@ -9,6 +9,7 @@ use quoin_proto::etcdserverpb as pb;
 use quoin_proto::etcdserverpb::request_op::Request;
 use quoin_proto::etcdserverpb::response_op::Response;
 use quoin_proto::mvccpb::KeyValue;
+use quoin_proto::quoinapipb as own;
 
 use crate::api::range::{UNBOUNDED, prefix_end};
 
@@ -165,6 +166,59 @@ impl StripPrefix for pb::TxnResponse {
                 Response::ResponseDeleteRange(delete) => delete.strip_prefix(namespace),
                 Response::ResponseTxn(txn) => txn.strip_prefix(namespace),
             }
+        }
+    }
+}
+
+impl AddPrefix for own::HistoryRequest {
+    fn add_prefix(&mut self, namespace: &Namespace) {
+        namespace.add_to_range(&mut self.key, &mut Bytes::new());
+    }
+}
+
+impl AddPrefix for own::DiffRequest {
+    fn add_prefix(&mut self, namespace: &Namespace) {
+        namespace.add_to_range(&mut self.key, &mut self.range_end);
+    }
+}
+
+impl AddPrefix for own::ListRequest {
+    fn add_prefix(&mut self, namespace: &Namespace) {
+        self.prefix = namespace.join(&self.prefix);
+        self.start_key = namespace.join(&self.start_key);
+    }
+}
+
+impl AddPrefix for own::RevertRequest {
+    fn add_prefix(&mut self, namespace: &Namespace) {
+        namespace.add_to_range(&mut self.key, &mut self.range_end);
+        let puts = self.pairs.iter_mut().map(|pair| &mut pair.key);
+        for key in puts.chain(&mut self.deletions) {
+            *key = namespace.join(key);
+        }
+    }
+}
+
+impl StripPrefix for own::HistoryResponse {
+    fn strip_prefix(&mut self, namespace: &Namespace) {
+        namespace.strip_from_pairs(self.versions.iter_mut().flat_map(|it| &mut it.kv));
+    }
+}
+
+impl StripPrefix for own::DiffResponse {
+    fn strip_prefix(&mut self, namespace: &Namespace) {
+        for change in &mut self.changes {
+            namespace.strip_from_pairs(change.before.iter_mut().chain(&mut change.after));
+        }
+        namespace.strip_from_key(&mut self.next_key);
+    }
+}
+
+impl StripPrefix for own::ListResponse {
+    fn strip_prefix(&mut self, namespace: &Namespace) {
+        let keys = self.entries.iter_mut().map(|entry| &mut entry.key);
+        for key in keys.chain([&mut self.next_key]) {
+            namespace.strip_from_key(key);
         }
     }
 }

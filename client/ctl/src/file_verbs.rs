@@ -56,6 +56,7 @@ pub(crate) fn encryption() -> Command {
             "Put a new key in front of those in a key file",
             "file",
         ),
+        leaf("status", "The key that each member uses", ""),
     ])
 }
 

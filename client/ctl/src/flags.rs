@@ -117,7 +117,7 @@ fn parse_bool(name: &str, text: &str) -> Result<bool, Failure> {
 }
 
 /// `1h2m3.5s`, `150ms`, `0`.
-fn parse_duration(text: &str) -> Option<Duration> {
+pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
     }

@@ -11,6 +11,7 @@ mod diagnosis;
 mod failure;
 mod file_verbs;
 mod flags;
+mod history_verbs;
 mod log;
 mod output;
 mod parsing;

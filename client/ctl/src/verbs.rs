@@ -76,9 +76,14 @@ pub(crate) fn root() -> Command {
         .args_override_self(true)
         .version(crate::command::VERSION)
         .subcommands(kv_commands())
+        .subcommands(crate::history_verbs::commands())
         .subcommands(cluster_commands())
         .subcommands(auth_commands())
         .subcommands(other_commands());
+    // Scripts may use these abbreviations, which later verbs would make ambiguous.
+    for (verb, short) in [("txn", "t"), ("endpoint", "en"), ("recover", "re")] {
+        root = root.mut_subcommand(verb, |verb| verb.alias(short));
+    }
     for argument in global_flags() {
         root = root.arg(argument.global(true).help_heading("Global options"));
     }
@@ -171,7 +176,8 @@ fn global_flags() -> Vec<Arg> {
 }
 
 fn kv_commands() -> Vec<Command> {
-    vec![get(), put(), del(), txn(), compaction(), watch(), lease()]
+    let get = get().arg(crate::history_verbs::at());
+    vec![get, put(), del(), txn(), compaction(), watch(), lease()]
 }
 
 /// `get`, also as an operation of txn.

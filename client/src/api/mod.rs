@@ -13,6 +13,7 @@ pub mod condition;
 pub mod kv;
 pub mod lease;
 pub mod maintenance;
+pub mod quoin;
 pub mod repair;
 pub mod txn;
 pub mod watch;

@@ -2,14 +2,20 @@
 
 use std::path::Path;
 
+use quoin_client::proto::quoinapipb::TopRequest;
 use quoin_server::base::error_chain::error_chain;
 use quoin_server::offline::{KeyFile, create_key_file, rotate_key_file};
+use serde_json::json;
 
+use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
-use crate::output;
+use crate::output::{self, plain};
 
 pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
+    if verb == "status" {
+        return status(flags).await;
+    }
     let [path] = &flags.texts()[..] else {
         return Err(Failure::arguments(format!(
             "encryption {verb} expects one file"
@@ -53,6 +59,32 @@ pub(super) fn key(flags: Flags<'_>) -> Result<Option<KeyFile>, Failure> {
     KeyFile::read(path)
         .map(Some)
         .map_err(|error| failure(&error))
+}
+
+async fn status(flags: Flags<'_>) -> Result<(), Failure> {
+    let is_json = connect::printer(flags)?.is_json()?;
+    let request = TopRequest {
+        members_only: true,
+        ..TopRequest::default()
+    };
+    let client = connect::client(flags, Patience::Short).await?;
+    let members = client.top(request).await?.members;
+    if is_json {
+        let rows = members.iter().map(|member| {
+            json!({"id": member.id, "name": member.name, "key": member.encryption_key, "error": member.error})
+        });
+        return output::write_json(&rows.collect());
+    }
+    let rows = members.iter().map(|member| {
+        let state = match (member.error.as_str(), member.encryption_key.as_str()) {
+            ("", "") => "not encrypted".to_owned(),
+            ("", key) => format!("key {key}"),
+            (error, _) => format!("unknown: {error}"),
+        };
+        let line = format!("{:x}, {}, {state}", member.id, member.name);
+        plain(line.as_bytes()) + "\n"
+    });
+    output::write(rows.collect::<String>().as_bytes())
 }
 
 fn failure(error: &(dyn std::error::Error + 'static)) -> Failure {

@@ -4,6 +4,7 @@ use quoin_client::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quoin_client::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quoin_client::{Client, Error, Get};
 
+use super::moment::Moment;
 use super::range;
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_FEATURE};
@@ -11,9 +12,14 @@ use crate::flags::Flags;
 use crate::output::{Format, Reply};
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
-    let request = request(flags)?;
+    let mut request = request(flags)?;
+    let moment = Moment::of_flag(flags, "at")?;
+    exclusive(moment.is_some() && request.revision != 0, "at", "rev")?;
     let mut printer = connect::printer(flags)?;
     let client = connect::client(flags, Patience::Short).await?;
+    if let Some(moment) = moment {
+        request.revision = moment.revision(&client).await?;
+    }
     let reply = match flags.switch("stream")? {
         true => stream(&client, request).await?,
         false => client.get(Get::from(request)).await?,

@@ -7,22 +7,27 @@ mod compaction;
 mod completion;
 mod defrag;
 mod del;
+mod diff;
 mod downgrade;
 mod elect;
 mod encryption;
 mod endpoint;
 mod etcd_file;
 mod get;
+mod history;
 mod lease;
 mod lock;
 mod member;
 mod migrate;
 mod mirror;
+mod moment;
 mod move_leader;
 mod put;
 mod recover;
+mod revert;
 mod role;
 mod snapshot;
+mod top;
 mod txn;
 mod upkeep;
 mod user;
@@ -55,6 +60,10 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<(), Failure> {
         "txn" => txn::run(flags).await,
         "compaction" => compaction::run(flags).await,
         "watch" => watch::run(flags).await,
+        "history" => history::run(flags).await,
+        "diff" => diff::run(flags).await,
+        "revert" => revert::run(flags).await,
+        "top" => top::run(flags).await,
         "defrag" => defrag::run(flags).await,
         "move-leader" => move_leader::run(flags).await,
         "lock" => lock::run(flags).await,

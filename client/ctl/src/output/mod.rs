@@ -24,9 +24,12 @@ use quoin_server::offline::Plan;
 
 use crate::failure::{Failure, STATUS_ERROR, STATUS_FEATURE, STATUS_PIPE};
 
-pub(crate) use quote::{quote, unquote_prefix};
+pub(crate) use quote::{plain, quote, unquote_prefix};
 pub(crate) use reply::{Health, Reply, WatchReply};
 pub(crate) use unit::{duration, size};
+
+/// Every cell of a drawn table is as wide as the widest of its column.
+const CELL_LETTERS_MAX: usize = 120;
 
 /// Value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +79,31 @@ impl Printer {
         write(rendered.as_bytes())
     }
 
+    /// Whether to print JSON, for a verb whose only other output is text.
+    pub(crate) fn is_json(self) -> Result<bool, Failure> {
+        match self.format {
+            Format::Simple | Format::Table => Ok(false),
+            Format::Json => Ok(true),
+            Format::Fields | Format::Protobuf => Err(self.unsupported()),
+        }
+    }
+
+    /// Rows with lines around them for `--write-out=table`, else aligned.
+    pub(crate) fn rows(self, header: &[&str], rows: &[Vec<String>]) -> String {
+        if self.format != Format::Table {
+            return table::align(header, rows);
+        }
+        let cut = |cell: &String| match cell.char_indices().nth(CELL_LETTERS_MAX) {
+            Some((end, _)) => format!("{}...", &cell[..end]),
+            None => cell.clone(),
+        };
+        let rows: Vec<_> = rows
+            .iter()
+            .map(|row| row.iter().map(cut).collect())
+            .collect();
+        table::draw(header, &rows)
+    }
+
     fn unsupported(self) -> Failure {
         let name = match self.format {
             Format::Fields => "fields",
@@ -92,6 +120,24 @@ pub(crate) fn write(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     let written = crate::progress::without_bar(|| out.write_all(bytes).and_then(|()| out.flush()));
     written.map_err(|error| unwritten(&error))
+}
+
+/// A pair with the fields of `get --write-out=json`.
+pub(crate) fn pair_json(pair: &quoin_client::KeyValue) -> serde_json::Value {
+    use base64::{Engine as _, engine::general_purpose::STANDARD};
+    serde_json::json!({
+        "key": STANDARD.encode(&pair.key),
+        "create_revision": pair.create_revision,
+        "mod_revision": pair.mod_revision,
+        "version": pair.version,
+        "value": STANDARD.encode(&pair.value),
+        "lease": pair.lease,
+    })
+}
+
+/// Writes one line of JSON to stdout.
+pub(crate) fn write_json(value: &serde_json::Value) -> Result<(), Failure> {
+    write(format!("{value}\n").as_bytes())
 }
 
 /// `head` and its like end early, which is nothing to complain about.

@@ -19,6 +19,23 @@ pub(crate) fn quote(bytes: &[u8]) -> String {
     text
 }
 
+/// `bytes` as they are if a terminal shows them so, else in quotes with escapes.
+pub(crate) fn plain(bytes: &[u8]) -> String {
+    let is_shown =
+        |letter: char| letter == ' ' || letter.is_ascii_graphic() || is_printable(letter);
+    match std::str::from_utf8(bytes) {
+        Ok(text)
+            if !text.is_empty()
+                && text.trim() == text
+                && !text.starts_with('"')
+                && text.chars().all(is_shown) =>
+        {
+            text.to_owned()
+        }
+        _ => quote(bytes),
+    }
+}
+
 fn push_character(text: &mut String, character: char) {
     match character {
         '"' | '\\' => text.extend(['\\', character]),

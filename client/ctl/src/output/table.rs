@@ -59,6 +59,26 @@ pub(super) fn draw(header: &[&str], rows: &[Vec<String>]) -> String {
     text + &rule("\u{2514}", "\u{2534}", "\u{2518}")
 }
 
+/// Columns to the left, without lines.
+pub(super) fn align(header: &[&str], rows: &[Vec<String>]) -> String {
+    let header: Vec<String> = header.iter().map(|title| (*title).to_owned()).collect();
+    let lines = || std::iter::once(&header).chain(rows);
+    let width = |column: usize| lines().map(|row| row[column].chars().count()).max();
+    let widths: Vec<_> = (0..header.len() - 1).filter_map(width).chain([0]).collect();
+    let line = |row: &Vec<String>| {
+        let cells = row
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| pad(cell, *width) + "  ");
+        cells.collect::<String>().trim_end().to_owned() + "\n"
+    };
+    lines().map(line).collect()
+}
+
+fn pad(cell: &str, width: usize) -> String {
+    cell.to_owned() + &" ".repeat(width.saturating_sub(cell.chars().count()))
+}
+
 const LINE: &str = "\u{2500}";
 const BAR: &str = "\u{2502}";
 

@@ -1,0 +1,175 @@
+//! revert: shows what it would change, asks, and sends exactly that.
+
+use std::io::{BufRead as _, Read as _};
+
+use quoin_client::KeyValue;
+use quoin_client::proto::quoinapipb::{Change, DiffRequest, RevertRequest, RevertResponse};
+use serde_json::json;
+
+use super::diff::{Comparison, compare, key_of};
+use super::moment::Moment;
+use super::range;
+use crate::connect::{self, Patience};
+use crate::failure::{Failure, STATUS_ERROR};
+use crate::flags::Flags;
+use crate::output::{self, plain};
+use crate::progress::Progress;
+
+/// The server's limits. It enforces them; here they spare a question and an upload.
+const KEYS_MAX: usize = 100_000;
+const BYTES_MAX: usize = 32 << 20;
+/// Keys that the preview names.
+const SHOWN_COUNT: usize = 20;
+
+pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
+    let ([key], Some(past)) = (&flags.arguments()[..], Moment::of_flag(flags, "to")?) else {
+        return Err(Failure::arguments(
+            "revert expects one key or prefix, and --to=<revision, time or backup file>",
+        ));
+    };
+    let (is_json, is_sure) = (connect::printer(flags)?.is_json()?, flags.switch("yes")?);
+    let without_lost_leases = flags.switch("without-lost-leases")?;
+    let (key, range_end) = range(key.clone(), None, flags.switch("prefix")?, false);
+    let mut config = connect::config(flags, Patience::Short)?;
+    config.send_bytes_max = config.send_bytes_max.max(2 * BYTES_MAX);
+    let client = connect::logged_in(flags, config).await?;
+    let look = DiffRequest {
+        key: key.clone(),
+        range_end: range_end.clone(),
+        keys_only: true,
+        ..DiffRequest::default()
+    };
+    let found = compare(flags, &client, &past, look).await?;
+    check_size(&found.changes)?;
+    let (text, has_work) = preview(&found.changes, without_lost_leases);
+    match is_json {
+        true => crate::complain(text.trim_end()),
+        false => output::write(text.as_bytes())?,
+    }
+    if !has_work {
+        let lease_gone = found.changes.len() as i64;
+        return report(
+            is_json,
+            &RevertResponse {
+                lease_gone,
+                ..RevertResponse::default()
+            },
+        );
+    }
+    if !is_sure && !is_confirmed() {
+        return Err(Failure::new(
+            STATUS_ERROR,
+            "nothing was changed; answer yes, or give --yes",
+        ));
+    }
+    let request = RevertRequest {
+        key,
+        range_end,
+        without_lost_leases,
+        ..request_for(found)
+    };
+    let progress = Progress::start("reverting");
+    let reply = client.revert(request).await?;
+    drop(progress);
+    report(is_json, &reply)
+}
+
+fn request_for(found: Comparison) -> RevertRequest {
+    let mut request = RevertRequest {
+        seen_revision: found.to_revision,
+        to_revision: found.from_revision,
+        ..RevertRequest::default()
+    };
+    // Members have the values of a revision, but not those of a backup.
+    for change in found
+        .changes
+        .into_iter()
+        .filter(|_| found.from_revision == 0)
+    {
+        match change.before {
+            Some(KeyValue {
+                key, value, lease, ..
+            }) => {
+                request.pairs.push(KeyValue {
+                    key,
+                    value,
+                    lease,
+                    ..KeyValue::default()
+                });
+            }
+            None => request.deletions.push(key_of(&change)),
+        }
+    }
+    request
+}
+
+fn check_size(changes: &[Change]) -> Result<(), Failure> {
+    let size = |it: &Change| key_of(it).len() + it.before.as_ref().map_or(0, |it| it.value.len());
+    if changes.len() <= KEYS_MAX && changes.iter().map(size).sum::<usize>() <= BYTES_MAX {
+        return Ok(());
+    }
+    let (count, mebibytes) = (changes.len(), BYTES_MAX >> 20);
+    let text = format!(
+        "{count} keys differ, and a revert changes at most {KEYS_MAX} keys and {mebibytes} MiB; \
+         revert longer prefixes one by one"
+    );
+    Err(Failure::new(STATUS_ERROR, text))
+}
+
+/// The text that says what would happen, and whether anything would.
+fn preview(changes: &[Change], without_lost_leases: bool) -> (String, bool) {
+    let action = |change: &Change| match (&change.before, &change.after) {
+        _ if change.lease_gone && !without_lost_leases => "leave",
+        (None, _) => "delete",
+        (_, None) => "restore",
+        _ => "change",
+    };
+    let line = |it| format!("{:7} {}\n", action(it), plain(&key_of(it)));
+    let mut text: String = changes.iter().take(SHOWN_COUNT).map(line).collect();
+    if let Some(more @ 1..) = changes.len().checked_sub(SHOWN_COUNT) {
+        text += &format!("... and {more} more; `quoinctl diff` lists all\n");
+    }
+    let [restored, changed, deleted] = ["restore", "change", "delete"]
+        .map(|kind| changes.iter().filter(|it| action(it) == kind).count());
+    text += &format!("Keys to restore: {restored}, to change: {changed}, to delete: {deleted}.\n");
+    if let count @ 1.. = changes.iter().filter(|change| change.lease_gone).count() {
+        let fate = match without_lost_leases {
+            true => "They are put without a lease, and will not expire",
+            false => "They stay as they are; --without-lost-leases puts them without a lease",
+        };
+        text += &format!("Keys whose lease is gone: {count}. {fate}.\n");
+    }
+    (text, restored + changed + deleted > 0)
+}
+
+fn is_confirmed() -> bool {
+    crate::complain("Revert? [y/N]");
+    let mut answer = String::new();
+    let read = std::io::stdin().lock().take(64).read_line(&mut answer);
+    read.is_ok() && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
+}
+
+fn report(is_json: bool, reply: &RevertResponse) -> Result<(), Failure> {
+    let (put, deleted, lease_gone) = (reply.put, reply.deleted, reply.lease_gone);
+    let revision = reply
+        .header
+        .filter(|_| put + deleted > 0)
+        .map(|it| it.revision);
+    if is_json {
+        let counts =
+            json!({"revision": revision, "put": put, "deleted": deleted, "lease_gone": lease_gone});
+        return output::write_json(&counts);
+    }
+    let Some(revision) = revision else {
+        return output::write(b"Nothing was changed.\n");
+    };
+    let lost = match lease_gone {
+        0 => String::new(),
+        count => format!(", {count} whose lease is gone"),
+    };
+    let text = format!(
+        "Reverted at revision {revision}: {put} put, {deleted} deleted{lost}. --to={} undoes it.\n",
+        revision - 1
+    );
+    output::write(text.as_bytes())
+}

@@ -1,0 +1,61 @@
+//! The command lines of history, diff, revert and top, which only Quoin's servers answer.
+
+use clap::{Arg, Command};
+
+use crate::file_verbs::key_file;
+use crate::verbs::{leaf, switch, value};
+
+const PAST: &str = "a revision, a time (2026-01-31T14:05:00Z, '2026-01-31 14:05', 14:05:30, 10m \
+    for ten minutes ago) or a backup file";
+
+pub(crate) fn commands() -> [Command; 4] {
+    let sealed = || key_file("key of a sealed backup");
+    [
+        leaf("history", "The changes of a key, newest first", "key").arg(value(
+            "limit",
+            "20",
+            "most changes; 0 is all",
+        )),
+        leaf("diff", "What has changed below a prefix", "prefix").args([
+            value("from", "", PAST),
+            value("to", "", "a revision or a time; now by default"),
+            switch("keys-only", "without values"),
+            sealed(),
+        ]),
+        leaf(
+            "revert",
+            "Give keys their earlier values, in one revision",
+            "key",
+        )
+        .args([
+            value("to", "", PAST),
+            switch("prefix", "keys that start with the key"),
+            switch("yes", "do not ask").short('y'),
+            switch(
+                "without-lost-leases",
+                "put a key whose lease is gone without one, not leave it",
+            ),
+            sealed(),
+        ]),
+        leaf(
+            "top",
+            "The hottest keys, clients and users of the cluster, live",
+            "",
+        )
+        .args([
+            switch("once", "print one report and end"),
+            value("limit", "10", "rows of each list, at most 64"),
+            value("depth", "2", "segments of a prefix: 1, 2 or 3"),
+            value("sort-by", "calls", "calls or bytes"),
+        ]),
+    ]
+}
+
+/// `--at` of get.
+pub(crate) fn at() -> Arg {
+    value(
+        "at",
+        "",
+        "as of this time: RFC 3339, 14:05:30, or 10m for ten minutes ago",
+    )
+}

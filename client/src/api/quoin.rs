@@ -1,0 +1,78 @@
+//! History, revert, listing and load statistics. Quoin only: etcd answers `Unimplemented`.
+//!
+//! `proto/definitions/quoin.proto` documents the messages.
+
+use quoin_proto::quoinapipb::quoin_client::QuoinClient;
+use quoin_proto::quoinapipb::{
+    DiffRequest, DiffResponse, HistoryRequest, HistoryResponse, ListRequest, ListResponse,
+    RevertRequest, RevertResponse, RevisionAtRequest, RevisionAtResponse, TopRequest, TopResponse,
+};
+
+use super::call::{calls, send};
+use crate::{Client, Error};
+
+calls! { QuoinClient:
+    /// The revision that the store had at a time, to about a second.
+    Always revision_at = revision_at(RevisionAtRequest) -> RevisionAtResponse;
+    /// The load of the whole cluster, whatever the namespace of this client.
+    Always top = top(TopRequest) -> TopResponse;
+}
+
+impl Client {
+    /// One page of the changes of a key, newest first.
+    ///
+    /// # Errors
+    /// The member's refusal, or that none could be asked.
+    pub async fn history(&self, request: HistoryRequest) -> Result<HistoryResponse, Error> {
+        let reply = send!(
+            self,
+            Always,
+            QuoinClient::history,
+            self.namespace.enter(request)
+        );
+        Ok(self.namespace.leave(reply.await?))
+    }
+
+    /// One page of the keys that differ between two revisions.
+    ///
+    /// # Errors
+    /// A revision is compacted or in the future, or as [`Self::history`].
+    pub async fn diff(&self, request: DiffRequest) -> Result<DiffResponse, Error> {
+        let reply = send!(
+            self,
+            Always,
+            QuoinClient::diff,
+            self.namespace.enter(request)
+        );
+        Ok(self.namespace.leave(reply.await?))
+    }
+
+    /// One page of the keys and longer prefixes below a prefix.
+    ///
+    /// # Errors
+    /// As [`Self::history`].
+    pub async fn list(&self, request: ListRequest) -> Result<ListResponse, Error> {
+        let reply = send!(
+            self,
+            Always,
+            QuoinClient::list,
+            self.namespace.enter(request)
+        );
+        Ok(self.namespace.leave(reply.await?))
+    }
+
+    /// Gives keys their earlier values, in one revision. After an error that leaves the outcome
+    /// open, the same request can be sent again: it is refused if the first one changed a key.
+    ///
+    /// # Errors
+    /// A key has changed since `seen_revision`, or as [`Self::diff`].
+    pub async fn revert(&self, request: RevertRequest) -> Result<RevertResponse, Error> {
+        send!(
+            self,
+            IfNotExecuted,
+            QuoinClient::revert,
+            self.namespace.enter(request)
+        )
+        .await
+    }
+}
