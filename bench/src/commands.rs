@@ -6,7 +6,7 @@ use tokio::task::LocalSet;
 
 use crate::{
     Error, Result, compaction,
-    compare::{metric::Metric, sample::Sample, session, statistics::Spread},
+    compare::{costs, metric::Metric, sample::Sample, session, statistics::Spread},
     connection::Access,
     flags::{Command, LoadFlags, RangeFlags, ReadyFlags, WatchFlags},
     load::{self, Options},
@@ -70,6 +70,7 @@ pub fn run(command: Command) -> Result<()> {
         }
         Command::Ready(flags) => local(starts(flags))?,
         Command::Compare(flags) => local(session::run(flags.resolved()))?,
+        Command::Costs(flags) => local(costs::run(&flags))?,
         Command::Compaction(flags) => local(compaction::run(&flags))?,
         Command::Overload(flags) => local(overload::run(&flags))?,
     }

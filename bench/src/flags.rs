@@ -1,6 +1,6 @@
 //! The command line.
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::{net::SocketAddr, num::NonZero, path::PathBuf};
 
 use clap::{Args, Parser, Subcommand};
 
@@ -36,6 +36,8 @@ pub enum Command {
     Ready(ReadyFlags),
     /// Compare Quoin with etcd on this machine and write a report.
     Compare(CompareFlags),
+    /// Measure the CPU that encryption, tracing, the audit log and `top` add to a call.
+    Costs(CostsFlags),
     /// Put beside a compaction of a large history, and without.
     Compaction(CompactionFlags),
     /// Run heavy clients beside a light one, on Quoin and etcd; fails if Quoin misses a bound.
@@ -204,6 +206,20 @@ pub struct ReadyFlags {
     /// Starts, each on an empty directory.
     #[arg(long, default_value_t = 10)]
     pub tries: usize,
+}
+
+/// Flags of `costs`.
+#[derive(Args, Clone, Debug)]
+pub struct CostsFlags {
+    /// The Quoin binary; without it, built first if necessary.
+    #[arg(long)]
+    pub quoin: Option<PathBuf>,
+    /// Rounds, each of 100,000 puts on every cluster.
+    #[arg(long, default_value = "5")]
+    pub rounds: NonZero<usize>,
+    /// File of the report.
+    #[arg(long, default_value = "docs/benchmarks/costs.md")]
+    pub output: PathBuf,
 }
 
 /// Flags of `compaction`.

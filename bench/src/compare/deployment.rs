@@ -75,7 +75,15 @@ impl Deployment {
     ) -> Result<Self> {
         let options = ClusterOptions::new(members_count).binary(Some(system.binary.clone()));
         let options = security.apply(options.flags(flags));
-        let mut cluster = Cluster::start(options).await?;
+        Self::of(Cluster::start(options).await?, security).await
+    }
+
+    /// Takes over a cluster that serves, and that was started as `security` says.
+    ///
+    /// # Errors
+    /// It finds no leader, or authentication cannot be enabled.
+    pub async fn of(mut cluster: Cluster, security: Security) -> Result<Self> {
+        let members_count = cluster.members_count();
         let leader = cluster.wait_leader().await?;
         let (mut endpoints, mut pids) = (Vec::new(), Vec::new());
         for offset in 0..members_count {

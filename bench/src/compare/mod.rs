@@ -7,9 +7,11 @@
 //! [`reuse`] what its buffer pools did, [`statistics`] makes medians and ratios
 //! of rounds, [`session`] alternates the systems. [`security`] switches on TLS
 //! and authentication for the stages that measure them. [`failover`], [`expiry`]
-//! and [`cold`] are works with a procedure of their own.
+//! and [`cold`] are works with a procedure of their own. [`costs`] compares Quoin with
+//! itself, with a feature on and off.
 
 pub mod cold;
+pub mod costs;
 pub mod deployment;
 pub mod expiry;
 pub mod failover;

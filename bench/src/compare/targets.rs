@@ -2,7 +2,8 @@
 //!
 //! Rows and bounds are those of the project's goal; the report holds every one
 //! of them against what was measured, missed ones and unmeasured ones too.
-//! The target for puts beside a compaction is in [`crate::compaction`].
+//! The target for puts beside a compaction is in [`crate::compaction`]; those for the costs
+//! of features are in `report/costs`.
 
 use crate::compare::{metric::Metric, statistics::Spread};
 

@@ -2,8 +2,9 @@
 //!
 //! [`page`] puts the parts in order: `facts`, `verdicts`, `works`,
 //! `sweep`, `growth`, `starts`. [`series`] has one work's figures over the rounds,
-//! `text` writes figures. `plot` and `sweep_plot` draw with `svg`.
+//! `text` writes figures. `plot` and `sweep_plot` draw with `svg`. `costs` is a page of its own.
 
+pub(crate) mod costs;
 pub mod page;
 pub mod series;
 

@@ -2,7 +2,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicU64, Ordering},
+    atomic::{AtomicI64, AtomicU64, Ordering},
 };
 
 use bytes::Bytes;
@@ -24,6 +24,8 @@ pub struct Puts {
     values: Values,
     /// The next key of all clients, if keys follow each other.
     sequence: Option<Arc<AtomicU64>>,
+    /// Puts that all clients together may still send, if there is a limit.
+    left: Option<Arc<AtomicI64>>,
 }
 
 impl Puts {
@@ -34,7 +36,15 @@ impl Puts {
             keys,
             values: Values::new(value_bytes, VALUES_SEED),
             sequence: sequential.then(Arc::default),
+            left: None,
         }
+    }
+
+    /// Ends the clients after `count` puts among all of them.
+    #[must_use]
+    pub fn limited(mut self, count: u64) -> Self {
+        self.left = Some(Arc::new(AtomicI64::new(count.cast_signed())));
+        self
     }
 }
 
@@ -44,6 +54,10 @@ impl Requests for Puts {
     }
 
     fn next(&mut self, frames: &mut Frames, random: &mut Random) -> Option<Bytes> {
+        let is_spent = |left: &AtomicI64| left.fetch_sub(1, Ordering::Relaxed) <= 0;
+        if self.left.as_deref().is_some_and(is_spent) {
+            return None;
+        }
         let key = match &self.sequence {
             Some(next) => {
                 let number = next.fetch_add(1, Ordering::Relaxed);
