@@ -14,6 +14,8 @@ const LATE_PUT: u64 = 140_040_528;
 const STRANGERS: u64 = 200_017_424;
 /// A seed in which authentication is enabled.
 const WITH_USERS: u64 = 1;
+/// A seed with encryption in which a revert meets a change.
+const WITH_REVERTS: u64 = 9;
 
 fn run(seed: u64, settings: &Settings) -> Outcome {
     run_apart(Path::new(env!("CARGO_BIN_EXE_faults")), seed, settings).unwrap()
@@ -142,4 +144,19 @@ fn tenants_come_and_go_and_a_missing_permission_check_is_seen() {
             "{bug}: {violation}"
         );
     }
+}
+
+#[test]
+fn reverts_are_made_and_refused_and_one_over_a_change_is_seen() {
+    let mut calm = Settings {
+        is_calm: true,
+        ..Settings::default()
+    };
+    let outcome = run(WITH_REVERTS, &calm);
+    assert_eq!(outcome.violation, None);
+    let has = |kind| outcome.by_kind.contains_key(kind);
+    assert!(has("revert") && has("revert-conflict"), "{outcome:?}");
+    calm.armed = "apply-revert-over-change=on".into();
+    let violation = run(WITH_REVERTS, &calm).violation.unwrap_or_default();
+    assert!(violation.contains("a revert contradicts"), "{violation}");
 }

@@ -35,7 +35,6 @@ const MODULES: &[(&str, u8, &[&str])] = &[
     ("alarm", 2, &[]),
     ("etcd_file", 2, &[]),
     ("agreement", 2, &[]),
-    ("time_marks", 2, &[]),
     ("top", 2, &[]),
     ("mvcc", 1, &["backend"]),
     ("backend", 1, &[]),

@@ -144,6 +144,19 @@ impl Changes {
         last.record.is_none().then_some(last.at)
     }
 
+    /// The revisions that changed `key`, ascending.
+    pub(super) fn revisions_of(&self, key: impl AsRef<[u8]>) -> Vec<i64> {
+        let lives = self.keys.get(key.as_ref()).into_iter().flatten();
+        lives.map(|life| life.from).collect()
+    }
+
+    /// The value of `key` at `revision`.
+    pub(super) fn value_at(&self, key: &str, revision: i64) -> Option<Bytes> {
+        let lives = self.keys.get(key.as_bytes())?;
+        let life = lives.iter().rfind(|life| life.from <= revision)?;
+        Some(KeyValue::decode(life.record.clone()?).ok()?.value)
+    }
+
     /// Whether a key is there now.
     pub(super) fn is_there(&self, key: &[u8]) -> bool {
         let last = self.keys.get(key).and_then(|lives| lives.last());

@@ -1,7 +1,7 @@
 //! Clients of a simulated cluster: what they share, and their clock.
 //!
 //! Their calls enter any member through its method table. What they
-//! ask is in `asking` (keys), `leases`, `watching` and `tenants`; what they were told
+//! ask is in `asking` (keys), `leases`, `watching`, `tenants` and `reverts`; what they were told
 //! is judged at the end of the run (`judge`), and some of it at once (`oracle`).
 
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use super::leases::{Holder, LeaseRun};
 use super::oracle::Oracle;
 use super::random::Random;
 use super::record::Record;
+use super::reverts::Reverter;
 use super::stepped::SteppedRuntime;
 use super::tenants::Tenants;
 use super::watching::{Watched, Watcher};
@@ -85,7 +86,7 @@ impl Clients {
         oracle: Oracle,
         hosts: Hosts,
         plant: Option<Plant>,
-        has_users: bool,
+        seed: u64,
         mut random: Random,
     ) -> std::io::Result<Self> {
         let runtime = SteppedRuntime::new()?;
@@ -124,8 +125,12 @@ impl Clients {
             shared.watching.fetch_add(1, Ordering::Relaxed);
             tasks.spawn(Watcher::new(Arc::clone(&shared), random.fork()).run());
         }
-        if has_users {
+        if seed % AUTHENTICATED_SEEDS == 1 {
             askers.push(tasks.spawn(Tenants::new(Arc::clone(&shared), random.fork()).run()));
+        }
+        if seed % REVERTING_SEEDS == 1 {
+            let (shared, random) = (Arc::clone(&shared), random.fork());
+            askers.push(tasks.spawn(Reverter { shared, random }.run()));
         }
         Ok(Self {
             runtime,
@@ -164,3 +169,8 @@ impl Clients {
         self.shared.watching.load(Ordering::Relaxed) == 0
     }
 }
+
+/// One seed in so many enables authentication and changes permissions (`tenants`).
+const AUTHENTICATED_SEEDS: u64 = 3;
+/// One seed in so many reads the past and reverts (`reverts`).
+const REVERTING_SEEDS: u64 = 2;

@@ -32,6 +32,7 @@ mod oracle;
 pub mod process;
 pub mod random;
 pub mod record;
+mod reverts;
 #[cfg(test)]
 mod staged;
 mod stepped;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quoin_raft::{Blocking, Member, Placement, WalConfig};
+use quoin_raft::{Blocking, Cipher, Member, Placement, WalConfig};
 use quoin_server::backend::{self, SimulatedEngine};
 use quoin_server::config::{self, ServerConfig};
 use quoin_server::telemetry::metrics::Metrics;
@@ -26,6 +26,8 @@ pub(super) struct Surroundings {
     pub(super) plant: Option<Plant>,
     pub(super) engine: SimulatedEngine,
     pub(super) metrics: Arc<Metrics>,
+    /// Encrypts every member's log and state.
+    pub(super) cipher: Option<Arc<dyn Cipher>>,
     sizes: Sizes,
 }
 
@@ -79,6 +81,7 @@ impl Surroundings {
             plant,
             engine,
             metrics: Arc::new(Metrics::new(false).map_err(std::io::Error::other)?),
+            cipher: None,
             sizes,
         })
     }
@@ -104,6 +107,7 @@ impl Surroundings {
     ) -> quoin_raft::Config {
         let mut wal = WalConfig::new(PathBuf::from("/wal"));
         wal.segment_bytes = self.sizes.segment_bytes;
+        wal.cipher = self.cipher.clone();
         let mut config = quoin_raft::Config::new(id, CLUSTER_ID, founders, wal);
         config.snapshot_count = self.sizes.snapshot_count;
         config.kept_entries_count = self.sizes.kept_entries_count;
@@ -139,8 +143,9 @@ impl Surroundings {
 
     /// Bounds of a member's backend.
     pub(super) fn limits(&self) -> impl FnOnce(&mut backend::Config) + Send + 'static {
-        let sizes = self.sizes;
+        let (sizes, cipher) = (self.sizes, self.cipher.clone());
         move |config| {
+            config.cipher = cipher;
             config.checkpoint_bytes = sizes.checkpoint_bytes;
             config.hot_bytes_max = sizes.hot_bytes_max;
             config.block_cache_bytes_max = sizes.block_cache_bytes_max;

@@ -7,10 +7,12 @@
 //! `strike`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quoin_raft::StopReason;
 use quoin_raft::storage::Loss;
+use quoin_server::encryption::{KeyFile, Keyring};
 
 use super::changes::Changes;
 use super::clients::Clients;
@@ -71,13 +73,16 @@ impl World {
         let is_gathering = !seed.is_multiple_of(SCATTERED_SEEDS);
         let network = Network::new(record.clone(), random.fork(), weather, is_gathering);
         let plant = settings.plant;
-        let around = Surroundings::draw(
+        let mut around = Surroundings::draw(
             record.clone(),
             oracle.clone(),
             network.clone(),
             plant,
             &mut random,
         )?;
+        if seed % ENCRYPTED_SEEDS < 3 {
+            around.cipher = Some(Arc::new(Keyring::new(&KeyFile::ephemeral())));
+        }
         let count = random.pick(&[1, 3, 3, 3, 3, 4, 5, 5]).unwrap_or(3);
         let count = if settings.is_calm { 3 } else { count };
         let founders: Vec<_> = (1..=count).map(identity).collect();
@@ -93,7 +98,7 @@ impl World {
             oracle.clone(),
             around.hosts.clone(),
             plant,
-            seed % AUTHENTICATED_SEEDS == 1,
+            seed,
             random.fork(),
         )?;
         Ok(Self {
@@ -451,8 +456,8 @@ fn slack(seed: u64) -> Duration {
 
 /// In one seed of so many the parts of a frame travel each by itself.
 const SCATTERED_SEEDS: u64 = 4;
-/// One seed in so many enables authentication and changes permissions (`tenants`).
-const AUTHENTICATED_SEEDS: u64 = 3;
+/// In the first three of so many seeds the members encrypt their logs and states.
+const ENCRYPTED_SEEDS: u64 = 7;
 /// In one seed of so many the leader keeps changing while the clients end (`churn`).
 const CHURNED_SEEDS: u64 = 5;
 /// Milliseconds after which the oracle forgets what no member can hold any more.

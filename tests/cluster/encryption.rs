@@ -1,0 +1,203 @@
+//! Encryption at rest on real members: turning it on, refusals, rotation, backups, offline verbs.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use memchr::memmem;
+use quoin_tests::{
+    cluster::{Cluster, Options, files_under},
+    upgrade::unpack,
+    wait,
+};
+
+use crate::{
+    client_tls::{command, finish, succeed},
+    support::{CALM, assert_members_agree, get, put},
+};
+
+/// In every key, value and user name; long enough to be no accident, and not compressible.
+const SECRET: &str = "Zq7classifiedX9v";
+
+fn ctl(line: &str) -> String {
+    succeed(&mut command(line))
+}
+
+fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let files = files_under(folder).into_iter();
+    files
+        .map(|path| (path.clone(), fs::read(path).unwrap()))
+        .collect()
+}
+
+fn files_with_secret(folder: &Path) -> Vec<PathBuf> {
+    let mut files = contents(folder);
+    files.retain(|_, bytes| memmem::find(bytes, SECRET.as_bytes()).is_some());
+    files.into_keys().collect()
+}
+
+async fn restart(cluster: &mut Cluster, member: usize, flags: &[&str]) {
+    cluster.set_flags(member, flags).unwrap();
+    cluster.start_member(member).unwrap();
+    cluster.wait_ready().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_turns_it_on_member_by_member_and_rotates_without_a_stop() {
+    let folder = tempfile::tempdir().unwrap();
+    let key = folder.path().join("key").display().to_string();
+    ctl(&format!("encryption new-key {key}"));
+    let flag = format!("--encryption-key-file={key}");
+    let options = Options::new(3).flags([CALM[0], "--wal-segment-bytes=65536", "--bcrypt-cost=4"]);
+    let mut cluster = Cluster::prepare(options).unwrap();
+    let engines = [
+        "--backend-engine=redb",
+        "--backend-engine=sled",
+        "--backend-engine=redb",
+    ];
+    (0..3).for_each(|member| cluster.set_flags(member, &[engines[member]]).unwrap());
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    let endpoints = format!(
+        "--endpoints={} --command-timeout=30s",
+        cluster.urls().join(",")
+    );
+    ctl(&format!("{endpoints} user add {SECRET}:password"));
+    for member in 0..3 {
+        put(&cluster, member, &format!("{SECRET}{member}"), SECRET).await;
+        cluster.terminate(member).await.unwrap();
+        let data = cluster.member(member).unwrap().data.clone();
+        assert!(
+            files_with_secret(&data).len() >= 2,
+            "log and state are plain before"
+        );
+        restart(&mut cluster, member, &[engines[member], &flag]).await;
+    }
+
+    let rotated = ctl(&format!("encryption rotate {key}"));
+    let id = rotated.split(' ').nth(2).unwrap();
+    let changed = wait::until_true("the new key everywhere", wait::DEADLINE, async || {
+        ctl(&format!("{endpoints} encryption status"))
+            .matches(id)
+            .count()
+            == 3
+    });
+    changed.await.unwrap();
+    put(&cluster, 0, &format!("{SECRET}3"), SECRET).await;
+    cluster.kill_all().unwrap();
+    let text = fs::read_to_string(&key).unwrap();
+    fs::write(&key, text.lines().nth(1).unwrap()).unwrap();
+    for member in 0..3 {
+        assert_eq!(
+            files_with_secret(&cluster.member(member).unwrap().data),
+            [""; 0].map(PathBuf::from)
+        );
+    }
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    for number in 0..4 {
+        let value = get(&cluster, number % 3, &format!("{SECRET}{number}")).await;
+        assert_eq!(value.as_deref(), Some(SECRET));
+    }
+    assert_members_agree(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn without_its_key_nothing_opens_or_changes_and_with_it_every_offline_verb_works() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = |name: &str| folder.path().join(name).display().to_string();
+    let [right, wrong] = ["right", "wrong"].map(|name| {
+        ctl(&format!("encryption new-key {}", file(name)));
+        format!("--encryption-key-file={}", file(name))
+    });
+    let mut cluster = Cluster::prepare(Options::new(1)).unwrap();
+    restart(&mut cluster, 0, &[&right]).await;
+    put(&cluster, 0, SECRET, SECRET).await;
+    let (endpoint, backup) = (format!("--endpoints={}", cluster.url(0)), file("backup"));
+    ctl(&format!("{endpoint} snapshot save {backup} {right}"));
+    put(&cluster, 0, SECRET, "later").await;
+    let diff = ctl(&format!("{endpoint} diff {SECRET} --from={backup} {right}"));
+    assert_eq!(diff, format!("changed {SECRET}\n  - {SECRET}\n  + later\n"));
+    cluster.kill(0).unwrap();
+
+    let data = cluster.member(0).unwrap().data.clone();
+    let before = contents(&data);
+    let verbs = [
+        format!("snapshot status {backup}"),
+        format!("hashkv {backup}"),
+        format!("snapshot restore {backup} --data-dir={}", file("restored")),
+        format!(
+            "recover --apply {} --data-dir={}",
+            data.display(),
+            file("recovered")
+        ),
+        format!(
+            "export --data-dir={} --to-etcd={}",
+            data.display(),
+            file("exported")
+        ),
+        format!("defrag --data-dir={}", data.display()),
+    ];
+    for (flags, said) in [
+        (vec![], "give --encryption-key-file"),
+        (vec![&*wrong], "is not in"),
+    ] {
+        cluster.set_flags(0, &flags).unwrap();
+        cluster.start_member(0).unwrap();
+        let process = cluster.process(0).unwrap();
+        assert_eq!(
+            process.wait_ended(wait::DEADLINE).await.unwrap().code(),
+            Some(1)
+        );
+        assert!(process.output_end(1).contains(said), "{}", process.output());
+        for verb in &verbs {
+            let (status, _, errors) =
+                finish(&mut command(&format!("{verb} {}", flags.concat())), "");
+            assert!(status == 1 && errors.contains(said), "{verb}: {errors}");
+        }
+    }
+    assert!(contents(&data) == before, "a refusal changed the directory");
+
+    for verb in &verbs {
+        ctl(&format!("{verb} {right}"));
+    }
+    assert_eq!(
+        files_with_secret(folder.path()),
+        [folder.path().join("exported")]
+    );
+    for (made, value) in [("restored", SECRET), ("recovered", "later")] {
+        let mut cluster = Cluster::prepare(Options::new(1)).unwrap();
+        fs::rename(file(made), &cluster.member(0).unwrap().data).unwrap();
+        restart(&mut cluster, 0, &[&right]).await;
+        assert_eq!(get(&cluster, 0, SECRET).await.as_deref(), Some(value));
+    }
+}
+
+/// The member rotated its key once, made a revert after its last checkpoint, and was killed.
+#[tokio::test]
+async fn a_recorded_encrypted_directory_and_backup_open_with_everything() {
+    let mut cluster = Cluster::prepare(Options::new(1)).unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    let archive =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/upgrade/v4-encrypted.tar.gz");
+    unpack(&archive, &data).unwrap();
+    let flag = format!("--encryption-key-file={}", data.join("test.key").display());
+    restart(&mut cluster, 0, &[&flag]).await;
+    let ctl = |line: &str| ctl(&format!("--endpoints={} {line}", cluster.url(0)));
+    assert_eq!(ctl("get --prefix k"), "k1\nbefore\nk2\nrotated\n");
+    assert_eq!(ctl("history k1").lines().count(), 1 + 3);
+    assert_eq!(
+        ctl("get --prefix k --at=2026-12-26T20:56:21.601Z"),
+        "k1\nbefore\n"
+    );
+    let backup = data.join("backup.db");
+    assert_eq!(
+        ctl(&format!(
+            "diff k --keys-only --from={} {flag}",
+            backup.display()
+        )),
+        "created k2\n"
+    );
+}
