@@ -114,6 +114,14 @@ enum End {
 
 fn run(config: ServerConfig, environment: &[(String, String)]) -> Result<End, String> {
     process::raise_limit().map_err(|error| error.to_string())?;
+    if let Some(path) = config
+        .encryption_key_file
+        .as_ref()
+        .filter(|_| config.adopt_etcd_data)
+    {
+        // Before etcd's directory is moved aside.
+        quoin_server::encryption::KeyFile::read(path).map_err(|error| error_chain(&error))?;
+    }
     quoin_server::offline::adopt_etcd_data(&config).map_err(|error| error_chain(&error))?;
     process::announce(&config)
         .map_err(|error| format!("failed to list data directory: {error}"))?;

@@ -292,7 +292,6 @@ fn settings_without_effect_are_named_once_and_memory_is_locked_or_named() {
     let environment = [
         ("ETCD_FEATURE_GATES", "AllAlpha=true"),
         ("ETCD_PRE_VOTE", "false"),
-        ("ETCD_ENABLE_DISTRIBUTED_TRACING", "true"),
         ("ETCD_MEMORY_MLOCK", "true"),
     ];
     let member = Member::start(&directory.path().join("d"), &environment);
@@ -306,8 +305,7 @@ fn settings_without_effect_are_named_once_and_memory_is_locked_or_named() {
     let status = status.unwrap_or_default();
     let locked = status.lines().find_map(|line| line.strip_prefix("VmLck:"));
     let is_locked = locked.is_some_and(|size| size.trim() != "0 kB");
-    let named = "enable-distributed-tracing,pre-vote,LeaseCheckpointPersist,PriorityRequest,\
-                 SetMemberLocalAddr";
+    let named = "pre-vote,LeaseCheckpointPersist,PriorityRequest,SetMemberLocalAddr";
     let unless_locked = if is_locked { "" } else { ",memory-mlock" };
     assert_eq!(warning["settings"], format!("{named}{unless_locked}"));
 }

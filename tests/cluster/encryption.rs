@@ -44,6 +44,67 @@ async fn restart(cluster: &mut Cluster, member: usize, flags: &[&str]) {
     cluster.wait_ready().await.unwrap();
 }
 
+async fn assert_refused(cluster: &mut Cluster, flags: &[&str], said: &str) {
+    cluster.set_flags(0, flags).unwrap();
+    cluster.start_member(0).unwrap();
+    let process = cluster.process(0).unwrap();
+    let status = process.wait_ended(wait::DEADLINE).await.unwrap();
+    let output = process.output();
+    assert!(
+        status.code() == Some(1) && output.contains(said),
+        "{output}"
+    );
+}
+
+#[tokio::test]
+async fn a_wrong_start_leaves_no_plain_text_behind_and_hides_no_missing_file() {
+    for has_checkpoint in [false, true] {
+        let folder = tempfile::tempdir().unwrap();
+        let file = |name: &str| folder.path().join(name).display().to_string();
+        ctl(&format!("encryption new-key {}", file("key")));
+        let key = format!("--encryption-key-file={}", file("key"));
+        let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+        let data = cluster.member(0).unwrap().data.clone();
+        let keyring = data.join("member/keyring");
+        put(&cluster, 0, SECRET, SECRET).await;
+        let elsewhere = format!("--wal-dir={}", file("unmounted"));
+        if has_checkpoint {
+            cluster.terminate(0).await.unwrap();
+            assert_refused(&mut cluster, &["--encryption-key-file="], "is empty").await;
+            assert_refused(&mut cluster, &[&key, &elsewhere], "unmounted").await;
+            assert!(!keyring.exists());
+        } else {
+            cluster.kill(0).unwrap();
+            cluster.set_flags(0, &[&key, &elsewhere]).unwrap();
+            cluster.start_member(0).unwrap();
+            let process = cluster.process(0).unwrap();
+            let is_on = process.wait_output("encryption at rest is on", wait::DEADLINE);
+            is_on.await.unwrap();
+            cluster.kill(0).unwrap();
+        }
+        restart(&mut cluster, 0, &[&key]).await;
+        assert_eq!(get(&cluster, 0, SECRET).await.as_deref(), Some(SECRET));
+        cluster.kill(0).unwrap();
+        assert_eq!(files_with_secret(&data), [] as [PathBuf; 0]);
+        fs::remove_file(&keyring).unwrap();
+        assert_refused(&mut cluster, &[&key], "is missing; put that back").await;
+        assert!(!keyring.exists());
+    }
+}
+
+#[test]
+fn rotations_at_the_same_time_keep_each_others_keys() {
+    let folder = tempfile::tempdir().unwrap();
+    let key = folder.path().join("key").display().to_string();
+    ctl(&format!("encryption new-key {key}"));
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| ctl(&format!("encryption rotate {key}")));
+        }
+    });
+    assert_eq!(fs::read_to_string(key).unwrap().matches("# key").count(), 9);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_turns_it_on_member_by_member_and_rotates_without_a_stop() {
     let folder = tempfile::tempdir().unwrap();
@@ -78,7 +139,7 @@ async fn a_cluster_turns_it_on_member_by_member_and_rotates_without_a_stop() {
 
     let rotated = ctl(&format!("encryption rotate {key}"));
     let id = rotated.split(' ').nth(2).unwrap();
-    let changed = wait::until_true("the new key everywhere", wait::DEADLINE, async || {
+    let changed = wait::until_true("the new key everywhere", wait::DEADLINE, || {
         ctl(&format!("{endpoints} encryption status"))
             .matches(id)
             .count()
@@ -144,14 +205,7 @@ async fn without_its_key_nothing_opens_or_changes_and_with_it_every_offline_verb
         (vec![], "give --encryption-key-file"),
         (vec![&*wrong], "is not in"),
     ] {
-        cluster.set_flags(0, &flags).unwrap();
-        cluster.start_member(0).unwrap();
-        let process = cluster.process(0).unwrap();
-        assert_eq!(
-            process.wait_ended(wait::DEADLINE).await.unwrap().code(),
-            Some(1)
-        );
-        assert!(process.output_end(1).contains(said), "{}", process.output());
+        assert_refused(&mut cluster, &flags, said).await;
         for verb in &verbs {
             let (status, _, errors) =
                 finish(&mut command(&format!("{verb} {}", flags.concat())), "");

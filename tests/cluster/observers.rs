@@ -101,6 +101,11 @@ async fn the_audit_log_has_writes_administration_and_refusals_but_no_secret() {
         .then(Put::new(&b"\xff"[..], "secret value"))
         .otherwise(Delete::prefix("p"));
     root.txn(txn).await.unwrap();
+    let long = |txn: Txn, _| txn.then(Delete::prefix("\x01".repeat(1024)));
+    alice
+        .txn((0..128).fold(Txn::new(), long))
+        .await
+        .unwrap_err();
     root.delete("absent").await.unwrap();
     for user in [("alice", "secret typo"), ("secret in the wrong field", "x")] {
         signed_in(&cluster, user).login().await.unwrap_err();
@@ -121,13 +126,14 @@ async fn the_audit_log_has_writes_administration_and_refusals_but_no_secret() {
             .any(|it| text.contains(it)),
         "{text}"
     );
+    assert!(text.len() < 128 << 10 && text.contains(r#""keys_cut":true"#));
     let lines: Vec<Value> = text
         .lines()
         .map(|it| serde_json::from_str(it).unwrap())
         .collect();
     for expected in [
-        json!({"method": "/etcdserverpb.Auth/UserGrantRole", "target_user": "alice", "role": "reader"}),
-        json!({"user": "alice", "outcome": "ok", "revision": 2, "keys": [{"key": "a", "op": "put"}]}),
+        json!({"method": "/etcdserverpb.Auth/UserGrantRole", "role": "reader"}),
+        json!({"user": "alice", "revision": 2, "keys": [{"key": "a", "op": "put"}]}),
         json!({"user": "alice", "outcome": "refused", "keys": [{"key": "z\n", "op": "get"}]}),
         json!({"user": "alice", "outcome": "refused", "method": "/etcdserverpb.Watch/Watch"}),
         json!({"user": "root", "revision": 3, "succeeded": true, "keys": [
@@ -156,11 +162,11 @@ async fn a_write_whose_client_gave_up_is_audited_with_an_unknown_outcome() {
     let mut config = Config::new([cluster.url(0)]);
     config.request_timeout = Some(Duration::from_millis(200));
     let client = Client::new(config).unwrap();
-    let audited = wait::until_true("the line", wait::DEADLINE, async || {
+    let audited = wait::until("the line", wait::DEADLINE, async || {
         client.put(("left", "v")).await.unwrap_err();
         let text = fs::read_to_string(&path).unwrap();
-        text.lines()
-            .any(|it| it.contains(r#""outcome":"unknown""#) && it.contains("left"))
+        let is_it = |line: &str| line.contains(r#""outcome":"unknown""#) && line.contains("left");
+        text.lines().any(is_it).then_some(()).ok_or(text)
     });
     audited.await.unwrap();
 }

@@ -196,6 +196,9 @@ fn request_for(name: &str) -> Value {
         "KV.Range" | "KV.RangeStream" | "KV.Put" | "KV.DeleteRange" | "Lock.Unlock" => {
             json!({"key": "secret"})
         }
+        "Quoin.History" => json!({"key": "secret"}),
+        "Quoin.Diff" => json!({"key": "secret", "from_revision": 1}),
+        "Quoin.Revert" => json!({"key": "secret", "to_revision": 1, "seen_revision": 1}),
         "KV.Txn" => json!({"success": [{"request_range": {"key": "secret"}}]}),
         "Watch.Watch" => json!({"create_request": {"key": "secret"}}),
         "Lease.LeaseRevoke" | "Lease.LeaseKeepAlive" => json!({"ID": 7}),
@@ -248,6 +251,7 @@ async fn every_method_refuses_nobody_a_user_without_rights_and_a_stale_token() {
         "Cluster.MemberList",
         "Maintenance.Status",
         "Lease.LeaseGrant",
+        "Quoin.RevisionAt",
     ];
     let scene = scene().await;
     scene.root.add_user("idle", &[]).await;

@@ -4,7 +4,10 @@ use std::{fs, time::Duration};
 
 use quoin_client::{
     Client, Config, Credentials, Delete, Error, Get, Put, Txn, Watch,
-    proto::quoinapipb::{DiffRequest, HistoryRequest, ListRequest, RevertRequest},
+    proto::mvccpb::KeyValue,
+    proto::quoinapipb::{
+        DiffRequest, HistoryRequest, ListRequest, RevertRequest, RevisionAtRequest,
+    },
 };
 use quoin_tests::{
     cluster::{Cluster, Options},
@@ -15,7 +18,7 @@ use serde_json::Value;
 
 use crate::{
     client_tls::{command, finish, succeed},
-    support::{CALM, assert_members_agree},
+    support::{CALM, assert_members_agree, put},
 };
 
 pub(crate) fn signed_in(cluster: &Cluster, (name, password): (&str, &str)) -> Client {
@@ -27,7 +30,11 @@ pub(crate) fn signed_in(cluster: &Cluster, (name, password): (&str, &str)) -> Cl
 }
 
 async fn pairs(client: &Client, prefix: &str) -> Vec<(String, String)> {
-    let found = client.get(Get::prefix(prefix)).await.unwrap().kvs;
+    let found = client
+        .get(Get::prefix(prefix.to_owned()))
+        .await
+        .unwrap()
+        .kvs;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     found
         .iter()
@@ -318,5 +325,37 @@ async fn pages_join_up_and_stay_inside_a_namespace_and_a_permission() {
             .to_string()
             .contains("at most 100000 keys")
     );
+    let pair = KeyValue {
+        key: "a".into(),
+        value: vec![0; 2 << 20].into(),
+        ..KeyValue::default()
+    };
+    let large = RevertRequest {
+        to_revision: 0,
+        pairs: vec![pair],
+        ..revert("a")
+    };
+    let refusal = alice.revert(large).await.unwrap_err().to_string();
+    assert!(refusal.contains("too large"), "{refusal}");
     assert_eq!(alice.revert(revert("a")).await.unwrap().deleted, 1);
+}
+
+#[tokio::test]
+async fn a_leader_that_wakes_up_deposed_marks_no_old_revision() {
+    let mut cluster = Cluster::start(Options::new(3)).await.unwrap();
+    let old = cluster.wait_leader().await.unwrap();
+    let other = (old + 1) % 3;
+    put(&cluster, old, "k", "not marked yet").await;
+    cluster.process(old).unwrap().pause().unwrap();
+    let revision = put(&cluster, other, "k", "newer").await;
+    // Longer than the skew between clocks that lookups allow for.
+    tokio::time::sleep(Duration::from_secs(12)).await;
+    cluster.process(old).unwrap().resume().unwrap();
+    assert_members_agree(&cluster).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let client = Client::new(Config::new([cluster.url(other)])).unwrap();
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap();
+    let time = now.as_millis().try_into().unwrap();
+    let found = client.revision_at(RevisionAtRequest { time }).await;
+    assert_eq!(found.unwrap().revision, revision);
 }

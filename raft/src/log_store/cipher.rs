@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quoin_wal::Entry;
 
+use super::LogStore;
 use crate::error::Error;
 use crate::types::Tag;
 
@@ -51,6 +52,26 @@ pub(super) fn open(cipher: Option<&Arc<dyn Cipher>>, mut entry: Entry) -> Result
     })?;
     entry.kind = Tag::Normal as u8;
     Ok(entry)
+}
+
+impl LogStore {
+    /// Whether the oldest normal entry is sealed; `None` if the log has none. Blocks.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub fn is_sealed(&self) -> Result<Option<bool>, Error> {
+        let state = self.shared.state.lock();
+        let held = state.first..state.last.map_or(0, |last| last.index + 1);
+        drop(state);
+        for index in held {
+            let entries = self.shared.wal.read(index..index + 1, 0)?;
+            let is_normal = |entry: &&Entry| entry.kind & !SEALED == Tag::Normal as u8;
+            if let Some(entry) = entries.iter().find(is_normal) {
+                return Ok(Some(entry.kind & SEALED != 0));
+            }
+        }
+        Ok(None)
+    }
 }
 
 fn context(entry: &Entry) -> [u8; 16] {

@@ -18,8 +18,8 @@ use crate::{
     proposal::{ApplyError, Outcome, REVERT_BYTES_MAX, REVERT_KEYS_MAX, ReadList, Reply},
 };
 
-/// Takes a key and its earlier pair, if it had one.
-type Visit<'a> = &'a mut dyn FnMut(&Bytes, Option<&KeyValue>) -> Result<(), ApplyError>;
+/// A key and its earlier pair, if it had one.
+type Change = (Bytes, Option<KeyValue>);
 
 pub(super) fn apply(
     state: &State,
@@ -27,31 +27,29 @@ pub(super) fn apply(
     caller: Caller<'_>,
     request: &RevertRequest,
 ) -> Reply {
-    // Both revisions are from before this entry, or the view refuses them on every member.
-    let view = state.store.read();
-    check(state, context, &view, caller, request)?;
+    let changes = checked_changes(state, context, caller, request)?;
     let (mut put, mut deleted, mut lease_gone) = (0, 0, 0);
-    for_each_change(&view, request, &mut |key, pair| {
+    for (key, pair) in changes {
         let Some(pair) = pair else {
             context.tally.deletes += 1;
-            let gone = (context.tx).delete_range(&KeyRange::One(key.clone()), Previous::Skip);
+            let gone = (context.tx).delete_range(&KeyRange::One(key), Previous::Skip);
             deleted += gone.map_err(kv::refused)?.count;
-            return Ok(());
+            continue;
         };
         let is_lost = pair.lease != 0 && !state.lessor.contains(pair.lease);
         lease_gone += i64::from(is_lost);
         if is_lost && !request.without_lost_leases {
-            return Ok(());
+            continue;
         }
         let write = PutRequest {
-            key: key.clone(),
-            value: pair.value.clone(),
+            key,
+            value: pair.value,
             lease: if is_lost { 0 } else { pair.lease },
             ..PutRequest::default()
         };
         put += 1;
-        kv::put_one(context, &write, &mut ReadList::default()).map(drop)
-    })?;
+        kv::put_one(context, &write, &mut ReadList::default())?;
+    }
     Ok(Outcome::Revert {
         revision: context.end(&state.lessor),
         put,
@@ -60,13 +58,12 @@ pub(super) fn apply(
     })
 }
 
-fn check(
+fn checked_changes(
     state: &State,
     context: &EntryContext<'_>,
-    view: &ReadTransaction,
     caller: Caller<'_>,
     request: &RevertRequest,
-) -> Result<(), ApplyError> {
+) -> Result<Vec<Change>, ApplyError> {
     if state.alarms.corrupt() {
         return Err(ApplyError::Corrupt);
     }
@@ -83,16 +80,13 @@ fn check(
     if (if to == 0 { seen } else { to }) < context.tx.compact_revision() {
         return Err(ApplyError::Compacted);
     }
+    // Both revisions are from before this entry, or the view refuses them on every member.
+    let view = state.store.read();
     if seen > view.revision() {
         return Err(ApplyError::FutureRevision);
     }
-    let (mut keys_count, mut bytes, mut leases) = (0, 0, BTreeSet::new());
-    for_each_change(view, request, &mut |key, pair| {
-        keys_count += 1;
-        bytes += key.len() + pair.map_or(0, |pair| pair.value.len());
-        if keys_count > REVERT_KEYS_MAX || bytes > REVERT_BYTES_MAX {
-            return Err(ApplyError::RevertTooLarge);
-        }
+    let (changes, mut leases) = (changes(&view, request)?, BTreeSet::new());
+    for (key, pair) in &changes {
         let revision = context.tx.last_change(key);
         if revision > seen && !planted!("apply-revert-over-change") {
             let key = Bytes::copy_from_slice(key);
@@ -104,29 +98,44 @@ fn check(
         {
             auth.check_lease(caller, pair.lease, Mode::Write, next_key)?;
         }
-        Ok(())
-    })
+    }
+    Ok(changes)
 }
 
-fn for_each_change(
-    view: &ReadTransaction,
-    request: &RevertRequest,
-    visit: Visit<'_>,
-) -> Result<(), ApplyError> {
-    if request.to_revision == 0 {
-        (request.deletions.iter()).try_for_each(|key| visit(key, None))?;
-        return (request.pairs.iter()).try_for_each(|pair| visit(&pair.key, Some(pair)));
-    }
-    let range = KeyRange::new(request.key.clone(), request.range_end.clone());
-    let mut result = Ok(());
-    let revisions = (request.to_revision, request.seen_revision);
-    let walked = view.diff(&range, revisions, &mut |difference| {
-        let pair = difference.before.map(|record| record.to_pair());
-        result = visit(&difference.key, pair.as_ref());
-        match result {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(_) => ControlFlow::Break(()),
+/// Keys that were rewritten with the same value count towards the limits: they are read too.
+fn changes(view: &ReadTransaction, request: &RevertRequest) -> Result<Vec<Change>, ApplyError> {
+    let (mut changes, mut keys_count, mut bytes) = (Vec::new(), 0, 0);
+    let mut is_within = true;
+    let mut take = |(key, pair): Change, is_same: bool| {
+        keys_count += 1;
+        bytes += key.len() + pair.as_ref().map_or(0, |pair| pair.value.len());
+        is_within = keys_count <= REVERT_KEYS_MAX && bytes <= REVERT_BYTES_MAX;
+        if !is_same {
+            changes.push((key, pair));
         }
-    });
-    walked.map_err(kv::refused).and(result)
+        match is_within {
+            true => ControlFlow::Continue(()),
+            false => ControlFlow::Break(()),
+        }
+    };
+    if request.to_revision == 0 {
+        let deletions = request.deletions.iter().map(|key| (key.clone(), None));
+        let puts = (request.pairs.iter()).map(|pair| (pair.key.clone(), Some(pair.clone())));
+        let _ = deletions.chain(puts).try_for_each(|it| take(it, false));
+    } else {
+        let range = KeyRange::new(request.key.clone(), request.range_end.clone());
+        let revisions = (request.to_revision, request.seen_revision);
+        let walked = view.diff(&range, revisions, &mut |found| {
+            let is_same = found.is_same();
+            // A copy, so that a small pair does not keep its whole block in memory.
+            let pair = found.before.map(|record| KeyValue {
+                value: Bytes::copy_from_slice(record.value_bytes()),
+                lease: record.lease(),
+                ..KeyValue::default()
+            });
+            take((found.key, pair), is_same)
+        });
+        walked.map_err(kv::refused)?;
+    }
+    (is_within.then_some(changes)).ok_or(ApplyError::RevertTooLarge)
 }

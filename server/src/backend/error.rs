@@ -90,6 +90,12 @@ pub enum Error {
         /// What we read.
         supported: u32,
     },
+    /// The state is encrypted, and was opened without a keyring.
+    #[error("{} is encrypted, and member/keyring is missing; put that back", path.display())]
+    Sealed {
+        /// The directory.
+        path: PathBuf,
+    },
     /// A received snapshot was refused; the state is unchanged.
     #[error("snapshot refused at byte {offset}: {reason}")]
     SnapshotRefused {

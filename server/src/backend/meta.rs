@@ -157,6 +157,8 @@ impl From<&'static str> for MetaError {
 
 /// Version of a state that uses authentication, with the same layout; later ones are refused.
 pub(super) const VERSION_AUTH: u32 = 3;
+/// Stands in a sealed meta row, so that releases without encryption refuse the state.
+pub(super) const VERSION_SEALED: u32 = 4;
 /// Version of every other state, which older releases can open.
 const VERSION: u32 = 2;
 /// The version before, without a digest.

@@ -87,6 +87,9 @@ pub(super) fn read_meta(cold: &ColdStore) -> Result<(Meta, Bytes), Error> {
     let bytes = bytes.ok_or_else(|| corrupt_meta(cold, "there is none"))?;
     let meta = Meta::decode(&bytes).map_err(|error| match error {
         MetaError::Damaged(reason) => corrupt_meta(cold, reason),
+        MetaError::Version(meta::VERSION_SEALED) => Error::Sealed {
+            path: cold.path().clone(),
+        },
         MetaError::Version(found) => Error::UnsupportedFormat {
             path: cold.path().clone(),
             found,

@@ -350,7 +350,8 @@ fn spawn_duties(
         ),
     );
     let (store, cluster) = (context.store.clone(), context.cluster.clone());
-    let marks = duties::mark_time(member_id, store, cluster, proposer.clone(), leader.clone());
+    let (writer, gate) = (proposer.clone(), context.gate.clone());
+    let marks = duties::mark_time(member_id, store, cluster, writer, gate, leader.clone());
     tasks.spawn_until_stopped("time marks", marks);
     tasks.spawn_until_stopped(
         "cluster version",

@@ -11,10 +11,11 @@ use quoin_raft::{Cipher, LogStore};
 
 use super::{identity::Identity, start_error::StartError, stores};
 use crate::{
-    backend::{Backend, Unlogged},
+    backend::{self, Backend, Unlogged},
     base::{blocking, error_chain::error_chain},
     config::ServerConfig,
     encryption::{self, KeyFile, Keyring},
+    etcd_file::KEPT_MEMBER,
 };
 
 /// How often a running member reads its key file.
@@ -26,6 +27,8 @@ pub(super) struct Encryption {
     pub(super) keyring: Arc<Keyring>,
     key_file: PathBuf,
     member_directory: PathBuf,
+    /// The keyring was on disk before this start.
+    was_stored: bool,
 }
 
 impl Encryption {
@@ -34,7 +37,9 @@ impl Encryption {
         let (path, member_directory) = (&config.encryption_key_file, config.member_directory());
         let file = path.as_deref().map(KeyFile::read).transpose()?;
         let stored = Keyring::open(&member_directory, file.as_ref())?;
+        file.iter().for_each(KeyFile::sync);
         Ok(file.zip(path.clone()).map(|(file, key_file)| Self {
+            was_stored: stored.is_some(),
             keyring: Arc::new(stored.unwrap_or_else(|| Keyring::new(&file))),
             key_file,
             member_directory,
@@ -54,24 +59,49 @@ impl Encryption {
         raft: &quoin_raft::Config,
         log: LogStore,
     ) -> Result<LogStore, StartError> {
-        if self.keyring.is_converted() {
+        let is_log_sealed = log.is_sealed()?;
+        if self.keyring.is_converted() && is_log_sealed != Some(false) {
+            return Ok(log);
+        }
+        let directory = config.member_directory().join("backend");
+        let open = |cipher| {
+            let mut settings = stores::backend_config(config, identity)?;
+            (settings.cipher, settings.purged_index) = (cipher, log.purged_index());
+            let backend = Backend::open(settings, Arc::new(Unlogged));
+            Ok::<_, StartError>(backend.map_err(|error| error.with_advice(&directory))?)
+        };
+        // These refusals come before the keyring, which would bar a start without the key.
+        if !self.was_stored && is_log_sealed == Some(true) {
+            return Err(encryption::Error::missing_keyring(&self.member_directory).into());
+        }
+        if backend::engine_in(&directory)?.is_some() {
+            let backend = open(self.was_stored.then(|| self.cipher()))?;
+            backend.close()?;
+            if log.is_new() && backend.recovered().applied.is_some() {
+                let path = config.wal_directory.display().to_string();
+                return Err(StartError::LogMissing { path });
+            }
+        } else if log.is_new() {
+            self.keyring.save(&self.member_directory, false)?;
             return Ok(log);
         }
         self.keyring.save(&self.member_directory, false)?;
-        if log.is_new() {
-            return Ok(log);
-        }
         tracing::info!("encrypting the data directory: the state, step 1 of 2");
-        let mut settings = stores::backend_config(config, identity)?;
-        settings.cipher = Some(self.cipher());
-        settings.purged_index = log.purged_index();
-        let directory = settings.directory.clone();
-        let backend = Backend::open(settings, Arc::new(Unlogged));
-        let backend = backend.map_err(|error| error.with_advice(&directory))?;
+        let backend = open(Some(self.cipher()))?;
         if !backend.is_sealed() {
             backend.defragment().await?;
         }
+        let is_sealed = backend.is_sealed();
         backend.close()?;
+        drop(backend);
+        if !is_sealed {
+            // Nothing needs the keyring if the state opens without it and the log is plain.
+            if is_log_sealed != Some(true) {
+                open(None)?.close()?;
+                Keyring::remove(&self.member_directory)?;
+            }
+            return Err(self.not_encrypted());
+        }
         tracing::info!("encrypting the data directory: the log, step 2 of 2");
         Ok(log.rewrite(raft)?)
     }
@@ -83,11 +113,20 @@ impl Encryption {
             self.keyring.save(&self.member_directory, is_sealed)?;
         }
         if !is_sealed {
-            let path = self.member_directory.display().to_string();
-            return Err(StartError::NotEncrypted { path });
+            return Err(self.not_encrypted());
+        }
+        let kept = self.member_directory.with_file_name(KEPT_MEMBER);
+        if kept.exists() {
+            let path = kept.display();
+            tracing::warn!(%path, "etcd's old files are plain text; remove them when you can");
         }
         tracing::info!(key = self.keyring.key_id(), "encryption at rest is on");
         Ok(())
+    }
+
+    fn not_encrypted(&self) -> StartError {
+        let path = self.member_directory.display().to_string();
+        StartError::NotEncrypted { path }
     }
 
     /// Rotates whenever the key file gets a new first key. Runs until dropped.

@@ -91,8 +91,8 @@ pub enum StartError {
     Observers(String),
     /// The state was not moved into an encrypted engine.
     #[error(
-        "the state in {path} is not encrypted yet; make sure that the volume has room for a second \
-         copy of it, and start again with the same key"
+        "the state in {path} could not be encrypted: the volume has no room for a second copy of \
+         it, or the lines above name damage; mend that and start again"
     )]
     NotEncrypted {
         /// The member's directory.

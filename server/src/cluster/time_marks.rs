@@ -14,8 +14,8 @@ use crate::backend::TIME_MARK_ID;
 
 /// Milliseconds of a slot, and slots: an hour of seconds, a day of minutes, 90 days of hours.
 const RINGS: [(i64, u64); 3] = [(1000, 3600), (60_000, 1440), (3_600_000, 2160)];
-/// For this many milliseconds a deposed leader may still mark a revision that is outdated.
-const STALE_MAX: i64 = 10_000;
+/// Milliseconds by which the next leader's clock may be behind, and its marks still count as later.
+const SKEW_MAX: i64 = 10_000;
 
 /// The store was at `revision` at `time`, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ impl Timeline {
     pub(crate) fn at(&self, time: i64) -> Option<TimeMark> {
         let before = || self.0.iter().filter(|mark| mark.time <= time);
         let latest = before().map(|mark| mark.time).max()?;
-        let recent = before().filter(|mark| mark.time > latest - STALE_MAX);
+        let recent = before().filter(|mark| mark.time > latest - SKEW_MAX);
         recent
             .max_by_key(|mark| (mark.revision, -mark.time))
             .copied()
@@ -118,10 +118,10 @@ mod tests {
     }
 
     #[test]
-    fn a_deposed_leader_and_a_wrong_clock_do_not_move_other_times() {
-        let (now, year) = (1_800_000_000_000, 31_557_600_123);
-        let stale = (90, now + 2000);
-        let marks = timeline([(100, now), stale, (200, now - year), (300, now + year)]);
+    fn clocks_that_differ_or_are_wrong_do_not_move_other_times() {
+        let (now, year) = (1_800_000_000_000, 31_557_700_123);
+        let ahead = (90, now + 2000);
+        let marks = timeline([(100, now), ahead, (200, now - year), (300, now + year)]);
         assert_eq!(marks.at(now + 60_000).unwrap().revision, 100);
     }
 }

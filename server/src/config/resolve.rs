@@ -138,8 +138,8 @@ pub(super) fn resolve(
         metrics_extensive: values.text("metrics") == "extensive",
         enable_pprof: values.bool("enable-pprof") || logs.level == LogLevel::Debug,
         enable_console: values.bool("enable-console"),
-        encryption_key_file: optional_path(values, "encryption-key-file"),
-        audit_log: optional_path(values, "audit-log"),
+        encryption_key_file: optional_path(values, "encryption-key-file")?,
+        audit_log: optional_path(values, "audit-log")?,
         traces: super::traces::resolve(values)?,
         fsync: !values.bool("unsafe-no-fsync"),
         memory_mlock: values.bool("memory-mlock"),
@@ -159,9 +159,13 @@ pub(super) fn resolve(
     })
 }
 
-fn optional_path(values: &Values, flag: &str) -> Option<PathBuf> {
-    let text = values.text(flag);
-    (!text.is_empty()).then(|| text.into())
+/// Refuses an empty path: an unset shell variable must not turn a protection off.
+fn optional_path(values: &Values, flag: &str) -> Result<Option<PathBuf>, String> {
+    match values.text(flag) {
+        "" if values.is_set(flag) => Err(format!("--{flag} is empty; give a path, or omit it")),
+        "" => Ok(None),
+        path => Ok(Some(path.into())),
+    }
 }
 
 fn timing(values: &Values) -> Result<(Duration, Duration), Refusal> {

@@ -9,10 +9,12 @@ use tokio::sync::watch;
 use crate::{
     cluster::{Cluster, TimeMark, unix_milliseconds},
     mvcc::Store,
-    proposal::{LeaderView, Proposer},
+    proposal::{LeaderView, Proposer, ReadGate},
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Milliseconds after which a linearizable read is too old to be marked.
+const READ_AGE_MAX: i64 = 3000;
 
 /// Runs until dropped.
 pub(crate) async fn run(
@@ -20,22 +22,32 @@ pub(crate) async fn run(
     store: Store,
     cluster: Cluster,
     proposer: Proposer,
+    gate: ReadGate,
     mut leader: watch::Receiver<LeaderView>,
 ) {
     let leads = |view: &LeaderView| view.leader == Some(member_id);
     while leader.wait_for(leads).await.is_ok() {
         let mut marked = cluster.timeline().last_revision();
         while leads(&leader.borrow()) {
-            // In this order, so that a mark never has a revision from after its time.
-            let (revision, time) = (store.revision(), unix_milliseconds());
-            if marked < Some(revision) {
-                let slots = TimeMark { revision, time }.attributes();
+            if marked < Some(store.revision())
+                && let Some(mark) = current(&gate, &store).await
+            {
+                let slots = mark.attributes();
                 let proposals = slots.map(|slot| proposer.propose(Request::MemberAttributes(slot)));
                 if join_all(proposals).await.iter().all(Result::is_ok) {
-                    marked = Some(revision);
+                    marked = Some(mark.revision);
                 }
             }
             tokio::time::sleep(INTERVAL).await;
         }
     }
+}
+
+/// Reads linearizably, because a deposed or replaying leader has an outdated revision.
+async fn current(gate: &ReadGate, store: &Store) -> Option<TimeMark> {
+    let started = unix_milliseconds();
+    gate.pass().await.ok()?;
+    // In this order, so that a mark never has a revision from after its time.
+    let (revision, time) = (store.revision(), unix_milliseconds());
+    (time - started < READ_AGE_MAX).then_some(TimeMark { revision, time })
 }

@@ -65,6 +65,12 @@ pub enum Error {
 }
 
 impl Error {
+    /// The data in the member directory `directory` is sealed, and its keyring is not there.
+    pub(crate) fn missing_keyring(directory: &Path) -> Self {
+        let reason = "it is encrypted, and its file `keyring` is missing; put that back";
+        Self::unreadable(directory, reason)
+    }
+
     /// Wraps a failed file operation; for `map_err`.
     pub(super) fn io(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();

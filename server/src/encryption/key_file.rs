@@ -50,6 +50,18 @@ impl KeyFile {
         id_text(self.newest().id())
     }
 
+    /// Syncs the file and its folder, so that a key that wraps a keyring survives a power loss.
+    /// A read-only mount or a pipe cannot be synced and need not be.
+    pub(crate) fn sync(&self) {
+        let target = fs::canonicalize(&self.path).ok();
+        let Some(target) = target.filter(|target| target.is_file()) else {
+            return;
+        };
+        for path in [&target, folder(&target)] {
+            let _ = File::open(path).and_then(|file| file.sync_all());
+        }
+    }
+
     pub(super) fn newest(&self) -> &Secret {
         &self.keys[0]
     }
@@ -111,6 +123,10 @@ pub fn create_key_file(path: &Path) -> Result<KeyFile, Error> {
 /// # Errors
 /// The file is no key file, is full, or cannot be replaced.
 pub fn rotate_key_file(path: &Path) -> Result<KeyFile, Error> {
+    let target = fs::canonicalize(path).map_err(Error::io("read the key file", path))?;
+    // Of two rotations at once, one would drop the other's key after a member has taken it up.
+    let lock = File::open(folder(&target)).and_then(|folder| folder.lock().map(|()| folder));
+    let lock = lock.map_err(Error::io("lock the folder of", path))?;
     let old = read_text(path)?;
     KeyFile::parse(path, &old)?;
     let text = new_lines() + old.trim_start_matches('\u{feff}');
@@ -119,14 +135,13 @@ pub fn rotate_key_file(path: &Path) -> Result<KeyFile, Error> {
         return Err(Error::io("add a key to", path)(full));
     }
     let replace = || {
-        let target = fs::canonicalize(path)?;
         let (before, new) = (fs::metadata(&target)?, written_beside(&target, &text)?);
         // Root rotates a file that the member's user must still be able to read.
         fchown(new.as_file(), Some(before.uid()), Some(before.gid()))?;
         new.as_file().set_permissions(before.permissions())?;
         new.as_file().sync_all()?;
         new.persist(&target)?;
-        File::open(folder(&target))?.sync_all()
+        lock.sync_all()
     };
     replace().map_err(Error::io("replace", path))?;
     KeyFile::parse(path, &text)

@@ -137,6 +137,12 @@ impl Keyring {
         self.replace(directory, keys)
     }
 
+    /// Removes the keyring of a member directory in which nothing is sealed.
+    pub(crate) fn remove(directory: &Path) -> Result<(), Error> {
+        let path = directory.join(FILE_NAME);
+        std::fs::remove_file(&path).map_err(Error::io("remove", &path))
+    }
+
     /// If the first key of `file` is another one, wraps the data keys with it and adds a data key
     /// for later writes. Returns whether it did. Blocks.
     ///
@@ -149,6 +155,7 @@ impl Keyring {
             return Ok(false);
         }
         KeyFile::find(Some(file), keys.wrapping.id(), directory)?;
+        file.sync();
         keys.wrapping = file.newest().clone();
         let (id, key) = with_id(Secret::random());
         if keys.data.len() < DATA_KEYS_MAX && keys.data.iter().all(|(known, _)| *known != id) {

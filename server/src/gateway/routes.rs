@@ -104,7 +104,8 @@ mod tests {
 
     #[test]
     fn every_method_but_range_stream_has_a_route() {
-        assert_eq!(METHODS.len(), ROUTES.len());
+        let public = METHODS.keys().filter(|path| !path.starts_with("quoin/"));
+        assert_eq!(public.count(), ROUTES.len());
         let pool = find("/v3/watch").unwrap().parent_pool();
         let mut missing = Vec::new();
         for service in pool.services() {

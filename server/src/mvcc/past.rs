@@ -12,7 +12,7 @@ use super::tree_index::{CHUNK_KEYS, for_each_key};
 use super::{Error, ReadTransaction};
 use crate::base::key_range::KeyRange;
 
-/// A key whose value or lease differs between two revisions.
+/// A key that was written between two revisions, and exists at one of them or both.
 #[derive(Debug)]
 pub struct Difference {
     /// The key.
@@ -21,6 +21,16 @@ pub struct Difference {
     pub before: Option<Record>,
     /// Its pair at the second.
     pub after: Option<Record>,
+}
+
+impl Difference {
+    /// Whether the key has the same value and lease at both.
+    pub fn is_same(&self) -> bool {
+        let both = self.before.as_ref().zip(self.after.as_ref());
+        both.is_some_and(|(one, other)| {
+            (one.value_bytes(), one.lease()) == (other.value_bytes(), other.lease())
+        })
+    }
 }
 
 impl ReadTransaction {
@@ -80,13 +90,7 @@ impl ReadTransaction {
             for (key, before, after) in rewritten {
                 let before = before.map(|put| self.decoded(put)).transpose()?;
                 let after = after.map(|put| self.decoded(put)).transpose()?;
-                let is_same = before
-                    .as_ref()
-                    .zip(after.as_ref())
-                    .is_some_and(|(one, other)| {
-                        (one.value_bytes(), one.lease()) == (other.value_bytes(), other.lease())
-                    });
-                if !is_same && visit(Difference { key, before, after }).is_break() {
+                if visit(Difference { key, before, after }).is_break() {
                     return Ok(());
                 }
             }

@@ -19,6 +19,8 @@ use crate::{proposal::Outcome, telemetry::logs};
 
 /// Operations of a transaction that a line lists.
 const KEYS_MAX: usize = 256;
+/// Bytes of keys after which a line lists no further operation.
+const KEYS_BYTES_MAX: usize = 16 << 10;
 /// Longest key or name in a line.
 const TEXT_BYTES_MAX: usize = 1024;
 
@@ -66,18 +68,21 @@ impl Line {
 
     fn add_keys(&mut self, subject: Subject<'_>) {
         self.is_always = !subject.for_each_key(&mut |used| !used.is_write);
-        let mut keys = Vec::new();
+        let (mut keys, mut bytes) = (Vec::new(), 0);
         let is_whole = subject.for_each_key(&mut |used| {
             if used.is_write == self.is_always {
+                if keys.len() == KEYS_MAX || bytes > KEYS_BYTES_MAX {
+                    return false;
+                }
+                bytes += used.key.len() + used.range_end.len();
                 let mut entry = range_fields(used.key, used.range_end);
                 entry.insert("op".into(), used.operation.into());
                 entry.extend(used.branch.map(|branch| ("branch".into(), branch.into())));
                 keys.push(Value::Object(entry));
             }
-            keys.len() <= KEYS_MAX
+            true
         });
         if !is_whole {
-            keys.truncate(KEYS_MAX);
             self.set("keys_cut", true);
         }
         self.set("keys", keys);
@@ -218,6 +223,8 @@ pub(super) fn write(
     let outcome = match result {
         Ok(()) => "ok",
         Err(refusal) if status::is_auth_refusal(refusal) => "refused",
+        // The write that crosses the quota is applied and gets this error too.
+        Err(error) if error.message() == status::no_space().message() => "unknown",
         Err(error) => match error.code() {
             Code::Cancelled | Code::DeadlineExceeded | Code::Unavailable => "unknown",
             _ => "failed",

@@ -449,7 +449,8 @@ pub(crate) fn invalid(rule: &str) -> Status {
 pub(crate) fn revert_too_large() -> Status {
     let (keys, mebibytes) = (REVERT_KEYS_MAX, REVERT_BYTES_MAX >> 20);
     invalid(&format!(
-        "a revert changes at most {keys} keys and {mebibytes} MiB; revert longer prefixes one by one"
+        "a revert covers at most {keys} keys that were written since, and {mebibytes} MiB; \
+         revert longer prefixes one by one"
     ))
 }
 

@@ -62,6 +62,11 @@ pub(super) async fn export(flags: Flags<'_>) -> Result<(), Failure> {
     if !flags.text("data-dir").is_empty() {
         return etcd_file::export(flags).await;
     }
+    if flags.is_given("encryption-key-file") {
+        return Err(Failure::arguments(
+            "--encryption-key-file only opens a --data-dir; an export is plain text",
+        ));
+    }
     save(flags, path, None).await?;
     let text = format!(
         "Exported to {path}. Make an etcd of it: etcdutl snapshot restore {path} --data-dir <new directory>\n"

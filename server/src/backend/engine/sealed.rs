@@ -12,10 +12,9 @@ use bytes::Bytes;
 use quoin_raft::Cipher;
 
 use super::{Change, Engine, EngineTable, OpenEngine, ROW_KEY_BYTES, RowKey, RowVisitor};
-use crate::backend::error::Error;
+use crate::backend::{error::Error, meta::VERSION_SEALED};
 
-/// In the place of the meta row's version, so that releases without encryption refuse the state.
-const META_VERSION: [u8; 4] = 4_u32.to_le_bytes();
+const META_VERSION: [u8; 4] = VERSION_SEALED.to_le_bytes();
 const META_CONTEXT: &[u8] = b"meta";
 
 /// Makes sealed engines of the kind that `inner` makes.

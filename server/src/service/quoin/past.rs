@@ -103,6 +103,9 @@ impl QuoinService {
             let to_revision = to.unwrap_or(view.revision());
             let (mut page, mut next_key) = (Page::new(request.limit, 10_000), Bytes::new());
             view.diff(&range, (request.from_revision, to_revision), &mut |found| {
+                if found.is_same() {
+                    return ControlFlow::Continue(());
+                }
                 let lease = found.before.as_ref().map_or(0, Record::lease);
                 let pushed = page.push(|| pb::Change {
                     before: found.before.map(|it| copy_of(&it, request.keys_only)),

@@ -48,6 +48,13 @@ impl QuoinService {
         // Apply checks again. This keeps a caller without permission from filling the log.
         context.authorize_read(call, &request)?;
         let sizes = request.pairs.iter().map(|it| it.key.len() + it.value.len());
+        let mut parts = sizes
+            .clone()
+            .chain(request.deletions.iter().map(Bytes::len));
+        if parts.any(|bytes| bytes > context.limits.request_bytes_max) {
+            return Err(status::request_too_large());
+        }
+        drop(parts);
         context.check_quota(1 + sizes.sum::<usize>()).await?;
         let (command, started) = (Envelope::revert(call.identity(), request), Instant::now());
         let answer = context.proposer.submit(call.client(), command).await;

@@ -18,20 +18,7 @@ pub(super) struct Section {
 /// Members, keys, prefixes, clients, users, stored prefixes, watchers and slow calls.
 pub(super) fn sections(reply: &TopResponse, view: View) -> [Section; 8] {
     let count = usize::try_from(view.request.limit).unwrap_or(0);
-    let loads = |list: &[Load]| {
-        let mut list = list.to_vec();
-        if view.by_bytes {
-            list.sort_by(|one, other| other.bytes_per_second.total_cmp(&one.bytes_per_second));
-        }
-        let row = |it: &Load| {
-            vec![
-                rate(it.calls_per_second),
-                size(it.bytes_per_second as u64),
-                plain(&it.name),
-            ]
-        };
-        list.iter().take(count).map(row).collect()
-    };
+    let loads = |list| load_rows(list, count, view.by_bytes);
     let member = |id| {
         let found = reply.members.iter().find(|member| member.id == id);
         found.map_or_else(|| format!("{id:x}"), |it| plain(it.name.as_bytes()))
@@ -151,6 +138,21 @@ pub(super) fn json(reply: &TopResponse) -> Value {
         "watchers": watchers,
         "slow_calls": list(&reply.slow_calls, slow),
     })
+}
+
+fn load_rows(list: &[Load], count: usize, by_bytes: bool) -> Vec<Vec<String>> {
+    let mut list = list.to_vec();
+    if by_bytes {
+        list.sort_by(|one, other| other.bytes_per_second.total_cmp(&one.bytes_per_second));
+    }
+    let row = |it: &Load| {
+        vec![
+            rate(it.calls_per_second),
+            size(it.bytes_per_second as u64),
+            plain(&it.name),
+        ]
+    };
+    list.iter().take(count).map(row).collect()
 }
 
 fn member_row(member: &MemberLoad, newest_index: u64) -> Vec<String> {
