@@ -1,0 +1,80 @@
+// The page Cluster: members, leader, lag, alarms and plots.
+
+import { badge, card, facts, h, note, problem, refresh, table } from "./dom.js";
+import { count, duration, id, rate, size } from "./format.js";
+import { alarms, monitor, nameOf } from "./monitor.js";
+import { plot, swatch } from "./plot.js";
+import { session } from "./session.js";
+import { showText } from "./show.js";
+
+/** @import {Member} from "./messages.js" */
+
+/** @type {import("./main.js").Page} */
+export function clusterPage(main, signal) {
+  const draw = () => {
+    if (!monitor.members.length) return;
+    const warnings = alarms().map((alarm) => problem(`Alarm: ${alarm}`));
+    refresh(main, warnings, summary(), members(), session.isRoot && plots());
+  };
+  monitor.addEventListener("change", draw, { signal });
+  draw();
+}
+
+/** @param {keyof Member} name */
+const column = (name) => monitor.members.map((member) => Number(member[name] ?? 0));
+
+function summary() {
+  const leader = monitor.members.find((member) => member.is_leader);
+  const total = (/** @type {keyof Member} */ name) => column(name).reduce((a, b) => a + b);
+  const entries = facts({
+    Leader: leader ? showText(nameOf(leader)) : "None",
+    Term: count(monitor.header?.raft_term),
+    Revision: `${Math.max(...column("revision"))}`,
+    Database: size(Math.max(...column("db_size"))),
+    "Calls per second": session.isRoot && rate(total("calls_per_second")),
+    Watchers: session.isRoot && count(total("watchers")),
+    Alarms: `${alarms().length || "None"}`,
+  });
+  return h("section.card.summary", {}, entries);
+}
+
+function members() {
+  const newest = Math.max(...column("applied_index"));
+  const rows = monitor.members.map((member, index) => {
+    const serves = member.id === monitor.header?.member_id;
+    const cells = [
+      [swatch(index), h("b", {}, showText(nameOf(member))), serves && badge("serves this page")],
+      [role(member), member.encryption_key && badge("encrypted")],
+      h("code", {}, id(member.id)),
+      member.error ? showText(member.error) : h("code", {}, member.client_urls?.join(", ")),
+    ];
+    const lag = count(newest - Number(member.applied_index ?? 0));
+    const load = [lag, size(member.db_size), count(member.watchers), rate(member.calls_per_second)];
+    const known = load.map((text) => (member.error ? "\u2013" : text));
+    return session.isRoot ? [...cells, ...known] : cells;
+  });
+  const load = session.isRoot ? [">Entries behind", ">Database", ">Watchers", ">Calls/s"] : [];
+  return card(
+    "Members",
+    [!!monitor.error && badge("last known state", "warn")],
+    table(["Name", "Role", "ID", "Address", ...load], rows),
+    !session.isRoot && note("Lag, plots and the health of other members need the role root."),
+  );
+}
+
+/** @param {Member} member */
+function role(member) {
+  if (member.error) return badge("down", "bad");
+  if (member.is_leader) return badge("leader", "info");
+  return badge(member.is_learner ? "learner" : "follower");
+}
+
+const plots = () =>
+  h(
+    "div.columns",
+    {},
+    plot("Calls per second", (member) => member.calls_per_second, rate),
+    plot("Bytes per second", (member) => member.bytes_per_second, size),
+    plot("Latency, median", (member) => member.p50_seconds, duration),
+    plot("Latency, 99th percentile", (member) => member.p99_seconds, duration),
+  );
