@@ -11,7 +11,9 @@ const TIMEOUT_MS = 30_000;
 export class ApiError extends Error {
   /** @param {number} code @param {string} message */
   constructor(code, message) {
-    super(message.replace(/^(etcdserver|quoin): (mvcc: )?/, ""));
+    // A message may quote a key.
+    const visible = message.replace(/[\p{Cc}\p{Cf}]/gu, encodeURIComponent);
+    super(visible.replace(/^(etcdserver|quoin): (mvcc: )?/, ""));
     this.code = code;
   }
 }

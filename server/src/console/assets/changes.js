@@ -135,7 +135,9 @@ function revert({ range, from, to, changes }) {
     h("p", {}, showRange(range)),
     h("ul", {}, items),
     lost > 0 && field("Restore them without a lease", detach),
-    note(`This is one new revision. It is refused if one of the keys changed after ${to}.`),
+    note(
+      `This is one new revision. It is refused if one of the keys changed after revision ${to}.`,
+    ),
   ];
   const submit = async () => {
     const { header, put, deleted } = await call("quoin/revert", {

@@ -9,7 +9,7 @@ const SHORT = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 export const count = (value = 0) => WHOLE.format(+value);
 
 /** @param {Numeric} value */
-export const rate = (value = 0) => (+value < 10 ? SHORT : WHOLE).format(+value);
+export const rate = (value = 0) => (+value < 10 ? `${+(+value).toFixed(1)}` : count(value));
 
 /** @param {Numeric} value @param {string} noun */
 export const plural = (value, noun) => `${count(value)} ${noun}${Number(value) === 1 ? "" : "s"}`;
@@ -17,7 +17,7 @@ export const plural = (value, noun) => `${count(value)} ${noun}${Number(value) =
 /** @param {Numeric} bytes */
 export function size(bytes = 0) {
   const power = Math.min(4, Math.floor(Math.log10(Math.max(1, +bytes)) / 3));
-  return `${SHORT.format(+bytes / 1000 ** power)} ${["B", "kB", "MB", "GB", "TB"][power]}`;
+  return `${SHORT.format(Math.round(+bytes) / 1000 ** power)} ${["B", "kB", "MB", "GB", "TB"][power]}`;
 }
 
 export function duration(seconds = 0) {

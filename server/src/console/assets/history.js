@@ -29,10 +29,12 @@ export function historyCard(key) {
       const footer = [
         path.length > 0 && button("Newer", () => show(path.slice(0, -1))),
         more && button("Older", () => show([...path, last])),
-        !more && +compact_revision > 0 && `History before ${compact_revision} is compacted.`,
+        !more &&
+          +compact_revision > 0 &&
+          `History before revision ${compact_revision} is compacted.`,
       ];
       return [
-        ...versions.map((version, i) => entry(key, version, i === 0 && !path.length)),
+        ...versions.map((version, i) => entry(key, version, !i && !path.length, +compact_revision)),
         !versions.length && empty("No changes are recorded."),
         footer.some(Boolean) && h("footer", {}, footer),
       ];
@@ -40,8 +42,11 @@ export function historyCard(key) {
   return card("History", [], show([]));
 }
 
-/** @param {string} key @param {Version} version @param {boolean} newest */
-function entry(key, { kv, deleted, time: at, unmarked }, newest) {
+/**
+ * @param {string} key @param {Version} version @param {boolean} newest
+ * @param {number} compactRevision
+ */
+function entry(key, { kv, deleted, time: at, unmarked }, newest, compactRevision) {
   const since = kv.mod_revision;
   const created = kv.version === "1";
   const summary = [
@@ -53,12 +58,14 @@ function entry(key, { kv, deleted, time: at, unmarked }, newest) {
   return disclosure(summary, async () => {
     const request = { key: btoa(key), before_revision: since, limit: 1 };
     const [older] = created ? [] : ((await call("quoin/history", request)).versions ?? []);
-    const href = address("changes", { key, since });
+    // A version that survived a compaction can be read at the compaction's revision only.
+    const target = `${Math.max(+since, compactRevision)}`;
+    const href = address("changes", { key, since: target });
     const compacted = [note("The version before is compacted.")];
     return [
       ...(older || created ? showDiff(older?.kv, deleted ? undefined : kv) : compacted),
       !older && !created && !deleted && showValue(decode(kv.value)),
-      !newest && h("a.button", { href }, `Revert to revision ${since}\u2026`),
+      !newest && h("a.button", { href }, `Revert to revision ${target}\u2026`),
     ];
   });
 }

@@ -25,7 +25,7 @@ import { keyLink } from "./show.js";
 
 const PAGE = 20;
 const POLL_MS = 3000;
-/** Above this many, the list of leases and a lease's keys are not read again at each poll. */
+/** The keys of a lease with more than this many are read only once. */
 const REREAD_MAX = 5000;
 const HEADINGS = ["ID", "Keys", ">Granted", ">Remaining", "", ""];
 
@@ -40,16 +40,18 @@ export function leasesPage(main, signal, query) {
   let all = [];
   /** @type {Lease[]} */
   let shown = [];
-  let [start, latest] = [0, 0];
+  let [start, latest, listedAt] = [0, 0, 0];
   let tick = () => {};
 
   async function matching() {
     const text = filter.value.trim().toLowerCase();
     // A whole id needs no list, which a user without root may be denied.
     if (/^[\da-f]{16}$/.test(text)) return [`${BigInt.asIntN(64, BigInt(`0x${text}`))}`];
-    if (all.length <= REREAD_MAX) {
+    // The list cannot be read in pages, so a long one is kept: a millisecond for each lease.
+    if (Date.now() - listedAt >= all.length) {
       const { leases = [] } = await call("lease/leases", {}, signal);
-      all = leases.map((lease) => lease.ID).sort();
+      all = leases.map((lease) => lease.ID).sort((a, b) => a.length - b.length || (a < b ? -1 : 1));
+      listedAt = Date.now();
       fill(total, badge(count(all.length)));
     }
     return text ? all.filter((ID) => id(ID).includes(text)) : all;

@@ -18,7 +18,7 @@ export const swatch = (index) => h(`i.swatch.series${index % 5}`);
 export function plot(title, read, format) {
   const { members, samples } = monitor;
   const values = samples.flatMap((sample) => sample.members.map((member) => read(member) ?? 0));
-  const top = roundUp(Math.max(...values) || 1);
+  const top = roundUp(Math.max(...values) || 2);
   const chart = svg("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none", role: "img" });
   chart.ariaLabel = `${title} in the last minute, at most ${format(top)}`;
   chart.append(svg("path", { class: "grid", d: "M0 0H100M0 50H100M0 100H100" }));

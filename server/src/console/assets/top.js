@@ -98,7 +98,7 @@ function slowCall(slow) {
   return [
     h("time", {}, time(slow.time)),
     showText(memberName(slow.member_id)),
-    [slow.method, h("code.preview", {}, showText(slow.request ?? ""))],
+    [slow.method.split(".").pop(), h("code.preview", {}, showText(slow.request ?? ""))],
     showText([slow.user, slow.client].filter(Boolean).join(" at ")),
     duration(slow.seconds),
     h("div.row", {}, stages),

@@ -25,7 +25,8 @@ export function usersPage(main, signal) {
   const roleNames = async () => (isRoot ? (await call("auth/role/list")).roles : roles);
   const users = list(["User", "Roles", ""], userNames, userRow, signal);
   const granted = list(["Role", "Permissions", ""], roleNames, roleRow, signal);
-  const off = "Authentication is off: every client may do everything. To turn it on, give a user ";
+  const off =
+    "Authentication is off: every client may do everything. To turn it on, give the user ";
   fill(
     main,
     user === null &&
