@@ -14,10 +14,8 @@ fn main() -> io::Result<()> {
     let mut rows = Vec::new();
     for entry in fs::read_dir(ASSETS)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        if [".html", ".css", ".js", ".svg"]
-            .iter()
-            .any(|end| name.ends_with(end))
-        {
+        let ends = [".html", ".css", ".js", ".svg"];
+        if ends.iter().any(|end| name.ends_with(end)) {
             let path = format!(r#"concat!(env!("CARGO_MANIFEST_DIR"), "/{ASSETS}/{name}")"#);
             rows.push(format!("({name:?}, include_bytes!({path})),\n"));
         }

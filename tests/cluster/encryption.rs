@@ -126,7 +126,7 @@ async fn a_cluster_turns_it_on_member_by_member_and_rotates_without_a_stop() {
         cluster.urls().join(",")
     );
     ctl(&format!("{endpoints} user add {SECRET}:password"));
-    for member in 0..3 {
+    for (member, engine) in engines.into_iter().enumerate() {
         put(&cluster, member, &format!("{SECRET}{member}"), SECRET).await;
         cluster.terminate(member).await.unwrap();
         let data = cluster.member(member).unwrap().data.clone();
@@ -134,7 +134,7 @@ async fn a_cluster_turns_it_on_member_by_member_and_rotates_without_a_stop() {
             files_with_secret(&data).len() >= 2,
             "log and state are plain before"
         );
-        restart(&mut cluster, member, &[engines[member], &flag]).await;
+        restart(&mut cluster, member, &[engine, &flag]).await;
     }
 
     let rotated = ctl(&format!("encryption rotate {key}"));

@@ -1,6 +1,6 @@
 //! History, diff, time marks and revert, as quoinctl and the client crate reach them.
 
-use std::{fs, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use quoin_client::{
     Client, Config, Credentials, Delete, Error, Get, Put, Txn, Watch,
@@ -57,6 +57,20 @@ async fn marked_time(ctl: &impl Fn(&str) -> String, key: &str) -> String {
     marked.await.unwrap()
 }
 
+async fn audit_line(log: &Path, revision: &Value) -> Value {
+    let made_it = format!("\"revision\":{revision},");
+    let line = wait::until("the audit line", wait::DEADLINE, async || {
+        let text = fs::read_to_string(log).unwrap();
+        let line = text.lines().find(|line| line.contains(&made_it));
+        serde_json::from_str(line.ok_or("none")?).map_err(|_| "not whole")
+    });
+    line.await.unwrap()
+}
+
+async fn refusal(client: &Client, request: RevertRequest) -> String {
+    client.revert(request).await.unwrap_err().to_string()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_prefix_deleted_under_load_is_traced_and_comes_back_from_history_and_from_a_backup() {
     let folder = tempfile::tempdir().unwrap();
@@ -103,16 +117,7 @@ async fn a_prefix_deleted_under_load_is_traced_and_comes_back_from_history_and_f
     let deletion = &history["versions"][0];
     assert_eq!(deletion["deleted"], true);
     assert!(deletion["time"].as_str().unwrap() > whole_at.as_str());
-    let made_it = format!("\"revision\":{},", deletion["kv"]["mod_revision"]);
-    let line = wait::until("the audit line", wait::DEADLINE, async || {
-        let text = fs::read_to_string(&audit).unwrap();
-        let line = text
-            .lines()
-            .find(|line| line.contains(&made_it))
-            .ok_or("none")?;
-        serde_json::from_str::<Value>(line).map_err(|_| "not whole")
-    });
-    let line = line.await.unwrap();
+    let line = audit_line(&audit, &deletion["kv"]["mod_revision"]).await;
     assert_eq!(
         (&line["user"], &line["deleted"]),
         (&"intern".into(), &10_000.into())
@@ -129,13 +134,8 @@ async fn a_prefix_deleted_under_load_is_traced_and_comes_back_from_history_and_f
     drop(watcher);
 
     client.delete(Delete::prefix("/app/")).await.unwrap();
-    let last = client
-        .put(("/app/stray", "x"))
-        .await
-        .unwrap()
-        .header
-        .unwrap()
-        .revision;
+    let stray = client.put(("/app/stray", "x")).await.unwrap();
+    let last = stray.header.unwrap().revision;
     ctl(&format!("compaction {last}"));
     let line = format!("revert /app/ --prefix --to={whole_at} --yes");
     let (status, _, errors) = finish(&mut run("root:rootpw", &line), "");
@@ -214,11 +214,7 @@ async fn a_revert_says_what_it_does_and_does_nothing_else() {
         ..RevertRequest::default()
     };
     client.delete("k/new").await.unwrap();
-    let refusal = client
-        .revert(seen_before_the_deletions)
-        .await
-        .unwrap_err()
-        .to_string();
+    let refusal = refusal(&client, seen_before_the_deletions).await;
     assert!(
         refusal.contains("key \"k/new\" changed at revision 11"),
         "{refusal}"
@@ -304,27 +300,13 @@ async fn pages_join_up_and_stay_inside_a_namespace_and_a_permission() {
         deletions: vec!["j".into()],
         ..revert("a")
     };
-    assert!(
-        alice
-            .revert(outside)
-            .await
-            .unwrap_err()
-            .to_string()
-            .contains("in the range")
-    );
+    assert!(refusal(&alice, outside).await.contains("in the range"));
     let huge = RevertRequest {
         to_revision: 0,
         deletions: vec!["a".into(); 100_003],
         ..revert("a")
     };
-    assert!(
-        alice
-            .revert(huge)
-            .await
-            .unwrap_err()
-            .to_string()
-            .contains("at most 100000 keys")
-    );
+    assert!(refusal(&alice, huge).await.contains("at most 100000 keys"));
     let pair = KeyValue {
         key: "a".into(),
         value: vec![0; 2 << 20].into(),
@@ -335,8 +317,7 @@ async fn pages_join_up_and_stay_inside_a_namespace_and_a_permission() {
         pairs: vec![pair],
         ..revert("a")
     };
-    let refusal = alice.revert(large).await.unwrap_err().to_string();
-    assert!(refusal.contains("too large"), "{refusal}");
+    assert!(refusal(&alice, large).await.contains("too large"));
     assert_eq!(alice.revert(revert("a")).await.unwrap().deleted, 1);
 }
 
