@@ -50,6 +50,7 @@ async fn assert_refused(cluster: &mut Cluster, flags: &[&str], said: &str) {
     let process = cluster.process(0).unwrap();
     let status = process.wait_ended(wait::DEADLINE).await.unwrap();
     let output = process.output();
+    cluster.kill(0).unwrap();
     assert!(
         status.code() == Some(1) && output.contains(said),
         "{output}"

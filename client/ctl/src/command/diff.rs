@@ -64,12 +64,18 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     }
     if is_json {
         let changes = found.changes.iter().map(|it| {
-            json!({"before": it.before.as_ref().map(pair_json), "after": it.after.as_ref().map(pair_json), "lease_gone": it.lease_gone})
+            json!({
+                "before": it.before.as_ref().map(pair_json),
+                "after": it.after.as_ref().map(pair_json),
+                "lease_gone": it.lease_gone,
+            })
         });
         let changes: Vec<_> = changes.collect();
-        return output::write_json(
-            &json!({"from_revision": found.from_revision, "to_revision": found.to_revision, "changes": changes}),
-        );
+        return output::write_json(&json!({
+            "from_revision": found.from_revision,
+            "to_revision": found.to_revision,
+            "changes": changes,
+        }));
     }
     let text: String = found
         .changes

@@ -71,7 +71,12 @@ async fn status(flags: Flags<'_>) -> Result<(), Failure> {
     let members = client.top(request).await?.members;
     if is_json {
         let rows = members.iter().map(|member| {
-            json!({"id": member.id, "name": member.name, "key": member.encryption_key, "error": member.error})
+            json!({
+                "id": member.id,
+                "name": member.name,
+                "key": member.encryption_key,
+                "error": member.error,
+            })
         });
         return output::write_json(&rows.collect());
     }

@@ -36,7 +36,12 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     };
     if is_json {
         let versions = versions.iter().map(|it| {
-            json!({"kv": it.kv.as_ref().map(pair_json), "deleted": it.deleted, "time": time_text(it.time), "unmarked": it.unmarked})
+            json!({
+                "kv": it.kv.as_ref().map(pair_json),
+                "deleted": it.deleted,
+                "time": time_text(it.time),
+                "unmarked": it.unmarked,
+            })
         });
         let versions: Vec<_> = versions.collect();
         return output::write_json(

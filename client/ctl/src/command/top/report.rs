@@ -101,7 +101,13 @@ pub(super) fn json(reply: &TopResponse) -> Value {
     fn list<T>(rows: &[T], row: impl Fn(&T) -> Value) -> Value {
         rows.iter().map(row).collect()
     }
-    let load = |it: &Load| json!({"name": plain(&it.name), "calls_per_second": it.calls_per_second, "bytes_per_second": it.bytes_per_second});
+    let load = |it: &Load| {
+        json!({
+            "name": plain(&it.name),
+            "calls_per_second": it.calls_per_second,
+            "bytes_per_second": it.bytes_per_second,
+        })
+    };
     let member = |it: &MemberLoad| {
         json!({
             "id": format!("{:x}", it.id), "name": it.name, "error": it.error, "alarms": it.alarms,
