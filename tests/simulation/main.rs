@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use quoin_tests::simulation::{Outcome, Plant, Settings, run_apart};
 
 /// A seed in which a member is started on a log with a misdirected write.
-const MISDIRECTED: u64 = 59;
+const MISDIRECTED: u64 = 176;
 /// A seed in which the last put waits at a member whose disk hangs.
 const LATE_PUT: u64 = 140_040_528;
 /// A seed that ends with two members, and three that were started and never added.
