@@ -81,6 +81,7 @@ pub enum MemberEnd {
     Failed(String),
 }
 
+type Starting = BoxFuture<'static, Result<Server, StartError>>;
 type WrapTransport = dyn FnOnce(Arc<dyn Transport>) -> Arc<dyn Transport> + Send;
 
 /// What `quoin-testkit` adds to a member that runs in its process.
@@ -100,15 +101,27 @@ impl std::fmt::Debug for Embedding {
 
 /// Opens everything below `config` and starts the member.
 ///
+/// This and the futures of [`Server`] are boxed. rustc compiles an `async fn`, with all that it
+/// awaits, again in each crate that polls it, so `quoin` would hold Raft and the services twice.
+///
 /// # Errors
 /// See [`StartError`]; nothing is left running.
-pub async fn start(config: Arc<ServerConfig>, metrics: Arc<Metrics>) -> Result<Server, StartError> {
-    start_embedded(config, metrics, None).await
+pub fn start(config: Arc<ServerConfig>, metrics: Arc<Metrics>) -> Starting {
+    start_embedded(config, metrics, None)
 }
 
 /// As [`start`].
 #[doc(hidden)]
-pub async fn start_embedded(
+#[inline(never)]
+pub fn start_embedded(
+    config: Arc<ServerConfig>,
+    metrics: Arc<Metrics>,
+    embedding: Option<Embedding>,
+) -> Starting {
+    Box::pin(open_and_start(config, metrics, embedding))
+}
+
+async fn open_and_start(
     config: Arc<ServerConfig>,
     metrics: Arc<Metrics>,
     embedding: Option<Embedding>,
@@ -132,10 +145,7 @@ pub async fn start_embedded(
         identity.find_founders(&config).await?;
     }
     let mut raft_config = raft_config(&config, &identity);
-    if log_store.is_new() && stores.backend.recovered().applied.is_some() {
-        let path = config.wal_directory.display().to_string();
-        return Err(StartError::LogMissing { path });
-    }
+    stores::check_log_exists(&config, &log_store, &stores.backend)?;
     if stores.cluster.is_removed(identity.member_id) {
         return Err(StartError::Removed);
     }
@@ -360,7 +370,12 @@ impl Server {
     ///
     /// # Errors
     /// A client listener cannot be served, or the backend failed.
-    pub async fn ready(&mut self) -> Result<(), StartError> {
+    #[inline(never)]
+    pub fn ready(&mut self) -> BoxFuture<'_, Result<(), StartError>> {
+        Box::pin(self.publish_and_serve())
+    }
+
+    async fn publish_and_serve(&mut self) -> Result<(), StartError> {
         let (context, attributes) = (&self.context, self.attributes.clone());
         duties::publish_attributes(&context.proposer, &context.cluster, attributes).await;
         catch_up(context).await;
@@ -419,7 +434,12 @@ impl Server {
     /// Stops in order: endless streams end, other requests are drained,
     /// leadership is handed over, Raft stops, the state is checkpointed.
     /// With no `patience`, nothing is drained or handed over.
-    pub async fn shutdown(self, patience: Duration) {
+    #[inline(never)]
+    pub fn shutdown(self, patience: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(self.stop_in_order(patience))
+    }
+
+    async fn stop_in_order(self, patience: Duration) {
         self.hub.close();
         let cut = self.serving.shutdown(patience).await;
         if cut > 0 {

@@ -1,6 +1,6 @@
 //! Opens what is on disk and rebuilds what stands on it in memory.
 
-use std::{ops::Deref, sync::Arc};
+use std::{ops::Deref, path::PathBuf, sync::Arc};
 
 use crate::{
     agreement::Quarantine,
@@ -69,7 +69,7 @@ pub(super) fn backend_config(
     config: &ServerConfig,
     identity: &Identity,
 ) -> Result<backend::Config, StartError> {
-    let directory = config.member_directory().join("backend");
+    let directory = backend_directory(config);
     let engine = match config.backend.engine {
         Some(engine) => engine_kind(engine),
         None => backend::engine_in(&directory)?.unwrap_or_default(),
@@ -82,6 +82,23 @@ pub(super) fn backend_config(
     settings.hot_bytes_max = size(config.backend.hot_bytes_max);
     settings.block_cache_bytes_max = size(config.backend.cache_bytes_max);
     Ok(settings)
+}
+
+pub(super) fn backend_directory(config: &ServerConfig) -> PathBuf {
+    config.member_directory().join("backend")
+}
+
+/// Refuses a new log beside a state that has applied entries: the real log is elsewhere.
+pub(super) fn check_log_exists(
+    config: &ServerConfig,
+    log: &quoin_raft::LogStore,
+    backend: &Backend,
+) -> Result<(), StartError> {
+    if log.is_new() && backend.recovered().applied.is_some() {
+        let path = config.wal_directory.display().to_string();
+        return Err(StartError::LogMissing { path });
+    }
+    Ok(())
 }
 
 /// Rebuilds what stands on an open backend.
