@@ -37,7 +37,6 @@ impl Encryption {
         let (path, member_directory) = (&config.encryption_key_file, config.member_directory());
         let file = path.as_deref().map(KeyFile::read).transpose()?;
         let stored = Keyring::open(&member_directory, file.as_ref())?;
-        file.iter().for_each(KeyFile::sync);
         Ok(file.zip(path.clone()).map(|(file, key_file)| Self {
             was_stored: stored.is_some(),
             keyring: Arc::new(stored.unwrap_or_else(|| Keyring::new(&file))),
@@ -63,7 +62,7 @@ impl Encryption {
         if self.keyring.is_converted() && is_log_sealed != Some(false) {
             return Ok(log);
         }
-        let directory = config.member_directory().join("backend");
+        let directory = stores::backend_directory(config);
         let open = |cipher| {
             let mut settings = stores::backend_config(config, identity)?;
             (settings.cipher, settings.purged_index) = (cipher, log.purged_index());
@@ -77,10 +76,7 @@ impl Encryption {
         if backend::engine_in(&directory)?.is_some() {
             let backend = open(self.was_stored.then(|| self.cipher()))?;
             backend.close()?;
-            if log.is_new() && backend.recovered().applied.is_some() {
-                let path = config.wal_directory.display().to_string();
-                return Err(StartError::LogMissing { path });
-            }
+            stores::check_log_exists(config, &log, &backend)?;
         } else if log.is_new() {
             self.keyring.save(&self.member_directory, false)?;
             return Ok(log);

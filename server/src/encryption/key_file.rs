@@ -52,7 +52,7 @@ impl KeyFile {
 
     /// Syncs the file and its folder, so that a key that wraps a keyring survives a power loss.
     /// A read-only mount or a pipe cannot be synced and need not be.
-    pub(crate) fn sync(&self) {
+    pub(super) fn sync(&self) {
         let target = fs::canonicalize(&self.path).ok();
         let Some(target) = target.filter(|target| target.is_file()) else {
             return;

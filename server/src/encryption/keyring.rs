@@ -72,8 +72,9 @@ struct Stored {
 }
 
 impl Keyring {
-    /// A keyring with one new data key. It is not on disk before [`Self::save`].
+    /// A keyring with one new data key. It is not on disk before [`Self::save`]. Blocks.
     pub fn new(file: &KeyFile) -> Self {
+        file.sync();
         Self::of(Keys {
             wrapping: file.newest().clone(),
             data: vec![with_id(Secret::random())],

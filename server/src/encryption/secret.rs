@@ -18,7 +18,7 @@ pub(super) type Salt = [u8; SALT_BYTES];
 #[derive(Clone)]
 pub(super) struct Secret(pub(super) [u8; SECRET_BYTES]);
 
-/// An AES key for one salt. Whoever drew the salt uses each counter once.
+/// An AES key for one salt. The caller must never seal twice with the same counter.
 #[derive(Debug)]
 pub(super) struct Subkey(LessSafeKey);
 
