@@ -11,7 +11,7 @@ use ratatui::termion::{
     event::Key, input::TermRead as _, raw::IntoRawMode as _, screen::IntoAlternateScreen as _,
 };
 use ratatui::text::Line;
-use ratatui::widgets::{Block, Row, Table};
+use ratatui::widgets::{Block, Borders, Row, Table};
 use ratatui::{Frame, Terminal};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -70,7 +70,7 @@ async fn show(client: &Client, mut view: View, mut reply: TopResponse) -> io::Re
 }
 
 fn draw(frame: &mut Frame<'_>, reply: &TopResponse, view: View, trouble: Option<&str>) {
-    let members_height = u16::try_from(reply.members.len() + 3).unwrap_or(u16::MAX);
+    let members_height = u16::try_from(reply.members.len() + 2).unwrap_or(u16::MAX);
     let fill = Constraint::Fill;
     let heights = [
         Constraint::Length(members_height),
@@ -82,7 +82,8 @@ fn draw(frame: &mut Frame<'_>, reply: &TopResponse, view: View, trouble: Option<
     ];
     let [members, first, second, third, slow, footer] =
         Layout::vertical(heights).areas(frame.area());
-    let halves = [first, second, third].map(|row| Layout::horizontal([fill(1); 2]).areas::<2>(row));
+    let columns = Layout::horizontal([fill(1); 2]).spacing(2);
+    let halves = [first, second, third].map(|row| columns.areas::<2>(row));
     let areas = [members]
         .into_iter()
         .chain(halves.into_iter().flatten())
@@ -115,27 +116,37 @@ fn table(section: Section) -> Table<'static> {
         .map(width)
         .chain([Constraint::Fill(1)])
         .collect();
-    let title = Line::from(format!(" {} ", section.title)).bold();
+    let none = if section.rows.is_empty() {
+        ": none"
+    } else {
+        ""
+    };
+    let title = Line::from(format!("{}{none} ", section.title)).bold();
     Table::new(section.rows.into_iter().map(Row::new), widths)
         .header(Row::new(section.header.iter().copied()).cyan())
-        .block(Block::bordered().title(title))
+        .block(Block::new().borders(Borders::TOP).title(title))
 }
 
 #[cfg(test)]
 mod tests {
-    use quoin_client::proto::quoinapipb::{Load, TopRequest};
+    use quoin_client::proto::quoinapipb::{Load, MemberLoad, TopRequest};
     use ratatui::backend::TestBackend;
 
     use super::*;
 
     #[test]
-    fn a_key_is_drawn_as_text_and_any_size_of_terminal_will_do() {
+    fn a_key_is_drawn_as_text_and_24_lines_show_every_list() {
         let key = Load {
             name: "/hot\x1b[2J".into(),
             calls_per_second: 1234.0,
             bytes_per_second: 0.0,
         };
         let reply = TopResponse {
+            members: vec![MemberLoad::default(); 3],
+            clients: vec![Load {
+                name: "10.0.0.7".into(),
+                ..key.clone()
+            }],
             keys: vec![key],
             ..TopResponse::default()
         };
@@ -147,16 +158,15 @@ mod tests {
             request,
             by_bytes: false,
         };
-        let [_, screen] = [(3, 2), (100, 30)].map(|(width, height)| {
+        let [_, screen] = [(3, 2), (80, 24)].map(|(width, height)| {
             let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
             terminal
                 .draw(|frame| draw(frame, &reply, view, None))
                 .unwrap();
             terminal.backend().to_string()
         });
-        assert!(
-            screen.contains("1234") && screen.contains(r"/hot\x1b[2J"),
-            "{screen}"
-        );
+        for text in ["1234", r"/hot\x1b[2J", "10.0.0.7", "Slow calls: none"] {
+            assert!(screen.contains(text), "{text} is not in\n{screen}");
+        }
     }
 }

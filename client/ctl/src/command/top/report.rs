@@ -18,7 +18,6 @@ pub(super) struct Section {
 /// Members, keys, prefixes, clients, users, stored prefixes, watchers and slow calls.
 pub(super) fn sections(reply: &TopResponse, view: View) -> [Section; 8] {
     let count = usize::try_from(view.request.limit).unwrap_or(0);
-    let loads = |list| load_rows(list, count, view.by_bytes);
     let member = |id| {
         let found = reply.members.iter().find(|member| member.id == id);
         found.map_or_else(|| format!("{id:x}"), |it| plain(it.name.as_bytes()))
@@ -53,6 +52,7 @@ pub(super) fn sections(reply: &TopResponse, view: View) -> [Section; 8] {
         header,
         rows,
     };
+    let loads = |title, header, list| section(title, header, load_rows(list, count, view.by_bytes));
     [
         section(
             "Members",
@@ -62,22 +62,14 @@ pub(super) fn sections(reply: &TopResponse, view: View) -> [Section; 8] {
             ],
             members.collect(),
         ),
-        section("Keys", &["CALLS/S", "BYTES/S", "KEY"], loads(&reply.keys)),
-        section(
+        loads("Keys", &["CALLS/S", "BYTES/S", "KEY"], &reply.keys),
+        loads(
             "Prefixes",
             &["CALLS/S", "BYTES/S", "PREFIX"],
-            loads(&reply.prefixes),
+            &reply.prefixes,
         ),
-        section(
-            "Clients",
-            &["CALLS/S", "BYTES/S", "CLIENT"],
-            loads(&reply.clients),
-        ),
-        section(
-            "Users",
-            &["CALLS/S", "BYTES/S", "USER"],
-            loads(&reply.users),
-        ),
+        loads("Clients", &["CALLS/S", "BYTES/S", "CLIENT"], &reply.clients),
+        loads("Users", &["CALLS/S", "BYTES/S", "USER"], &reply.users),
         section(
             "Stored",
             &["BYTES", "REVISIONS", "PREFIX"],
