@@ -171,7 +171,7 @@ async fn a_write_whose_client_gave_up_is_audited_with_an_unknown_outcome() {
     audited.await.unwrap();
 }
 
-struct Receiver(mpsc::UnboundedSender<Span>);
+struct Receiver(mpsc::Sender<Span>);
 
 #[tonic::async_trait]
 impl TraceService for Receiver {
@@ -184,7 +184,7 @@ impl TraceService for Receiver {
             .flat_map(|it| it.scope_spans)
             .flat_map(|it| it.spans)
         {
-            self.0.send(span).unwrap();
+            self.0.send(span).await.unwrap();
         }
         Ok(Response::new(ExportTraceServiceResponse::default()))
     }
@@ -197,7 +197,7 @@ async fn an_otlp_receiver_gets_the_stages_of_a_put_under_the_callers_trace() {
         "--distributed-tracing-address={}",
         listener.local_addr().unwrap()
     );
-    let (sender, mut received) = mpsc::unbounded_channel();
+    let (sender, mut received) = mpsc::channel(64);
     let service = TowerToHyperService::new(TraceServiceServer::new(Receiver(sender)));
     tokio::spawn(async move {
         let stream = TokioIo::new(listener.accept().await.unwrap().0);

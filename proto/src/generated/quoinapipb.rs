@@ -246,7 +246,7 @@ pub struct MemberLoad {
     #[prost(string, repeated, tag = "16")]
     pub alarms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// Bytes are those of requests, and of the replies to Range, Put, DeleteRange and Txn.
+/// Bytes are those of requests, and of the unary replies of the KV and Lease services.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Load {
     /// At most the first 256 bytes.

@@ -1,4 +1,4 @@
-//! What the router tells of each call: to the load statistics, the audit log and the tracer.
+//! Reports each call from the router to the load statistics, the audit log and the tracer.
 //!
 //! The transport drops a call whose client leaves, and its write may take effect all the same. So
 //! an [`Observation`] reports from its `Drop`.

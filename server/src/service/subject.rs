@@ -1,4 +1,4 @@
-//! What a request is about: its keys, for the load statistics and the audit log.
+//! Extracts the keys of a request, for the load statistics and the audit log.
 
 use bytes::Bytes;
 use quoin_proto::{
