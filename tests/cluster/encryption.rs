@@ -93,6 +93,39 @@ async fn a_wrong_start_leaves_no_plain_text_behind_and_hides_no_missing_file() {
     }
 }
 
+#[tokio::test]
+async fn a_conversion_that_fills_the_disk_loses_nothing_and_resumes() {
+    let folder = tempfile::tempdir().unwrap();
+    let key = folder.path().join("key").display().to_string();
+    ctl(&format!("encryption new-key {key}"));
+    let flag = format!("--encryption-key-file={key}");
+    let mut cluster = Cluster::start(Options::new(1).interposed()).await.unwrap();
+    let value = SECRET.repeat(1 << 16);
+    put(&cluster, 0, SECRET, &value).await;
+    cluster.terminate(0).await.unwrap();
+    // Room for the keyring, but not for a second copy of the state.
+    let control = cluster.control(0).unwrap();
+    control.limit_space(Some(256 << 10)).unwrap();
+    assert_refused(&mut cluster, &[&flag], "make room").await;
+    cluster.control(0).unwrap().heal().unwrap();
+    restart(&mut cluster, 0, &[&flag]).await;
+    assert!(get(&cluster, 0, SECRET).await.unwrap() == value);
+    cluster.terminate(0).await.unwrap();
+    let data = &cluster.member(0).unwrap().data;
+    assert_eq!(files_with_secret(data), [] as [PathBuf; 0]);
+}
+
+#[tokio::test]
+async fn an_etcd_directory_is_left_alone_if_the_key_file_is_unusable() {
+    let mut cluster = Cluster::prepare(Options::new(1)).unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    crate::etcd_file::copy_recorded("killed", &data);
+    let before = contents(&data);
+    let flag = format!("--encryption-key-file={}/absent", data.display());
+    assert_refused(&mut cluster, &["--adopt-etcd-data", &flag], "absent").await;
+    assert!(contents(&data) == before, "a refusal changed the directory");
+}
+
 #[test]
 fn rotations_at_the_same_time_keep_each_others_keys() {
     let folder = tempfile::tempdir().unwrap();
@@ -182,6 +215,9 @@ async fn without_its_key_nothing_opens_or_changes_and_with_it_every_offline_verb
     put(&cluster, 0, SECRET, "later").await;
     let diff = ctl(&format!("{endpoint} diff {SECRET} --from={backup} {right}"));
     assert_eq!(diff, format!("changed {SECRET}\n  - {SECRET}\n  + later\n"));
+    let export = format!("{endpoint} export --to-etcd={} {right}", file("plain"));
+    let (status, _, errors) = finish(&mut command(&export), "");
+    assert!(status != 0 && errors.contains("plain text"), "{errors}");
     cluster.kill(0).unwrap();
 
     let data = cluster.member(0).unwrap().data.clone();

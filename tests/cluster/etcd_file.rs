@@ -437,15 +437,19 @@ async fn a_snapshot_is_of_one_moment_and_its_places_are_few() {
     assert_eq!(get(&again, 0, "large/3").await.unwrap().len(), 1_000_000);
 }
 
-/// Starts one member on a copy of a recorded directory.
-async fn started_on(name: &str, flags: &[&str]) -> Cluster {
-    let mut cluster = Cluster::prepare(Options::new(1).flags(flags.to_vec())).unwrap();
-    let (from, to) = (testdata(name), &cluster.member(0).unwrap().data);
+pub(crate) fn copy_recorded(name: &str, to: &Path) {
+    let from = testdata(name);
     for file in files_under(&from) {
         let copy = to.join(file.strip_prefix(&from).unwrap());
         std::fs::create_dir_all(copy.parent().unwrap()).unwrap();
         std::fs::copy(file, copy).unwrap();
     }
+}
+
+/// Starts one member on a copy of a recorded directory.
+async fn started_on(name: &str, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(Options::new(1).flags(flags.to_vec())).unwrap();
+    copy_recorded(name, &cluster.member(0).unwrap().data);
     cluster.start_all().unwrap();
     cluster.wait_ready().await.unwrap();
     cluster

@@ -171,6 +171,22 @@ async fn a_write_whose_client_gave_up_is_audited_with_an_unknown_outcome() {
     audited.await.unwrap();
 }
 
+#[tokio::test]
+async fn a_write_over_the_quota_is_audited_with_an_unknown_outcome() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("audit");
+    let audit = format!("--audit-log={}", path.display());
+    let options = Options::new(1).flags(["--quota-backend-bytes=65536", &audit]);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    let request = put_request("large", &"v".repeat(1 << 17));
+    let refusal = cluster.kv(0).unwrap().put(request).await.unwrap_err();
+    assert!(refusal.message().contains("space exceeded"), "{refusal}");
+    cluster.terminate(0).await.unwrap();
+    let text = fs::read_to_string(&path).unwrap();
+    let line = text.lines().find(|line| line.contains("large")).unwrap();
+    assert!(line.contains(r#""outcome":"unknown""#), "{line}");
+}
+
 struct Receiver(mpsc::Sender<Span>);
 
 #[tonic::async_trait]

@@ -322,6 +322,28 @@ async fn pages_join_up_and_stay_inside_a_namespace_and_a_permission() {
 }
 
 #[tokio::test]
+async fn keys_rewritten_with_the_same_value_count_towards_the_limit_of_a_revert() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let value = "v".repeat(1 << 20);
+    let mut revisions = [0; 2];
+    for revision in &mut revisions {
+        for number in 0..33 {
+            *revision = put(&cluster, 0, &format!("k{number}"), &value).await;
+        }
+    }
+    let request = RevertRequest {
+        key: "k".into(),
+        range_end: "l".into(),
+        to_revision: revisions[0],
+        seen_revision: revisions[1],
+        ..RevertRequest::default()
+    };
+    let client = Client::new(Config::new(cluster.urls())).unwrap();
+    let refusal = refusal(&client, request).await;
+    assert!(refusal.contains("32 MiB"), "{refusal}");
+}
+
+#[tokio::test]
 async fn a_leader_that_wakes_up_deposed_marks_no_old_revision() {
     let mut cluster = Cluster::start(Options::new(3)).await.unwrap();
     let old = cluster.wait_leader().await.unwrap();

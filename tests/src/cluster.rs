@@ -123,7 +123,9 @@ impl Cluster {
     pub async fn start(options: Options) -> Result<Self> {
         let mut cluster = Self::prepare(options)?;
         cluster.start_all()?;
-        cluster.wait_ready().await?;
+        let ready = cluster.wait_ready().await;
+        // The caller gets no cluster, so `Drop` runs before its panic and would not report.
+        ready.inspect_err(|_| cluster.report())?;
         Ok(cluster)
     }
 
