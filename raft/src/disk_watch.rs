@@ -47,6 +47,13 @@ pub(crate) async fn watch<S: StateMachine>(core: Arc<Core<S>>) {
             tracing::info!("the disk of the log answers again");
         }
         is_stalled = is_over;
+        // openraft waits half an election timeout for a vote, which the voter must sync first.
+        if writing_for >= bound / 2 && core.leadership().leader.is_none() {
+            tracing::warn!(
+                took = ?writing_for,
+                "the disk is too slow for an election; raise --election-timeout or use a faster disk"
+            );
+        }
         if is_over && core.is_leader() && can_be_spared(&core) {
             match membership::hand_over(&core, None).await {
                 Ok(target) => tracing::warn!(

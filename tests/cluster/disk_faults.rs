@@ -210,6 +210,25 @@ async fn a_member_is_killed_behind_the_call_that_was_asked_for() {
     assert_eq!(get(&cluster, 0, "a").await, Some("1".to_owned()));
 }
 
+#[tokio::test]
+async fn members_say_when_their_disks_are_too_slow_for_an_election() {
+    let flags = ["--heartbeat-interval=20", "--election-timeout=200"];
+    let mut cluster = Cluster::prepare(Options::new(2).interposed().flags(flags)).unwrap();
+    let delay = |cluster: &Cluster, ms| {
+        for member in 0..2 {
+            let control = cluster.control(member).unwrap();
+            control.delay_syncs(Duration::from_millis(ms)).unwrap();
+        }
+    };
+    delay(&cluster, 180);
+    cluster.start_all().unwrap();
+    let process = cluster.process(0).unwrap();
+    let said = process.wait_output("raise --election-timeout", wait::DEADLINE);
+    said.await.unwrap();
+    delay(&cluster, 0);
+    cluster.wait_ready().await.unwrap();
+}
+
 /// More puts than it takes to need the disk for something else.
 const PUTS_MAX: usize = 2000;
 /// Nanoseconds of a year.
