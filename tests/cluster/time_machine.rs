@@ -194,6 +194,8 @@ async fn a_revert_says_what_it_does_and_does_nothing_else() {
     for (line, text) in [
         ("get a --at=2001-01-01T00:00:00Z", "no time mark"),
         ("get a --at=2999-01-01T00:00:00Z", "future"),
+        ("history k/", "`quoinctl diff` takes a prefix"),
+        ("revert k/ --to=5", "--prefix takes all"),
     ] {
         assert!(finish(&mut run(line), "").2.contains(text));
     }

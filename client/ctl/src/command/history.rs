@@ -55,7 +55,10 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         };
         return Err(Failure::new(
             STATUS_ERROR,
-            format!("{} has no history{since}", plain(key)),
+            format!(
+                "{} has no history{since}; `quoinctl diff` takes a prefix",
+                plain(key)
+            ),
         ));
     }
     let rows: Vec<_> = versions.into_iter().map(row).collect();

@@ -46,6 +46,9 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         true => crate::complain(text.trim_end()),
         false => output::write(text.as_bytes())?,
     }
+    if found.changes.is_empty() && range_end.is_empty() {
+        crate::complain("Only this one key was compared; --prefix takes all that start with it.");
+    }
     if !has_work {
         let lease_gone = found.changes.len() as i64;
         return report(
