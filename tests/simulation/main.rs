@@ -16,6 +16,8 @@ const STRANGERS: u64 = 200_017_424;
 const WITH_USERS: u64 = 1;
 /// A seed with encryption in which a revert meets a change.
 const WITH_REVERTS: u64 = 9;
+/// A seed in which unnoticed lost frames stall a follower. Few seeds do, and each takes seconds.
+const STALLS: u64 = 25;
 
 fn run(seed: u64, settings: &Settings) -> Outcome {
     run_apart(Path::new(env!("CARGO_BIN_EXE_faults")), seed, settings).unwrap()
@@ -114,8 +116,7 @@ fn a_follower_that_stalls_after_lost_frames_is_seen() {
         let violation = run(*seed, &planted).violation;
         violation.is_some_and(|text| text.contains("did not settle"))
     };
-    // About one seed in ten shows it.
-    let seed = (2..100).find(stalls).unwrap();
+    let seed = (STALLS..STALLS + 100).find(stalls).unwrap();
     assert_eq!(run(seed, &fixed).violation, None);
 }
 

@@ -51,9 +51,9 @@ pub(crate) struct PowerLoss {
 /// A storage engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Engine {
-    /// The default of members.
+    /// The second engine.
     Sled,
-    /// The other one.
+    /// The default of members.
     Redb,
 }
 
