@@ -64,7 +64,7 @@ impl Member {
             let data = directory.join(format!("m{number}"));
             let mut arguments = vec![
                 "--unsafe-no-fsync".to_owned(),
-                "--wal-segment-bytes=262144".to_owned(),
+                "--wal-segment-bytes=65536".to_owned(),
                 "--rpc-threads=0".to_owned(),
             ];
             // Of a repeated flag, the last counts.
