@@ -4,10 +4,13 @@
 //! settings are in docs/TESTING.md.
 #![expect(clippy::unwrap_used, reason = "a failing test is its error path")]
 
+mod audit;
 mod authentication;
+mod back_to_etcd;
 mod bad_input;
 mod caller;
 mod catch_up;
+mod certificate_rules;
 mod client_auth;
 mod client_failover;
 mod client_recipes;
@@ -35,6 +38,7 @@ mod metrics;
 mod nested;
 mod observers;
 mod offline;
+mod older_etcds;
 mod outages;
 mod overload;
 mod partition;
@@ -49,8 +53,10 @@ mod recover;
 mod registry;
 mod replication;
 mod scrub;
+mod secrets;
 mod shutdown;
 mod space;
+mod stalls;
 mod support;
 mod time_machine;
 mod tls_flags;

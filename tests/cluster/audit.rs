@@ -1,0 +1,1 @@
+//! The audit log, and the limits and tokens of every transport.

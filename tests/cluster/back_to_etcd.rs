@@ -1,0 +1,1 @@
+//! Exports for older releases of etcd, and their command lines.

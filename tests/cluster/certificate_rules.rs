@@ -1,0 +1,1 @@
+//! Certificate verification, revocation and identity on real members.

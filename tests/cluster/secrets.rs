@@ -1,0 +1,1 @@
+//! Scratch copies, key files and sealed backups keep values private.

@@ -1,0 +1,1 @@
+//! Slow readers, a blocked log pipe, a deleted WAL and frequent restarts.
