@@ -1,24 +1,21 @@
-//! snapshot status, snapshot restore, import, export: files of etcd, without a server
+//! snapshot status, snapshot restore, import: files of etcd, without a server
 //!
 //! Texts of `status` and `restore`: etcdutl 3.7, observed.
 
-use std::fs::File;
-use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 
 use quoin_server::offline::{
-    Changes, EtcdPlan, EtcdSource, Founder, HashCheck, Import, KeyFile, Source, StateExport,
-    WalCheck, etcd_file_status,
+    Changes, EtcdPlan, EtcdSource, Founder, HashCheck, Import, KeyFile, WalCheck, etcd_file_status,
 };
 use serde_json::{Value, json};
 
-use super::recover::{aside, reporter};
-use super::{encryption, snapshot};
+use super::encryption;
+use super::recover::aside;
 use crate::connect;
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::log;
-use crate::output::{Reply, size};
+use crate::output::Reply;
 
 pub(super) async fn status(flags: Flags<'_>) -> Result<(), Failure> {
     let path = one_file(flags, "snapshot status requires exactly one argument")?;
@@ -89,72 +86,6 @@ fn sources(flags: Flags<'_>) -> Result<Vec<(PathBuf, Option<PathBuf>)>, Failure>
     }
     let mut logs = logs.into_iter();
     Ok(paths.into_iter().map(|path| (path, logs.next())).collect())
-}
-
-/// `export` from the directory of a member that does not run.
-pub(super) async fn export(flags: Flags<'_>) -> Result<(), Failure> {
-    let path = PathBuf::from(flags.text("to-etcd"));
-    let source = Source {
-        data_directory: flags.text("data-dir").into(),
-        wal_directory: match flags.text("wal-dir") {
-            "" => None,
-            given => Some(given.into()),
-        },
-        key: encryption::key(flags)?,
-    };
-    let work = match flags.text("work-dir") {
-        // Beside what will be written, where there must be room anyway.
-        "" => snapshot::folder(&path).to_owned(),
-        given => given.into(),
-    };
-    aside(move || {
-        let state = StateExport::open(&source, &work, &mut reporter());
-        let state = state.map_err(|error| failure(&error))?;
-        for damage in &state.damage {
-            crate::complain(&format!("damaged: {damage}"));
-        }
-        let part = PathBuf::from(format!("{}.part", path.display()));
-        let out = snapshot::create(&part).map_err(|error| snapshot::file(&part, &error))?;
-        let written = write(&state, out, &part, &path);
-        if written.is_err() {
-            // Best effort: the failure itself is what matters.
-            let _ = std::fs::remove_file(&part);
-        }
-        let bytes = written?;
-        let mut text = format!(
-            "Exported to {}: revision {}, {}\n",
-            path.display(),
-            state.revision,
-            size(bytes)
-        );
-        if state.uncommitted_count > 0 {
-            text.push_str(&format!(
-                "The last {} entries of its log are in it, which this member did not know to be \
-                 committed: compare with the other members.\n",
-                state.uncommitted_count
-            ));
-        }
-        crate::output::write(text.as_bytes())?;
-        match state.is_whole {
-            true => Ok(()),
-            // Not for stderr alone: a script would go on and remove the directory.
-            false => Err(Failure::new(STATUS_ERROR, NOT_WHOLE)),
-        }
-    })
-    .await
-}
-
-/// Writes under a temporary name and renames what is whole and on disk.
-fn write(state: &StateExport, out: File, part: &Path, path: &Path) -> Result<u64, Failure> {
-    let unwritten = |error: std::io::Error| snapshot::file(path, &error);
-    let mut out = BufWriter::new(out);
-    let bytes = state.write(&mut out).map_err(|error| failure(&error))?;
-    let file = out
-        .into_inner()
-        .map_err(|error| unwritten(error.into_error()))?;
-    file.sync_all().map_err(unwritten)?;
-    snapshot::rename(part, path).map_err(unwritten)?;
-    Ok(bytes)
 }
 
 fn one_file(flags: Flags<'_>, complaint: &str) -> Result<PathBuf, Failure> {
@@ -382,10 +313,6 @@ const UNVERIFIED: &str = "Warning: the file is no snapshot but etcd's own databa
 const TAKE_A_SNAPSHOT: &str = "For a whole file, start etcd on its directory again, with enough \
     members for a quorum, run `etcdctl snapshot save etcd.db`, and use etcd.db";
 
-/// The end of the log could not be applied, or there is none.
-const NOT_WHOLE: &str = "acknowledged writes may be missing in the file, because the member's log \
-    is not whole; name its directory with --wal-dir if it is elsewhere, or export another member";
-
 /// Passed on as they are.
 const FLAGS_OF_THE_SERVER: [&str; 7] = [
     "encryption-key-file",
@@ -398,7 +325,7 @@ const FLAGS_OF_THE_SERVER: [&str; 7] = [
 ];
 
 /// An error with its causes.
-fn failure(error: &(dyn std::error::Error + 'static)) -> Failure {
+pub(super) fn failure(error: &(dyn std::error::Error + 'static)) -> Failure {
     let text = quoin_server::base::error_chain::error_chain(error);
     Failure::new(STATUS_ERROR, text)
 }

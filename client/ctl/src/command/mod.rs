@@ -13,6 +13,7 @@ mod elect;
 mod encryption;
 mod endpoint;
 mod etcd_file;
+mod export;
 mod get;
 mod history;
 mod lease;

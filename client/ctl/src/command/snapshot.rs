@@ -60,7 +60,7 @@ pub(super) async fn export(flags: Flags<'_>) -> Result<(), Failure> {
         ));
     }
     if !flags.text("data-dir").is_empty() {
-        return etcd_file::export(flags).await;
+        return super::export::export(flags).await;
     }
     if flags.is_given("encryption-key-file") {
         return Err(Failure::arguments(
