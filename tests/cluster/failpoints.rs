@@ -44,6 +44,20 @@ async fn members_survive_what_happens_at_failpoints() {
     }
 }
 
+#[cfg(debug_assertions)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_adoption_and_a_conversion_to_encryption_survive_a_kill_or_error_at_every_step() {
+    use quoin_tests::faults::failpoints::{Scene, scene_of};
+
+    let mut cases = all_cases();
+    let scenes = [Scene::Adoption, Scene::Encryption];
+    cases.retain(|case| scenes.contains(&scene_of(case.point.name)) && case.deed != Deed::Delay);
+    assert!(cases.len() > 12);
+    for outcome in run(&cases, "redb", |_| {}).await {
+        assert!(outcome.played.is_ok(), "{outcome:?}");
+    }
+}
+
 #[test]
 fn the_server_has_failpoints_exactly_in_debug_builds() {
     let names = || {

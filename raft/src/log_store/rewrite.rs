@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quoin_failpoint::failpoint;
 use quoin_wal::Log;
 use quoin_wal::storage::{FileStorage, Storage};
 
@@ -42,6 +43,9 @@ impl LogStore {
             let _ = fs::remove_dir_all(&partial);
             return Err(error);
         }
+        failpoint!("raft-rewrite-before-complete", |text| Err(at(&partial)(
+            io::Error::other(text)
+        )));
         rename(&partial, &directory.join(COMPLETE)).map_err(at(&partial))?;
         self.close()?;
         drop(self);
@@ -61,11 +65,19 @@ impl LogStore {
             let _lock = FileStorage.lock(&directory.join("LOCK"))?;
             let (complete, moving) = (directory.join(COMPLETE), directory.join(MOVING));
             if complete.exists() {
-                log_files(directory)?.iter().try_for_each(fs::remove_file)?;
+                for path in log_files(directory)? {
+                    failpoint!("raft-rewrite-before-remove", |text| Err(io::Error::other(
+                        text
+                    )));
+                    fs::remove_file(path)?;
+                }
                 File::open(directory)?.sync_all()?;
                 rename(&complete, &moving)?;
             }
             for path in log_files(&moving)? {
+                failpoint!("raft-rewrite-before-move", |text| Err(io::Error::other(
+                    text
+                )));
                 rename(&path, &directory.join(path.file_name().unwrap_or_default()))?;
             }
             fs::remove_dir_all(&moving)?;

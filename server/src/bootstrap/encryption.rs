@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use quoin_failpoint::failpoint;
 use quoin_raft::{Cipher, LogStore};
 
 use super::{identity::Identity, start_error::StartError, stores};
@@ -82,6 +83,7 @@ impl Encryption {
             return Ok(log);
         }
         self.keyring.save(&self.member_directory, false)?;
+        failpoint!("bootstrap-encrypt-before-state");
         tracing::info!("encrypting the data directory: the state, step 1 of 2");
         let backend = open(Some(self.cipher()))?;
         if !backend.is_sealed() {
@@ -98,6 +100,7 @@ impl Encryption {
             }
             return Err(self.not_encrypted());
         }
+        failpoint!("bootstrap-encrypt-before-log");
         tracing::info!("encrypting the data directory: the log, step 2 of 2");
         Ok(log.rewrite(raft)?)
     }
@@ -106,6 +109,7 @@ impl Encryption {
     pub(super) fn confirm(&self, backend: &Backend) -> Result<(), StartError> {
         let is_sealed = backend.is_sealed();
         if self.keyring.is_converted() != is_sealed {
+            failpoint!("bootstrap-encrypt-before-confirm");
             self.keyring.save(&self.member_directory, is_sealed)?;
         }
         if !is_sealed {

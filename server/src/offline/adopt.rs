@@ -12,13 +12,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use quoin_failpoint::failpoint;
 use rustix::{
     fs::{FlockOperation, flock},
     io::Errno,
 };
 
 use super::{
-    EtcdError, Founder, HashCheck, OfflineError,
+    EtcdError, Founder, HashCheck, KeyFile, OfflineError,
     etcd::PLACE,
     etcd_member::EtcdMember,
     founder::{engine, separate_log},
@@ -168,12 +169,12 @@ fn founder(
         peer_urls: member.peer_urls.clone(),
         is_learner: member.is_learner,
     });
+    let key = config.encryption_key_file.as_deref().map(KeyFile::read);
     let founder = Founder {
         data_directory: staging.to_owned(),
         wal_directory: None,
         engine: engine(config)?,
-        // The start that follows encrypts the directory.
-        key: None,
+        key: key.transpose().map_err(OfflineError::from)?,
         ids: Ids {
             cluster_id: log.cluster_id,
             member_id: log.member_id,
@@ -253,17 +254,27 @@ impl Swap<'_> {
             (Step::ReplaceLog, Some(log)) => self.replace_log(log),
             (Step::KeepLog | Step::ReplaceLog, None) => Ok(()),
             (Step::Fence, _) => {
+                failpoint!("offline-adopt-before-fence");
                 let path = self.data.join(FENCE);
                 let written = atomic_file::write(&path, FENCE_TEXT.as_bytes());
                 written.map_err(OfflineError::io("write", path))
             }
             (Step::MoveEtcdAside, _) => self.move_etcd_aside(),
-            (Step::Publish, _) => rename(&self.staging.join("member"), self.member),
-            (Step::CleanUp, _) => remove(self.staging),
+            (Step::Publish, _) => {
+                failpoint!("offline-adopt-before-publish", |text| Err(
+                    OfflineError::failpoint(text)
+                ));
+                rename(&self.staging.join("member"), self.member)
+            }
+            (Step::CleanUp, _) => {
+                failpoint!("offline-adopt-before-clean-up");
+                remove(self.staging)
+            }
         })
     }
 
     fn keep_log(&self, log: &Path) -> Result<(), OfflineError> {
+        failpoint!("offline-adopt-before-keep-log");
         let kept = self.member.join(KEPT_LOG);
         remove(&kept)?;
         make_directory(&kept)?;
@@ -283,6 +294,9 @@ impl Swap<'_> {
         let written = atomic_file::write(&note, name.as_bytes());
         written.map_err(OfflineError::io("write", note))?;
         let kept = self.data.join(name);
+        failpoint!("offline-adopt-before-commit", |text| Err(
+            OfflineError::failpoint(text)
+        ));
         rename(self.member, &kept)?;
         tracing::info!(path = %kept.display(), "kept etcd's files; they get no further writes");
         Ok(())
@@ -300,6 +314,7 @@ impl Swap<'_> {
         for path in wal.segments().chain(spares.filter(|path| path.exists())) {
             fs::remove_file(path).map_err(OfflineError::io("remove", path))?;
         }
+        failpoint!("offline-adopt-before-copy-log");
         let names = names_in(&staged).map_err(OfflineError::io("list", &staged))?;
         let files: Vec<_> = names.iter().map(|name| staged.join(name)).collect();
         copy(files.iter().map(PathBuf::as_path), log)?;

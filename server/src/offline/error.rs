@@ -87,8 +87,8 @@ pub enum OfflineError {
     Unusable(String),
     /// There is no room for copies of states, which says nothing of the states.
     #[error(
-        "{} has no room for copies of the two largest states; choose another --work-dir, or remove \
-         what interrupted runs left there (quoin-recover-*)", path.display()
+        "{} has no room for copies of the two largest states; choose another --work-dir",
+        path.display()
     )]
     NoRoom {
         /// Where copies are opened.
@@ -159,6 +159,12 @@ impl OfflineError {
             true => Self::NoRoom { path },
             false => self,
         }
+    }
+
+    /// The error that an armed failpoint returns.
+    #[cfg(debug_assertions)]
+    pub(super) fn failpoint(text: String) -> Self {
+        Self::io("pass", "failpoint")(io::Error::other(text))
     }
 
     /// Wraps what the system said about `path`.

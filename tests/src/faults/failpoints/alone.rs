@@ -39,12 +39,12 @@ impl OwnCluster {
         }
     }
 
-    fn prepare(&mut self, options: Options) -> Result<&mut Cluster> {
+    pub(super) fn prepare(&mut self, options: Options) -> Result<&mut Cluster> {
         let cluster = Cluster::prepare(options.flags([&self.engine_flag]))?;
         Ok(self.cluster.insert(cluster))
     }
 
-    async fn start(&mut self, options: Options) -> Result<&mut Cluster> {
+    pub(super) async fn start(&mut self, options: Options) -> Result<&mut Cluster> {
         let cluster = self.prepare(options)?;
         cluster.start_all()?;
         cluster.wait_ready().await?;
@@ -90,6 +90,18 @@ pub(super) async fn force(own: &mut OwnCluster, case: &Case) -> Result<Played> {
     put(cluster, 0, "early").await?;
     cluster.kill_all()?;
     cluster.set_flags(0, &["--force-new-cluster"])?;
+    let played = start_struck(cluster, case).await?;
+    let members = cluster.members(0).await?.len();
+    if members != 1 || !has(cluster, 0, "early").await? {
+        let text = format!("{members} members, or what was acknowledged is gone");
+        return Err(Error::malformed("--force-new-cluster", text));
+    }
+    put(cluster, 0, "late").await?;
+    Ok(played)
+}
+
+/// Starts the first member with the point armed, and again if that ends it, until it serves.
+pub(super) async fn start_struck(cluster: &mut Cluster, case: &Case) -> Result<Played> {
     let began = Instant::now();
     cluster.start_member_with(0, &armed(case))?;
     wait_struck(cluster, 0, case, began).await?;
@@ -99,16 +111,9 @@ pub(super) async fn force(own: &mut OwnCluster, case: &Case) -> Result<Played> {
     }
     let healed = Instant::now();
     serve_again(cluster, 0).await?;
-    let recovery = healed.elapsed();
-    let members = cluster.members(0).await?.len();
-    if members != 1 || !has(cluster, 0, "early").await? {
-        let text = format!("{members} members, or what was acknowledged is gone");
-        return Err(Error::malformed("--force-new-cluster", text));
-    }
-    put(cluster, 0, "late").await?;
     Ok(Played {
         struck_after,
-        recovery,
+        recovery: healed.elapsed(),
     })
 }
 
@@ -221,7 +226,7 @@ async fn serve_again(cluster: &mut Cluster, member: usize) -> Result<()> {
     }
 }
 
-async fn put(cluster: &Cluster, member: usize, key: &str) -> Result<()> {
+pub(super) async fn put(cluster: &Cluster, member: usize, key: &str) -> Result<()> {
     let put = PutRequest {
         key: key.to_owned().into(),
         value: "value".into(),
@@ -231,7 +236,7 @@ async fn put(cluster: &Cluster, member: usize, key: &str) -> Result<()> {
     done.map(drop).map_err(refused("put"))
 }
 
-async fn has(cluster: &Cluster, member: usize, key: &str) -> Result<bool> {
+pub(super) async fn has(cluster: &Cluster, member: usize, key: &str) -> Result<bool> {
     let range = RangeRequest {
         key: key.to_owned().into(),
         ..RangeRequest::default()

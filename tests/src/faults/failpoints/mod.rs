@@ -7,6 +7,7 @@
 
 mod alone;
 mod churn;
+mod conversion;
 mod counters;
 mod deed;
 mod lab;

@@ -33,10 +33,14 @@ pub enum Scene {
     Offline,
     /// A member whose state differs is found and repaired.
     Repair,
+    /// A member starts on the directory of a killed etcd.
+    Adoption,
+    /// A member with plain data starts with a key for the first time.
+    Encryption,
 }
 
 /// The points that are not met in [`Scene::Steady`], by the beginning of their names.
-const SCENES: [(&str, Scene); 25] = [
+const SCENES: [(&str, Scene); 28] = [
     ("wal-open-", Scene::Start),
     ("wal-close-", Scene::Stop),
     ("wal-extend-", Scene::Founding),
@@ -61,6 +65,9 @@ const SCENES: [(&str, Scene); 25] = [
     ("bootstrap-identity-", Scene::Founding),
     ("base-file-", Scene::Founding),
     ("agreement-quarantine-", Scene::Repair),
+    ("bootstrap-encrypt-", Scene::Encryption),
+    ("raft-rewrite-", Scene::Encryption),
+    ("offline-adopt-", Scene::Adoption),
     ("offline-", Scene::Offline),
 ];
 
@@ -91,6 +98,8 @@ pub(super) async fn play(lab: &mut Lab, own: &mut OwnCluster, case: &Case) -> Re
         Scene::Founding => super::alone::founding(own, case).await,
         Scene::Force => super::alone::force(own, case).await,
         Scene::Offline => super::alone::offline(own, case).await,
+        Scene::Adoption => super::conversion::adoption(own, case).await,
+        Scene::Encryption => super::conversion::encryption(own, case).await,
     }
 }
 

@@ -381,4 +381,50 @@ pub const POINTS: &[Listed] = &[
         "offline-place-after-rename",
         "the new name of a directory is made durable",
     ),
+    point(
+        "offline-adopt-before-keep-log",
+        "etcd's separate log is copied into its member directory",
+    ),
+    point(
+        "offline-adopt-before-fence",
+        "the file that keeps etcd from starting is written",
+    ),
+    fallible(
+        "offline-adopt-before-commit",
+        "etcd's member directory is renamed",
+    ),
+    point(
+        "offline-adopt-before-copy-log",
+        "the new log takes the place of etcd's deleted one",
+    ),
+    fallible(
+        "offline-adopt-before-publish",
+        "the adopted member directory gets its name",
+    ),
+    point(
+        "offline-adopt-before-clean-up",
+        "the staging directory of an adoption is removed",
+    ),
+    // conversion to encryption
+    point(
+        "bootstrap-encrypt-before-state",
+        "a plain state with a keyring is rewritten",
+    ),
+    point(
+        "bootstrap-encrypt-before-log",
+        "the plain log behind a sealed state is rewritten",
+    ),
+    fallible(
+        "raft-rewrite-before-complete",
+        "the sealed copy of a log is marked as whole",
+    ),
+    fallible("raft-rewrite-before-remove", "a plain segment is deleted"),
+    fallible(
+        "raft-rewrite-before-move",
+        "a sealed segment is moved into the log",
+    ),
+    point(
+        "bootstrap-encrypt-before-confirm",
+        "the keyring records that the conversion is done",
+    ),
 ];
