@@ -58,6 +58,7 @@ pub use self::batch_transaction::BatchTransaction;
 pub use self::config::{Config, Durability, Identity, Unlogged};
 pub use self::digest::Digest;
 pub use self::engine::EngineKind;
+pub(crate) use self::engine::SealedCopy;
 pub use self::error::Error;
 pub(crate) use self::error::is_full;
 pub use self::export::Snapshot;

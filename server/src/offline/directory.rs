@@ -51,10 +51,7 @@ impl NewDirectory {
         let log = founder.wal_directory.as_deref();
         let log = log.map(|log| LogPlace::claim(log, &founder.data_directory));
         let log = log.transpose()?;
-        let owner = backend::Identity {
-            cluster_id: founder.ids.cluster_id,
-            member_id: founder.ids.member_id,
-        };
+        let owner = founder.owner();
         make_directory(&member.path().join("snap"))?;
         let mut config = backend::Config::new(member.path().join("backend"), founder.engine, owner);
         if let Some(key) = &founder.key {
@@ -81,10 +78,10 @@ impl NewDirectory {
         self.source = path.display().to_string();
     }
 
-    /// A place for temporary files on the same volume, which goes with an unfinished
-    /// directory. The caller removes it before [`Self::finish`].
+    /// The parent for a `Scratch` on the same volume, which the caller drops before
+    /// [`Self::finish`].
     pub(super) fn scratch(&self) -> PathBuf {
-        self.member.path().join("scratch")
+        self.member.path().to_owned()
     }
 
     /// Takes the next piece of the snapshot stream, cut anywhere.

@@ -4,14 +4,7 @@
 //! that etcd would have saved after a restart. From there a killed etcd takes the same way as
 //! any snapshot, with the same checks and options.
 
-use std::{
-    error::Error,
-    fs::{self, File},
-    io::{BufWriter, Write as _},
-    path::Path,
-    sync::Arc,
-    time::Instant,
-};
+use std::{error::Error, path::Path, time::Instant};
 
 use futures_util::FutureExt as _;
 use prost::Message as _;
@@ -19,16 +12,17 @@ use quoin_raft::{Committed, EntryPool, LogId, Payload, StateMachine as _};
 use tokio::{sync::oneshot, task::unconstrained};
 
 use super::{
-    EtcdError, EtcdSource, Founder, HashCheck, OfflineError,
+    EtcdError, EtcdSource, Founder, OfflineError,
     etcd::PLACE,
     etcd_request::{check_refusal, translate},
+    scratch::Scratch,
     state::{applier, make_room},
 };
 use crate::{
     apply::Applier,
-    backend::{self, Backend},
+    backend::Backend,
     base::error_chain::error_chain,
-    etcd_file::{Changes, EtcdLog, Export, TailEntry, release_of},
+    etcd_file::{EtcdLog, Export, TailEntry, release_of},
     mvcc::Store,
     proposal::{Registry, frame::FrameBuilder},
 };
@@ -36,12 +30,12 @@ use crate::{
 /// The newest release of etcd whose requests `etcd_request` knows.
 const RELEASE_MAX: (u32, u32) = (3, 7);
 
-/// Returns `source` with the tail of `log` applied. Works in `scratch` and removes it.
+/// Returns `source` with the tail of `log` applied. Works below `work_directory`.
 pub(super) fn replay(
     source: &EtcdSource,
     log: &EtcdLog,
     founder: &Founder,
-    scratch: &Path,
+    work_directory: &Path,
 ) -> Result<EtcdSource, EtcdError> {
     let refused = |reason: String| {
         let advice = "start etcd on this data once more, stop it with SIGTERM, and try again";
@@ -51,15 +45,12 @@ pub(super) fn replay(
         let reason = format!("the log of etcd {major}.{minor} cannot be replayed");
         return Err(refused(reason));
     }
-    let founder = Founder {
-        data_directory: scratch.to_owned(),
-        wal_directory: None,
-        // The source lies on disk in plain text, and so does its replayed copy.
-        key: None,
-        ..founder.clone()
-    };
-    source.make(founder.clone(), Changes::default())?;
-    let mut replay = Replay::open(&founder)?;
+    let scratch = Scratch::create(work_directory)?;
+    let mut replay = Replay::open(
+        scratch.unpack(source, founder)?,
+        founder,
+        source.file.path(),
+    )?;
     for entry in log.tail.iter().filter(|entry| entry.is_request) {
         replay.apply(log, entry).map_err(|error| {
             let (index, reason) = (entry.index, error_chain(&*error));
@@ -69,12 +60,7 @@ pub(super) fn replay(
         })?;
         make_room(&replay.backend)?;
     }
-    let path = scratch.join("replayed.db");
-    replay.save(&path)?;
-    // The open file outlives its name.
-    let replayed = EtcdSource::open(&path, HashCheck::Required)?;
-    fs::remove_dir_all(scratch).map_err(OfflineError::io("remove", scratch))?;
-    Ok(replayed)
+    scratch.pack(&Export::new(replay.store.read(), Vec::new()))
 }
 
 /// The scratch store and its applier.
@@ -89,17 +75,10 @@ struct Replay {
 }
 
 impl Replay {
-    fn open(founder: &Founder) -> Result<Self, OfflineError> {
-        let path = founder.data_directory.join("member/backend");
-        let owner = backend::Identity {
-            cluster_id: founder.cluster_id(),
-            member_id: founder.member_id(),
-        };
-        let config = backend::Config::new(&path, founder.engine, owner);
-        let backend = Backend::open(config, Arc::new(backend::Unlogged))?;
-        let store = Store::open(backend.clone()).map_err(OfflineError::state(&path))?;
+    fn open(backend: Backend, founder: &Founder, path: &Path) -> Result<Self, OfflineError> {
+        let store = Store::open(backend.clone()).map_err(OfflineError::state(path))?;
         let (applier, _, registry) =
-            applier(&backend, &store, owner).map_err(OfflineError::state(&path))?;
+            applier(&backend, &store, founder.owner()).map_err(OfflineError::state(path))?;
         Ok(Self {
             backend,
             store,
@@ -135,14 +114,5 @@ impl Replay {
             Ok(_) => Ok(()),
             Err(refusal) => Ok(check_refusal(&command, refusal)?),
         }
-    }
-
-    fn save(self, path: &Path) -> Result<(), OfflineError> {
-        let file = File::create(path).map_err(OfflineError::io("create", path))?;
-        let mut out = BufWriter::new(file);
-        let saved = Export::new(self.store.read(), Vec::new()).save(&mut out);
-        saved.map_err(OfflineError::state(path))?;
-        out.flush().map_err(OfflineError::io("write", path))?;
-        Ok(self.backend.close()?)
     }
 }

@@ -100,6 +100,14 @@ impl Founder {
         self.ids.member_id
     }
 
+    /// The owner that its backend records.
+    pub(super) fn owner(&self) -> crate::backend::Identity {
+        crate::backend::Identity {
+            cluster_id: self.ids.cluster_id,
+            member_id: self.ids.member_id,
+        }
+    }
+
     /// Id, name and peer URLs of every first member.
     pub fn members(&self) -> impl Iterator<Item = (u64, &str, &[String])> {
         let members = self.members.iter();

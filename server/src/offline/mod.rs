@@ -23,8 +23,10 @@ mod plan;
 mod progress;
 mod recover;
 mod restarted;
+mod scratch;
 mod state;
 mod survivor;
+mod unfinished;
 mod upkeep;
 mod verdict;
 
@@ -40,6 +42,7 @@ pub use progress::Progress;
 pub use recover::Recovery;
 pub use restarted::Restarted;
 pub use survivor::{Position, Report};
+pub use unfinished::{Unfinished, discard_unfinished};
 pub use upkeep::{defragment_directory, etcd_file_hash};
 pub use verdict::{Electorate, Verdict};
 

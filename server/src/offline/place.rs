@@ -19,7 +19,7 @@ use quoin_failpoint::failpoint;
 use quoin_raft::storage::create_directory;
 use rustix::fs::{FlockOperation, flock};
 
-use super::error::OfflineError;
+use super::{error::OfflineError, unfinished::Unfinished};
 use crate::base::volume::names_in;
 use crate::bootstrap::{LOG_MARK, PARTIAL_MEMBER};
 use crate::etcd_file::etcd_file_in;
@@ -33,6 +33,8 @@ pub(super) struct MemberPlace {
     is_ours: bool,
     /// Held until it is complete.
     lock: Option<File>,
+    /// Removes `path` unless it is published.
+    unfinished: Option<Unfinished>,
 }
 
 impl MemberPlace {
@@ -53,6 +55,7 @@ impl MemberPlace {
         empty(&path).map_err(OfflineError::io("empty", &path))?;
         Ok(Self {
             data: data.to_owned(),
+            unfinished: Some(Unfinished::new(&path)),
             path,
             is_ours: found.is_none(),
             lock: Some(lock),
@@ -73,7 +76,8 @@ impl MemberPlace {
         )));
         sync_tree(&self.path).map_err(OfflineError::io("sync", &self.path))?;
         failpoint!("offline-place-before-rename");
-        let renamed = fs::rename(&self.path, self.data.join("member"));
+        let member = self.data.join("member");
+        let renamed = (self.unfinished.take()).map_or(Ok(()), |it| it.rename(&member));
         renamed.map_err(OfflineError::io("rename", &self.path))?;
         failpoint!("offline-place-after-rename");
         // From here on there is nothing to remove.
@@ -89,7 +93,7 @@ impl Drop for MemberPlace {
             return;
         }
         // What stays is removed by the next run.
-        let _ = fs::remove_dir_all(&self.path);
+        self.unfinished = None;
         if self.is_ours {
             let _ = fs::remove_dir(&self.data);
         }

@@ -30,6 +30,25 @@ impl Progress {
     /// Adds to what is done and tells.
     pub(super) fn advance(&mut self, amount: u64, told: Told<'_>) {
         self.done += amount;
+        // Totals of bytes are estimates, which leave out framing, small tables or holes.
+        if self.total > 0 {
+            self.total = self.total.max(self.done);
+        }
         told(self);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_estimated_total_is_never_below_what_is_done() {
+        for (total, expected) in [(274, 1264), (2000, 2000), (0, 0)] {
+            let mut seen = (0, 0);
+            let mut progress = Progress::new(String::new(), total, "bytes");
+            progress.advance(1264, &mut |it| seen = (it.done, it.total));
+            assert_eq!(seen, (1264, expected));
+        }
     }
 }

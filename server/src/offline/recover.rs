@@ -88,8 +88,7 @@ impl Plan {
             let step = format!("writing {}", path.display());
             let mut progress = Progress::new(step, snapshot.total_bytes(), "bytes");
             directory.write_all(snapshot, &mut |bytes| {
-                progress.done = bytes;
-                told(&progress);
+                progress.advance(bytes - progress.done, told);
             })?;
             directory.finish(Applied {
                 term: state.last.term,

@@ -5,6 +5,7 @@
 //! harnesses that judge what a crash has left, thousands of times.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use quoin_raft::{LogExamination, LogStore, WalConfig};
 
@@ -65,7 +66,16 @@ impl Restarted {
             cluster_id,
             member_id,
         };
-        let state = State::open(&directory, &directory, owner, cipher, &log, &mut |_| {})?;
+        let open = |config| backend::Backend::open(config, Arc::new(backend::Unlogged));
+        let state = State::open(
+            &directory,
+            &directory,
+            owner,
+            cipher,
+            &log,
+            &mut |_| {},
+            open,
+        )?;
         if let Some(cut) = &state.cut {
             return Err(OfflineError::Unusable(cut.clone()));
         }

@@ -5,20 +5,14 @@
 //! members apply with, also beyond what is known to be committed: it may have
 //! been acknowledged.
 
-use std::{
-    fs::{self, File},
-    io::{self, Read, Write},
-    path::Path,
-    sync::Arc,
-    time::Duration,
-};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use quoin_raft::{Cipher, LogExamination, Payload, Quorums, StateMachine as _};
-use tempfile::TempDir;
 
 use super::{
     error::OfflineError,
     progress::{Progress, Told},
+    scratch::Scratch,
     survivor::Position,
 };
 use crate::{
@@ -52,7 +46,7 @@ pub(super) struct State {
     /// The log went another way than the checkpoint, and does not count.
     pub(super) is_log_overruled: bool,
     /// After everything that has files in it; `None` where it was opened in place.
-    _directory: Option<TempDir>,
+    _scratch: Option<Scratch>,
 }
 
 /// The memberships that may have been in force at the end of a log.
@@ -94,15 +88,11 @@ impl State {
         told: Told<'_>,
     ) -> Result<Self, OfflineError> {
         let of_copy = |error: OfflineError| error.of_copy(work_directory);
-        let directory = tempfile::Builder::new()
-            .prefix("quoin-recover-")
-            .tempdir_in(work_directory)
-            .map_err(OfflineError::io("create a directory in", work_directory))
-            .map_err(of_copy)?;
-        let copy = directory.path().join("backend");
-        copy_backend(from, &copy, told).map_err(of_copy)?;
-        let mut state = Self::open(&copy, from, owner, cipher, log, told).map_err(of_copy)?;
-        state._directory = Some(directory);
+        let scratch = Scratch::create(work_directory).map_err(of_copy)?;
+        let copy = scratch.copy_backend(from, told).map_err(of_copy)?;
+        let open = |config| scratch.open_copy(config);
+        let mut state = Self::open(&copy, from, owner, cipher, log, told, open).map_err(of_copy)?;
+        state._scratch = Some(scratch);
         Ok(state)
     }
 
@@ -115,6 +105,7 @@ impl State {
         cipher: Option<Arc<dyn Cipher>>,
         log: &LogExamination,
         told: Told<'_>,
+        open: impl FnOnce(backend::Config) -> Result<Backend, backend::Error>,
     ) -> Result<Self, OfflineError> {
         let engine = backend::engine_in(directory)?;
         let kind = engine.unwrap_or_default();
@@ -122,7 +113,7 @@ impl State {
         // Everything is read anyway, and a panic of the engine would end the whole tool.
         config.verifies_files = true;
         config.cipher = cipher;
-        let backend = Backend::open(config, Arc::new(backend::Unlogged))?;
+        let backend = open(config)?;
         verify(&backend, from, told)?;
         let store = Store::open(backend.clone()).map_err(OfflineError::state(from))?;
         let (mut applier, cluster, _) =
@@ -140,7 +131,7 @@ impl State {
             memberships: Memberships::default(),
             cut: None,
             is_log_overruled: log.contradicts(&recovered),
-            _directory: None,
+            _scratch: None,
         };
         if let Some(encoded) = &recovered.membership {
             state.memberships.note(0, Quorums::decode(encoded)?);
@@ -234,58 +225,5 @@ pub(super) fn applier(
     Ok((Applier::new(state, parts), cluster, registry))
 }
 
-/// Copies files and directories; a backend that is not there is an empty one.
-fn copy_backend(from: &Path, to: &Path, told: Told<'_>) -> Result<(), OfflineError> {
-    let step = format!("copying {}", from.display());
-    let mut progress = Progress::new(step, backend::disk_bytes(from), "bytes");
-    fs::create_dir(to).map_err(OfflineError::io("create", to))?;
-    if !from.exists() {
-        return Ok(());
-    }
-    let mut directories = vec![(from.to_owned(), to.to_owned())];
-    while let Some((from, to)) = directories.pop() {
-        for entry in fs::read_dir(&from).map_err(OfflineError::io("list", &from))? {
-            let entry = entry.map_err(OfflineError::io("list", &from))?;
-            let (source, target) = (entry.path(), to.join(entry.file_name()));
-            let kind = entry.file_type();
-            if kind.map_err(OfflineError::io("look at", &source))?.is_dir() {
-                fs::create_dir(&target).map_err(OfflineError::io("create", &target))?;
-                directories.push((source, target));
-            } else {
-                copy_file(&source, &target, &mut progress, told)?;
-            }
-        }
-    }
-    Ok(())
-}
-
-/// In pieces, so that progress can be told.
-fn copy_file(
-    from: &Path,
-    to: &Path,
-    progress: &mut Progress,
-    told: Told<'_>,
-) -> Result<(), OfflineError> {
-    let mut source = File::open(from).map_err(OfflineError::io("open", from))?;
-    let mut target = File::create(to).map_err(OfflineError::io("create", to))?;
-    let mut buffer = vec![0; COPY_BYTES];
-    loop {
-        let count = match source.read(&mut buffer) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            read => read.map_err(OfflineError::io("read", from))?,
-        };
-        if count == 0 {
-            return Ok(());
-        }
-        let piece = buffer.get(..count).unwrap_or_default();
-        target
-            .write_all(piece)
-            .map_err(OfflineError::io("write", to))?;
-        progress.advance(count as u64, told);
-    }
-}
-
-/// Piece in which files are copied.
-const COPY_BYTES: usize = 1 << 20;
 /// Of no effect here: nothing expires while a log is replayed.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);

@@ -6,12 +6,11 @@ use std::{os::unix::fs::MetadataExt as _, path::Path, sync::Arc};
 use quoin_raft::Cipher;
 
 use super::{
-    EtcdError, EtcdSource, Founder, HashCheck, KeyFile, OfflineError, Source,
-    survivor::{Survivor, cipher_in},
+    EtcdError, EtcdSource, Founder, HashCheck, KeyFile, OfflineError, Source, scratch::Scratch,
+    survivor::Survivor,
 };
 use crate::{
     backend::{self, Backend, disk_bytes},
-    etcd_file::Changes,
     mvcc::{HashKv, Store},
 };
 
@@ -27,22 +26,8 @@ pub fn etcd_file_hash(
     key: Option<&KeyFile>,
 ) -> Result<HashKv, EtcdError> {
     let source = EtcdSource::open_with(path, HashCheck::IfPresent, key)?;
-    // Readable by the owner only: the copy holds every value.
-    let scratch = tempfile::Builder::new()
-        .prefix("quoin-hashkv-")
-        .permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700))
-        .tempdir_in(work_directory)
-        .map_err(OfflineError::io("create a directory in", work_directory))?;
-    let data = scratch.path().join("data");
-    let mut founder = Founder::from_flags(&[format!("--data-dir={}", data.display())])?;
-    founder.key = key.cloned();
-    let owner = backend::Identity {
-        cluster_id: founder.cluster_id(),
-        member_id: founder.member_id(),
-    };
-    source.make(founder, Changes::default())?;
-    let cipher = cipher_in(&data.join("member"), key).map_err(OfflineError::from)?;
-    let backend = open(&data.join("member/backend"), owner, cipher)?;
+    let scratch = Scratch::create(work_directory)?;
+    let backend = scratch.unpack(&source, &Founder::from_flags(&[])?)?;
     let store = Store::open(backend).map_err(OfflineError::state(path))?;
     let hash = store.hash_kv(revision);
     hash.map_err(|error| EtcdError::refused(path, error.to_string()))

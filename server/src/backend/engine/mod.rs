@@ -10,6 +10,7 @@
 mod contract;
 mod memory;
 mod redb;
+mod redb_copy;
 mod redb_nowait;
 mod redb_uncached;
 mod sealed;
@@ -31,6 +32,7 @@ use super::state_directory::disk_bytes;
 pub(super) use self::memory::MemoryOpener;
 pub(super) use self::redb::RedbOpener;
 pub(super) use self::redb::redb_on;
+pub(crate) use self::redb_copy::SealedCopy;
 pub(super) use self::sealed::SealedOpener;
 #[cfg(feature = "sled")]
 pub(super) use self::sled::SledOpener;

@@ -83,7 +83,8 @@ impl OpenEngine for RedbOpener {
 }
 
 impl RedbOpener {
-    fn open_file(&self, directory: &Path, verifies: bool) -> Result<Arc<dyn Engine>, Error> {
+    /// Opens the file of the engine in `directory`.
+    pub(super) fn existing_file(directory: &Path) -> Result<File, Error> {
         let path = directory.join(FILE_NAME);
         let file = File::options().read(true).write(true).open(path);
         let file = file.map_err(failed("open"))?;
@@ -92,6 +93,20 @@ impl RedbOpener {
             let empty = io::Error::new(io::ErrorKind::InvalidData, "the file is empty");
             return Err(failed("open")(empty));
         }
+        Ok(file)
+    }
+
+    /// As `open_verified`, on other storage than a plain file.
+    pub(super) fn open_verified_on(
+        &self,
+        storage: impl redb::StorageBackend,
+    ) -> Result<Arc<dyn Engine>, Error> {
+        let database = self.database_on(storage, true, "open")?;
+        Ok(Arc::new(RedbEngine::new(database)))
+    }
+
+    fn open_file(&self, directory: &Path, verifies: bool) -> Result<Arc<dyn Engine>, Error> {
+        let file = Self::existing_file(directory)?;
         let engine = self.engine_on(file, verifies, "open")?;
         engine.share_blocks();
         Ok(Arc::new(engine))
@@ -105,15 +120,23 @@ impl RedbOpener {
     ) -> Result<RedbEngine, Error> {
         let file = NowaitFile::new(file).map_err(failed(operation))?;
         let has_nowait = Arc::clone(&file.is_supported);
-        let database = Database::builder()
-            .set_cache_size(self.cache_bytes_max)
-            .set_check_integrity_on_open(verifies)
-            .create_with_backend(file)
-            .map_err(failed(operation))?;
         Ok(RedbEngine {
             has_nowait,
-            ..RedbEngine::new(database)
+            ..RedbEngine::new(self.database_on(file, verifies, operation)?)
         })
+    }
+
+    fn database_on(
+        &self,
+        storage: impl redb::StorageBackend,
+        verifies: bool,
+        operation: &'static str,
+    ) -> Result<Database, Error> {
+        Database::builder()
+            .set_cache_size(self.cache_bytes_max)
+            .set_check_integrity_on_open(verifies)
+            .create_with_backend(storage)
+            .map_err(failed(operation))
     }
 }
 
@@ -378,12 +401,17 @@ fn rows_of(table: EngineTable) -> Rows {
 fn failed<E: Into<redb::Error>>(operation: &'static str) -> impl FnOnce(E) -> Error {
     move |error| match error.into() {
         redb::Error::Io(error) => Error::engine(NAME, operation)(error),
+        // An error of the system's kind, so that it is not taken for damage.
+        redb::Error::DatabaseAlreadyOpen => Error::engine(NAME, operation)(io::Error::new(
+            io::ErrorKind::ResourceBusy,
+            "another process has the state open; stop it, or give this member its own --data-dir",
+        )),
         error => Error::engine(NAME, operation)(error),
     }
 }
 
 const NAME: &str = "redb";
-const FILE_NAME: &str = "state.redb";
+pub(super) const FILE_NAME: &str = "state.redb";
 /// Holds the upper levels of the trees for the scrub; it starts empty.
 const UNCACHED_CACHE_BYTES: usize = 1 << 20;
 const BLOCKS: Rows = TableDefinition::new("block");

@@ -73,3 +73,18 @@ fn an_engine_that_fails_to_read_what_is_collected_ends_the_backend_with_the_caus
     assert_eq!(told, "engine hooked cannot read");
     assert_eq!(wait(backend.failed()).to_string(), told);
 }
+
+#[test]
+fn a_state_that_is_open_elsewhere_is_not_called_damaged() {
+    let place = Place::new(EngineKind::Redb);
+    let backend = place.open();
+    commit(&backend, 1);
+    let path = backend.shared().view.load().directory.cold.clone().unwrap();
+    let error = place.opener.open(path.path()).unwrap_err();
+    assert!(!error.is_damage());
+    let text = crate::base::error_chain::error_chain(&error.with_advice(path.path()));
+    assert!(
+        text.contains("another process has the state open"),
+        "{text}"
+    );
+}
