@@ -10,7 +10,6 @@ use quoin_proto::etcdserverpb::watch_request::RequestUnion;
 use quoin_proto::etcdserverpb::{
     PutRequest, RangeRequest, StatusRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use quoin_tls::{Credentials, Identity, Settings};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, Streaming};
@@ -20,7 +19,7 @@ use crate::{auth, config::Url, peer::GrpcConnector, service::status};
 use super::LocalError;
 use super::arguments::Arguments;
 use super::paint::Paint;
-use super::settings::{BASE_PORT, CLIENT_NAME, MemberPlan, Plan, tls_files};
+use super::settings::{BASE_PORT, CLIENT_NAME, MemberPlan, Plan, client_credentials};
 
 /// Clients of one member over one connection.
 #[derive(Clone, Debug)]
@@ -35,13 +34,7 @@ impl Clients {
     pub(crate) fn to(member: &MemberPlan) -> Result<Self, LocalError> {
         let failed = |error: &dyn Display| LocalError(format!("{}: {error}", member.client_url));
         let url = Url::parse(&member.client_url).map_err(|error| failed(&error))?;
-        let mut settings = Settings::default();
-        if let Some(directory) = &member.certificates {
-            let [ca, certificate, key] = tls_files(directory, CLIENT_NAME);
-            settings.trusted_ca = Some(ca.into());
-            settings.identity = Some(Identity::new(certificate, key));
-        }
-        let credentials = Credentials::load(settings).map_err(|error| failed(&error))?;
+        let credentials = client_credentials(member.certificates.as_deref(), CLIENT_NAME)?;
         let tls = credentials.connector(&["h2"]);
         let channel = Endpoint::from_shared(format!("http://{}", url.address()))
             .map_err(|error| failed(&error))?

@@ -106,6 +106,7 @@ impl Member {
             .arg("--initial-cluster-token=quoin-local")
             .arg("--enable-console")
             .args(tls_flags(plan))
+            .args(plan.console_origin.iter().map(|it| format!("--cors={it}")))
             .stdin(Stdio::null())
             .stdout(log.try_clone().map_err(failed)?)
             .stderr(log)

@@ -9,6 +9,7 @@
 
 mod arguments;
 mod cluster;
+mod console_relay;
 mod demonstration;
 mod member;
 mod next_steps;
@@ -20,12 +21,14 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
 use clap::Parser as _;
+use futures_util::future::OptionFuture;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 pub use member::prepare_member;
 
 use self::arguments::Arguments;
 use self::cluster::Cluster;
+use self::console_relay::ConsoleRelay;
 use self::paint::Paint;
 use crate::process::{Signals, TerminationSignal};
 
@@ -74,11 +77,19 @@ async fn run_until_stopped(arguments: &Arguments) -> Result<Option<TerminationSi
     let mut signals = Signals::listen().map_err(failed)?;
     let restarts = signal(SignalKind::user_defined1()).map_err(failed)?;
     let paint = Paint::new(io::stdout().is_terminal());
-    let (plan, _lock) = settings::claim(arguments)?;
+    let (mut plan, _lock) = settings::claim(arguments)?;
+    let relay = ConsoleRelay::bind(&plan).await?;
+    for member in &mut plan.members {
+        member.console_origin = relay.as_ref().map(ConsoleRelay::origin);
+    }
+    let console = relay.as_ref().map(ConsoleRelay::address);
     let mut cluster = Cluster::new(plan, paint)?;
     let result = tokio::select! {
         signal = signals.next() => Ok(Some(signal)),
-        result = show_and_stay(&mut cluster, arguments, paint, restarts) => result.map(|()| None),
+        result = show_and_stay(&mut cluster, arguments, paint, restarts, console) => {
+            result.map(|()| None)
+        }
+        Some(()) = OptionFuture::from(relay.as_ref().map(ConsoleRelay::serve)) => Ok(None),
     };
     if arguments.exit_after_demo || result.is_err() || matches!(result, Ok(Some(_))) {
         say(&format!("\n  {}\n", paint.dim("stopping all members")));
@@ -92,6 +103,7 @@ async fn show_and_stay(
     arguments: &Arguments,
     paint: Paint,
     mut restarts: Signal,
+    console: Option<String>,
 ) -> Result<(), LocalError> {
     let environment = next_steps::write_environment(cluster.plan())?;
     say(&demonstration::starting_text(
@@ -109,7 +121,12 @@ async fn show_and_stay(
             None => Ok(()),
         };
     }
-    say(&next_steps::next_text(cluster, &environment, paint));
+    say(&next_steps::next_text(
+        cluster,
+        &environment,
+        console,
+        paint,
+    ));
     loop {
         cluster.advise();
         tokio::select! {

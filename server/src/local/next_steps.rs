@@ -79,8 +79,14 @@ fn exports(plan: &Plan, tool: &Tool) -> Vec<String> {
     lines
 }
 
-/// What to do next; `environment` has the lines of [`write_environment`].
-pub(super) fn next_text(cluster: &Cluster, environment: &[String], paint: Paint) -> String {
+/// What to do next; `environment` has the lines of [`write_environment`], and `console` is the
+/// address of the console's relay, if there is one.
+pub(super) fn next_text(
+    cluster: &Cluster,
+    environment: &[String],
+    console: Option<String>,
+    paint: Paint,
+) -> String {
     let tool = Tool::find();
     let name = match tool {
         Tool::Installed(name) => name,
@@ -102,7 +108,8 @@ pub(super) fn next_text(cluster: &Cluster, environment: &[String], paint: Paint)
     let file = file.display();
     text += &format!("\n  The exports are also in {file}. They work for etcdctl too.\n");
     if let Some(first) = cluster.running().first() {
-        let address = paint.bold(format!("{}/console", first.plan.client_url));
+        let direct = || format!("{}/console", first.plan.client_url);
+        let address = paint.bold(console.unwrap_or_else(direct));
         text += &format!("  The web console is at {address}\n");
     }
     if let [first, _, _, ..] = cluster.running() {

@@ -8,6 +8,7 @@ use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
+use quoin_tls::{Credentials, Identity, Settings};
 use serde::{Deserialize, Serialize};
 
 use super::LocalError;
@@ -26,6 +27,8 @@ pub(crate) struct MemberPlan {
     pub(crate) log_file: PathBuf,
     /// The directory of the cluster's certificates, if it uses TLS.
     pub(crate) certificates: Option<PathBuf>,
+    /// The origin of the console's relay, if there is one.
+    pub(crate) console_origin: Option<String>,
 }
 
 /// The whole cluster.
@@ -79,7 +82,7 @@ pub(crate) fn claim(arguments: &Arguments) -> Result<(Plan, File), LocalError> {
     };
     if let Some(certificates) = plan.certificates() {
         let names = plan.members.iter().map(|member| member.name.as_str());
-        let names: Vec<_> = names.chain([CLIENT_NAME]).collect();
+        let names: Vec<_> = names.chain([CLIENT_NAME, quoin_tls::ANONYMOUS]).collect();
         quoin_tls::trial_authority(certificates, &names)
             .map_err(|error| LocalError(error.to_string()))?;
     }
@@ -99,6 +102,7 @@ impl Plan {
                 data_directory: directory.join(&name),
                 log_file: directory.join(format!("{name}.log")),
                 certificates: shape.tls.then(|| directory.join("tls")),
+                console_origin: None,
                 name,
             }
         };
@@ -137,6 +141,20 @@ impl Plan {
 /// The CA's certificate, and the certificate and key of `name`, in `directory`.
 pub(crate) fn tls_files(directory: &Path, name: &str) -> [PathBuf; 3] {
     ["ca.crt", &format!("{name}.crt"), &format!("{name}.key")].map(|file| directory.join(file))
+}
+
+/// The credentials of the client `name`, from the directory of certificates if there is one.
+pub(crate) fn client_credentials(
+    directory: Option<&Path>,
+    name: &str,
+) -> Result<Credentials, LocalError> {
+    let mut settings = Settings::default();
+    if let Some(directory) = directory {
+        let [ca, certificate, key] = tls_files(directory, name);
+        settings.trusted_ca = Some(ca.into());
+        settings.identity = Some(Identity::new(certificate, key));
+    }
+    Credentials::load(settings).map_err(|error| LocalError(error.to_string()))
 }
 
 /// Binds each port for a moment, and names the first that cannot be bound.

@@ -18,6 +18,9 @@ use crate::{LoadError, auto::write};
 const DAY: Duration = Duration::from_secs(86_400);
 const VALID_DAYS: u32 = 3650;
 
+/// Given to [`trial_authority`], the name of a certificate that has no common name.
+pub const ANONYMOUS: &str = "anonymous";
+
 /// Creates `ca.crt` in `directory` unless it exists, and with it `NAME.crt` and `NAME.key` for
 /// each name.
 ///
@@ -68,7 +71,10 @@ fn parameters(common_name: &str, hosts: &[&str]) -> Result<CertificateParams, rc
     let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name = DistinguishedName::new();
     let subject = &mut params.distinguished_name;
-    subject.push(DnType::CommonName, common_name);
+    match common_name {
+        ANONYMOUS => subject.push(DnType::OrganizationName, "quoin local"),
+        _ => subject.push(DnType::CommonName, common_name),
+    }
     // Backdated, in case the clock is set back.
     params.not_before = (SystemTime::now() - DAY).into();
     params.not_after = params.not_before + DAY * VALID_DAYS;

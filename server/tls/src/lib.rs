@@ -33,7 +33,7 @@ mod trust;
 mod verifier;
 
 pub use acceptor::{Acceptor, HANDSHAKE_TIMEOUT, is_handshake_start};
-pub use authority::trial_authority;
+pub use authority::{ANONYMOUS, trial_authority};
 pub use auto::self_signed;
 pub use certificate::PeerCertificate;
 pub use connector::Connector;
