@@ -53,6 +53,7 @@ mod recover;
 mod registry;
 mod replication;
 mod scrub;
+#[cfg(debug_assertions)]
 mod secrets;
 mod shutdown;
 mod space;

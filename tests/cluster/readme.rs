@@ -3,7 +3,15 @@
 //! A shell runs them in a directory whose name needs quoting. `cargo quick` is replaced by links
 //! to the binaries under test; `server/packaging/check` runs the commands that compile.
 
-use std::{env, ffi::OsString, fs, net::TcpListener, os::unix::fs::symlink, path::Path};
+use std::{
+    env,
+    ffi::OsString,
+    fs,
+    io::Write as _,
+    net::{TcpListener, TcpStream},
+    os::unix::fs::symlink,
+    path::Path,
+};
 
 use quoin_tests::{binaries, process::Process, wait};
 
@@ -45,6 +53,8 @@ async fn the_first_command_gives_a_cluster_that_survives_a_killed_member() {
     let mut plain = shell("plain", &start, clone);
     let said = output_with(&mut plain, "Ctrl-C").await;
     assert_eq!(run(client, clone).await, "OK\nhello\nworld\n");
+    let saved = run(". quoin-local/env; quoinctl snapshot save backup.db", clone).await;
+    assert!(saved.contains("Snapshot saved at backup.db"), "{saved}");
     let mut second = shell("second", &start, clone);
     output_with(&mut second, "another quoin local runs").await;
 
@@ -54,6 +64,7 @@ async fn the_first_command_gives_a_cluster_that_survives_a_killed_member() {
     assert!(said_secure.contains("2379 is in use"), "{said_secure}");
     assert!(said_secure.contains("ENDPOINTS=https://"), "{said_secure}");
     kill_and_restart(&mut secure, &said_secure, clone).await;
+    browse_console(&said_secure, clone).await;
     let anonymous = ". quoin-local-tls/env; unset ETCDCTL_CERT ETCDCTL_KEY
         ! quoinctl get hello --dial-timeout=1s --command-timeout=1s";
     let refusal = run(anonymous, clone).await;
@@ -73,6 +84,44 @@ async fn the_first_command_gives_a_cluster_that_survives_a_killed_member() {
     quoin_tests::ports::wait_closed("127.0.0.1", address.port());
     restart(&mut plain, ". quoin-local/env", clone).await;
     stop(plain).await;
+}
+
+/// Opens the printed address of the console as a browser does, which has no certificate.
+async fn browse_console(said: &str, clone: &Path) {
+    let (_, address) = said.split_once("console is at http://").unwrap();
+    let (host, path) = address.lines().next().unwrap().split_once('/').unwrap();
+    let ask = |start: &str, headers: &str, body: &str| {
+        let mut socket = TcpStream::connect(host).unwrap();
+        let length = body.len();
+        let fixed = format!("Host: {host}\r\nConnection: close\r\nContent-Length: {length}");
+        let request = format!("{start} HTTP/1.1\r\n{fixed}\r\n{headers}\r\n{body}");
+        socket.write_all(request.as_bytes()).unwrap();
+        std::io::read_to_string(socket).unwrap()
+    };
+    for start in ["GET /console/", "GET /console?key=", "GET /console?key=0"] {
+        assert!(ask(start, "", "").starts_with("HTTP/1.1 403"), "{start}");
+    }
+    let redirect = ask(&format!("GET /{path}"), "", "");
+    let (_, cookie) = redirect.split_once("Set-Cookie: ").unwrap();
+    let cookie = format!("Cookie: a=b; {}\r\n", cookie.split_once(';').unwrap().0);
+    assert!(ask("GET /console/", &cookie, "").contains("<html"));
+    let call = |origin: &str, route: &str, body: &str| {
+        let headers = format!("{cookie}Origin: {origin}\r\nX-Quoin-Console: 1\r\n");
+        ask(&format!("POST /console/api/{route}"), &headers, body)
+    };
+    let (own, hello) = (format!("http://{host}"), r#"{"key":"aGVsbG8="}"#);
+    let found = call(&own, "kv/range", hello);
+    assert!(found.contains("d29ybGQ="), "{found}");
+    let foreign = call("http://127.0.0.1:1", "kv/range", hello);
+    assert!(foreign.starts_with("HTTP/1.1 403"), "{foreign}");
+    let enable = ". quoin-local-tls/env; quoinctl user add root:pw; quoinctl auth enable";
+    run(enable, clone).await;
+    let login = call(
+        &own,
+        "auth/authenticate",
+        r#"{"name":"root","password":"pw"}"#,
+    );
+    assert!(login.contains("\"token\""), "{login}");
 }
 
 /// Pastes every command of `said`, the last of which kills a member, and then the remedy.

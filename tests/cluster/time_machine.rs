@@ -222,7 +222,15 @@ async fn a_revert_says_what_it_does_and_does_nothing_else() {
         "{refusal}"
     );
 
+    let dry_run = ctl("revert k/ --prefix --to=5 --dry-run --yes");
+    let ending = "Dry run: nothing was changed.\n";
+    assert!(dry_run.starts_with("change  k/changed\n") && dry_run.ends_with(ending));
+    let counts = ctl("revert k/ --prefix --to=5 --dry-run -w json");
+    let counts: Value = serde_json::from_str(&counts).unwrap();
+    assert!(counts["dry_run"] == true && counts["revision"].is_null());
     let (status, said, _) = finish(&mut run("revert k/ --prefix --to=5"), "y\n");
+    let planned = format!("{} put, {} deleted", counts["put"], counts["deleted"]);
+    assert!(said.contains(&planned), "{said}");
     assert!(
         status == 0 && said.contains("revision 12: 2 put, 0 deleted, 1 whose lease is gone"),
         "{said}"

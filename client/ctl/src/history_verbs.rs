@@ -5,8 +5,8 @@ use clap::{Arg, Command};
 use crate::file_verbs::key_file;
 use crate::verbs::{leaf, switch, value};
 
-const PAST: &str = "a revision, a time (2026-01-31T14:05:00Z, '2026-01-31 14:05', 14:05:30, 10m \
-    for ten minutes ago) or a backup file";
+const PAST: &str = "a revision, a time (2026-01-31T14:05:00Z, '2026-01-31 14:05', 14:05:30, or \
+    an age such as 10m or 2d) or a backup file";
 
 pub(crate) fn commands() -> [Command; 4] {
     let sealed = || key_file("key of a sealed backup");
@@ -31,6 +31,7 @@ pub(crate) fn commands() -> [Command; 4] {
             value("to", "", PAST),
             switch("prefix", "keys that start with the key"),
             switch("yes", "do not ask").short('y'),
+            switch("dry-run", "show what would change, and change nothing"),
             switch(
                 "without-lost-leases",
                 "put a key whose lease is gone without one, not leave it",
@@ -56,6 +57,6 @@ pub(crate) fn at() -> Arg {
     value(
         "at",
         "",
-        "as of this time: RFC 3339, 14:05:30, or 10m for ten minutes ago",
+        "as of this time: RFC 3339, 14:05:30, or an age such as 10m or 2d",
     )
 }

@@ -8,10 +8,12 @@
 mod command;
 mod connect;
 mod diagnosis;
+mod environment;
 mod failure;
 mod file_verbs;
 mod flags;
 mod history_verbs;
+mod interruption;
 mod log;
 mod output;
 mod parsing;
@@ -52,6 +54,10 @@ fn run() -> Result<(), Failure> {
     let Some(matches) = verbs::read(std::env::args_os())? else {
         return Ok(());
     };
+    environment::warn_of_ignored();
+    if command::writes_files(&matches) {
+        interruption::clean_up_on_signal()?;
+    }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();

@@ -99,7 +99,7 @@ pub(crate) fn print_options() -> Result<(), Failure> {
     crate::output::write(text.as_bytes())
 }
 
-fn global_flags() -> Vec<Arg> {
+pub(crate) fn global_flags() -> Vec<Arg> {
     vec![
         value(
             "endpoints",

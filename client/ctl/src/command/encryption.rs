@@ -27,7 +27,9 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
             .id();
         format!(
             "Added key {id} to {path}. A member that reads this file changes to it in a second;\n\
-             `quoinctl encryption status` shows when. Keep the old keys for older backups.\n"
+             `quoinctl encryption status` shows when. Keep the old keys for older backups.\n\
+             Copy this file to your safe place again now: earlier copies lack the new key, and\n\
+             will not open the members' data or new backups.\n"
         )
     } else if Path::new(path).exists() {
         let text = format!("{path} exists; `quoinctl encryption rotate` adds a key to a key file");
@@ -44,13 +46,18 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
     output::write(text.as_bytes())
 }
 
-/// The keys of `--encryption-key-file`, if it is given.
+/// The keys of `--encryption-key-file` or of its variable, if either is given.
 pub(super) fn key(flags: Flags<'_>) -> Result<Option<KeyFile>, Failure> {
     let path = match flags.text("encryption-key-file") {
         // An unset shell variable must not turn into a plain backup.
         "" if flags.is_given("encryption-key-file") => {
             return Err(Failure::arguments(
                 "--encryption-key-file is empty; give a path",
+            ));
+        }
+        "" if std::env::var_os("ETCDCTL_ENCRYPTION_KEY_FILE").is_some() => {
+            return Err(Failure::arguments(
+                "ETCDCTL_ENCRYPTION_KEY_FILE is empty; give a path, or unset it",
             ));
         }
         "" => return Ok(None),

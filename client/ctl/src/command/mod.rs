@@ -48,6 +48,12 @@ use crate::progress::Progress;
 
 pub(crate) use version::VERSION;
 
+/// Whether the verb makes working copies or partial files.
+pub(crate) fn writes_files(matches: &ArgMatches) -> bool {
+    let verbs = ["export", "hashkv", "import", "recover", "snapshot"];
+    (matches.subcommand_name()).is_some_and(|verb| verbs.contains(&verb))
+}
+
 /// Runs what the command line says.
 pub(crate) async fn run(matches: &ArgMatches) -> Result<(), Failure> {
     let Some((verb, matches)) = matches.subcommand() else {

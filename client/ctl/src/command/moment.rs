@@ -1,8 +1,9 @@
 //! A point in the past as people type it: a revision, a time or a backup file.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use chrono::{DateTime, Local, NaiveDateTime, NaiveTime, SecondsFormat, TimeDelta};
+use chrono::{DateTime, Local, NaiveDate, NaiveDateTime, NaiveTime, SecondsFormat, TimeDelta};
 use quoin_client::Client;
 use quoin_client::proto::quoinapipb::RevisionAtRequest;
 
@@ -40,7 +41,7 @@ impl Moment {
         if let Ok(time) = DateTime::parse_from_rfc3339(text) {
             return Ok(Self::Time(time.timestamp_millis()));
         }
-        if let Some(age) = parse_duration(text.trim_end_matches(" ago")) {
+        if let Some(age) = parse_age(text) {
             let time = TimeDelta::from_std(age)
                 .ok()
                 .and_then(|age| now.checked_sub_signed(age));
@@ -55,13 +56,15 @@ impl Moment {
             let dated = NaiveDateTime::parse_from_str(&spaced, &format!("%Y-%m-%d {clock}"));
             today.or(dated).ok()
         });
+        let midnight = || Some(text.parse::<NaiveDate>().ok()?.and_time(NaiveTime::MIN));
+        let local = local.or_else(midnight);
         match local.map(|local| local.and_local_timezone(Local).single()) {
             Some(Some(time)) => Ok(Self::Time(time.timestamp_millis())),
             Some(None) => Err("the clocks changed at that time; add the offset, as in RFC 3339"),
             None if PathBuf::from(text).exists() => Ok(Self::Backup(text.into())),
             None => Err(
-                "neither a revision, nor a time such as 2026-01-31T14:05:00Z, 14:05 or \
-                         10m, nor a file that exists",
+                "neither a revision, nor a time such as 2026-01-31T14:05:00Z, 14:05, 10m \
+                         or 2d, nor a file that exists",
             ),
         }
     }
@@ -83,6 +86,17 @@ impl Moment {
             )),
         }
     }
+}
+
+/// `10m`, `2d`, `1d12h`, `5 m ago`: a duration of Go, after any days of 24 hours.
+fn parse_age(text: &str) -> Option<Duration> {
+    let text = text.trim_end_matches(" ago").replace(' ', "");
+    let Some((days, rest)) = text.split_once('d') else {
+        return parse_duration(&text);
+    };
+    days.parse::<f64>().ok()?;
+    let days = parse_duration(&format!("{days}h"))?.checked_mul(24)?;
+    days.checked_add(parse_duration(if rest.is_empty() { "0" } else { rest })?)
 }
 
 /// A time in milliseconds as local RFC 3339, which the flags take back.
@@ -113,9 +127,26 @@ mod tests {
         ] {
             assert_eq!(Moment::parse(text, now), Ok(Moment::Time(time)), "{text}");
         }
+        for (text, hours) in [("1d", 24), ("90 d", 2160), ("1d12h ago", 36), ("0.5d", 12)] {
+            let time = now.timestamp_millis() - hours * 3_600_000;
+            assert_eq!(Moment::parse(text, now), Ok(Moment::Time(time)), "{text}");
+        }
+        let midnight = Moment::parse("2026-01-31 00:00", now);
+        assert_eq!(Moment::parse("2026-01-31", now), midnight);
         assert_eq!(Moment::parse("1405", now), Ok(Moment::Revision(1405)));
         assert_eq!(Moment::parse(".", now), Ok(Moment::Backup(".".into())));
-        for text in ["", "0", "-3", "25:00", "yesterday", "9999999999999h"] {
+        for text in [
+            "",
+            "0",
+            "-3",
+            "25:00",
+            "yesterday",
+            "d",
+            "1h2d",
+            "1d2",
+            "-1d",
+            "9999999999999h",
+        ] {
             Moment::parse(text, now).unwrap_err();
         }
     }

@@ -28,6 +28,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         ));
     };
     let (is_json, is_sure) = (connect::printer(flags)?.is_json()?, flags.switch("yes")?);
+    let is_dry_run = flags.switch("dry-run")?;
     let without_lost_leases = flags.switch("without-lost-leases")?;
     let (key, range_end) = range(key.clone(), None, flags.switch("prefix")?, false);
     let mut config = connect::config(flags, Patience::Short)?;
@@ -48,6 +49,9 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     }
     if found.changes.is_empty() && range_end.is_empty() {
         crate::complain("Only this one key was compared; --prefix takes all that start with it.");
+    }
+    if is_dry_run {
+        return report_dry_run(is_json, &found.changes, without_lost_leases);
     }
     if !has_work {
         let lease_gone = found.changes.len() as i64;
@@ -121,19 +125,13 @@ fn check_size(changes: &[Change]) -> Result<(), Failure> {
 
 /// The text that says what would happen, and whether anything would.
 fn preview(changes: &[Change], without_lost_leases: bool) -> (String, bool) {
-    let action = |change: &Change| match (&change.before, &change.after) {
-        _ if change.lease_gone && !without_lost_leases => "leave",
-        (None, _) => "delete",
-        (_, None) => "restore",
-        _ => "change",
-    };
+    let action = |change: &Change| action(change, without_lost_leases);
     let line = |it| format!("{:7} {}\n", action(it), plain(&key_of(it)));
     let mut text: String = changes.iter().take(SHOWN_COUNT).map(line).collect();
     if let Some(more @ 1..) = changes.len().checked_sub(SHOWN_COUNT) {
         text += &format!("... and {more} more; `quoinctl diff` lists all\n");
     }
-    let [restored, changed, deleted] = ["restore", "change", "delete"]
-        .map(|kind| changes.iter().filter(|it| action(it) == kind).count());
+    let [restored, changed, deleted] = counts(changes, without_lost_leases);
     text += &format!("Keys to restore: {restored}, to change: {changed}, to delete: {deleted}.\n");
     if let count @ 1.. = changes.iter().filter(|change| change.lease_gone).count() {
         let fate = match without_lost_leases {
@@ -143,6 +141,39 @@ fn preview(changes: &[Change], without_lost_leases: bool) -> (String, bool) {
         text += &format!("Keys whose lease is gone: {count}. {fate}.\n");
     }
     (text, restored + changed + deleted > 0)
+}
+
+fn action(change: &Change, without_lost_leases: bool) -> &'static str {
+    match (&change.before, &change.after) {
+        _ if change.lease_gone && !without_lost_leases => "leave",
+        (None, _) => "delete",
+        (_, None) => "restore",
+        _ => "change",
+    }
+}
+
+/// The keys to restore, to change and to delete.
+fn counts(changes: &[Change], without_lost_leases: bool) -> [usize; 3] {
+    let actions = || changes.iter().map(|it| action(it, without_lost_leases));
+    ["restore", "change", "delete"].map(|kind| actions().filter(|it| *it == kind).count())
+}
+
+fn report_dry_run(
+    is_json: bool,
+    changes: &[Change],
+    without_lost_leases: bool,
+) -> Result<(), Failure> {
+    if !is_json {
+        return output::write(b"Dry run: nothing was changed.\n");
+    }
+    let [restored, changed, deleted] = counts(changes, without_lost_leases);
+    output::write_json(&json!({
+        "revision": null,
+        "put": restored + changed,
+        "deleted": deleted,
+        "lease_gone": changes.iter().filter(|change| change.lease_gone).count(),
+        "dry_run": true,
+    }))
 }
 
 fn is_confirmed() -> bool {

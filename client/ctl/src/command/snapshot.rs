@@ -8,6 +8,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use futures_util::future::join_all;
+use quoin_client::proto::etcdserverpb::StatusRequest;
 use quoin_client::{Client, Error};
 use quoin_server::offline::{BackupWriter, KeyFile};
 use serde_json::json;
@@ -82,6 +84,10 @@ async fn save(flags: Flags<'_>, path: &str, key: Option<KeyFile>) -> Result<Stri
         STATUS_CONNECTION => failure.with_status(STATUS_INTERRUPTED),
         _ => failure,
     })?;
+    let client = match flags.is_given("endpoints") {
+        true => client,
+        false => freshest_member(flags, client).await?,
+    };
     let endpoints: Vec<&str> = client.endpoints().collect();
     let [endpoint] = &endpoints[..] else {
         let text = format!(
@@ -105,6 +111,36 @@ async fn save(flags: Flags<'_>, path: &str, key: Option<KeyFile>) -> Result<Stri
         let _ = std::fs::remove_file(&part);
     }
     renamed
+}
+
+/// Of several endpoints from `ETCDCTL_ENDPOINTS` or DNS, which name a cluster for every verb, the
+/// leader, else the member that has applied most.
+async fn freshest_member(flags: Flags<'_>, client: Client) -> Result<Client, Failure> {
+    if client.endpoints().count() < 2 {
+        return Ok(client);
+    }
+    let limit = flags.global_duration("dial-timeout")?;
+    let ask = async |endpoint: &str| {
+        let member = client.with_endpoints([endpoint]).ok()?;
+        let status = tokio::time::timeout(limit, member.status(StatusRequest {}));
+        let status = status.await.ok()?.ok().filter(|it| !it.is_learner)?;
+        let is_leader = status.header?.member_id == status.leader;
+        Some((
+            (
+                status.leader != 0,
+                status.raft_term,
+                is_leader,
+                status.raft_applied_index,
+            ),
+            member,
+        ))
+    };
+    let answers = join_all(client.endpoints().map(|endpoint| ask(endpoint))).await;
+    let freshest = answers.into_iter().flatten().max_by_key(|(rank, _)| *rank);
+    freshest.map(|(_, member)| member).ok_or_else(|| {
+        let text = "no voting member answers; `quoinctl endpoint health` says why";
+        Failure::new(STATUS_INTERRUPTED, text)
+    })
 }
 
 async fn download(
