@@ -23,6 +23,7 @@ pub(super) use deed::{arm, disarm};
 pub use lab::Played;
 pub use scenes::{Scene, scene_of};
 
+use crate::cluster::Cluster;
 use alone::OwnCluster;
 use lab::Lab;
 
@@ -62,25 +63,10 @@ pub async fn run(cases: &[Case], engine: &str, mut told: impl FnMut(&Outcome)) -
     let mut lab: Option<Lab> = None;
     let mut outcomes = Vec::new();
     for case in cases {
-        let opened = match lab.take().filter(Lab::is_young) {
-            Some(lab) => Ok(lab),
-            None => Lab::open(3, engine).await,
-        };
         let mut own = OwnCluster::new(engine);
-        let played = match opened {
-            Ok(mut open) => match scenes::play(&mut open, &mut own, case).await {
-                Ok(played) => {
-                    lab = Some(open);
-                    Ok(played)
-                }
-                // What went wrong must not count against the next one.
-                Err(error) => {
-                    let cluster = own.cluster.as_mut().unwrap_or(&mut open.cluster);
-                    let kept = cluster.keep().unwrap_or_default();
-                    Err(format!("{error}; logs and data: {}", kept.display()))
-                }
-            },
-            Err(error) => Err(error.to_string()),
+        let played = match scenes::play_alone(&mut own, case).await {
+            Some(played) => played.map_err(|error| failure(&error, own.cluster.as_mut())),
+            None => play_in_lab(&mut lab, engine, case).await,
         };
         let outcome = Outcome {
             case: *case,
@@ -93,6 +79,26 @@ pub async fn run(cases: &[Case], engine: &str, mut told: impl FnMut(&Outcome)) -
         lab.counters.stop().await;
     }
     outcomes
+}
+
+/// Leaves the lab for the next case unless this one fails.
+async fn play_in_lab(lab: &mut Option<Lab>, engine: &str, case: &Case) -> Result<Played, String> {
+    let mut open = match lab.take().filter(Lab::is_young) {
+        Some(lab) => lab,
+        None => Lab::open(3, engine)
+            .await
+            .map_err(|error| error.to_string())?,
+    };
+    let played = scenes::play(&mut open, case).await;
+    let played = played.map_err(|error| failure(&error, Some(&mut open.cluster)))?;
+    *lab = Some(open);
+    Ok(played)
+}
+
+/// Keeps the cluster's folder, and names it beside the error.
+fn failure(error: &crate::Error, cluster: Option<&mut Cluster>) -> String {
+    let kept = cluster.and_then(Cluster::keep).unwrap_or_default();
+    format!("{error}; logs and data: {}", kept.display())
 }
 
 #[cfg(test)]

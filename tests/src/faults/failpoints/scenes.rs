@@ -84,9 +84,21 @@ const PRELUDES: [(&str, &str); 2] = [
     ("raft-agree-before-purge", "raft-snapshot-after-install"),
 ];
 
-/// Plays one case; the lab is for the scenes with three members.
-/// A scene that needs another cluster than that of the lab leaves it in `own`.
-pub(super) async fn play(lab: &mut Lab, own: &mut OwnCluster, case: &Case) -> Result<Played> {
+/// Plays a case whose scene makes a cluster of its own, which it leaves in `own`; `None` if the
+/// scene needs the lab.
+pub(super) async fn play_alone(own: &mut OwnCluster, case: &Case) -> Option<Result<Played>> {
+    Some(match scene_of(case.point.name) {
+        Scene::Founding => super::alone::founding(own, case).await,
+        Scene::Force => super::alone::force(own, case).await,
+        Scene::Offline => super::alone::offline(own, case).await,
+        Scene::Adoption => super::conversion::adoption(own, case).await,
+        Scene::Encryption => super::conversion::encryption(own, case).await,
+        _ => return None,
+    })
+}
+
+/// Plays a case on the three members of the lab.
+pub(super) async fn play(lab: &mut Lab, case: &Case) -> Result<Played> {
     match scene_of(case.point.name) {
         Scene::Steady => steady(lab, case).await,
         Scene::Start => start(lab, case).await,
@@ -95,11 +107,7 @@ pub(super) async fn play(lab: &mut Lab, own: &mut OwnCluster, case: &Case) -> Re
         Scene::Receiver => receiver(lab, case).await,
         Scene::Membership => super::churn::membership(lab, case).await,
         Scene::Repair => super::repair::repair(lab, case).await,
-        Scene::Founding => super::alone::founding(own, case).await,
-        Scene::Force => super::alone::force(own, case).await,
-        Scene::Offline => super::alone::offline(own, case).await,
-        Scene::Adoption => super::conversion::adoption(own, case).await,
-        Scene::Encryption => super::conversion::encryption(own, case).await,
+        scene => unreachable!("{scene:?} is played without the lab"),
     }
 }
 
