@@ -45,9 +45,15 @@ impl Console {
             return text_as_is(StatusCode::FORBIDDEN, reason);
         }
         let path = request.uri().path().to_owned();
-        let mut response = match path.strip_prefix("/console/") {
-            None if path == "/console" => redirect(),
-            None => return self.rest.handle(request).await,
+        let name = path.strip_prefix("/console/");
+        if name.is_none() && path != "/console" {
+            return self.rest.handle(request).await;
+        }
+        if let Err(reason) = self.origins.check_console_host(&request) {
+            return text_as_is(StatusCode::MISDIRECTED_REQUEST, reason);
+        }
+        let mut response = match name {
+            None => redirect(),
             Some(name) => match name.strip_prefix("api/") {
                 None => asset(request.method(), name),
                 Some(route) if request.headers().contains_key(API_HEADER) => {

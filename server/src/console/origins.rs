@@ -20,6 +20,7 @@ pub(super) struct Origins {
     listed: Vec<String>,
     /// Names under which this port is its own origin, beside IP addresses.
     hosts: Vec<String>,
+    has_whitelist: bool,
 }
 
 impl Origins {
@@ -34,7 +35,11 @@ impl Origins {
             CorsOrigins::Listed(listed) => listed.clone(),
             CorsOrigins::All => Vec::new(),
         };
-        Self { listed, hosts }
+        Self {
+            listed,
+            hosts,
+            has_whitelist: !config.host_whitelist.is_empty(),
+        }
     }
 
     /// # Errors
@@ -47,25 +52,46 @@ impl Origins {
         if self.listed.iter().any(|listed| *listed == origin) {
             return Ok(());
         }
-        let connection = request.extensions().get::<Arc<ConnectionInfo>>();
-        let is_tls = connection.is_some_and(|connection| connection.is_tls);
-        let (scheme, authority) = (if is_tls { "https" } else { "http" }, authority(request));
-        if origin != format!("{scheme}://{authority}") {
+        let scheme = if is_tls(request) { "https" } else { "http" };
+        if origin != format!("{scheme}://{}", authority(request)) {
             return Err(format!(
                 "With --enable-console, pages of {origin:?} may not call this port. Add the origin \
                  with --cors.\n"
             ));
         }
-        let host = host_name(authority);
+        self.check_host(request)
+    }
+
+    /// Checks the host of a request below `/console`, which the whitelist of the other paths does
+    /// not see. Without a whitelist the files are served under any name, so that the page can
+    /// show why its calls are refused.
+    ///
+    /// # Errors
+    /// The text of the refusal.
+    pub(super) fn check_console_host(&self, request: &HttpRequest) -> Result<(), String> {
+        let is_call = request.uri().path().starts_with("/console/api/");
+        match self.has_whitelist || (is_call && !request.headers().contains_key(ORIGIN)) {
+            true => self.check_host(request),
+            false => Ok(()),
+        }
+    }
+
+    fn check_host(&self, request: &HttpRequest) -> Result<(), String> {
+        let host = host_name(authority(request));
         let is_known = self
             .hosts
             .iter()
             .any(|known| known.eq_ignore_ascii_case(host));
-        match is_tls || is_known || host.parse::<IpAddr>().is_ok() {
+        match is_tls(request) || is_known || host.parse::<IpAddr>().is_ok() {
             true => Ok(()),
             false => Err(format!(
                 "This member does not know the host name {host:?}. Add it with --host-whitelist.\n"
             )),
         }
     }
+}
+
+fn is_tls(request: &HttpRequest) -> bool {
+    let connection = request.extensions().get::<Arc<ConnectionInfo>>();
+    connection.is_some_and(|connection| connection.is_tls)
 }
