@@ -2,18 +2,18 @@
 //!
 //! A call never waits for this file. While the disk refuses writes, the thread retries and lines
 //! queue up; those that do not fit are counted, and a line says how many are missing in its place.
+//! A write that blocks, on a pipe or a network disk, is reported by the next call with a line.
 
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write as _},
-    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
+    os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     sync::Arc,
-    thread::JoinHandle,
-    time::{Duration, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use serde_json::json;
 
 use super::logs;
@@ -23,12 +23,15 @@ const QUEUE_BYTES_MAX: usize = 8 << 20;
 /// Lines of this time share one write.
 const BATCH_PAUSE: Duration = Duration::from_millis(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// A write that takes this long counts as blocked.
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a member that stops waits for the file.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An open audit log.
 #[derive(Debug)]
 pub(crate) struct AuditLog {
     shared: Arc<Shared>,
-    thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 #[derive(Debug, Default)]
@@ -36,6 +39,8 @@ struct Shared {
     queue: Mutex<Queue>,
     /// The queue is no longer empty, or is closed.
     changed: Condvar,
+    /// The thread has ended.
+    ended: Condvar,
 }
 
 #[derive(Debug, Default)]
@@ -44,26 +49,43 @@ struct Queue {
     /// Lines dropped behind `lines`.
     lost_count: u64,
     lost_total: u64,
+    /// When the thread took the lines that it is writing.
+    writing_since: Option<Instant>,
+    /// The log has said that those lines cannot be written.
+    has_failed: bool,
     is_closed: bool,
+    has_ended: bool,
 }
 
 impl AuditLog {
     /// Opens or creates the file, for its owner alone, and starts the thread.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let shared = Arc::<Shared>::default();
+        let file = append_to(path)?;
+        // A full disk may have left the last line unfinished.
+        if ends_inside_line(path).unwrap_or(false) {
+            shared.queue.lock().lines.push(b'\n');
+        }
         let writer = Writer {
-            file: append_to(path)?,
+            file,
             path: path.to_owned(),
             shared: Arc::clone(&shared),
         };
         let thread = std::thread::Builder::new().name("audit".to_owned());
-        let thread = Mutex::new(Some(thread.spawn(|| writer.run())?));
-        Ok(Self { shared, thread })
+        // Not joined, because it may be blocked for good.
+        thread.spawn(|| writer.run())?;
+        Ok(Self { shared })
     }
 
     /// Queues one line, which has no line feed.
     pub(crate) fn write(&self, line: &[u8]) {
         let mut queue = self.shared.queue.lock();
+        let is_late = |since: Instant| since.elapsed() > BLOCKED_TIMEOUT;
+        if !queue.has_failed && queue.writing_since.is_some_and(is_late) {
+            queue.has_failed = true;
+            let report = || tracing::error!("cannot write the audit log; the file blocks");
+            MutexGuard::unlocked(&mut queue, report);
+        }
         // Once a line is lost, so are all until the thread takes the queue: the gap has one place.
         if queue.lost_count > 0 || queue.lines.len() > QUEUE_BYTES_MAX {
             queue.lost_count += 1;
@@ -82,13 +104,19 @@ impl AuditLog {
         self.shared.queue.lock().lost_total
     }
 
-    /// Writes and syncs what is queued, and ends the thread. Blocks.
+    /// Writes and syncs what is queued, and ends the thread. Blocks for up to [`CLOSE_TIMEOUT`].
     pub(crate) fn close(&self) {
-        self.shared.queue.lock().is_closed = true;
+        let mut queue = self.shared.queue.lock();
+        if std::mem::replace(&mut queue.is_closed, true) {
+            return;
+        }
         self.shared.changed.notify_one();
-        let thread = self.thread.lock().take();
-        // The panic hook has reported a panic of the thread.
-        let _ = thread.map(JoinHandle::join);
+        let is_running = |queue: &mut Queue| !queue.has_ended;
+        (self.shared.ended).wait_while_for(&mut queue, is_running, CLOSE_TIMEOUT);
+        if queue.writing_since.is_some() || !queue.lines.is_empty() {
+            drop(queue);
+            tracing::error!("cannot write the audit log; its last lines are lost");
+        }
     }
 }
 
@@ -106,12 +134,15 @@ struct Writer {
 
 impl Writer {
     fn run(mut self) {
-        while let Some(lines) = self.next_batch() {
-            self.append(&lines);
+        while let Some(lines) = self.next_batch()
+            && self.append(&lines)
+        {
             std::thread::sleep(BATCH_PAUSE);
         }
         // A pipe or a terminal cannot be synced.
         let _ = self.file.sync_data();
+        self.shared.queue.lock().has_ended = true;
+        self.shared.ended.notify_all();
     }
 
     fn next_batch(&self) -> Option<Vec<u8>> {
@@ -124,12 +155,13 @@ impl Writer {
             let gap = json!({"time": logs::utc(SystemTime::now()), "lost_lines": lost});
             lines.extend_from_slice(format!("{gap}\n").as_bytes());
         }
+        queue.writing_since = (!lines.is_empty()).then(Instant::now);
         (!lines.is_empty()).then_some(lines)
     }
 
-    /// Retries until all is written or the log is closed.
-    fn append(&mut self, lines: &[u8]) {
-        let (mut written, mut has_failed) = (0, false);
+    /// Retries until all is written or the log is closed. Returns whether all is written.
+    fn append(&mut self, lines: &[u8]) -> bool {
+        let mut written = 0;
         while written < lines.len() {
             if self.follow_path() {
                 // A line that the old file has in part goes whole into the new one.
@@ -140,20 +172,24 @@ impl Writer {
                 Ok(count) => written += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    if !std::mem::replace(&mut has_failed, true) {
+                    if !std::mem::replace(&mut self.shared.queue.lock().has_failed, true) {
                         let path = self.path.display();
                         tracing::error!(%path, %error, "cannot write the audit log; retrying");
                     }
                     if self.shared.queue.lock().is_closed {
-                        return;
+                        return false;
                     }
                     std::thread::sleep(RETRY_PAUSE);
                 }
             }
         }
-        if has_failed {
+        let mut queue = self.shared.queue.lock();
+        queue.writing_since = None;
+        if std::mem::take(&mut queue.has_failed) {
+            drop(queue);
             tracing::info!("the audit log is written again");
         }
+        true
     }
 
     /// Opens the path anew if the file was rotated or removed. Returns whether it did.
@@ -169,9 +205,29 @@ fn append_to(path: &Path) -> io::Result<File> {
     options.append(true).create(true).mode(0o600).open(path)
 }
 
+/// Whether `path` is a regular file whose last byte is no line feed.
+fn ends_inside_line(path: &Path) -> io::Result<bool> {
+    let (metadata, mut last) = (fs::metadata(path)?, [b'\n']);
+    if metadata.is_file() && metadata.len() > 0 {
+        File::open(path)?.read_exact_at(&mut last, metadata.len() - 1)?;
+    }
+    Ok(last != [b'\n'])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_line_does_not_continue_one_that_an_earlier_run_left_unfinished() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("audit");
+        fs::write(&path, "torn").unwrap();
+        for expected in ["torn\nline\n", "torn\nline\nline\n"] {
+            AuditLog::open(&path).unwrap().write(b"line");
+            assert_eq!(fs::read_to_string(&path).unwrap(), expected);
+        }
+    }
 
     #[cfg(target_os = "linux")]
     #[test]
