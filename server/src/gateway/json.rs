@@ -5,7 +5,10 @@ use prost::{
     Message as _,
     encoding::{DecodeContext, decode_key, skip_field},
 };
-use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions};
+use prost_reflect::{
+    DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions,
+};
+use serde_json::Value;
 use tonic::Status;
 
 use super::error;
@@ -26,9 +29,39 @@ pub(super) const WHOLE_BYTES_MAX: usize = 256 * 1024;
 /// `json` is malformed, or does not fit `kind`.
 pub(super) fn to_protobuf(kind: MessageDescriptor, json: &[u8]) -> Result<Vec<u8>, Status> {
     let mut parser = serde_json::Deserializer::from_slice(json);
-    let message = DynamicMessage::deserialize_with_options(kind, &mut parser, &READING);
+    let message = DynamicMessage::deserialize_with_options(kind.clone(), &mut parser, &READING);
+    // The decoder refuses line breaks in base64. They are rare, so they cost a second pass.
+    let message = message.or_else(|cause| {
+        if !cause.to_string().starts_with("invalid base64") {
+            return Err(cause);
+        }
+        let mut tree = serde_json::from_slice(json)?;
+        remove_line_breaks(&Kind::Message(kind.clone()), &mut tree);
+        DynamicMessage::deserialize_with_options(kind, tree, &READING)
+    });
     let message = message.map_err(|cause| error::malformed(&cause))?;
     Ok(message.encode_to_vec())
+}
+
+/// Removes CR and LF from the `bytes` fields in `value`. Source: Go's base64 decoder skips them.
+fn remove_line_breaks(kind: &Kind, value: &mut Value) {
+    match (kind, value) {
+        (_, Value::Array(elements)) => {
+            for element in elements {
+                remove_line_breaks(kind, element);
+            }
+        }
+        (Kind::Bytes, Value::String(text)) => text.retain(|it| !matches!(it, '\r' | '\n')),
+        (Kind::Message(message), Value::Object(members)) => {
+            for (name, member) in members {
+                let field = message.get_field_by_json_name(name);
+                if let Some(field) = field.or_else(|| message.get_field_by_name(name)) {
+                    remove_line_breaks(&field.kind(), member);
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 /// Appends the JSON form of `encoded` to `out`, field by field above `whole_bytes_max`. The
