@@ -6,7 +6,7 @@
 use quoin_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request};
 
 /// Overhead counted per put, bytes.
-const PUT_OVERHEAD_BYTES: usize = 256;
+pub(super) const PUT_OVERHEAD_BYTES: usize = 256;
 /// Cost of a lease, bytes.
 pub(crate) const LEASE_COST: usize = 64;
 

@@ -1,6 +1,6 @@
 //! Revert: checks the request's form and sends it through the log. `apply/revert` decides.
 
-use std::time::Instant;
+use std::{ops::ControlFlow, time::Instant};
 
 use bytes::Bytes;
 use quoin_proto::quoinapipb::{RevertRequest, RevertResponse};
@@ -10,11 +10,13 @@ use super::QuoinService;
 use crate::{
     base::key_range::KeyRange,
     cluster::Feature,
-    proposal::{Envelope, Outcome, REVERT_KEYS_MAX, RequestStages, nesting},
+    mvcc::ReadTransaction,
+    proposal::{Envelope, Outcome, REVERT_BYTES_MAX, REVERT_KEYS_MAX, RequestStages, nesting},
     service::{
         Call,
         audit::Effect,
         beside::{self, Lane},
+        quota::PUT_OVERHEAD_BYTES,
         status, unary,
     },
 };
@@ -48,14 +50,12 @@ impl QuoinService {
         // Apply checks again. This keeps a caller without permission from filling the log.
         context.authorize_read(call, &request)?;
         let sizes = request.pairs.iter().map(|it| it.key.len() + it.value.len());
-        let mut parts = sizes
-            .clone()
-            .chain(request.deletions.iter().map(Bytes::len));
+        let mut parts = sizes.chain(request.deletions.iter().map(Bytes::len));
         if parts.any(|bytes| bytes > context.limits.request_bytes_max) {
             return Err(status::request_too_large());
         }
         drop(parts);
-        context.check_quota(1 + sizes.sum::<usize>()).await?;
+        let request = self.check_revert_quota(request).await?;
         let (command, started) = (Envelope::revert(call.identity(), request), Instant::now());
         let answer = context.proposer.submit(call.client(), command).await;
         let (reply, times) = answer.map_err(|error| status::proposal(&error))?;
@@ -82,6 +82,67 @@ impl QuoinService {
             other => Err(status::unexpected_outcome(&other)),
         }
     }
+
+    /// Refuses a revert whose puts would cross the quota. Only a database that is full already
+    /// raises the alarm: the room that a revert lacks may serve other writes for long.
+    async fn check_revert_quota(&self, request: RevertRequest) -> Result<RevertRequest, Status> {
+        let context = &self.context;
+        context.check_quota(1).await?;
+        let Some(quota_bytes) = context.limits.quota_bytes else {
+            return Ok(request);
+        };
+        let fits =
+            |cost: usize| context.backend.sizes().allocated_bytes + (cost as u64) < quota_bytes;
+        if fits(REVERT_BYTES_MAX + REVERT_KEYS_MAX * PUT_OVERHEAD_BYTES) {
+            return Ok(request);
+        }
+        if context.store.revision() < request.seen_revision {
+            context.linearize().await?;
+        }
+        let store = context.store.clone();
+        let measure = move || (cost(&store.read(), &request), request);
+        match beside::run(Lane::Walk, measure).await? {
+            (Some(cost_bytes), _) if !fits(cost_bytes) => {
+                tracing::warn!(
+                    quota_bytes,
+                    cost_bytes,
+                    "refused a revert that exceeds the quota"
+                );
+                Err(status::no_space())
+            }
+            (_, request) => Ok(request),
+        }
+    }
+}
+
+/// What the puts of a revert cost; its deletions are free, as any others. `None` if apply will
+/// refuse the revert for its size or its revisions.
+fn cost(view: &ReadTransaction, request: &RevertRequest) -> Option<usize> {
+    if request.to_revision == 0 {
+        let pairs = request.pairs.iter();
+        return Some(
+            pairs
+                .map(|it| PUT_OVERHEAD_BYTES + it.key.len() + it.value.len())
+                .sum(),
+        );
+    }
+    let (mut cost, mut keys_count, mut bytes) = (Some(0), 0, 0);
+    let range = KeyRange::new(request.key.clone(), request.range_end.clone());
+    let revisions = (request.to_revision, request.seen_revision);
+    let walked = view.diff(&range, revisions, &mut |found| {
+        let value = found.before.as_ref().map(|record| record.value_bytes());
+        let pair_bytes = found.key.len() + value.map_or(0, <[u8]>::len);
+        (keys_count, bytes) = (keys_count + 1, bytes + pair_bytes);
+        if keys_count > REVERT_KEYS_MAX || bytes > REVERT_BYTES_MAX {
+            cost = None;
+            return ControlFlow::Break(());
+        }
+        if value.is_some() && !found.is_same() {
+            cost = cost.map(|cost| cost + PUT_OVERHEAD_BYTES + pair_bytes);
+        }
+        ControlFlow::Continue(())
+    });
+    walked.ok().and(cost)
 }
 
 fn validate(request: &RevertRequest) -> Result<(), Status> {
