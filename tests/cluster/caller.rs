@@ -12,6 +12,7 @@ use quoin_tests::{
 };
 use serde_json::{Value, json};
 use std::sync::LazyLock;
+use tonic::transport::Channel;
 
 /// Every service that is defined, etcd's and ours.
 pub(crate) static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
@@ -45,8 +46,13 @@ impl Caller {
 
     /// An anonymous client of any server.
     pub(crate) fn to(url: &str) -> Self {
+        Self::on(channel(url).unwrap())
+    }
+
+    /// A client without a token on any channel.
+    pub(crate) fn on(channel: Channel) -> Self {
         Self {
-            client: Client::new(channel(url).unwrap()),
+            client: Client::new(channel),
             metadata: Metadata::new(),
         }
     }

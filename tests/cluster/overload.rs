@@ -35,7 +35,7 @@ fn large_put(number: usize) -> PutRequest {
     }
 }
 
-async fn used_bytes(cluster: &Cluster, budget: &str) -> f64 {
+pub(crate) async fn used_bytes(cluster: &Cluster, budget: &str) -> f64 {
     let metrics = http::send_to(cluster.member(0).unwrap(), "GET", "/metrics", "").await;
     let series = format!("quoin_budget_used_bytes{{budget=\"{budget}\"}} ");
     let (_, text) = metrics.unwrap();

@@ -1,8 +1,9 @@
-//! bcrypt on threads of low priority, with bounded concurrency and bounded queues.
+//! bcrypt on blocking threads, with bounded concurrency and bounded queues.
 //!
 //! Any client can ask for a login, and each costs some 50 ms of CPU. Logins use at most half of
-//! the processors. New passwords have a queue of their own, so that an administrator does not
-//! wait behind logins.
+//! the processors, or share the only one equally with Raft. Their threads have the normal
+//! priority: a lower one would also yield to every other program on the host. New passwords have
+//! a queue of their own, so that an administrator does not wait behind logins.
 
 use std::{num::NonZero, sync::Arc, thread};
 
@@ -110,10 +111,10 @@ impl Queue {
     ) -> Result<T, Error> {
         let _place = self.places.try_acquire().map_err(|_| Error::Busy)?;
         let permit = Arc::clone(&self.threads).acquire_owned().await;
-        let result = blocking::run_at_low_priority("bcrypt", move || {
+        let result = blocking::spawn(move || {
             let _permit = permit;
             job()
         });
-        result.await.ok_or(Error::Internal("run bcrypt"))
+        result.await.map_err(|_| Error::Internal("run bcrypt"))
     }
 }

@@ -121,6 +121,11 @@ impl Connections {
         }
     }
 
+    /// The token that is cancelled when the connection `id` is to be closed, if it is open.
+    pub(crate) fn eviction(&self, id: u64) -> Option<CancellationToken> {
+        Some(self.0.lock().rows.get(&id)?.evicted.clone())
+    }
+
     /// Boosts the connection of `client`, if it has an open one.
     pub fn boost(&self, client: Client) -> Option<Boost> {
         let priority = Arc::clone(&self.0.lock().rows.get(&client.connection)?.priority);

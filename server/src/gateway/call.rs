@@ -10,7 +10,7 @@ use futures_util::{
     FutureExt as _, StreamExt as _, TryStreamExt as _, future,
     stream::{self, BoxStream, PollNext},
 };
-use http::{HeaderMap, Method, Request};
+use http::{HeaderMap, HeaderValue, Method, Request};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use prost_reflect::MethodDescriptor;
@@ -64,7 +64,7 @@ impl Caller {
         &self,
         method: &'static MethodDescriptor,
         headers: &HeaderMap,
-        connection: &ConnectionInfo,
+        connection: &Arc<ConnectionInfo>,
         input: Input,
     ) -> Result<Chunks, Status> {
         let metadata = metadata::from_headers(headers)?;
@@ -73,6 +73,8 @@ impl Caller {
         let body = if method.is_client_streaming() {
             self.streamed_body(method, input, failure_sender, &meter)
         } else {
+            // The router charges the call only once it has the message.
+            let _call = meter.call(false, headers.values().map(HeaderValue::len).sum())?;
             let (object, buffered) = self.single_object(input, &meter).await?;
             let body = Full::new(framed_request(method, object).await?);
             // The charge lasts until the router has admitted the message.
@@ -81,16 +83,14 @@ impl Caller {
                 frame
             }))
         };
-        let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
         let mut request = Request::new(body);
         *request.method_mut() = Method::POST;
-        *request.uri_mut() = path.parse().map_err(|cause| error::internal(&cause))?;
+        *request.uri_mut() = path_of(method)
+            .parse()
+            .map_err(|cause| error::internal(&cause))?;
         *request.headers_mut() = metadata;
-        let connection = Arc::new(ConnectionInfo {
-            common_name: None,
-            ..connection.clone()
-        });
-        let response = self.router.clone().answer(request, connection);
+        // The metadata marks the call as the gateway's, so the certificate does not name its user.
+        let response = self.router.clone().answer(request, Arc::clone(connection));
         let replies = response.map(move |response| {
             let status = check_status(response.headers());
             match status {
@@ -121,21 +121,26 @@ impl Caller {
         input: Input,
         meter: &Meter,
     ) -> Result<(Bytes, Buffered), Status> {
-        let bytes_max = self.json_bytes_max;
-        let (chunks, must_drain) = match input {
+        let (mut chunks, must_drain) = match input {
             Input::Body(chunks) => (chunks, true),
             Input::WebSocket(chunks) => (chunks, false),
         };
-        let mut bytes = 0;
-        let limited = chunks.and_then(move |chunk| {
+        let (mut splitter, mut buffered) = (Splitter::new(self.json_bytes_max), meter.buffered());
+        let (mut first, mut bytes) = (None, 0);
+        while (first.is_none() || must_drain)
+            && let Some(mut chunk) = buffered.more(bytes, chunks.try_next()).await??
+        {
             bytes += chunk.len();
-            let checked = (bytes <= bytes_max).then_some(chunk);
-            future::ready(checked.ok_or_else(|| error::too_large(bytes_max)))
-        });
-        let mut objects = Objects::new(limited.fuse().boxed(), bytes_max, meter);
-        let first = objects.next().await?;
-        let (mut chunks, buffered) = (objects.chunks, objects.buffered);
-        while must_drain && buffered.more(chunks.try_next()).await??.is_some() {}
+            if bytes > self.json_bytes_max {
+                return Err(error::too_large(self.json_bytes_max));
+            }
+            consume_budget().await;
+            if first.is_none() {
+                buffered.cover(splitter.held_bytes() + chunk.len())?;
+                first = splitter.next(&mut chunk)?;
+            }
+        }
+        splitter.finish()?;
         Ok((first.unwrap_or(Bytes::from_static(b"{}")), buffered))
     }
 
@@ -168,13 +173,18 @@ impl Caller {
     }
 }
 
-/// The JSON objects of an input.
+/// The gRPC path of a method.
+pub(super) fn path_of(method: &MethodDescriptor) -> String {
+    format!("/{}/{}", method.parent_service().full_name(), method.name())
+}
+
+/// The JSON objects of a stream of requests.
 struct Objects {
     chunks: Chunks,
     /// The unread part of the last chunk.
     unread: Bytes,
     splitter: Splitter,
-    /// Covers the largest object so far.
+    /// Covers the current object, until the next one is asked for.
     buffered: Buffered,
 }
 
@@ -189,6 +199,7 @@ impl Objects {
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        self.buffered.release();
         loop {
             let bytes = self.splitter.held_bytes() + self.unread.len();
             self.buffered.cover(bytes)?;
@@ -197,8 +208,11 @@ impl Objects {
                 return Ok(Some(object));
             }
             let chunk = match self.splitter.held_bytes() {
-                0 => self.chunks.try_next().await,
-                _ => self.buffered.more(self.chunks.try_next()).await?,
+                0 => {
+                    self.buffered.release();
+                    self.chunks.try_next().await
+                }
+                bytes => self.buffered.more(bytes, self.chunks.try_next()).await?,
             };
             match chunk? {
                 Some(chunk) => self.unread = chunk,

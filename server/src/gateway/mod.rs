@@ -6,6 +6,7 @@
 
 mod call;
 mod error;
+mod frames;
 pub mod fuzzing;
 mod json;
 mod metadata;
@@ -74,10 +75,15 @@ impl Gateway {
 
     async fn answer(&self, request: HttpRequest) -> HttpResponse {
         let connection = connection_of(&request);
+        let method = routes::find(request.uri().path());
         if connection.common_name.is_some() && self.trusts_certificates && self.auth.is_enforced() {
+            if let Some(path) = method.map(call::path_of) {
+                let router = &self.caller.router;
+                router.audit_refusal(&path, connection, response::COMMON_NAME_REFUSAL);
+            }
             return response::common_name_refusal();
         }
-        let Some(method) = routes::find(request.uri().path()) else {
+        let Some(method) = method else {
             return response::failure(&error::not_found());
         };
         if websocket::is_requested(request.headers()) {
@@ -89,7 +95,7 @@ impl Gateway {
     async fn post(
         &self,
         method: &'static MethodDescriptor,
-        connection: &ConnectionInfo,
+        connection: &Arc<ConnectionInfo>,
         request: HttpRequest,
     ) -> HttpResponse {
         if request.method() != Method::POST {

@@ -12,6 +12,9 @@ use tonic::{Code, Status};
 use super::{call::Chunks, error};
 use crate::ops::{HttpBody, HttpResponse, full_body, text_as_is};
 
+/// Source: etcd 3.7.
+pub(super) const COMMON_NAME_REFUSAL: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
+
 /// The response to a unary call.
 pub(super) async fn single(replies: Chunks) -> HttpResponse {
     let replies: Result<Vec<_>, _> = replies.try_collect().await;
@@ -50,10 +53,7 @@ pub(super) fn failure(status: &Status) -> HttpResponse {
 
 /// Refuses a client whose certificate names a user, who would not be the caller.
 pub(super) fn common_name_refusal() -> HttpResponse {
-    text_as_is(
-        StatusCode::BAD_REQUEST,
-        "CommonName of client sending a request against gateway will be ignored and not used as expected\n",
-    )
+    text_as_is(StatusCode::BAD_REQUEST, format!("{COMMON_NAME_REFUSAL}\n"))
 }
 
 fn json(code: Code, body: HttpBody) -> HttpResponse {

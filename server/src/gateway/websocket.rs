@@ -3,10 +3,10 @@
 //! Browsers cannot set headers on a WebSocket, so a token may also come as the subprotocols
 //! `Bearer, TOKEN` or as the cookie `token`. Source: grpc-websocket-proxy, which etcd uses.
 
-use std::{sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _, stream};
+use futures_util::{StreamExt as _, stream};
 use http::{
     HeaderMap, HeaderValue,
     header::{AUTHORIZATION, COOKIE, SEC_WEBSOCKET_PROTOCOL, UPGRADE},
@@ -14,28 +14,32 @@ use http::{
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use prost_reflect::MethodDescriptor;
-use tokio::{sync::mpsc, time::timeout};
-use tokio_tungstenite::{
-    WebSocketStream,
-    tungstenite::{
-        Error, Message, Utf8Bytes,
-        handshake::server::create_response_with_body,
-        protocol::{CloseFrame, Role, WebSocketConfig, frame::coding::CloseCode},
-    },
+use tokio::{
+    io::{ReadHalf, WriteHalf},
+    sync::{Mutex, mpsc},
+    task::coop::consume_budget,
+    time::timeout,
+};
+use tokio_tungstenite::tungstenite::{
+    handshake::server::create_response_with_body,
+    protocol::frame::coding::{CloseCode, Control, Data, OpCode},
 };
 use tonic::Status;
 
 use super::{
     call::{Caller, Input},
-    error, response,
+    error,
+    frames::{Reader, Received, Writer},
+    response,
 };
 use crate::{
     base::{connection::ConnectionInfo, task_set::TaskSet},
     ops::{HttpRequest, HttpResponse, full_body},
 };
 
-/// Read buffer of one WebSocket; most of them are idle watches.
-const READ_BUFFER_BYTES: usize = 4096;
+/// Replies and pongs take turns at the socket.
+type Outgoing = Mutex<Writer<WriteHalf<TokioIo<Upgraded>>>>;
+
 /// How long the client has to answer the server's closing handshake.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -75,11 +79,19 @@ pub(super) fn accept(
         headers,
         connection,
     };
+    let budgets = caller.router.meter(&call.connection).budgets;
+    let evicted = budgets.connections.eviction(call.connection.id);
     tasks.spawn("gateway websocket", async move {
-        match upgrade.await {
-            Ok(io) => call.serve(io).await,
-            Err(error) => tracing::debug!(%error, "WebSocket upgrade failed"),
-        }
+        let served = async {
+            match upgrade.await {
+                Ok(io) => call.serve(io).await,
+                Err(error) => tracing::debug!(%error, "WebSocket upgrade failed"),
+            }
+        };
+        evicted
+            .unwrap_or_default()
+            .run_until_cancelled(served)
+            .await;
     });
     response
 }
@@ -105,42 +117,27 @@ struct Call {
 impl Call {
     /// Runs until the call ends or the client closes the WebSocket, which cancels the call.
     async fn serve(self, io: Upgraded) {
-        let bytes_max = self.caller.json_bytes_max;
-        let config = WebSocketConfig::default()
-            .read_buffer_size(READ_BUFFER_BYTES)
-            .max_message_size(Some(bytes_max))
-            .max_frame_size(Some(bytes_max));
-        let socket = WebSocketStream::from_raw_socket(TokioIo::new(io), Role::Server, Some(config));
-        let (mut outgoing, mut incoming) = socket.await.split();
+        let (source, sink) = tokio::io::split(TokioIo::new(io));
+        let mut incoming = Reader::new(source, self.caller.json_bytes_max);
+        let outgoing = Mutex::new(Writer::new(sink));
         let (requests, mut received) = mpsc::channel(1);
         let input = stream::poll_fn(move |context| received.poll_recv(context));
         let code = tokio::select! {
-            code = receive(&mut incoming, &requests) => code,
-            _sent = self.reply(Input::WebSocket(input.boxed()), &mut outgoing) => CloseCode::Normal,
+            code = receive(&mut incoming, &requests, &outgoing) => code,
+            _sent = self.reply(Input::WebSocket(input.boxed()), &outgoing) => CloseCode::Normal,
         };
-        let close = async {
-            let reason = Utf8Bytes::default();
-            // This fails if the client closed first; the flush then sends the answer to that.
-            let _sent = outgoing
-                .feed(Message::Close(Some(CloseFrame { code, reason })))
-                .await;
-            let _flushed = outgoing.flush().await;
-            while let Some(Ok(_)) = incoming.next().await {}
-        };
+        // Closing a socket with unread input would reset it, and lose the last reply.
+        let close = async { tokio::join!(outgoing.into_inner().close(code), incoming.drain()) };
         let _closed = timeout(CLOSE_TIMEOUT, close).await;
     }
 
-    async fn reply(
-        &self,
-        input: Input,
-        outgoing: &mut (impl Sink<Message, Error = Error> + Unpin),
-    ) -> Result<(), Error> {
+    async fn reply(&self, input: Input, outgoing: &Outgoing) -> io::Result<()> {
         let called = self
             .caller
             .call(self.method, &self.headers, &self.connection, input);
         let mut replies = match called.await {
             Ok(replies) => replies,
-            Err(status) => return outgoing.send(text(error::body(&status))?).await,
+            Err(status) => return send(outgoing, error::body(&status)).await,
         };
         while let Some(reply) = replies.next().await {
             let line = match reply {
@@ -148,7 +145,7 @@ impl Call {
                 Err(status) if self.method.is_server_streaming() => error::line(&status),
                 Err(status) => error::body(&status),
             };
-            outgoing.send(text(line)?).await?;
+            send(outgoing, line).await?;
         }
         Ok(())
     }
@@ -156,25 +153,32 @@ impl Call {
 
 /// Passes the client's messages to the call until the client closes or breaks the protocol.
 async fn receive(
-    incoming: &mut (impl Stream<Item = Result<Message, Error>> + Unpin),
+    incoming: &mut Reader<ReadHalf<TokioIo<Upgraded>>>,
     requests: &mpsc::Sender<Result<Bytes, Status>>,
+    outgoing: &Outgoing,
 ) -> CloseCode {
     loop {
+        consume_budget().await;
         match incoming.next().await {
-            Some(Ok(message @ (Message::Text(_) | Message::Binary(_)))) => {
+            Ok(Received::Piece(piece)) => {
                 // A call that takes one request has stopped listening.
-                let _sent = requests.send(Ok(message.into_data())).await;
+                let _sent = requests.send(Ok(piece)).await;
             }
-            Some(Ok(Message::Close(_))) | None => return CloseCode::Normal,
-            Some(Ok(_)) => {}
-            Some(Err(Error::Capacity(_))) => return CloseCode::Size,
-            Some(Err(_)) => return CloseCode::Protocol,
+            Ok(Received::Ping(payload)) => {
+                let pong = OpCode::Control(Control::Pong);
+                if outgoing.lock().await.send(pong, payload).await.is_err() {
+                    return CloseCode::Normal;
+                }
+            }
+            Ok(Received::Pong) => {}
+            Err(code) => return code,
         }
     }
 }
 
-/// A line as a text message, without its newline.
-fn text(mut line: Bytes) -> Result<Message, Error> {
+/// Sends a line as a text message, without its newline.
+async fn send(outgoing: &Outgoing, mut line: Bytes) -> io::Result<()> {
     line.truncate(line.trim_ascii_end().len());
-    Ok(Message::Text(line.try_into()?))
+    let text = OpCode::Data(Data::Text);
+    outgoing.lock().await.send(text, line).await
 }

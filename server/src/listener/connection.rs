@@ -208,6 +208,7 @@ async fn serve_http1(
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
+        .max_header_size(HEADER_LIST_BYTES_MAX as usize)
         .header_read_timeout(HEADER_WAIT);
     let mut connection = pin!(
         builder

@@ -7,11 +7,13 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
+
+use crate::base::connection::OpenConnection;
 
 /// The protocol a connection opens with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,8 +34,9 @@ pub(super) struct Rewind<T> {
     /// The connection's place under the limit. It is kept with the stream, because a stream that
     /// is upgraded to a WebSocket outlives the connection's task.
     pub(super) permit: Option<OwnedSemaphorePermit>,
-    /// Counts the bytes that the stream takes, for [`crate::base::connection::Connections`].
-    pub(super) written_bytes: Arc<AtomicUsize>,
+    /// The connection's row, which counts the bytes that the stream takes. It is kept here for
+    /// the same reason.
+    pub(super) open: Option<Arc<OpenConnection>>,
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Rewind<T> {
@@ -48,7 +51,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Rewind<T> {
             read_count: 0,
             inner,
             permit: None,
-            written_bytes: Arc::default(),
+            open: None,
         };
         loop {
             let (read, rest) = stream.prefix.split_at_mut(stream.read_count);
@@ -76,7 +79,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Rewind<T> {
 
 impl<T> Rewind<T> {
     fn counted(&self, count: usize) -> usize {
-        self.written_bytes.fetch_add(count, Ordering::Relaxed);
+        if let Some(open) = &self.open {
+            open.written_bytes.fetch_add(count, Ordering::Relaxed);
+        }
         count
     }
 }

@@ -265,7 +265,7 @@ impl<G: GrpcService> Accept<G> {
             Accepted::Tcp(stream, remote) => (Box::new(stream), Some(remote)),
             Accepted::Unix(stream) => (Box::new(stream), None),
         };
-        let open = self.connections.open(remote);
+        let open = Arc::new(self.connections.open(remote));
         self.tasks.spawn("client connection", async move {
             let info = ConnectionInfo {
                 id: open.id,
@@ -279,7 +279,7 @@ impl<G: GrpcService> Accept<G> {
             if let Some(mut opened) = opened {
                 let priority = Arc::clone(&open.priority);
                 opened.stream.permit = Some(permit);
-                opened.stream.written_bytes = Arc::clone(&open.written_bytes);
+                opened.stream.open = Some(Arc::clone(&open));
                 tokio::select! {
                     biased;
                     () = connection::serve(opened, priority, handlers, tasks) => {}

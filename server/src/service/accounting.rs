@@ -5,7 +5,6 @@
 //! stream or disconnects. The count therefore happens in a drop guard.
 
 use std::{
-    error::Error,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -13,14 +12,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
 use http::{HeaderMap, HeaderName, Request, Response};
 use http_body::{Body, Frame};
-use http_body_util::{BodyExt, BodyStream, StreamBody};
+use http_body_util::BodyExt;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tonic::{Code, Status};
 
-use super::{Buffered, reply::ReplyBody, status, streaming::trailers_of, unary::PREFIX_BYTES};
+use super::{reply::ReplyBody, status, streaming::trailers_of, unary::PREFIX_BYTES};
 use crate::{base::budget::Charge, telemetry::metrics::MethodMetrics};
 
 /// A client starts its timer before the request reaches the server, so its reset can arrive just
@@ -126,24 +124,6 @@ fn count_messages<B: Body<Data = Bytes>>(
     })
 }
 
-/// The same request stream, with the decoder's buffer charged to `buffered`. That buffer keeps
-/// the size of the largest message.
-pub(super) fn charged<B>(body: B, mut buffered: Buffered) -> impl Body<Data = Bytes, Error = Status>
-where
-    B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
-{
-    let mut scanner = MessageScanner::default();
-    StreamBody::new(BodyStream::new(body).map(move |frame| {
-        let frame = frame.map_err(|error| Status::from_error(error.into()))?;
-        if let Some(data) = frame.data_ref() {
-            let mut bytes = 0;
-            scanner.scan(data, |length| bytes = bytes.max(length));
-            buffered.cover(bytes.max(scanner.seen_bytes))?;
-        }
-        Ok(frame)
-    }))
-}
-
 /// Finds the ends of messages in frames that are cut anywhere.
 #[derive(Debug, Default)]
 struct MessageScanner {
@@ -174,12 +154,6 @@ impl MessageScanner {
             (self.seen_bytes, frame) = (0, rest);
         }
     }
-}
-
-/// Whether a request stream failed on its content. A client that leaves is no failure: the
-/// transport's error is the source of that status. Source: etcd 3.7.
-pub(super) fn is_unreadable(error: &Status) -> bool {
-    error.source().is_none() && error.code() != Code::Cancelled
 }
 
 /// The status in the headers of a refusal, or in trailers.

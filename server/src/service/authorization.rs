@@ -19,8 +19,21 @@ impl Context {
     /// authentication is not enforced.
     ///
     /// # Errors
-    /// The token is unknown, expired or malformed.
+    /// The token is unknown, expired or malformed. [`auth::Error::OldRevision`]: it is a JWT from
+    /// a later auth revision than this member's. Either the member lags, or the cluster was
+    /// restored to an older state, in which no change of a password would outdate the token.
     fn identify(&self, call: &Call) -> Result<Option<Identity>, auth::Error> {
+        match self.named_user(call)? {
+            Some(user) if user.revision > self.auth.revision() => Err(auth::Error::OldRevision),
+            identity => Ok(identity),
+        }
+    }
+
+    /// The user that an authentic credential names, whatever its auth revision.
+    ///
+    /// # Errors
+    /// The token is unknown, expired or malformed.
+    pub(super) fn named_user(&self, call: &Call) -> Result<Option<Identity>, auth::Error> {
         if !self.auth.is_enforced() {
             return Ok(None);
         }
@@ -64,15 +77,37 @@ impl Context {
     /// token or the permission may come from an entry that another member applied first.
     ///
     /// # Errors
-    /// As [`Self::authorize`].
+    /// As [`Self::authorize`]; as [`Self::linearize`] if the token is ahead of this member.
     pub(super) async fn authorize_settled(
         &self,
         call: &Call,
         check: impl Fn(Option<&Identity>) -> Result<(), auth::Error>,
     ) -> Result<Option<Identity>, Status> {
-        match self.authorize(call, &check) {
-            Err(_) if self.catch_up_for_auth().await => self.authorize(call, &check),
-            decided => decided,
+        if let Ok(identity) = self.authorize(call, &check) {
+            return Ok(identity);
+        }
+        if self.is_token_ahead(call) {
+            Box::pin(self.catch_up_with_token(call)).await?;
+        } else {
+            self.catch_up_for_auth().await;
+        }
+        self.authorize(call, &check)
+    }
+
+    fn is_token_ahead(&self, call: &Call) -> bool {
+        self.identify(call) == Err(auth::Error::OldRevision)
+    }
+
+    /// Waits until this member has reached the token's auth revision, or has passed the read
+    /// barrier without reaching it. A member that can do neither must not call the token stale.
+    async fn catch_up_with_token(&self, call: &Call) -> Result<(), Status> {
+        let mut changes = self.auth.subscribe();
+        let reached =
+            async { while self.is_token_ahead(call) && changes.changed().await.is_ok() {} };
+        tokio::select! {
+            biased;
+            () = reached => Ok(()),
+            passed = self.linearize() => passed,
         }
     }
 

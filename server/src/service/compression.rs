@@ -5,7 +5,7 @@
 //! says; other calls do not pass through this module. Source: observed etcd 3.7.3.
 //!
 //! All (de)compression is offloaded: two kilobytes on the wire can expand to the message limit.
-//! For the same reason, an open request is charged for its largest decompressed message. A reply
+//! For the same reason, a request is charged for its decompressed message. A reply
 //! is compressed whole, under a charge of the `transcoding` budget; without room it goes
 //! uncompressed, which gRPC allows for each message.
 
@@ -25,9 +25,10 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, body::Body};
 
 use super::{
-    Buffered, Meter,
+    Meter,
     beside::{self, Lane},
     reply::ReplyBody,
+    request_body::Messages,
     status,
     unary::PREFIX_BYTES,
 };
@@ -55,8 +56,16 @@ where
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     request.map(|body| {
-        let body = body.map_err(|_reset| status::client_gone());
-        convert(Box::pin(body), bytes_max, Direction::In(meter.buffered()))
+        let messages = Messages::new(body, bytes_max, meter.buffered());
+        let frames = stream::try_unfold(messages, move |mut messages| async move {
+            let Some(message) = messages.next().await? else {
+                return Ok::<_, Status>(None);
+            };
+            let plain = offload(move || inflate(message, bytes_max)).await?;
+            messages.buffered.cover(plain.len())?;
+            Ok(Some((Frame::data(plain), messages)))
+        });
+        Body::new(StreamBody::new(stream::StreamExt::fuse(frames)))
     })
 }
 
@@ -68,82 +77,55 @@ pub(super) fn compress(mut response: Response<ReplyBody>, meter: Meter) -> Respo
     }
     let gzip = HeaderValue::from_static("gzip");
     response.headers_mut().insert(ENCODING, gzip);
-    let direction = Direction::Out(meter, 0);
-    response.map(|body| ReplyBody::Streamed(convert(Box::pin(body), usize::MAX, direction)))
+    response.map(|body| ReplyBody::Streamed(deflated(Box::pin(body), meter)))
 }
 
 type Source = Pin<Box<dyn HttpBody<Data = Bytes, Error = Status> + Send>>;
 
-/// Which way messages are converted, and who pays for them.
-enum Direction {
-    In(Buffered),
-    /// With the bytes that are left of a message that goes uncompressed.
-    Out(Meter, usize),
-}
-
-/// A body with the converted messages of `source`, and its trailers.
-fn convert(source: Source, bytes_max: usize, direction: Direction) -> Body {
+/// A body with the compressed messages of `source`, and its trailers.
+fn deflated(source: Source, meter: Meter) -> Body {
+    // `plain_bytes` are left of a message that goes uncompressed.
     let frames = stream::try_unfold(
-        (source, BytesMut::new(), direction),
-        move |(mut source, mut buffer, mut direction)| async move {
+        (source, BytesMut::new(), meter, 0),
+        move |(mut source, mut buffer, meter, mut plain_bytes)| async move {
             let mut charge = None;
             let frame = loop {
-                match (&mut direction, buffer.first_chunk::<PREFIX_BYTES>()) {
-                    (Direction::In(buffered), _) => buffered.cover(buffer.len())?,
-                    (Direction::Out(meter, plain @ 0), Some(&[_, length @ ..]))
-                        if charge.is_none() =>
-                    {
-                        let length = u32::from_be_bytes(length) as usize;
-                        charge = meter.transcoding(length).await.ok();
-                        match charge {
-                            Some(_) => {
-                                buffer.reserve((PREFIX_BYTES + length).saturating_sub(buffer.len()))
-                            }
-                            None => *plain = PREFIX_BYTES + length,
-                        }
-                    }
-                    (Direction::Out(..), _) => {}
-                }
-                if let Direction::Out(_, plain @ 1..) = &mut direction
-                    && !buffer.is_empty()
+                if let (0, None, Some(&[_, length @ ..])) =
+                    (plain_bytes, &charge, buffer.first_chunk::<PREFIX_BYTES>())
                 {
-                    let piece = buffer.split_to(buffer.len().min(*plain));
-                    *plain -= piece.len();
+                    let length = u32::from_be_bytes(length) as usize;
+                    charge = meter.transcoding(length).await.ok();
+                    match charge {
+                        Some(_) => {
+                            buffer.reserve((PREFIX_BYTES + length).saturating_sub(buffer.len()))
+                        }
+                        None => plain_bytes = PREFIX_BYTES + length,
+                    }
+                }
+                if plain_bytes > 0 && !buffer.is_empty() {
+                    let piece = buffer.split_to(buffer.len().min(plain_bytes));
+                    plain_bytes -= piece.len();
                     break Frame::data(piece.freeze());
                 }
-                if let Some(message) = split_message(&mut buffer, bytes_max)? {
-                    let mut converted = match &mut direction {
-                        Direction::In(buffered) => {
-                            let plain = offload(move || inflate(message, bytes_max)).await?;
-                            buffered.cover(plain.len())?;
-                            plain
-                        }
-                        Direction::Out(..) => offload(move || deflate(message)).await?,
-                    };
+                if let Some(message) = split_message(&mut buffer) {
+                    let mut packed = offload(move || deflate(message)).await?;
                     if let Some(mut charge) = charge {
-                        charge.shrink_to(Meter::reply_bytes(converted.len()));
-                        converted = charge.attach(converted);
+                        charge.shrink_to(Meter::reply_bytes(packed.len()));
+                        packed = charge.attach(packed);
                     }
-                    break Frame::data(converted);
+                    break Frame::data(packed);
                 }
                 tokio::task::coop::consume_budget().await;
-                let frame = match &direction {
-                    Direction::In(buffered) if !buffer.is_empty() => {
-                        buffered.more(source.frame()).await?
-                    }
-                    _ => source.frame().await,
-                };
-                match frame.transpose()?.map(Frame::into_data) {
+                match source.frame().await.transpose()?.map(Frame::into_data) {
                     Some(Ok(chunk)) => buffer.extend_from_slice(&chunk),
                     Some(Err(trailers)) => break trailers,
                     None if buffer.len() < PREFIX_BYTES => return Ok(None),
                     None => return Err(status::message_cut_off()),
                 }
             };
-            Ok(Some((frame, (source, buffer, direction))))
+            Ok(Some((frame, (source, buffer, meter, plain_bytes))))
         },
     );
-    // tonic polls a request body again after its end.
     Body::new(StreamBody::new(stream::StreamExt::fuse(frames)))
 }
 
@@ -157,24 +139,18 @@ async fn offload(
 }
 
 /// Takes the first message, with its prefix, out of `buffer` if it is complete.
-fn split_message(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<Bytes>, Status> {
-    let Some(&[_, ref length @ ..]) = buffer.first_chunk::<PREFIX_BYTES>() else {
-        return Ok(None);
-    };
-    let length = u32::from_be_bytes(*length) as usize;
-    if length > bytes_max {
-        return Err(status::message_too_large(length, bytes_max));
-    }
-    let end = PREFIX_BYTES + length;
+fn split_message(buffer: &mut BytesMut) -> Option<Bytes> {
+    let &[_, length @ ..] = buffer.first_chunk::<PREFIX_BYTES>()?;
+    let end = PREFIX_BYTES + u32::from_be_bytes(length) as usize;
     if buffer.len() < end {
-        return Ok(None);
+        return None;
     }
     let message = buffer.split_to(end).freeze();
     if buffer.is_empty() {
         // An idle stream must not keep the allocation of its largest message.
         *buffer = BytesMut::new();
     }
-    Ok(Some(message))
+    Some(message)
 }
 
 fn inflate(mut message: Bytes, bytes_max: usize) -> Result<Bytes, Status> {
@@ -268,9 +244,9 @@ mod tests {
     /// A request of one message of `bytes` that stays open.
     fn open_request(meter: &Meter, bytes: usize) -> Body {
         let message = Frame::data(Bytes::from(framed(1, &gzip(&vec![7; bytes]))));
-        let frames = stream::StreamExt::chain(stream::iter([Ok(message)]), stream::pending());
-        let direction = Direction::In(meter.buffered());
-        convert(Box::pin(StreamBody::new(frames)), bytes, direction)
+        let frames =
+            stream::StreamExt::chain(stream::iter([Ok::<_, Status>(message)]), stream::pending());
+        decompress(Request::new(StreamBody::new(frames)), bytes, meter).into_body()
     }
 
     #[tokio::test]
@@ -311,7 +287,7 @@ mod tests {
         let frame = |piece| Ok::<_, Status>(Frame::data(sent.slice_ref(piece)));
         let frames: Vec<_> = sent.chunks(100_000).map(frame).collect();
         let source = Box::pin(StreamBody::new(stream::iter(frames)));
-        let body = convert(source, usize::MAX, Direction::Out(Meter::for_tests(), 0));
+        let body = deflated(source, Meter::for_tests());
         let mut received = body.collect().await.unwrap().to_bytes();
         assert!(received.split_to(large.len()) == large);
         assert_eq!(

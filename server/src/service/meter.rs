@@ -2,10 +2,15 @@
 //!
 //! A call is refused with etcd's `too many requests` only before it has had any effect.
 
-use std::{future::Future, pin::pin, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    pin::{Pin, pin},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
@@ -24,6 +29,10 @@ const CALL_BYTES: usize = 4 << 10;
 const STREAM_BYTES: usize = 12 << 10;
 /// A request up to this size has no charge of its own.
 pub(super) const FREE_MESSAGE_BYTES: usize = 1 << 10;
+/// A client that sends less than this of a large message counts as stalled.
+pub(super) const PROGRESS_BYTES: usize = 64 << 10;
+/// While a budget is short, the stall timeout is divided by this.
+const CONTENDED_DIVISOR: u32 = 6;
 /// What h2 keeps for a reply beside its bytes.
 const REPLY_OVERHEAD_BYTES: usize = 1 << 10;
 
@@ -42,6 +51,18 @@ pub(crate) struct Meter {
 pub(crate) struct Buffered {
     meter: Meter,
     charge: Option<Charge>,
+    stall: Option<Stall>,
+}
+
+/// The wait for the next [`PROGRESS_BYTES`] of a message. It counts periods and not time, because
+/// a stream does not read its requests while its replies wait.
+#[derive(Debug)]
+struct Stall {
+    goal_bytes: usize,
+    period: Pin<Box<Sleep>>,
+    waited: Duration,
+    /// Of the `calls` budget, when the wait began.
+    held_back_count: u64,
 }
 
 /// What an admitted request holds until it is answered.
@@ -81,7 +102,7 @@ impl Meter {
     ///
     /// # Errors
     /// The client has its share of open calls.
-    pub(super) fn call(&self, is_lasting: bool, header_bytes: usize) -> Result<Charge, Status> {
+    pub(crate) fn call(&self, is_lasting: bool, header_bytes: usize) -> Result<Charge, Status> {
         let bytes = if is_lasting { STREAM_BYTES } else { CALL_BYTES };
         self.try_calls(bytes + header_bytes)
     }
@@ -174,6 +195,7 @@ impl Meter {
         Buffered {
             meter: self.clone(),
             charge: None,
+            stall: None,
         }
     }
 
@@ -201,7 +223,7 @@ impl Meter {
     /// Nothing less frees those buffers. Never returns.
     pub(super) async fn evict_stalled(self) {
         loop {
-            tokio::time::sleep(self.contended_timeout()).await;
+            sleep(self.contended_timeout()).await;
             let budgets = self.budgets.all().into_iter();
             let suspects = budgets.flat_map(Budget::take_stalled).collect();
             let closed = self.budgets.connections.evict_stalled(&suspects);
@@ -215,8 +237,13 @@ impl Meter {
         }
     }
 
+    /// `--client-stall-timeout`.
+    pub(super) fn stall_timeout(&self) -> Duration {
+        self.stall_timeout
+    }
+
     fn contended_timeout(&self) -> Duration {
-        (self.stall_timeout / 6).max(Duration::from_millis(10))
+        (self.stall_timeout / CONTENDED_DIVISOR).max(Duration::from_millis(10))
     }
 
     pub(super) async fn wait(&self, budget: &Budget, bytes: usize) -> Result<Charge, Status> {
@@ -236,18 +263,49 @@ impl Meter {
 }
 
 impl Buffered {
-    /// Waits for more of a message that has begun.
+    /// Waits for more of a message, of which `received_bytes` have come.
     ///
     /// # Errors
-    /// The buffer is charged, and the client has stalled.
-    pub(crate) async fn more<T>(&self, next: impl Future<Output = T>) -> Result<T, Status> {
-        match self.charge {
-            Some(_) => (self.meter.unless_stalled(&self.meter.budgets.calls, next)).await,
-            None => Ok(next.await),
+    /// The client has stalled: for `--client-stall-timeout`, or for a sixth of it while the
+    /// buffer is charged and the budget has refused a charge.
+    pub(crate) async fn more<T>(
+        &mut self,
+        received_bytes: usize,
+        next: impl Future<Output = T>,
+    ) -> Result<T, Status> {
+        let mut next = pin!(next);
+        if let std::task::Poll::Ready(piece) = futures_util::poll!(&mut next) {
+            return Ok(piece);
+        }
+        let (meter, period) = (&self.meter, self.meter.contended_timeout());
+        let held_back_count = || meter.budgets.calls.usage().held_back_count;
+        self.stall.take_if(|it| received_bytes >= it.goal_bytes);
+        let stall = self.stall.get_or_insert_with(|| Stall {
+            goal_bytes: received_bytes + PROGRESS_BYTES,
+            period: Box::pin(sleep(period)),
+            waited: Duration::ZERO,
+            held_back_count: held_back_count(),
+        });
+        loop {
+            tokio::select! {
+                biased;
+                piece = &mut next => return Ok(piece),
+                () = &mut stall.period => stall.waited += period,
+            }
+            let is_contended = self.charge.is_some() && held_back_count() > stall.held_back_count;
+            if is_contended || stall.waited + period > meter.stall_timeout {
+                return Err(status::client_stalled(stall.waited));
+            }
+            stall.period.as_mut().reset(Instant::now() + period);
         }
     }
 
-    /// Makes the charge cover a buffer of `bytes`. It never shrinks.
+    /// Returns the charge and stops the stall timer, between two messages.
+    pub(crate) fn release(&mut self) {
+        (self.charge, self.stall) = (None, None);
+    }
+
+    /// Makes the charge cover a buffer of `bytes`. It does not shrink.
     ///
     /// # Errors
     /// The client has its share of the `calls` budget.

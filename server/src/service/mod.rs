@@ -39,6 +39,7 @@ mod reconfigure_call;
 mod reconfigurer;
 mod repair;
 mod reply;
+mod request_body;
 mod router;
 mod slow;
 mod snapshot;

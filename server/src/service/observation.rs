@@ -5,8 +5,10 @@
 
 use std::{sync::Arc, time::Instant};
 
+use bytes::Bytes;
 use http::Response;
 use parking_lot::Mutex;
+use quoin_proto::etcdserverpb::TxnRequest;
 use tonic::{Code, Status};
 
 use super::{
@@ -115,6 +117,14 @@ impl<'a> Observation<'a> {
         subject.for_each_key(&mut |used| self.top.add_key(used.key));
         if self.context.observers.audit.is_some() {
             self.line = Some(Box::new(Line::of(self.context, self.method, subject)));
+        }
+    }
+
+    /// Notes a transaction, which was decoded from `framed`.
+    pub(super) fn txn(&mut self, request: &TxnRequest, framed: Bytes) {
+        self.request(Subject::Txn(request), framed.len());
+        if let Some(line) = &mut self.line {
+            line.keep_txn(framed);
         }
     }
 

@@ -26,8 +26,7 @@ use quoin_proto::server::{
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
 };
-use tonic::{Status, Streaming, body::Body, codec::Codec};
-use tonic_prost::ProstCodec;
+use tonic::{Status, body::Body};
 use tower_service::Service;
 
 use crate::{
@@ -41,7 +40,7 @@ use crate::{
 
 use super::{
     Call, Context, Meter,
-    accounting::{self, CallGuard, is_unreadable},
+    accounting::CallGuard,
     auth::AuthService,
     cluster::ClusterService,
     compression,
@@ -57,6 +56,7 @@ use super::{
     quoin::{QuoinService, Top},
     repair::RepairService,
     reply::ReplyBody,
+    request_body::{Messages, Timed},
     status, streaming,
     subject::Subject,
     unary,
@@ -149,7 +149,7 @@ impl Router {
         connection: Arc<ConnectionInfo>,
     ) -> Response<ReplyBody>
     where
-        B: HttpBody<Data = Bytes> + Send + 'static,
+        B: HttpBody<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
     {
         if let Err(status) = check_content_type(request.headers()) {
@@ -171,7 +171,9 @@ impl Router {
             guard.charge = Some(meter.call(method.is_lasting(), header_bytes)?);
             Ok(call)
         });
-        let mut request = guard.metered(request);
+        let is_unary = !matches!(method.handler, Handler::Watch | Handler::KeepAlive);
+        let timeout = is_unary.then(|| self.services.context.meter.stall_timeout());
+        let mut request = guard.metered(request.map(|body| Timed::new(body, timeout)));
         let result = match (call, compression::take_gzip(request.headers_mut())) {
             (Ok(call), Ok(is_gzip)) => {
                 let served = std::pin::pin!(match is_gzip {
@@ -182,6 +184,15 @@ impl Router {
             }
             (Err(status), _) | (_, Err(status)) => Err(status),
         };
+        let result = result.map_err(|mut refusal| {
+            // A client checks where an advertised URL leads before it sends credentials there.
+            if method.handler == Handler::Generated(ServiceName::Maintenance)
+                && let Ok(id) = format!("{:x}", self.services.context.header.cluster_id).parse()
+            {
+                refusal.metadata_mut().insert("quoin-cluster-id", id);
+            }
+            refusal
+        });
         guard.finish(result.unwrap_or_else(unary::refusal), method.is_streaming)
     }
 
@@ -216,7 +227,11 @@ impl Router {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let meter = self.services.meter(&call);
-        let request = compression::decompress(request, self.services.message_bytes_max, &meter);
+        let bytes_max = match method.handler {
+            Handler::Revert => REVERT_MESSAGE_BYTES_MAX,
+            _ => self.services.message_bytes_max,
+        };
+        let request = compression::decompress(request, bytes_max, &meter);
         let response = self.serve(method, call, request).await?;
         Ok(compression::compress(response, meter))
     }
@@ -274,14 +289,13 @@ impl Router {
                 let (framed, _charge) = services
                     .receive_framed(&seen.call, request.into_body())
                     .await?;
-                let bytes = framed.len();
-                let txn = kv.decode_txn(&seen.call, framed).await?;
-                seen.request(Subject::Txn(&txn.request), bytes);
+                let txn = kv.decode_txn(&seen.call, framed.clone()).await?;
+                seen.txn(&txn.request, framed);
                 services.admit(seen.method, &mut seen.call).await?;
                 kv.txn(&mut seen.call, txn).await.map(unary::succeeded)
             }
             Handler::Grant => {
-                let lease: fn(&LeaseGrantRequest) -> Subject<'_> = |it| Subject::Lease(it.id);
+                let lease: fn(&LeaseGrantRequest) -> Subject<'_> = |it| Subject::Grant(it);
                 let (message, _charge) = services.receive(seen, request, lease).await?;
                 let reply = services.lease.grant(&seen.call, message).await?;
                 Ok(services.whole(&seen.call, unary::framed(&reply)).await)
@@ -389,6 +403,10 @@ impl Router {
         let is_defrag = method.path == "/etcdserverpb.Maintenance/Defragment";
         let _out_of_service = is_defrag.then(|| services.defrag_calls.begin());
         head.extensions.insert(call.clone());
+        if method.path == "/etcdserverpb.Auth/Authenticate" {
+            // The handler returns the charge before it queues for bcrypt.
+            head.extensions.insert(charge.take().map(Arc::new));
+        }
         let request = Request::from_parts(head, Body::new(Full::new(message)));
         let Ok(response) = self.call_generated(service, request).await;
         // tonic has encoded each piece already; handlers of large replies wait before.
@@ -471,10 +489,12 @@ impl Services {
             Permission::Root => context.auth.check_root(identity),
             Permission::Public | Permission::PerRequest | Permission::PerMessage => Ok(()),
         };
-        let decided = context.authorize_settled(call, check).await;
-        // A handler that identifies per message only needs this member to have caught up.
-        if method.permission != Permission::PerMessage {
-            call.identity = decided?;
+        let is_per_message = method.permission == Permission::PerMessage;
+        match context.authorize_settled(call, check).await {
+            // A handler that identifies per message only needs this member to have caught up.
+            Ok(_) if is_per_message => {}
+            Err(refusal) if is_per_message && status::is_auth_refusal(&refusal) => {}
+            decided => call.identity = decided?,
         }
         Ok(())
     }
@@ -540,17 +560,11 @@ impl Services {
         M: Message + Default + 'static,
     {
         let buffered = self.context.meter.of(call.client()).buffered();
-        let body = accounting::charged(request.into_body(), buffered);
-        let decoder = ProstCodec::<M, M>::default().decoder();
-        let limit = self.message_bytes_max;
-        let requests = Streaming::new_request(decoder, body, None, Some(limit));
+        let messages = Messages::new(request.into_body(), self.message_bytes_max, buffered);
         let metrics = Arc::clone(&self.context.metrics);
-        requests.map_err(move |error| {
-            if is_unreadable(&error) {
-                let failures = &metrics.network.server_stream_failures_total;
-                failures.with_label_values(&["receive", api]).inc();
-            }
-            encoding_error(error)
+        messages.decoded().inspect_err(move |_| {
+            let failures = &metrics.network.server_stream_failures_total;
+            failures.with_label_values(&["receive", api]).inc();
         })
     }
 }
@@ -575,14 +589,5 @@ fn check_content_type(headers: &HeaderMap) -> Result<(), Status> {
     match found.strip_prefix(b"application/grpc") {
         Some([] | [b'+' | b';', ..]) => Ok(()),
         _ => Err(status::content_type(found)),
-    }
-}
-
-/// tonic reports a compressed message in words of its own.
-fn encoding_error(error: Status) -> Status {
-    if error.message().contains("compressed-flag") {
-        status::message_encoding(1, None)
-    } else {
-        error
     }
 }

@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use quoin_proto::{
-    etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest, request_op::Request},
+    etcdserverpb::{
+        DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, TxnRequest,
+        request_op::Request,
+    },
     quoinapipb::RevertRequest,
 };
 
@@ -14,6 +17,7 @@ pub(super) enum Subject<'a> {
     Delete(&'a DeleteRangeRequest),
     Txn(&'a TxnRequest),
     Revert(&'a RevertRequest),
+    Grant(&'a LeaseGrantRequest),
     /// The id of a lease; 0 if the request names none.
     Lease(i64),
     /// The message for a generated service, not decoded yet.
@@ -47,7 +51,7 @@ impl Subject<'_> {
             Self::Delete(delete) => ("delete", true, &delete.key, &delete.range_end),
             Self::Revert(revert) => ("revert", true, &revert.key, &revert.range_end),
             Self::Txn(txn) => return visit_txn(txn, branch, visit),
-            Self::Lease(_) | Self::Encoded(_) => return true,
+            Self::Grant(_) | Self::Lease(_) | Self::Encoded(_) => return true,
         };
         visit(KeyUse {
             operation,

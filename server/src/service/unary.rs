@@ -20,13 +20,10 @@ use prost::Message;
 use tonic::Status;
 
 use super::{
-    meter::{Admission, FREE_MESSAGE_BYTES, Meter},
+    meter::{Admission, FREE_MESSAGE_BYTES, Meter, PROGRESS_BYTES},
     reply::ReplyBody,
-    status,
+    request_body, status,
 };
-
-/// A client that sends less than this of a large message counts as stalled.
-const PROGRESS_BYTES: usize = 64 << 10;
 
 /// Compression flag and length in front of a message.
 pub(super) const PREFIX_BYTES: usize = 5;
@@ -150,13 +147,7 @@ impl Framed {
             return Ok(false);
         }
         let frame = poll_fn(|context| body.as_mut().poll_frame(context)).await;
-        // Decompression fails with a status; any other error is the transport's.
-        let frame = frame
-            .transpose()
-            .map_err(|error| match error.into().downcast::<Status>() {
-                Ok(status) => *status,
-                Err(_reset) => status::client_gone(),
-            })?;
+        let frame = frame.transpose().map_err(request_body::status_of)?;
         self.has_ended = frame.is_none();
         if let Some(Ok(chunk)) = frame.map(Frame::into_data) {
             self.push(chunk);

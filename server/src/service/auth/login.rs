@@ -12,25 +12,28 @@ use crate::{
     auth::{Action, Error, Identity, Login, Password, TokenKind, TokenSecret},
     base::blocking,
     proposal::{ApplyError, Outcome},
+    service::meter::Admission,
 };
 
 /// Attempts of one login while users and roles keep changing.
 const ATTEMPTS_MAX: usize = 32;
 
 impl AuthService {
-    /// Returns a token for the user `name`.
+    /// Returns a token for the user `name`. `admission` is the request's share of the `requests`
+    /// budget, which a login must not hold in bcrypt's queue: large writes would wait for it.
     pub(super) async fn log_in(
         &self,
         call: &Call,
         name: String,
         password: Password,
+        admission: Option<Arc<Admission>>,
     ) -> Result<String, Status> {
         let auth = &self.context.auth;
         self.context.linearize().await?;
         let mut hash = auth.state().password_hash(&name).map_err(refused)?;
         // An unknown name may be megabytes long, or a password: it is neither kept nor logged.
         let user: Arc<str> = if hash.is_some() { &*name } else { "" }.into();
-        drop(name);
+        drop((name, admission));
         let mut is_checked = false;
         for _ in 0..ATTEMPTS_MAX {
             if !is_checked {

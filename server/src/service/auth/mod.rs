@@ -138,9 +138,9 @@ fn given_hash(encoded: &str) -> Result<Bytes, Error> {
         let (what, max) = ("hashedPassword in bytes", HASH_BYTES_MAX);
         return Err(Error::Limit { what, max });
     }
-    // etcd answers bad base64 with this error.
+    // etcd skips line breaks, and answers bad base64 with this error.
     let hash = STANDARD
-        .decode(encoded)
+        .decode(encoded.replace(['\r', '\n'], ""))
         .map_err(|_| Error::NoPasswordUser)?;
     Ok(hash.into())
 }
@@ -180,12 +180,13 @@ impl Auth for AuthService {
 
     async fn authenticate(
         &self,
-        request: Request<pb::AuthenticateRequest>,
+        mut request: Request<pb::AuthenticateRequest>,
     ) -> Answer<pb::AuthenticateResponse> {
         let call = Call::of(&request);
+        let admission = request.extensions_mut().remove().flatten();
         let pb::AuthenticateRequest { name, password } = request.into_inner();
         let token = self
-            .log_in(&call, name, Password::truncated(password))
+            .log_in(&call, name, Password::truncated(password), admission)
             .await?;
         let header = Some(self.context.current_header());
         Ok(Response::new(pb::AuthenticateResponse { header, token }))

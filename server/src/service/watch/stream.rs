@@ -275,17 +275,5 @@ fn request_error(error: Status) -> Status {
     if error.code() == Code::Cancelled {
         return status::watch_canceled();
     }
-    // tonic words this in its own way; clients of etcd know grpc-go's.
-    let too_large = error
-        .message()
-        .strip_prefix("Error, decoded message length too large: found ");
-    let numbers = too_large.and_then(|rest| {
-        let (found, rest) = rest.split_once(" bytes, the limit is: ")?;
-        let (limit, _) = rest.split_once(' ')?;
-        Some((found.parse().ok()?, limit.parse().ok()?))
-    });
-    match numbers {
-        Some((found_bytes, max_bytes)) => status::message_too_large(found_bytes, max_bytes),
-        None => error,
-    }
+    error
 }

@@ -17,7 +17,6 @@ use tonic::{Code, Status};
 
 use crate::agreement::Quarantine;
 use crate::base::{budget, key_range::KeyRange};
-use crate::service::status;
 use crate::watch::testing::MemoryHistory;
 use crate::watch::{Config, Hub};
 
@@ -450,21 +449,6 @@ async fn a_cancelled_call_ends_with_etcds_status() {
     let status = call.end().await;
     assert_eq!(status.code(), Code::Cancelled);
     assert_eq!(status.message(), "etcdserver: watch canceled");
-}
-
-#[tokio::test]
-async fn a_message_too_large_is_reported_in_grpc_gos_words() {
-    let mut call = Call::quiet();
-    let words =
-        "Error, decoded message length too large: found 3000 bytes, the limit is: 2000 bytes";
-    call.client
-        .change(|sent| sent.requests.push_back(Err(Status::out_of_range(words))));
-    let status = call.end().await;
-    let expected = status::message_too_large(3000, 2000);
-    assert_eq!(
-        (status.code(), status.message()),
-        (expected.code(), expected.message())
-    );
 }
 
 #[tokio::test]

@@ -1,1 +1,0 @@
-//! The audit log, and the limits and tokens of every transport.
