@@ -117,7 +117,8 @@ async fn queued_logins_hold_up_no_write_and_do_not_yield_to_other_programs() {
     let mut cluster = Cluster::start(options).await.unwrap();
     let port = cluster.member(0).unwrap().client_port;
     let root = Caller::new(&cluster, 0).enable_auth().await;
-    let received = r#"grpc_server_msg_received_total{grpc_method="Authenticate",grpc_service="etcdserverpb.Auth",grpc_type="unary"}"#;
+    let received = "grpc_server_msg_received_total{grpc_method=\"Authenticate\",\
+        grpc_service=\"etcdserverpb.Auth\",grpc_type=\"unary\"}";
     let (mut logins, mut count) = (Vec::new(), 1.0);
     // Together, the long passwords are larger than the `requests` budget.
     for (bytes, logins_count) in [(8, 400), (1 << 20, 5)] {

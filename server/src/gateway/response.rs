@@ -13,7 +13,8 @@ use super::{call::Chunks, error};
 use crate::ops::{HttpBody, HttpResponse, full_body, text_as_is};
 
 /// Source: etcd 3.7.
-pub(super) const COMMON_NAME_REFUSAL: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
+pub(super) const COMMON_NAME_REFUSAL: &str = "CommonName of client sending a request against \
+    gateway will be ignored and not used as expected";
 
 /// The response to a unary call.
 pub(super) async fn single(replies: Chunks) -> HttpResponse {
