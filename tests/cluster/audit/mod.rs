@@ -52,7 +52,7 @@ impl Log {
                 .nth(index)
                 .ok_or_else(|| text.chars().take(8000).collect::<String>())
         });
-        found.await.unwrap_or_else(|error| panic!("{error}"))
+        found.await.unwrap()
     }
 }
 
