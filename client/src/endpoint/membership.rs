@@ -24,7 +24,8 @@ impl Client {
 
     /// Replaces the endpoints of this client and its clones with the client URLs of the
     /// cluster's voting members. A new URL is adopted only if this cluster answers there, so a
-    /// member that is down now is added by a later call. See also
+    /// member that is down now is added by a later call. Until then the URL receives neither
+    /// password nor token. See also
     /// [`crate::ClientBuilder::follow_members`].
     ///
     /// # Errors
@@ -52,19 +53,13 @@ impl Client {
 
     /// Whether `url` answers for the cluster that sent `list`.
     async fn probe(&self, url: &str, list: &MemberListResponse) -> Result<bool, Error> {
-        let client = self.with_endpoints([url])?;
-        // A cluster without a leader names its id too.
-        let call = client.member_list(MemberListRequest {
-            linearizable: false,
-        });
         let limit = PROBE_TIMEOUT;
-        let other = tokio::time::timeout(limit, call).await;
+        let other = tokio::time::timeout(limit, self.cluster_id_at(url)).await;
         let other = other.map_err(|_| Error::Timeout {
             limit,
             source: None,
         })??;
-        let cluster_id = |list: &MemberListResponse| list.header.map(|header| header.cluster_id);
-        Ok(cluster_id(&other) == cluster_id(list))
+        Ok(list.header.is_some_and(|header| header.cluster_id == other))
     }
 }
 

@@ -2,9 +2,10 @@
 //!
 //! [`address`] reads what the user wrote, [`health`] remembers how an endpoint
 //! fared, [`balancer`] picks the next one to ask, [`membership`] replaces the list with
-//! the members of the cluster.
+//! the members of the cluster, once [`advertised`] has checked where their URLs lead.
 
 mod address;
+mod advertised;
 mod balancer;
 mod health;
 mod membership;

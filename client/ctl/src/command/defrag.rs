@@ -17,12 +17,11 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     }
     let client = connect::client(flags, Patience::Short).await?;
     let (mut failed, mut suspects) = (false, Vec::new());
-    for endpoint in endpoint::endpoints(flags, &client).await? {
+    for target in endpoint::endpoints(flags, &client).await? {
         let started_at = Instant::now();
-        let result = client
-            .with_endpoints([&endpoint])?
-            .defragment(DefragmentRequest {})
-            .await;
+        let request = DefragmentRequest {};
+        let ask = async { target.client(&client).await?.defragment(request).await };
+        let (result, endpoint) = (ask.await, target.endpoint);
         let took = duration(started_at.elapsed());
         match result {
             Ok(_) => {

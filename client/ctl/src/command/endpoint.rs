@@ -6,7 +6,7 @@ use quoin_client::proto::etcdserverpb::alarm_request::AlarmAction;
 use quoin_client::proto::etcdserverpb::{
     AlarmRequest, AlarmType, HashKvRequest, MemberListRequest, StatusRequest,
 };
-use quoin_client::{Client, Get, ServerErrorKind};
+use quoin_client::{Client, Error, Get, ServerErrorKind};
 
 use crate::connect::{self, Patience};
 use crate::diagnosis::is_outage;
@@ -22,10 +22,35 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
     }
 }
 
+/// An endpoint to ask about itself.
+pub(super) struct Target {
+    pub(super) endpoint: String,
+    /// The cluster from whose member list it comes; `None` if the user named it.
+    advertised_by: Option<u64>,
+}
+
+impl Target {
+    /// A client for this endpoint alone. Credentials go to an advertised URL only if the same
+    /// cluster answers there.
+    pub(super) async fn client(&self, cluster: &Client) -> Result<Client, Error> {
+        match self.advertised_by {
+            Some(cluster_id) => cluster.with_advertised(&self.endpoint, cluster_id).await,
+            None => Ok(cluster.with_endpoints([&self.endpoint])?),
+        }
+    }
+}
+
 /// The endpoints to ask one by one: those given, or those of all members.
-pub(super) async fn endpoints(flags: Flags<'_>, client: &Client) -> Result<Vec<String>, Failure> {
+pub(super) async fn endpoints(flags: Flags<'_>, client: &Client) -> Result<Vec<Target>, Failure> {
+    let target = |endpoint, advertised_by| Target {
+        endpoint,
+        advertised_by,
+    };
     if !flags.switch("cluster")? {
-        return Ok(client.endpoints().map(str::to_owned).collect());
+        return Ok(client
+            .endpoints()
+            .map(|given| target(given.to_owned(), None))
+            .collect());
     }
     let login = client.login().await;
     login.map_err(|error| Failure::from(error).with_status(STATUS_ERROR))?;
@@ -37,10 +62,12 @@ pub(super) async fn endpoints(flags: Flags<'_>, client: &Client) -> Result<Vec<S
         let text = format!("failed to fetch endpoints from etcd cluster member list: {words}");
         Failure::new(STATUS_ERROR, text).because(&error)
     })?;
+    let cluster_id = reply.header.unwrap_or_default().cluster_id;
     Ok(reply
         .members
         .into_iter()
         .flat_map(|member| member.client_urls)
+        .map(|url| target(url, Some(cluster_id)))
         .collect())
 }
 
@@ -51,7 +78,7 @@ async fn health(flags: Flags<'_>) -> Result<(), Failure> {
     let asked = endpoints(flags, &client)
         .await?
         .into_iter()
-        .map(|endpoint| check(&client, endpoint));
+        .map(|target| check(&client, target));
     let checked = futures_util::future::join_all(asked).await;
     let suspects = checked.iter().filter(|(_, is_outage)| *is_outage);
     let suspects = suspects
@@ -76,18 +103,21 @@ async fn health(flags: Flags<'_>) -> Result<(), Failure> {
 
 /// Healthy is who reads through the leader and has no alarm. Also returns whether the
 /// read met an outage.
-async fn check(cluster: &Client, endpoint: String) -> (Health, bool) {
-    let client = match cluster.with_endpoints([&endpoint]) {
+async fn check(cluster: &Client, target: Target) -> (Health, bool) {
+    let started_at = Instant::now();
+    let (client, endpoint) = (target.client(cluster).await, target.endpoint);
+    let client = match client {
         Ok(client) => client,
         Err(error) => {
-            let error = error.to_string();
+            let has_outage = is_outage(&error);
+            let took = has_outage.then(|| duration(started_at.elapsed()));
             let health = Health {
                 endpoint,
                 healthy: false,
-                took: String::new(),
-                error,
+                took: took.unwrap_or_default(),
+                error: describe(&error),
             };
-            return (health, false);
+            return (health, has_outage);
         }
     };
     let started_at = Instant::now();
@@ -135,12 +165,10 @@ async fn status(flags: Flags<'_>) -> Result<(), Failure> {
     let client = connect::client(flags, Patience::Short).await?;
     let mut list = Vec::new();
     let (mut failed, mut suspects) = (false, Vec::new());
-    for endpoint in endpoints(flags, &client).await? {
-        match client
-            .with_endpoints([&endpoint])?
-            .status(StatusRequest {})
-            .await
-        {
+    for target in endpoints(flags, &client).await? {
+        let ask = async { target.client(&client).await?.status(StatusRequest {}).await };
+        let (result, endpoint) = (ask.await, target.endpoint);
+        match result {
             Ok(reply) => list.push((endpoint, reply)),
             Err(error) => {
                 failed = true;
@@ -164,12 +192,11 @@ async fn hash_kv(flags: Flags<'_>) -> Result<(), Failure> {
     let client = connect::client(flags, Patience::Short).await?;
     let mut list = Vec::new();
     let mut failure = None;
-    for endpoint in endpoints(flags, &client).await? {
-        match client
-            .with_endpoints([&endpoint])?
-            .hash_kv(HashKvRequest { revision })
-            .await
-        {
+    for target in endpoints(flags, &client).await? {
+        let request = HashKvRequest { revision };
+        let ask = async { target.client(&client).await?.hash_kv(request).await };
+        let (result, endpoint) = (ask.await, target.endpoint);
+        match result {
             Ok(reply) => list.push((endpoint, reply)),
             Err(error) => {
                 let words = describe(&error);

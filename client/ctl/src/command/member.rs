@@ -5,6 +5,7 @@ use quoin_client::proto::etcdserverpb::{
     MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
 };
 use quoin_client::proto::quoinrepairpb::RepairRequest;
+use quoin_client::{Client, Error};
 
 use super::{get, member_id};
 use crate::connect::{self, Patience};
@@ -111,7 +112,8 @@ async fn repair(flags: Flags<'_>) -> Result<(), Failure> {
         let text = format!("member {member_id:x} has published no client URLs");
         return Err(Failure::new(STATUS_ERROR, text));
     }
-    let client = client.with_endpoints(member.client_urls.iter().cloned())?;
+    let cluster_id = list.header.unwrap_or_default().cluster_id;
+    let client = at_own_urls(&client, &member.client_urls, cluster_id).await?;
     let reply = client.repair(RepairRequest { member_id }).await?;
     let text = format!(
         "Member {member_id:x} repaired: its state had differed since log index {}, and is equal to \
@@ -120,6 +122,19 @@ async fn repair(flags: Flags<'_>) -> Result<(), Failure> {
     );
     let header = reply.header;
     printer.print(&Reply::Done { text, header })
+}
+
+/// A client for a member. With credentials it uses the first of `urls` (not empty) at which the
+/// same cluster answers.
+async fn at_own_urls(client: &Client, urls: &[String], cluster_id: u64) -> Result<Client, Error> {
+    let checks = urls
+        .iter()
+        .map(|url| Box::pin(client.with_advertised(url, cluster_id)));
+    let config = client.config();
+    match config.credentials.is_some() || config.token.is_some() {
+        true => Ok(futures_util::future::select_ok(checks).await?.0),
+        false => Ok(client.with_endpoints(urls)?),
+    }
 }
 
 /// remove, update, promote: their replies are the same but for their names.
