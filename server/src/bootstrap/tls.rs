@@ -18,6 +18,9 @@ const WARNING_DAYS: i64 = 30;
 /// Files are looked at this often even without a handshake, so that metrics and warnings follow.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
+/// A certificate that a new list revokes loses its open connections within this time.
+const REVOCATION_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The loaded TLS settings of a member.
 #[derive(Clone, Debug)]
 pub(super) struct Tls {
@@ -56,7 +59,8 @@ impl Tls {
         self.client.clone()
     }
 
-    /// Exports the days until each certificate file expires, and warns when they are few.
+    /// Exports the days until each certificate file expires, and warns when they are few. Reloads
+    /// revocation lists without waiting for a handshake.
     pub(super) fn watch_expiry(&self, metrics: &Metrics, tasks: &TaskSet) {
         let client = self.client.iter().map(|client| ("client", client));
         for (side, credentials) in client.chain([("peer", &self.peer)]) {
@@ -81,7 +85,17 @@ impl Tls {
             if !expiries.is_empty() {
                 tasks.spawn_until_stopped("certificate expiry", warn(side, credentials.clone()));
             }
+            if credentials.settings().crl.is_some() {
+                tasks.spawn_until_stopped("revocation lists", reload(credentials.clone()));
+            }
         }
+    }
+}
+
+async fn reload(credentials: Credentials) {
+    loop {
+        tokio::time::sleep(REVOCATION_INTERVAL).await;
+        credentials.refresh().await;
     }
 }
 

@@ -98,7 +98,7 @@ impl Acceptor {
             error.certificate = Some(Box::new(peer.clone()));
             return Err(error);
         }
-        Ok(TlsStream::new(stream.into(), peer))
+        Ok(TlsStream::new(stream.into(), peer, verifier.track()))
     }
 
     fn config(&self, verifier: &Arc<Verifier>) -> Result<Arc<ServerConfig>, rustls::Error> {

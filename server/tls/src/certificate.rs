@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use x509_parser::{
-    certificate::X509Certificate, extensions::GeneralName, prelude::FromDer, time::ASN1Time,
-};
+use x509_parser::{certificate::X509Certificate, prelude::FromDer, time::ASN1Time};
+
+use crate::path::Fault;
 
 /// The names in a peer's certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,28 +19,6 @@ pub struct PeerCertificate {
 }
 
 impl PeerCertificate {
-    pub(crate) fn of(certificate: &X509Certificate<'_>) -> Self {
-        let common_name = certificate.subject().iter_common_name().last();
-        let common_name = common_name.and_then(|name| {
-            // x509-parser does not decode T61String, which older tools write.
-            let bytes = || std::str::from_utf8(name.as_slice()).ok();
-            name.as_str().ok().or_else(bytes)
-        });
-        let mut facts = Self {
-            common_name: common_name.unwrap_or_default().to_owned(),
-            ..Self::default()
-        };
-        let names = certificate.subject_alternative_name().ok().flatten();
-        for name in names.iter().flat_map(|names| &names.value.general_names) {
-            match *name {
-                GeneralName::DNSName(name) => facts.dns_names.push(name.to_owned()),
-                GeneralName::IPAddress(bytes) => facts.ip_addresses.extend(ip_address(bytes)),
-                _ => {}
-            }
-        }
-        facts
-    }
-
     /// Go's explanation of why the certificate is not valid for `host`.
     pub(crate) fn mismatch(&self, host: &str) -> String {
         let is_address = host.parse::<IpAddr>().is_ok();
@@ -65,18 +43,18 @@ impl PeerCertificate {
     }
 }
 
-fn ip_address(bytes: &[u8]) -> Option<IpAddr> {
+pub(crate) fn ip_address(bytes: &[u8]) -> Option<IpAddr> {
     let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     let address = v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
     Some(address.ok()?.to_canonical())
 }
 
 /// Parses one DER certificate of any X.509 version.
-pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, String> {
+pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Fault> {
     match X509Certificate::from_der(der) {
         Ok(([], certificate)) => Ok(certificate),
-        Ok(_) => Err("x509: malformed certificate: trailing data".to_owned()),
-        Err(error) => Err(format!("x509: malformed certificate: {error}")),
+        Ok(_) => Err(Fault::Malformed("trailing data".to_owned())),
+        Err(error) => Err(Fault::Malformed(error.to_string())),
     }
 }
 

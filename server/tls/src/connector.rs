@@ -53,7 +53,11 @@ impl Connector {
             let config = self.config(&verifier);
             let config = config.map_err(|error| HandshakeError::from_tls(&error, Side::Server))?;
             match TlsConnector::from(config).connect(indicated, stream).await {
-                Ok(stream) => Ok(TlsStream::new(stream.into(), verifier.verified())),
+                Ok(stream) => Ok(TlsStream::new(
+                    stream.into(),
+                    verifier.verified(),
+                    verifier.track(),
+                )),
                 Err(error) => Err(verifier.explain(&error)),
             }
         };

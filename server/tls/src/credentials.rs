@@ -12,8 +12,10 @@ use crate::{
     Acceptor, Connector, Identity, LoadError, Settings, Source,
     certificate::format_time,
     error::Side,
-    material::{Authorities, Chain, Revocations},
+    established::Established,
+    material::{Authorities, Chain},
     reload::Reloading,
+    revocation::Revocations,
     suites,
 };
 
@@ -33,7 +35,8 @@ pub(crate) struct Loaded {
     client_identity: Option<Reloading<Chain, 2>>,
     authorities: Option<Reloading<Authorities, 1>>,
     system_authorities: OnceLock<Arc<Authorities>>,
-    revocations: Option<Reloading<Revocations, 1>>,
+    /// Present with a revocation list.
+    pub(crate) established: Option<Established>,
     refreshes: Arc<Semaphore>,
 }
 
@@ -72,7 +75,9 @@ impl Credentials {
             client_identity: settings.client_identity.clone().map(chain).transpose()?,
             authorities: trusted_ca.map(|one| Reloading::load([one])).transpose()?,
             system_authorities: OnceLock::new(),
-            revocations: crl.map(|one| Reloading::load([one])).transpose()?,
+            established: crl
+                .map(|one| Reloading::load([one]).map(Established::new))
+                .transpose()?,
             refreshes: Arc::new(Semaphore::new(REFRESHES_MAX)),
             settings,
         };
@@ -115,6 +120,7 @@ impl Credentials {
     }
 
     /// Reads the files that have changed, off the runtime's threads. Handshakes do this too.
+    /// Open connections whose certificates a new revocation list names fail from then on.
     pub async fn refresh(&self) {
         self.refresh_for(false).await;
     }
@@ -156,9 +162,12 @@ impl Credentials {
         let refresh = move || {
             let _permit = permit;
             let chains = loaded.identity.iter().chain(&loaded.client_identity);
-            chains.for_each(Reloading::refresh);
-            loaded.authorities.iter().for_each(Reloading::refresh);
-            loaded.revocations.iter().for_each(Reloading::refresh);
+            chains.for_each(|chain| _ = chain.refresh());
+            loaded
+                .authorities
+                .iter()
+                .for_each(|bundle| _ = bundle.refresh());
+            loaded.established.iter().for_each(Established::refresh);
             if will_verify {
                 // The first call reads the system's store.
                 loaded.authorities();
@@ -191,7 +200,7 @@ impl Loaded {
     }
 
     pub(crate) fn revocations(&self) -> Option<Arc<Revocations>> {
-        self.revocations.as_ref().map(Reloading::current)
+        Some(self.established.as_ref()?.lists.current())
     }
 }
 

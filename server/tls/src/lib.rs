@@ -11,7 +11,8 @@
 //!
 //! Each handshake uses the files as they are at that moment; a file that has become unusable
 //! leaves its last good content in force. Sessions are never resumed, so every connection is
-//! checked against the current CAs and revocation list. A [`TlsStream`] buffers: flush it.
+//! checked against the current CAs and revocation list. An open connection fails once a reloaded
+//! list revokes its certificate. A [`TlsStream`] buffers: flush it.
 
 mod acceptor;
 mod address;
@@ -21,12 +22,14 @@ mod certificate;
 mod connector;
 mod credentials;
 mod error;
+mod established;
 mod material;
+mod path;
 mod pending;
 mod refusal_log;
 mod reload;
+mod revocation;
 mod settings;
-mod stand_in;
 mod stream;
 mod suites;
 mod trust;

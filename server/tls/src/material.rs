@@ -1,22 +1,18 @@
-//! Parses certificates with their key, CA bundles and revocation lists.
+//! Parses certificates with their key, and CA bundles.
 
-use std::{collections::HashSet, sync::Arc};
+use std::sync::Arc;
 
 use rustls::{
     DistinguishedName,
     crypto::aws_lc_rs::sign::any_supported_type,
     pki_types::{
-        CertificateDer, CertificateRevocationListDer, PrivateKeyDer, TrustAnchor,
+        CertificateDer, PrivateKeyDer,
         pem::{self, PemObject},
     },
     sign::CertifiedKey,
 };
-use x509_parser::{
-    certificate::X509Certificate, num_bigint::BigUint, prelude::FromDer,
-    revocation_list::CertificateRevocationList,
-};
 
-use crate::{LoadError, Source, certificate::parse, reload::Material};
+use crate::{LoadError, Source, certificate::parse, path::Fault, reload::Material};
 
 /// A certificate chain and the key that belongs to it.
 #[derive(Debug)]
@@ -36,7 +32,7 @@ impl Material<2> for Chain {
         let in_key = |fault| LoadError(format!("{key_source}: {fault}"));
         let chain = blocks::<CertificateDer<'_>>(chain, "certificate").map_err(in_chain)?;
         let parsed: Result<Vec<_>, _> = chain.iter().map(|der| parse(der)).collect();
-        let parsed = parsed.map_err(in_chain)?;
+        let parsed = parsed.map_err(|fault| in_chain(fault.to_string()))?;
         if key.windows(9).any(|word| word == b"ENCRYPTED") {
             let fault = "the private key is encrypted; decrypt it, for example with `openssl pkey`";
             return Err(in_key(fault.to_owned()));
@@ -69,9 +65,8 @@ impl Material<2> for Chain {
 /// Trusted CAs.
 #[derive(Debug, Default)]
 pub(crate) struct Authorities {
-    pub(crate) certificates: Vec<CertificateDer<'static>>,
-    /// One for each of `certificates`.
-    pub(crate) anchors: Vec<TrustAnchor<'static>>,
+    /// Each with its encoded subject.
+    certificates: Vec<(Vec<u8>, CertificateDer<'static>)>,
     /// Sent to clients, which may choose their certificate by them.
     pub(crate) subjects: Vec<DistinguishedName>,
 }
@@ -86,18 +81,27 @@ impl Authorities {
         authorities
     }
 
-    fn add(&mut self, der: CertificateDer<'static>) -> Result<(), String> {
-        parse(&der)?;
-        let anchor = webpki::anchor_from_trusted_cert(&der);
-        let anchor = anchor.map_err(|error| format!("x509: malformed certificate: {error}"))?;
-        self.anchors.push(anchor.to_owned());
-        self.certificates.push(der);
+    fn add(&mut self, der: CertificateDer<'static>) -> Result<(), Fault> {
+        let subject = parse(&der)?.subject().as_raw().to_vec();
+        self.certificates.push((subject, der));
         Ok(())
+    }
+
+    /// The certificates with this encoded subject.
+    pub(crate) fn named(&self, name: &[u8]) -> impl Iterator<Item = &[u8]> {
+        let named = self
+            .certificates
+            .iter()
+            .filter(move |(subject, _)| subject == name);
+        named.map(|(_, der)| der.as_ref())
     }
 
     /// The next end of validity after `now`; the last one if all CAs have expired.
     pub(crate) fn next_expiry(&self, now: i64) -> Option<i64> {
-        let parsed = self.certificates.iter().filter_map(|der| parse(der).ok());
+        let parsed = self
+            .certificates
+            .iter()
+            .filter_map(|(_, der)| parse(der).ok());
         let ends = parsed.map(|one| one.validity().not_after.timestamp());
         let (future, past): (Vec<_>, Vec<_>) = ends.partition(|end| *end >= now);
         future.into_iter().min().or(past.into_iter().max())
@@ -112,11 +116,13 @@ impl Material<1> for Authorities {
         let located = |fault| LoadError(format!("{source}: {fault}"));
         let mut authorities = Self::default();
         for der in blocks(bytes, "certificate").map_err(located)? {
-            authorities.add(der).map_err(located)?;
+            authorities
+                .add(der)
+                .map_err(|fault| located(fault.to_string()))?;
         }
-        let subjects = authorities.anchors.iter().map(|anchor| &anchor.subject);
-        if subjects.clone().map(|subject| subject.len()).sum::<usize>() <= SUBJECTS_BYTES_MAX {
-            let names = subjects.map(|subject| DistinguishedName::in_sequence(subject));
+        let subjects = authorities.certificates.iter().map(|(subject, _)| subject);
+        if subjects.clone().map(Vec::len).sum::<usize>() <= SUBJECTS_BYTES_MAX {
+            let names = subjects.map(|subject| DistinguishedName::from(subject.clone()));
             authorities.subjects = names.collect();
         }
         Ok(authorities)
@@ -126,49 +132,8 @@ impl Material<1> for Authorities {
 /// Above this, clients are told no CA names: the list must fit in a handshake message.
 const SUBJECTS_BYTES_MAX: usize = 16 << 10;
 
-/// Revoked serial numbers.
-///
-/// As in etcd, the file is trusted like the CA file: a listed serial number is refused whatever
-/// the list's issuer, signature and dates.
-#[derive(Debug)]
-pub(crate) struct Revocations(HashSet<BigUint>);
-
-impl Revocations {
-    pub(crate) fn contains(&self, certificate: &X509Certificate<'_>) -> bool {
-        self.0.contains(&certificate.serial)
-    }
-}
-
-impl Material<1> for Revocations {
-    const NAME: &str = "revocation list";
-    const BYTES_MAX: u64 = 16 << 20;
-
-    fn parse([source]: &[Source; 1], [bytes]: &[Vec<u8>; 1]) -> Result<Self, LoadError> {
-        let located = |fault| LoadError(format!("{source}: {fault}"));
-        let lists = match bytes.as_slice() {
-            // A DER sequence; no text starts with these bytes.
-            [0x30, 0x81..=0x84, ..] => vec![CertificateRevocationListDer::from(bytes.as_slice())],
-            _ => blocks(bytes, "revocation list").map_err(located)?,
-        };
-        let mut serials = HashSet::new();
-        for list in &lists {
-            let mut rest = list.as_ref();
-            while !rest.is_empty() {
-                let (after, list) = CertificateRevocationList::from_der(rest)
-                    .map_err(|error| located(format!("x509: malformed crl: {error}")))?;
-                serials.extend(
-                    list.iter_revoked_certificates()
-                        .map(|one| one.serial().clone()),
-                );
-                rest = after;
-            }
-        }
-        Ok(Self(serials))
-    }
-}
-
 /// The PEM blocks of one kind; at least one. Errors quote nothing, because the text may be a key.
-fn blocks<T: PemObject>(text: &[u8], kind: &str) -> Result<Vec<T>, String> {
+pub(crate) fn blocks<T: PemObject>(text: &[u8], kind: &str) -> Result<Vec<T>, String> {
     let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
     match T::pem_slice_iter(text).collect::<Result<Vec<_>, _>>() {
         Ok(blocks) if blocks.is_empty() => Err(format!("no {kind} in PEM form was found")),

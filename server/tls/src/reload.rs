@@ -68,8 +68,9 @@ impl<T: Material<N>, const N: usize> Reloading<T, N> {
         self.current.load_full()
     }
 
-    /// Reads the sources again if they changed, and logs each change once. Blocks.
-    pub(crate) fn refresh(&self) {
+    /// Reads the sources again if they changed, and logs each change once. Returns whether there
+    /// is a new value. Blocks.
+    pub(crate) fn refresh(&self) -> bool {
         let is_pipe = |source: &Source| match source {
             Source::File(path) => fs::metadata(path).is_ok_and(|file| is_stream(&file)),
             Source::Memory(_) => false,
@@ -78,7 +79,7 @@ impl<T: Material<N>, const N: usize> Reloading<T, N> {
         let stamps = settled_stamps(&self.sources);
         // A pipe, such as a shell's `<(...)`, can be read only once.
         if (stamps.is_some() && stamps == seen.stamps) || self.sources.iter().any(is_pipe) {
-            return;
+            return false;
         }
         let contents = read_all(&self.sources, T::BYTES_MAX);
         // A failed read is tried again: its cause, such as a lack of descriptors, may pass.
@@ -88,7 +89,7 @@ impl<T: Material<N>, const N: usize> Reloading<T, N> {
             Err(error) => self.hasher.hash_one(&error.0),
         };
         if std::mem::replace(&mut seen.hash, hash) == hash {
-            return;
+            return false;
         }
         let path = self.sources.first().map(Source::to_string);
         let (kind, path) = (T::NAME, path.unwrap_or_default());
@@ -96,6 +97,7 @@ impl<T: Material<N>, const N: usize> Reloading<T, N> {
             Ok(value) => {
                 self.current.store(Arc::new(value));
                 tracing::info!(kind, path, "reloaded TLS file");
+                true
             }
             Err(error) => {
                 tracing::warn!(
@@ -104,6 +106,7 @@ impl<T: Material<N>, const N: usize> Reloading<T, N> {
                     %error,
                     "cannot reload TLS file; keeping the last good one"
                 );
+                false
             }
         }
     }

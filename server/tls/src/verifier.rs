@@ -1,14 +1,15 @@
-//! Connects [`Trust`] to rustls for one handshake, and keeps what rustls's errors cannot carry.
+//! Verifies a chain for rustls in one handshake, and keeps what rustls's errors cannot carry.
 
 use std::{
     io,
-    sync::{Arc, OnceLock},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved,
+    SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
+    crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key},
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::danger::{ClientCertVerified, ClientCertVerifier},
 };
@@ -17,9 +18,11 @@ use crate::{
     Cause, Credentials, HandshakeError, PeerCertificate,
     certificate::parse,
     error::Side,
+    established::Tracked,
     material::Authorities,
-    stand_in::StandIn,
-    trust::{Distrust, Trust},
+    path::{Fields, Search, verify_with_key},
+    revocation::Serials,
+    trust::{Distrust, check_names},
 };
 
 /// Verifies the other side of one handshake.
@@ -33,6 +36,8 @@ pub(crate) struct Verifier {
     authorities: Option<Arc<Authorities>>,
     presented: OnceLock<PeerCertificate>,
     refusal: OnceLock<String>,
+    /// Of the verified path, until the connection takes them.
+    serials: Mutex<Option<Serials>>,
 }
 
 impl Verifier {
@@ -50,12 +55,25 @@ impl Verifier {
             authorities: verifies.then(|| credentials.loaded.authorities()),
             presented: OnceLock::new(),
             refusal: OnceLock::new(),
+            serials: Mutex::default(),
         })
     }
 
     /// After a successful handshake: the other side's certificate, if it was verified.
     pub(crate) fn verified(&self) -> Option<PeerCertificate> {
         self.authorities.as_ref().and(self.presented.get()).cloned()
+    }
+
+    /// After a successful handshake: subjects the connection to later revocation lists, if the
+    /// settings have a list and the other side was verified.
+    pub(crate) fn track(&self) -> Option<Arc<Tracked>> {
+        let established = self.credentials.loaded.established.as_ref()?;
+        let serials = self
+            .serials
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()?;
+        Some(established.track(serials, &self.presented.get()?.common_name))
     }
 
     /// After a failed handshake: its cause.
@@ -72,23 +90,41 @@ impl Verifier {
         let Some(authorities) = &self.authorities else {
             return Ok(());
         };
-        let verdict = parse(leaf).map_err(Distrust::bad).and_then(|leaf| {
-            let revocations = self.credentials.loaded.revocations();
-            let trust = Trust {
-                settings: self.credentials.settings(),
-                authorities,
-                revocations: revocations.as_deref(),
-                algorithms: self.algorithms().all,
-                owner: self.other,
-                now: self.credentials.now(),
-            };
-            let names = self.presented.get_or_init(|| PeerCertificate::of(&leaf));
-            trust.verify(&leaf, names, intermediates, self.host.as_deref())
-        });
+        let verdict = self.check(authorities, leaf, intermediates);
         verdict.map_err(|Distrust { alert, text }| {
             self.refusal.get_or_init(|| text);
             alert.into()
         })
+    }
+
+    fn check(
+        &self,
+        authorities: &Authorities,
+        leaf: &[u8],
+        intermediates: &[CertificateDer<'_>],
+    ) -> Result<(), Distrust> {
+        let leaf = Fields::parse(leaf)?;
+        let names = self.presented.get_or_init(|| leaf.names());
+        let sent = intermediates.iter().map(|one| Fields::parse(one));
+        let sent = sent.collect::<Result<Vec<_>, _>>()?;
+        let revocations = self.credentials.loaded.revocations();
+        let search = Search {
+            authorities,
+            sent: &sent,
+            revocations: revocations.as_deref(),
+            algorithms: self.algorithms().all,
+            owner: self.other,
+            now: self.credentials.now(),
+        };
+        let serials = search.run(&leaf)?;
+        check_names(
+            &leaf,
+            names,
+            self.host.as_deref(),
+            self.credentials.settings(),
+        )?;
+        *self.serials.lock().unwrap_or_else(PoisonError::into_inner) = Some(serials);
+        Ok(())
     }
 
     fn algorithms(&self) -> &WebPkiSupportedAlgorithms {
@@ -100,16 +136,14 @@ impl Verifier {
     }
 }
 
-/// Runs rustls's check of a handshake signature, which parses the leaf with webpki.
-fn with_stand_in(
-    leaf: &[u8],
-    verify: impl FnOnce(&CertificateDer<'_>) -> Result<HandshakeSignatureValid, Error>,
-) -> Result<HandshakeSignatureValid, Error> {
-    let leaf = parse(leaf).map_err(|_| CertificateError::BadEncoding)?;
-    verify(&StandIn::of(&leaf).ok_or(CertificateError::BadEncoding)?.der)
+/// ML-DSA is defined for TLS 1.3 only.
+fn is_in_tls12(scheme: SignatureScheme) -> bool {
+    use SignatureScheme::{ML_DSA_44, ML_DSA_65, ML_DSA_87};
+    !matches!(scheme, ML_DSA_44 | ML_DSA_65 | ML_DSA_87)
 }
 
-/// The methods that rustls's two verifier traits have in common.
+/// The methods that rustls's two verifier traits have in common. They pass the leaf's bare key,
+/// because rustls would parse the leaf with webpki, which refuses some that Go accepts.
 macro_rules! signature_methods {
     () => {
         fn verify_tls12_signature(
@@ -118,9 +152,14 @@ macro_rules! signature_methods {
             leaf: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            with_stand_in(leaf, |leaf| {
-                verify_tls12_signature(message, leaf, signed, self.algorithms())
-            })
+            let leaf = parse(leaf).map_err(|_| CertificateError::BadEncoding)?;
+            let mut schemes = self.algorithms().mapping.iter();
+            let (_, algorithms) = schemes
+                .find(|(scheme, _)| *scheme == signed.scheme && is_in_tls12(*scheme))
+                .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+            verify_with_key(&leaf, algorithms, message, signed.signature())
+                .map_err(|_| CertificateError::BadSignature)?;
+            Ok(HandshakeSignatureValid::assertion())
         }
 
         fn verify_tls13_signature(
@@ -129,9 +168,9 @@ macro_rules! signature_methods {
             leaf: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            with_stand_in(leaf, |leaf| {
-                verify_tls13_signature(message, leaf, signed, self.algorithms())
-            })
+            let leaf = parse(leaf).map_err(|_| CertificateError::BadEncoding)?;
+            let key = leaf.public_key().raw.into();
+            verify_tls13_signature_with_raw_key(message, &key, signed, self.algorithms())
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

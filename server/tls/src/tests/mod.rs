@@ -2,6 +2,7 @@
 
 mod forms;
 mod protocol;
+mod recorded;
 mod reload;
 mod rules;
 

@@ -1,6 +1,8 @@
 //! Files that change under running credentials, and files that are wrong from the start.
 
-use std::fs;
+use std::{fs, time::Duration};
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
 use super::{connect, form, load, revoking, testdata};
 use crate::{Credentials, Identity, Settings, Source};
@@ -130,4 +132,51 @@ fn debug_output_holds_no_key() {
         !shown.contains("PRIVATE") && !shown.contains("45, 45, 45"),
         "{shown}"
     );
+}
+
+#[tokio::test]
+async fn a_new_list_ends_the_open_connections_that_it_revokes_and_no_others() {
+    let list = tempfile::NamedTempFile::new().unwrap();
+    let revoke = |positions| {
+        let revoked = revoking(&testdata("intermediate", "client.crt"), positions);
+        fs::write(&list, revoked.der()).unwrap();
+    };
+    revoke(&[]);
+    let strict = load(&Settings {
+        crl: Some(list.path().into()),
+        ..form("intermediate", "server")
+    });
+    let open = async |role| {
+        let (near, far) = duplex(64 << 10);
+        let acceptor = strict.acceptor(&[]).unwrap();
+        let connector = load(&form("intermediate", role)).connector(&[]);
+        let (near, far) = tokio::join!(
+            acceptor.accept(near, None),
+            connector.connect("localhost", far)
+        );
+        (near.unwrap(), far.unwrap())
+    };
+    let (revoked, _client) = open("client").await;
+    let (mut kept, mut member) = open("server").await;
+    // One task waits to read, and another for room to write.
+    let (mut reader, mut writer) = tokio::io::split(revoked);
+    let read = tokio::spawn(async move { reader.read_u8().await.map(drop) });
+    let write = tokio::spawn(async move { writer.write_all(&vec![0; 1 << 20]).await });
+    strict.refresh().await;
+    tokio::task::yield_now().await;
+    assert!(!read.is_finished() && !write.is_finished());
+
+    revoke(&[0]);
+    strict.refresh().await;
+    for task in [read, write] {
+        let ended = tokio::time::timeout(Duration::from_secs(60), task).await;
+        let error = ended.unwrap().unwrap().unwrap_err();
+        assert!(error.to_string().ends_with("revoked"), "{error}");
+    }
+    member.write_u8(7).await.unwrap();
+    assert_eq!(kept.read_u8().await.unwrap(), 7);
+    // Their common intermediate CA.
+    revoke(&[1]);
+    strict.refresh().await;
+    kept.write_u8(7).await.unwrap_err();
 }

@@ -1,4 +1,4 @@
-//! The rules about issuers, usage, names and addresses, also for leaves that need a stand-in.
+//! The rules about issuers, usage, names and addresses.
 
 use std::sync::Arc;
 
@@ -124,6 +124,24 @@ async fn every_rule_holds_for_a_usual_leaf_and_for_one_marked_as_a_ca() {
 }
 
 #[tokio::test]
+async fn the_comparisons_of_names_with_constraints_are_bounded() {
+    for count in [400, 600] {
+        let names = || (0..count).map(|number| format!("{number}.test"));
+        let mut root = parameters("root", true);
+        root.name_constraints = Some(NameConstraints {
+            permitted_subtrees: names().map(GeneralSubtree::DnsName).collect(),
+            excluded_subtrees: Vec::new(),
+        });
+        let leaf = CertificateParams::new(names().collect::<Vec<_>>()).unwrap();
+        let outcome = present(&issue(&[root, leaf])).await;
+        match count {
+            400 => drop(outcome.accepted()),
+            _ => outcome.refused("too many comparisons", "bad certificate"),
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_self_signed_leaf_is_trusted_only_if_it_is_in_the_bundle() {
     for is_ca in [false, true] {
         let [trusted, chain, key] = issue(&[parameters("same", is_ca)]);
@@ -190,7 +208,7 @@ async fn verdict(name: &str, leaf: Vec<u8>, key_form: &str) -> Result<(), String
 }
 
 #[tokio::test]
-async fn a_stand_in_hides_neither_a_changed_name_nor_a_foreign_key() {
+async fn an_unusual_leaf_is_refused_with_a_changed_name_or_a_foreign_key() {
     for name in ["client-version-1", "one-self-signed-for-all"] {
         let leaf = CertificateDer::from_pem_file(testdata(name, "client.crt"))
             .unwrap()
