@@ -25,7 +25,7 @@ fn main() -> ExitCode {
     let environment: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
-    match arguments.split_first() {
+    let code = match arguments.split_first() {
         Some((first, rest)) if first == quoin_server::local::COMMAND => {
             quoin_server::local::run(rest)
         }
@@ -43,7 +43,9 @@ fn main() -> ExitCode {
         }
         Some((first, rest)) if first == proxy::GRPC_PROXY_COMMAND => proxy::grpc_proxy(rest),
         _ => serve(&arguments, &environment),
-    }
+    };
+    logs::flush();
+    code
 }
 
 fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode {

@@ -137,14 +137,31 @@ impl Process {
         wait::until(&what, deadline, async || self.ended().ok_or("running")).await
     }
 
-    /// What this child has written so far.
+    /// What this child has written so far, with the lines that a member has queued.
     #[must_use]
     pub fn output(&self) -> String {
+        self.wait_for_log_threads();
         let text = fs::read(&self.log).unwrap_or_default();
         let start = usize::try_from(self.log_start)
             .unwrap_or(usize::MAX)
             .min(text.len());
         String::from_utf8_lossy(text.get(start..).unwrap_or_default()).into_owned()
+    }
+
+    /// A member's log thread is runnable from the moment that a line is queued until it has
+    /// written the last one. Waits for that to end, for about a second at most.
+    fn wait_for_log_threads(&self) {
+        let is_writing = |thread: fs::DirEntry| {
+            let stat = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+            stat.contains("(quoin-log) R") || stat.contains("(quoin-log) D")
+        };
+        for _ in 0..1000 {
+            let threads = fs::read_dir(format!("/proc/{}/task", self.id()));
+            if !threads.into_iter().flatten().flatten().any(is_writing) {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     /// Whether its output tells of a panic.

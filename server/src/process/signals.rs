@@ -30,8 +30,9 @@ impl TerminationSignal {
         }
     }
 
-    /// Ends the process by this signal. Does not return.
+    /// Flushes the log, and ends the process by this signal. Does not return.
     pub fn end_process(self) -> ! {
+        crate::telemetry::logs::flush();
         if std::process::id() != 1 {
             let number = match self {
                 Self::Interrupt => SIGINT,

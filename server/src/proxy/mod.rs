@@ -101,6 +101,7 @@ pub fn grpc_proxy(words: &[String]) -> ExitCode {
 }
 
 fn fail(text: &str) -> ExitCode {
+    logs::flush();
     // A reader that went away is not an error.
     let _ = writeln!(io::stderr(), "{text}");
     ExitCode::FAILURE

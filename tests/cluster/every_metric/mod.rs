@@ -7,6 +7,7 @@
 #![cfg(debug_assertions)]
 
 mod budgets;
+mod logs;
 mod observer;
 mod one_member;
 mod outages;
@@ -29,6 +30,7 @@ async fn every_exported_metric_moves_or_is_a_checked_constant() {
         Box::pin(one_member::requests(&observer)),
         Box::pin(one_member::storage(&observer)),
         Box::pin(budgets::a_client_stalls(&observer)),
+        Box::pin(logs::an_output_is_full(&observer)),
         Box::pin(outages::members_fail(&observer)),
         Box::pin(outages::a_state_differs(&observer)),
         Box::pin(snapshots::learners_catch_up(&observer)),

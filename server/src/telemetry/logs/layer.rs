@@ -31,7 +31,8 @@ impl LogLayer {
     /// # Errors
     /// A file that cannot be opened.
     pub fn open(config: &LogsConfig) -> io::Result<Self> {
-        Ok(Self::over(config, Outputs::open(&config.outputs)?))
+        let outputs = Outputs::open(&config.outputs, config.format)?;
+        Ok(Self::over(config, outputs))
     }
 
     fn over(config: &LogsConfig, outputs: Outputs) -> Self {
@@ -117,8 +118,9 @@ impl<S: Subscriber> Layer<S> for LogLayer {
         drop(repeats);
         let entry = entry.filter(|(line, _)| self.sampler.admits(level, &line.message, second));
         for (line, context) in summaries.into_iter().chain(entry) {
+            let is_fatal = line.severity.is_some();
             self.outputs
-                .write(line.render(self.format, context).as_bytes());
+                .write(line.render(self.format, context), is_fatal);
         }
     }
 }

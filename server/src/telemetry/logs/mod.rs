@@ -8,6 +8,8 @@
 //! [`json`] object whose entries become fields (an event cannot have more than
 //! 32 of its own). Events of foreign crates appear from warnings on, never as
 //! errors: what is an error for the server is said by the server.
+//!
+//! Each output is written by a thread of its own, so a process calls [`flush`] before it exits.
 
 mod budget;
 mod journal;
@@ -15,6 +17,7 @@ mod layer;
 mod line;
 mod output;
 mod panic;
+mod queue;
 mod repeats;
 mod rotation;
 mod sampling;
@@ -24,6 +27,8 @@ mod value;
 pub(crate) use budget::LineBudget;
 pub use layer::{LogLayer, init, init_default};
 pub use panic::exit_on_panic;
+pub(crate) use queue::dropped_lines_count;
+pub use queue::flush;
 pub use timestamp::utc;
 pub use value::{Json, json};
 

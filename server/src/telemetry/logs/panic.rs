@@ -20,9 +20,11 @@ pub fn exit_on_panic() {
         if ENGINES.iter().any(|engine| place.contains(engine)) {
             let text = text_of(info);
             tracing::error!(severity = "fatal", place, "{ENGINE_GAVE_UP}: {text}");
+            super::flush();
             std::process::exit(FATAL_EXIT_STATUS);
         }
         write_line(info);
+        super::flush();
         std::process::exit(PANIC_EXIT_STATUS);
     }));
 }

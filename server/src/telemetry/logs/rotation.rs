@@ -61,12 +61,11 @@ impl RotatingFile {
     pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
         let added = line.len() as u64;
         if self.length > 0 && self.length + added > self.backups.rules.file_bytes_max {
-            // After a failure the old file takes another round of lines. The log cannot report
-            // the failure: its lock is held.
+            // After a failure the old file takes another round of lines.
             self.length = 0;
             if let Err(error) = self.rotate() {
                 let path = self.backups.path.display();
-                let _ = writeln!(io::stderr(), "failed to rotate {path}: {error}");
+                tracing::warn!(%path, %error, "failed to rotate the log file");
             }
         }
         self.length += added;

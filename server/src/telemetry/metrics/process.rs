@@ -6,12 +6,18 @@ use prometheus::proto::MetricFamily;
 
 use super::source::{SourceKind, number_metric, push};
 
-/// Adds the `process_*` and `os_fd_*` metrics.
+/// Adds the `process_*` and `os_fd_*` metrics, and that of the process's log.
 pub(super) fn collect_into(families: &mut Vec<MetricFamily>) {
     let mut add = |kind, name: &str, help: &str, value: f64| {
         let (kind, metric) = number_metric(kind, value);
         push(families, name, help, kind, &[], metric);
     };
+    add(
+        SourceKind::Counter,
+        "quoin_log_dropped_lines_total",
+        "Log lines that an output did not take.",
+        crate::telemetry::logs::dropped_lines_count() as f64,
+    );
     if let Some(usage) = usage() {
         add(
             SourceKind::Counter,
