@@ -63,6 +63,17 @@ pub enum Error {
         /// The lock file.
         path: PathBuf,
     },
+    /// A segment lost its name while the log was open.
+    #[error(
+        "{} was deleted, moved or replaced while the member ran; put it back if it was moved, \
+         otherwise remove this member and add it anew, or run `quoinctl recover --plan` if no \
+         quorum is left",
+        path.display()
+    )]
+    Displaced {
+        /// Where the segment was.
+        path: PathBuf,
+    },
     /// A read outside of the log.
     #[error("entries {start}..{end} are not all in the log, which holds {first}..{next}")]
     OutOfRange {

@@ -9,7 +9,7 @@
 
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -94,6 +94,8 @@ pub(crate) struct Shared {
     pub(crate) room: Condvar,
     /// Since when the writer has been waiting for the disk.
     pub(crate) writing_since: Mutex<Option<Instant>>,
+    /// Set by [`Log::check_files`]; the writer fails with it at its next group.
+    pub(crate) displaced: OnceLock<Error>,
     /// Told in place of `work` if the log is pumped.
     wake: Option<Wake>,
 }
@@ -170,6 +172,7 @@ impl Log {
             state: Mutex::new(state),
             work: Condvar::new(),
             room: Condvar::new(),
+            displaced: OnceLock::new(),
             writing_since: Mutex::new(None),
             wake,
         });
@@ -277,6 +280,31 @@ impl Log {
     /// The failure that stopped the log, if one has.
     pub fn failure(&self) -> Option<Error> {
         self.shared.state.lock().failure.clone()
+    }
+
+    /// Checks that every segment in use still has its name. Blocks, but delays no write.
+    ///
+    /// # Errors
+    /// One was deleted, moved or replaced. No later write completes successfully.
+    pub fn check_files(&self) -> Result<(), Error> {
+        // No handle on a segment itself is kept, because that would put its recycling off.
+        let state = self.shared.state.lock();
+        let files: Vec<_> = (state.segments.values().rev())
+            .map(|it| (it.sequence, it.path.clone(), Arc::clone(&it.file)))
+            .collect();
+        drop(state);
+        for (sequence, path, file) in files {
+            // A segment leaves the map before a purge renames or removes it.
+            let is_in_use = || self.shared.state.lock().segments.contains_key(&sequence);
+            if file.is_displaced(&path) && is_in_use() {
+                let error = self
+                    .shared
+                    .displaced
+                    .get_or_init(|| Error::Displaced { path });
+                return Err(error.clone());
+            }
+        }
+        Ok(())
     }
 
     /// How long the disk has taken so far over the write that is under way; zero

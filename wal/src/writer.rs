@@ -111,6 +111,9 @@ impl Writer {
 
     /// Makes a group durable and known.
     fn write_group(&mut self, group: &mut Group) -> Result<(), Error> {
+        if let Some(error) = self.shared.displaced.get() {
+            return Err(error.clone());
+        }
         let base = if group.has_records() {
             *self.shared.writing_since.lock() = Some(Instant::now());
             let written = self.write_frame(group);

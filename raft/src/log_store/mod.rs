@@ -223,6 +223,14 @@ impl LogStore {
         self.shared.state.lock().first
     }
 
+    /// Checks that the log's files still have their names. Blocks.
+    ///
+    /// # Errors
+    /// One was deleted, moved or replaced. The log takes no more writes.
+    pub fn check_files(&self) -> Result<(), Error> {
+        Ok(self.shared.wal.check_files()?)
+    }
+
     /// The failure that stopped the log, if one has.
     pub(crate) fn failure(&self) -> Option<Error> {
         Some(self.shared.wal.failure()?.into())

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use faulty::{FaultyStorage, Loss};
-pub use file::{FileStorage, create_directory};
+pub use file::{FileStorage, create_directory, is_absent};
 pub use memory::MemoryStorage;
 pub use read_only::ReadOnlyStorage;
 
@@ -108,6 +108,11 @@ pub trait StorageFile: Send + Sync + Debug {
     /// # Errors
     /// Whatever the file system reports.
     fn length(&self) -> io::Result<u64>;
+
+    /// Whether `path`, under which this file was opened, is known to name another file or none.
+    fn is_displaced(&self, _path: &Path) -> bool {
+        false
+    }
 }
 
 /// Names of the files directly in `directory`, for storages that keep paths.
