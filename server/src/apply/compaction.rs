@@ -12,6 +12,7 @@ use std::{
 use quoin_failpoint::failpoint;
 use tokio::sync::watch;
 
+use super::PinLimit;
 use crate::{
     base::blocking,
     mvcc::{CompactionProgress, Store},
@@ -56,6 +57,11 @@ impl CompactionWatch {
         *self.scheduled.borrow()
     }
 
+    /// Whether a call waits in [`Self::finished`].
+    pub(super) fn is_awaited(&self) -> bool {
+        self.finished.receiver_count() > 0
+    }
+
     /// Waits until a compaction at `revision` or above was carried out.
     /// Cancel safe.
     pub(crate) async fn finished(&self, revision: i64) {
@@ -79,19 +85,26 @@ pub(crate) async fn run_compactions(
     store: Store,
     watch: CompactionWatch,
     pace: Pace,
+    limit: PinLimit,
     metrics: Arc<Metrics>,
 ) {
     let mut scheduled = watch.scheduled.subscribe();
     loop {
         let revision = *scheduled.borrow_and_update();
-        carry_out(&store, &watch, pace, &metrics.mvcc).await;
+        carry_out(&store, &watch, pace, &limit, &metrics.mvcc).await;
         watch.finished.send_replace(revision);
         // The sender lives in `watch`, so the channel cannot close meanwhile.
         let _ = scheduled.changed().await;
     }
 }
 
-async fn carry_out(store: &Store, watch: &CompactionWatch, pace: Pace, metrics: &MvccMetrics) {
+async fn carry_out(
+    store: &Store,
+    watch: &CompactionWatch,
+    pace: Pace,
+    limit: &PinLimit,
+    metrics: &MvccMetrics,
+) {
     let started = std::time::Instant::now();
     let mut removed = 0_usize;
     loop {
@@ -115,7 +128,7 @@ async fn carry_out(store: &Store, watch: &CompactionWatch, pace: Pace, metrics: 
         }
         match progress {
             CompactionProgress::Idle => return,
-            CompactionProgress::Waiting => store.views_gone().await,
+            CompactionProgress::Waiting => limit.wait_for_readers(store, watch).await,
             CompactionProgress::Working { removed_count } => {
                 removed += removed_count;
                 tokio::time::sleep(pace.pause).await;

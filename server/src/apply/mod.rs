@@ -12,6 +12,7 @@ mod brief;
 mod compaction;
 mod kv;
 mod long;
+mod pin_limit;
 mod query;
 mod revert;
 mod snapshot;
@@ -23,6 +24,7 @@ pub(crate) use applier::{Applier, Parts};
 pub(crate) use brief::{Brief, Key};
 pub(crate) use compaction::{CompactionWatch, Pace, run_compactions};
 pub(crate) use long::{LONG_READ_KEYS_COUNT, is_long_range, is_long_txn};
+pub(crate) use pin_limit::PinLimit;
 pub(crate) use query::range_query;
 #[expect(
     unreachable_pub,

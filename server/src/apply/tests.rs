@@ -42,6 +42,7 @@ struct Bed {
     agreement: Agreement,
     lessor: Lessor,
     compaction: CompactionWatch,
+    limit: PinLimit,
     index: u64,
     _directory: TempDir,
 }
@@ -64,6 +65,12 @@ impl Bed {
             agreement: state.agreement.clone(),
             lessor: state.lessor.clone(),
             compaction: parts.compaction.clone(),
+            limit: PinLimit {
+                backend: state.backend.clone(),
+                alarms: state.alarms.clone(),
+                quota_bytes: None,
+                memory_bytes: u64::MAX,
+            },
             applier: Applier::new(state, parts),
             index: 0,
             _directory: directory,
@@ -175,7 +182,13 @@ async fn a_compaction_step_that_takes_long_holds_up_no_task() {
     };
     let metrics = Arc::new(Metrics::new(false).unwrap());
     let (store, watch) = (bed.store.clone(), bed.compaction.clone());
-    tokio::spawn(run_compactions(store, watch, pace, metrics));
+    tokio::spawn(run_compactions(
+        store,
+        watch,
+        pace,
+        bed.limit.clone(),
+        metrics,
+    ));
     tokio::time::sleep(Duration::from_millis(50)).await;
     release.send(()).unwrap();
     assert_eq!(reader.join().unwrap(), 1);
@@ -480,7 +493,8 @@ async fn a_compaction_is_finished_when_it_is_done_and_not_when_later_ones_are() 
         pause: Duration::ZERO,
     };
     let metrics = Arc::new(Metrics::new(false).unwrap());
-    let running = run_compactions(bed.store.clone(), bed.compaction.clone(), pace, metrics);
+    let (store, watch) = (bed.store.clone(), bed.compaction.clone());
+    let running = run_compactions(store, watch, pace, bed.limit.clone(), metrics);
     let running = tokio::spawn(running);
     let first = bed.compaction.finished(3);
     tokio::time::timeout(Duration::from_secs(30), first)

@@ -144,7 +144,7 @@ impl Checkpointer {
             Error::failpoint(text)
         ));
         cold.engine()?.maintain()?;
-        self.shared.space.note_disk(cold.disk_bytes());
+        (self.shared.space).note_disk_beside_readers(cold.disk_bytes(), job.plan.held_bytes);
         self.shared.space.note_pages(self.pages.bytes());
         Ok(position)
     }

@@ -107,6 +107,8 @@ pub(super) struct Plan {
     pub(super) runs: Vec<Vec<Victim>>,
     /// Rows to remove.
     pub(super) graves: Vec<Grave>,
+    /// Bytes of obsolete blocks that stay because a reader's view has them.
+    pub(super) held_bytes: u64,
     /// Dead marks as of the plan: what it drops may rely on them.
     pub(super) marks: RowTable,
     /// Rows of `marks` that are not in the engine yet.
@@ -287,6 +289,7 @@ impl Collector {
             changed_marks: self.marks.take_unwritten(),
             dead: self.pending.clone(),
             runs: self.runs(effort),
+            held_bytes: self.held_bytes(),
             graves,
         }
     }
@@ -407,12 +410,19 @@ impl Collector {
         let newest = self.directories.back().map(|newest| newest.number);
         let is_used = |one: &Known| one.held.strong_count() > 0 || Some(one.number) == newest;
         self.directories.retain(is_used);
-        let is_free = |(left, grave): &&(u64, Grave)| {
-            let mut directories = self.directories.iter();
-            !directories.any(|known| known.number < *left && grave.id < known.next_id)
-        };
-        let free = self.graves.iter().filter(is_free).map(|(_, grave)| *grave);
-        free.take(graves_max).collect()
+        let free = self.graves.iter().filter(|grave| !self.is_held(grave));
+        free.map(|(_, grave)| *grave).take(graves_max).collect()
+    }
+
+    fn is_held(&self, (left, grave): &(u64, Grave)) -> bool {
+        let mut directories = self.directories.iter();
+        directories.any(|known| known.number < *left && grave.id < known.next_id)
+    }
+
+    fn held_bytes(&self) -> u64 {
+        let held = self.graves.iter().filter(|grave| self.is_held(grave));
+        held.map(|(_, grave)| u64::from(grave.block_bytes) + u64::from(grave.key_row_bytes))
+            .sum()
     }
 
     /// Runs of neighbours that are worth packing anew.

@@ -60,6 +60,17 @@ pub enum Error {
         /// What was found.
         source: Arc<Self>,
     },
+    /// A file or directory of the state lost its name while the backend was open.
+    #[error(
+        "{} was deleted, moved or replaced while the member ran; put it back if it was moved, \
+         otherwise remove this member and add it anew, or run `quoinctl recover --plan` if no \
+         quorum is left",
+        path.display()
+    )]
+    Displaced {
+        /// Where it was.
+        path: PathBuf,
+    },
     /// The directory belongs to another member or cluster.
     #[error("{} belongs to {found:?}, not to {expected:?}", path.display())]
     WrongDirectory {

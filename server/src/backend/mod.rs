@@ -26,6 +26,7 @@ mod directory;
 mod engine;
 mod error;
 mod export;
+mod file_check;
 mod free_space;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -62,6 +63,7 @@ pub(crate) use self::engine::SealedCopy;
 pub use self::error::Error;
 pub(crate) use self::error::is_full;
 pub use self::export::Snapshot;
+pub(crate) use self::file_check::FileCheck;
 pub use self::handle::{Applied, Backend, Recovered};
 #[doc(hidden)]
 pub use self::pump::{Ground, Pump};

@@ -24,7 +24,7 @@ use crate::base::revision::Revision;
 /// A pinned version of the backend.
 #[derive(Debug, Clone)]
 pub struct ReadTransaction {
-    view: Arc<View>,
+    pub(super) view: Arc<View>,
     /// Fail rather than wait for the disk.
     in_memory: bool,
     /// Blocks that may still be fetched from the system's page cache if `in_memory`.

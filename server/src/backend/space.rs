@@ -37,11 +37,26 @@ pub(super) struct Space {
     /// Engine overhead that a defragmentation added by writing out what was in memory. Not
     /// counted, until the files are replaced or reopened.
     excused_bytes: AtomicU64,
+    /// `disk_bytes`, less what the files grew by because readers kept obsolete blocks from being
+    /// reused: a slow backup or Raft snapshot must not use up the quota. The difference outlasts
+    /// the readers, as the files' length does, until the files shrink or are reopened.
+    counted_disk_bytes: AtomicU64,
 }
 
 impl Space {
     pub(super) fn note_disk(&self, bytes: u64) {
-        self.disk_bytes.store(bytes, Ordering::Relaxed);
+        self.note_disk_beside_readers(bytes, 0);
+    }
+
+    /// The files have `bytes`, of which readers kept `held_bytes` in obsolete blocks.
+    pub(super) fn note_disk_beside_readers(&self, bytes: u64, held_bytes: u64) {
+        let before = self.disk_bytes.swap(bytes, Ordering::Relaxed);
+        let counted_bytes = self.counted_disk_bytes.load(Ordering::Relaxed);
+        // With an engine's overhead, as in `note_rewritten`.
+        let uncounted_max = (before - counted_bytes).max(held_bytes + held_bytes / 8);
+        let counted_bytes = counted_bytes.clamp(bytes.saturating_sub(uncounted_max), bytes);
+        self.counted_disk_bytes
+            .store(counted_bytes, Ordering::Relaxed);
     }
 
     pub(super) fn disk_bytes(&self) -> u64 {
@@ -87,7 +102,8 @@ impl Space {
     fn taken_bytes(&self, hot_bytes: u64) -> u64 {
         let pages_bytes = self.pages_bytes.load(Ordering::Relaxed);
         let held_bytes = self.block_bytes.load(Ordering::Relaxed) + pages_bytes;
-        let files_bytes = self.disk_bytes().saturating_sub(ENGINE_OVERHEAD_BYTES);
+        let disk_bytes = self.counted_disk_bytes.load(Ordering::Relaxed);
+        let files_bytes = disk_bytes.saturating_sub(ENGINE_OVERHEAD_BYTES);
         // Compression may make the files smaller than what they hold.
         BASE_BYTES + BASE_FREE_BYTES + files_bytes.max(held_bytes) + packed(hot_bytes)
     }

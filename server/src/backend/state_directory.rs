@@ -260,7 +260,7 @@ pub(crate) fn disk_bytes(path: &Path) -> u64 {
     entries.flatten().map(of_entry).sum()
 }
 
-const CURRENT: &str = "CURRENT";
+pub(super) const CURRENT: &str = "CURRENT";
 const CURRENT_NEW: &str = "CURRENT.new";
 const STATE_PREFIX: &str = "state-";
 /// Far above what it holds: a longer file is not one of ours.

@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, watch};
 
 use super::{agreement, identity::Identity, leadership, stores::Stores};
 use crate::{
-    apply::{Applier, Pace, Parts, run_compactions},
+    apply::{Applier, Pace, Parts, PinLimit, run_compactions},
     base::{budget::Budgets, error_chain::error_chain, task_set::TaskSet},
     cluster::Rules,
     config::{Quota, ServerConfig},
@@ -38,7 +38,7 @@ pub(super) struct Core {
     /// Comes before serving, where it was asked for.
     pub(super) initial_check: Option<InitialCheck>,
     /// A background duty failed in a way that must stop the process.
-    pub(super) failure: watch::Receiver<Option<String>>,
+    pub(super) failure: watch::Sender<Option<String>>,
 }
 
 /// What the parts of a member share before Raft runs.
@@ -285,24 +285,32 @@ fn read_index_fn(
     })
 }
 
-/// Starts what the member does by itself; the receiver tells of a failure
+/// Starts what the member does by itself; the channel tells of a failure
 /// that must stop the process.
 fn spawn_duties(
     config: &ServerConfig,
     context: &Context,
     tasks: &TaskSet,
-) -> watch::Receiver<Option<String>> {
+) -> watch::Sender<Option<String>> {
     let member_id = context.header.member_id;
     let (proposer, leader) = (context.proposer.clone(), context.leader.clone());
-    let (failed, failure) = watch::channel(None);
+    let failure = watch::Sender::new(None);
+    let failed = failure.clone();
     let pace = Pace {
         keys_max: config.compaction_batch_limit,
         pause: config.compaction_sleep_interval,
+    };
+    let limit = PinLimit {
+        backend: context.backend.clone(),
+        alarms: context.alarms.clone(),
+        quota_bytes: context.limits.quota_bytes,
+        memory_bytes: config.memory.limit_bytes,
     };
     let compactions = run_compactions(
         context.store.clone(),
         context.compaction.clone(),
         pace,
+        limit,
         Arc::clone(&context.metrics),
     );
     let backend = context.backend.clone();
@@ -345,7 +353,9 @@ fn spawn_duties(
             member_id,
             config.auto_compaction,
             context.store.clone(),
+            context.cluster.clone(),
             proposer.clone(),
+            context.gate.clone(),
             leader.clone(),
         ),
     );

@@ -12,6 +12,7 @@ mod budget_metrics;
 mod core;
 mod discovery;
 mod encryption;
+mod file_check;
 mod forced;
 mod founding;
 mod identity;

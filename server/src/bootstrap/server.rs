@@ -19,7 +19,7 @@ use tokio::{sync::watch, time::timeout};
 use super::{
     core::{Core, Plan},
     encryption::Encryption,
-    forced,
+    file_check, forced,
     identity::{Identity, open_origin},
     log_mark::{adopt_log, check_finished},
     mixed_up,
@@ -164,6 +164,7 @@ async fn open_and_start(
         quoin_raft::answer_during(&*transport, cluster_id, member_id, barrier).await;
         transport = wrap(transport);
     }
+    let log = log_store.clone();
     let node = Node::start_on(raft_config, log_store, applier, transport, handler).await?;
     peer::warn_of_unserved_tls(
         &config,
@@ -171,6 +172,8 @@ async fn open_and_start(
         &mixed_up::members(&identity, &stores),
     );
     let core = plan.assemble(&config, &stores, &node);
+    let files = file_check::run(log, stores.backend.clone(), core.failure.clone());
+    core.tasks.spawn_until_stopped("file check", files);
     if let Some(encryption) = encryption {
         (core.tasks).spawn_until_stopped("key rotation", encryption.follow_key_file());
     }
@@ -310,7 +313,7 @@ fn assemble(
         hub,
         initial_check,
         defrag_bytes_min: config.backend.bootstrap_defrag_bytes_min,
-        failure,
+        failure: failure.subscribe(),
     }
 }
 

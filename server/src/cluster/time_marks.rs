@@ -82,6 +82,32 @@ impl Timeline {
         later.min_by_key(|mark| (mark.revision, mark.time)).copied()
     }
 
+    /// Marked revisions, newest first, each with an age that it has at least at `now`.
+    ///
+    /// A clock that jumped forward looks like a pause between two marks. So an age is the sum of
+    /// the steps between the later marks, where no step counts for more than `step_max` and the
+    /// longest does not count at all. One jump, however far, makes no revision look older than
+    /// it is; each further one adds `step_max` at most. Steps back in time are subtracted.
+    pub(crate) fn ages(mut self, now: i64, step_max: Duration) -> Vec<(i64, Duration)> {
+        let step_max = i64::try_from(step_max.as_millis()).unwrap_or(i64::MAX);
+        self.0.sort_by_key(|mark| (mark.revision, mark.time));
+        self.0.dedup();
+        let end = self.0.last().map_or(now, |last| last.time.max(now));
+        let (mut later, mut sum, mut longest) = (end, 0_i64, 0);
+        let age_of = |mark: &TimeMark| {
+            let step = later.saturating_sub(mark.time).clamp(-step_max, step_max);
+            (later, sum, longest) = (mark.time, sum.saturating_add(step), longest.max(step));
+            let age = sum
+                .saturating_sub(longest)
+                .min(end.saturating_sub(mark.time));
+            (
+                mark.revision,
+                Duration::from_millis(age.max(0).unsigned_abs()),
+            )
+        };
+        self.0.iter().rev().map(age_of).collect()
+    }
+
     /// The highest revision that is marked.
     pub(crate) fn last_revision(&self) -> Option<i64> {
         self.0.iter().map(|mark| mark.revision).max()
@@ -115,6 +141,32 @@ mod tests {
         assert_eq!(marks.at(1_000_500).unwrap().revision, 959);
         assert_eq!(marks.first_with(1000).unwrap().time, 1_019_000);
         assert_eq!((marks.at(58_000), marks.first_with(8000)), (None, None));
+    }
+
+    #[test]
+    fn no_jump_of_a_clock_makes_a_revision_look_older_than_it_is() {
+        let (start, year) = (1_800_000_000_000, 31_557_700_123);
+        // Revision `n` is marked at second `n`; the ages are asked for at second 100.
+        let ages = |offset_at: &dyn Fn(i64) -> i64| {
+            let time = |second| start + second * 1000 + offset_at(second);
+            let marks = (0..100).map(|revision| TimeMark {
+                revision,
+                time: time(revision),
+            });
+            let ages = Timeline(marks.collect()).ages(time(100), Duration::from_secs(10));
+            for (revision, age) in &ages {
+                assert!(age.as_secs() <= 100 - revision.unsigned_abs(), "{revision}");
+            }
+            ages.last().unwrap().1.as_secs()
+        };
+        assert_eq!(ages(&|_| 0), 99);
+        // Forward at the restart, and between two marks; a start without a clock.
+        assert_eq!(ages(&|second| year * (second / 100)), 99);
+        assert_eq!(ages(&|second| year * i64::from(second > 50)), 99);
+        assert_eq!(ages(&|second| -year * i64::from(second / 10 == 5)), 88);
+        // Back, and two leaders in turns whose clocks differ.
+        assert_eq!(ages(&|second| -year * i64::from(second > 50)), 0);
+        assert_eq!(ages(&|second| year * (second / 25 % 2)), 96);
     }
 
     #[test]

@@ -6,16 +6,24 @@
 //! The first compaction comes when the whole span has passed, the next ones a
 //! period after the last that succeeded; one that failed is tried again at the next
 //! sample. Members that do not lead sample too, so a new leader goes on at once.
+//!
+//! Beyond etcd, restarts and changes of leader do not put compactions off. A member that starts
+//! takes the ages of earlier revisions from the time marks, and reads only its monotonic clock
+//! from then on. A new leader looks after a few seconds, without waiting for the next interval.
 
 use std::{collections::VecDeque, time::Duration};
 
 use quoin_proto::{etcdserverpb::CompactionRequest, quoinpb::command::Request};
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout_at},
+};
 
 use crate::{
+    cluster::{Cluster, unix_milliseconds},
     config::AutoCompaction,
     mvcc::Store,
-    proposal::{ApplyError, LeaderView, ProposalError, Proposer},
+    proposal::{ApplyError, LeaderView, ProposalError, Proposer, ReadGate},
 };
 
 /// How often mode `revision` looks.
@@ -26,7 +34,11 @@ const PERIOD_MAX: Duration = Duration::from_secs(60 * 60);
 const SAMPLES_PER_PERIOD: u32 = 10;
 /// etcd compacts at the revision one interval older than the retention, but for the
 /// first time, as seen with a retention of one minute.
-const RETAINED_MORE: usize = 1;
+const RETAINED_MORE: u32 = 1;
+/// How long a new leader lets watchers reconnect before it looks.
+const TAKEOVER_DELAY: Duration = Duration::from_secs(5);
+/// A pause between two time marks counts for this part of the retention at most.
+const MARK_STEP_DIVISOR: u32 = 4;
 
 /// Compacts as configured while this member leads. Runs until dropped;
 /// returns at once where automatic compaction is off.
@@ -34,20 +46,48 @@ pub(crate) async fn run(
     member_id: u64,
     mode: AutoCompaction,
     store: Store,
+    cluster: Cluster,
     proposer: Proposer,
-    leader: watch::Receiver<LeaderView>,
+    gate: ReadGate,
+    mut leader: watch::Receiver<LeaderView>,
 ) {
-    let began = Instant::now();
     let Some(mut plan) = Plan::new(mode) else {
         return;
     };
+    // The marks may still be in the log, or in a snapshot that is on its way.
+    if gate.pass().await.is_err() {
+        return;
+    }
+    if let AutoCompaction::Periodic(retention) = mode {
+        let timeline = cluster.timeline();
+        plan.inherit(&timeline.ages(unix_milliseconds(), retention / MARK_STEP_DIVISOR));
+    }
+    let began = Instant::now();
+    let leads = |view: &LeaderView| view.leader == Some(member_id);
+    let (mut sampled, mut sampled_at, mut has_taken_over) = (store.revision(), began, false);
+    plan.sample(Duration::ZERO, sampled);
     loop {
-        plan.sample(store.revision());
-        tokio::time::sleep(plan.interval()).await;
-        if leader.borrow().leader != Some(member_id) {
+        let takeover = async {
+            if has_taken_over {
+                let _ = leader.wait_for(|view| !leads(view)).await;
+                has_taken_over = false;
+            }
+            let _ = leader.wait_for(leads).await;
+            sleep(TAKEOVER_DELAY).await;
+            has_taken_over = true;
+        };
+        if timeout_at(sampled_at + plan.interval(), takeover)
+            .await
+            .is_err()
+        {
+            (sampled, sampled_at) = (store.revision(), Instant::now());
+            plan.sample(began.elapsed(), sampled);
+        }
+        if !leads(&leader.borrow()) {
             continue;
         }
-        let Some(revision) = plan.target(began.elapsed(), store.revision()) else {
+        let target = plan.target(began.elapsed(), sampled);
+        let Some(revision) = target.filter(|revision| *revision > store.compact_revision()) else {
             continue;
         };
         tracing::info!(revision, "starting auto compaction");
@@ -78,23 +118,19 @@ struct Plan {
 enum Mode {
     /// Keep this many revisions.
     Revision { kept: i64 },
-    /// Keep what is younger than the oldest sample.
+    /// Keep what is younger than the newest sample that is due.
     Periodic(Periodic),
 }
 
 #[derive(Debug)]
 struct Periodic {
-    /// Time between samples.
-    interval: Duration,
-    /// Samples kept.
-    retained: usize,
-    /// Revisions sampled, oldest first.
-    samples: VecDeque<i64>,
-    /// What has to pass after `last_success`.
-    pause: Duration,
-    /// The same once a compaction has been due.
-    next_pause: Duration,
-    last_success: Duration,
+    retention: Duration,
+    /// Time between two compactions.
+    period: Duration,
+    /// Revisions, oldest first, each with the time from which it may be compacted at.
+    samples: VecDeque<(i64, Duration)>,
+    /// No compaction comes before this time.
+    not_before: Duration,
 }
 
 impl Plan {
@@ -103,7 +139,12 @@ impl Plan {
         let mode = match mode {
             AutoCompaction::Off => return None,
             AutoCompaction::Revision(kept) => Mode::Revision { kept },
-            AutoCompaction::Periodic(retention) => Mode::Periodic(Periodic::new(retention)),
+            AutoCompaction::Periodic(retention) => Mode::Periodic(Periodic {
+                retention,
+                period: retention.min(PERIOD_MAX),
+                samples: VecDeque::new(),
+                not_before: Duration::ZERO,
+            }),
         };
         Some(Self { mode, last: 0 })
     }
@@ -111,63 +152,63 @@ impl Plan {
     fn interval(&self) -> Duration {
         match &self.mode {
             Mode::Revision { .. } => REVISION_INTERVAL,
-            Mode::Periodic(periodic) => periodic.interval,
+            Mode::Periodic(periodic) => periodic.period / SAMPLES_PER_PERIOD,
         }
     }
 
-    /// Notes the revision at the beginning of an interval.
-    fn sample(&mut self, current: i64) {
+    /// Takes over revisions from before the start, newest first, with their ages at the start.
+    fn inherit(&mut self, ages: &[(i64, Duration)]) {
         if let Mode::Periodic(periodic) = &mut self.mode {
-            periodic.samples.push_back(current);
-            if periodic.samples.len() > periodic.retained {
-                periodic.samples.pop_front();
+            for (revision, age) in ages {
+                let due = periodic.retention.saturating_sub(*age);
+                // An older revision is of use only if it is due earlier.
+                if periodic.samples.front().is_none_or(|newer| due < newer.1) {
+                    periodic.samples.push_front((*revision, due));
+                }
             }
         }
     }
 
-    /// The revision to compact at, at the end of an interval, if it is time.
+    /// Notes the revision at the beginning of an interval.
+    fn sample(&mut self, now: Duration, current: i64) {
+        let more = self.interval() * RETAINED_MORE;
+        if let Mode::Periodic(periodic) = &mut self.mode {
+            let from = if now.is_zero() { now } else { now + more };
+            let due = from.saturating_add(periodic.retention);
+            periodic.samples.push_back((current, due));
+            periodic.forget_superseded(now);
+        }
+    }
+
+    /// The revision to compact at, if it is time. `current` is the last sample.
     fn target(&mut self, now: Duration, current: i64) -> Option<i64> {
         let revision = match &mut self.mode {
             Mode::Revision { kept } => current - *kept,
             Mode::Periodic(periodic) => periodic.target(now)?,
         };
-        if revision <= 0 || revision == self.last {
-            return None;
-        }
-        if let Mode::Periodic(periodic) = &mut self.mode {
-            periodic.pause = periodic.next_pause;
-        }
-        Some(revision)
+        (revision > 0 && revision != self.last).then_some(revision)
     }
 
     fn compacted(&mut self, now: Duration, revision: i64) {
         self.last = revision;
         if let Mode::Periodic(periodic) = &mut self.mode {
-            periodic.last_success = now;
+            periodic.not_before = now + periodic.period;
         }
     }
 }
 
 impl Periodic {
-    fn new(retention: Duration) -> Self {
-        let next_pause = retention.min(PERIOD_MAX);
-        let interval = next_pause / SAMPLES_PER_PERIOD;
-        let retained = retention.as_nanos() / interval.as_nanos().max(1);
-        Self {
-            interval,
-            retained: usize::try_from(retained)
-                .unwrap_or(usize::MAX)
-                .saturating_add(RETAINED_MORE),
-            samples: VecDeque::new(),
-            pause: retention,
-            next_pause,
-            last_success: Duration::ZERO,
+    /// Keeps only the newest of the samples that are due.
+    fn forget_superseded(&mut self, now: Duration) {
+        while self.samples.get(1).is_some_and(|(_, due)| *due <= now) {
+            self.samples.pop_front();
         }
     }
 
-    fn target(&self, now: Duration) -> Option<i64> {
-        let is_time = now.saturating_sub(self.last_success) >= self.pause;
-        self.samples.front().copied().filter(|_| is_time)
+    fn target(&mut self, now: Duration) -> Option<i64> {
+        self.forget_superseded(now);
+        let (revision, due) = *self.samples.front()?;
+        (now >= due.max(self.not_before)).then_some(revision)
     }
 }
 
@@ -184,7 +225,7 @@ mod tests {
     ) -> Vec<(u32, i64)> {
         let mut asked = Vec::new();
         for number in intervals {
-            plan.sample(i64::from(number) + 1);
+            plan.sample(plan.interval() * number, i64::from(number) + 1);
             let now = plan.interval() * (number + 1);
             if let Some(revision) = plan.target(now, i64::from(number) + 2) {
                 asked.push((number + 1, revision));
@@ -243,7 +284,7 @@ mod tests {
         let mut plan = periodic(600);
         let mut asked = 0;
         for number in 1..=100_u32 {
-            plan.sample(7);
+            plan.sample(plan.interval() * (number - 1), 7);
             let now = plan.interval() * number;
             if let Some(revision) = plan.target(now, 7) {
                 assert_eq!(revision, 7);
@@ -255,10 +296,27 @@ mod tests {
     }
 
     #[test]
+    fn revisions_from_before_the_start_are_compacted_when_they_are_old_enough() {
+        let (mut plan, seconds) = (periodic(600), Duration::from_secs);
+        let ages = [
+            (90, 0),
+            (80, 100),
+            (70, 550),
+            (60, 20),
+            (50, 700),
+            (40, 900),
+        ];
+        plan.inherit(&ages.map(|(revision, age)| (revision, seconds(age))));
+        plan.sample(Duration::ZERO, 95);
+        let targets = [5, 49, 50, 499, 500, 599, 600].map(|now| plan.target(seconds(now), 95));
+        assert_eq!(targets, [50, 50, 70, 70, 80, 80, 95].map(Some));
+    }
+
+    #[test]
     fn a_new_leader_goes_on_with_what_it_sampled_before() {
         let mut plan = periodic(600);
         // Another member leads: this one only samples.
-        (0..25).for_each(|number| plan.sample(number + 1));
+        (0..25).for_each(|number| plan.sample(plan.interval() * number, i64::from(number) + 1));
         let revision = plan.target(plan.interval() * 25, 26);
         assert_eq!(revision, Some(15));
     }

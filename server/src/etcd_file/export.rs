@@ -1,8 +1,8 @@
 //! The store as a file of etcd.
 //!
 //! Everything comes from one view, which both passes over the rows read: nothing
-//! is copied aside, and what happens meanwhile is not in the file. The view keeps
-//! the records it needs, so compaction waits for whoever writes slowly.
+//! is copied aside, and what happens meanwhile is not in the file. Compaction waits
+//! for the first pass only, so whoever writes slowly does not hold it up.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -21,11 +21,11 @@ use crate::backend::{AUTH_ENFORCED_ROW, Table};
 use crate::base::revision::Revision;
 use crate::base::version;
 use crate::bbolt::{self, Builder, Layout, WriteError};
-use crate::mvcc::{ReadTransaction, record};
+use crate::mvcc::{KeptHistory, ReadTransaction, record};
 
 /// A state that can be written out.
 pub struct Export {
-    view: ReadTransaction,
+    view: KeptHistory,
     members: Vec<Member>,
     is_cancelled: Box<dyn Fn() -> bool + Send>,
 }
@@ -43,7 +43,7 @@ impl Export {
     #[must_use]
     pub fn new(view: ReadTransaction, members: Vec<Member>) -> Self {
         Self {
-            view,
+            view: KeptHistory::new(view),
             members,
             is_cancelled: Box::new(|| false),
         }

@@ -46,6 +46,7 @@ pub use compaction::{CompactionProgress, compacted_row};
 pub use error::Error;
 pub use event::{Commit, Event, EventKind, REVISION_EVENTS_MAX};
 pub use hash::HashKv;
+pub(crate) use kept::KeptHistory;
 pub use key_info::KeyInfo;
 pub use listing::VisitEntry;
 pub use past::Difference;

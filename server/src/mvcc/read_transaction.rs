@@ -15,6 +15,7 @@ use crate::backend;
 use crate::base::{key_range::KeyRange, revision::Revision};
 
 use super::changes::{self, Changes, ChangesQuery};
+use super::epoch::{Hold, RevocableHold};
 use super::hash::{self, HashKv};
 use super::range::{self, RangeQuery, RangeResult, RecordSource};
 use super::record::Record;
@@ -28,6 +29,8 @@ pub struct ReadTransaction {
     /// Pins the epoch, and with it everything readable at these revisions.
     published: Arc<Published>,
     pub(super) records: backend::ReadTransaction,
+    /// The earlier epoch of the pin that this view serves.
+    earlier: Option<Arc<Hold>>,
     /// Counts this view as open.
     _reader: Arc<()>,
 }
@@ -37,6 +40,7 @@ impl ReadTransaction {
         let view = |published, records| Self {
             published,
             records,
+            earlier: None,
             _reader: Arc::clone(&shared.readers),
         };
         loop {
@@ -52,6 +56,14 @@ impl ReadTransaction {
                 return view(published, records);
             }
         }
+    }
+
+    /// The same view, which also keeps what was readable in `epoch`; `None` if that is revoked.
+    pub(super) fn holding(mut self, epoch: &Arc<RevocableHold>) -> Option<Self> {
+        if !Arc::ptr_eq(epoch, &self.published.epoch.revocable) {
+            self.earlier = Some(epoch.hold()?);
+        }
+        Some(self)
     }
 
     /// The same view, but reads of records fail with

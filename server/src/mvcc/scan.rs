@@ -15,7 +15,7 @@ use parking_lot::RwLock;
 
 use super::{
     Error, ReadTransaction, Store, count,
-    epoch::Epoch,
+    epoch::RevocableHold,
     generation::Change,
     range::{RangeQuery, RecordSource, SortTarget},
     record::{self, Fields, Record},
@@ -49,10 +49,11 @@ pub struct Totals {
     pub count: i64,
 }
 
-/// Keeps compaction from removing what was readable when the pin was made.
+/// Keeps compaction from removing what was readable when the pin was made, unless the member
+/// revokes it because others pay too much for that.
 #[derive(Clone, Debug)]
 pub struct HistoryPin {
-    _epoch: Arc<Epoch>,
+    epoch: Arc<RevocableHold>,
     index: Weak<RwLock<TreeIndex>>,
 }
 
@@ -69,15 +70,21 @@ struct Batch {
 impl HistoryPin {
     pub(super) fn of(published: &Published) -> Self {
         Self {
-            _epoch: Arc::clone(&published.epoch),
+            epoch: Arc::clone(&published.epoch.revocable),
             index: Arc::downgrade(&published.index),
         }
     }
 
-    /// A view for the next step; `None` if a snapshot has replaced the store's state.
+    /// A view for the next step; `None` if a snapshot has replaced the store's state, or if the
+    /// pin is revoked.
     pub fn view(&self, store: &Store) -> Option<ReadTransaction> {
-        let view = store.read();
+        let view = store.read().holding(&self.epoch)?;
         std::ptr::eq(view.index(), self.index.as_ptr()).then_some(view)
+    }
+
+    /// Whether compaction has stopped waiting for this pin.
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.epoch.hold().is_none()
     }
 }
 

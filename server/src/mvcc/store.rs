@@ -174,6 +174,12 @@ impl Store {
         compaction::views_gone(&self.shared).await;
     }
 
+    /// Revokes every [`super::HistoryPin`] from before the last compaction; false if there was
+    /// none left.
+    pub(crate) fn revoke_pins(&self) -> bool {
+        self.shared.epochs.revoke_pins()
+    }
+
     /// Keys alive at the newest revision.
     pub fn keys_count(&self) -> usize {
         self.shared.published.load().index.read().alive_count()

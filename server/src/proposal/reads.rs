@@ -21,6 +21,8 @@ pub(crate) struct KeysReply {
 pub(crate) struct Reads {
     pub(crate) pin: HistoryPin,
     pub(crate) reads: Vec<Read>,
+    /// The call is a Range, so it has changed nothing.
+    pub(crate) is_range: bool,
 }
 
 /// The pairs of one response.
@@ -71,8 +73,14 @@ impl ReadList {
 
     /// The reply. `pin` is asked for only if there is something to read.
     pub(crate) fn finish(self, response: Response, pin: impl FnOnce() -> HistoryPin) -> KeysReply {
-        let reads = self.reads;
-        let reads = (!reads.is_empty()).then(|| Box::new(Reads { pin: pin(), reads }));
+        let (reads, is_range) = (self.reads, matches!(response, Response::ResponseRange(_)));
+        let reads = (!reads.is_empty()).then(|| {
+            Box::new(Reads {
+                pin: pin(),
+                reads,
+                is_range,
+            })
+        });
         KeysReply { response, reads }
     }
 }

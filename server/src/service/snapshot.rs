@@ -2,9 +2,10 @@
 //!
 //! A thread of its own reads the store and makes the file; what the client has not
 //! taken yet waits in a short queue, and the thread with it. The file is of the
-//! moment of the call, whatever is written meanwhile, so compaction waits until it
-//! is sent: there are few places, and a client that takes nothing for long loses
-//! its own. If the state turns out to be wrong meanwhile, the file does not end as one.
+//! moment of the call, whatever is written meanwhile, so the blocks of that moment stay
+//! on disk until it is sent. There are few places, and a client loses its own if it
+//! takes nothing for long, or if the volume needs the room.
+//! If the state turns out to be wrong meanwhile, the file does not end as one.
 //! Messages: etcd 3.7, whose clients tell a whole file by the SHA-256 at its end.
 
 use std::ops::ControlFlow;
@@ -16,6 +17,7 @@ use futures_util::{Stream, stream};
 use quoin_proto::etcdserverpb::SnapshotResponse;
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
+use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -33,10 +35,12 @@ pub(super) type SnapshotStream =
 const CHUNK_BYTES: usize = 32 * 1024;
 /// Messages that wait for the client.
 const CHUNKS_WAITING_MAX: usize = 16;
-/// Snapshots sent at once: each holds up compaction, and costs a processor.
+/// Snapshots sent at once: each keeps old blocks on disk, and costs a processor.
 pub(crate) const SNAPSHOTS_MAX: usize = 2;
 /// How long a client may take nothing.
 const STALL_MAX: Duration = Duration::from_secs(300);
+/// How often the free space of the volume is checked.
+const ROOM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Begins to send the state of now.
 ///
@@ -93,8 +97,9 @@ fn send(
 ) {
     let started = Instant::now();
     let given_up = sender.clone();
-    let export = Export::new(context.store.read(), context.members())
-        .cancelled_by(move || given_up.is_closed());
+    let view = context.store.read();
+    let (backend, records) = (context.backend.clone(), view.backend().clone());
+    let export = Export::new(view, context.members()).cancelled_by(move || given_up.is_closed());
     let mut pieces = Pieces {
         sender,
         runtime,
@@ -102,6 +107,9 @@ fn send(
         buffer: BytesMut::new(),
         hasher: Sha256::new(),
         remaining_bytes: 0,
+        lacks_room: Box::new(move || backend.lacks_room_for(&records)),
+        room_checked: started,
+        is_out_of_room: false,
     };
     match send_file(&export, &mut pieces) {
         Ok(total_bytes) => {
@@ -113,6 +121,15 @@ fn send(
                 ?took,
                 "successfully sent database snapshot to client"
             );
+        }
+        Err(_) if pieces.is_out_of_room => {
+            tracing::warn!("snapshot not sent: it kept more old data than the volume has free");
+            // The view goes first, since the client may take long to make room for the error.
+            drop((export, pieces.lacks_room));
+            let error = Some(Err(status::snapshot_needs_room()));
+            let _ = pieces
+                .runtime
+                .block_on(pieces.sender.send_timeout(error, STALL_MAX));
         }
         Err(ExportError::Format(WriteError::Stopped)) => {
             let remaining_bytes = pieces.remaining_bytes;
@@ -155,6 +172,11 @@ struct Pieces {
     hasher: Sha256,
     /// Bytes of the file that are not in a message yet.
     remaining_bytes: u64,
+    /// Whether the volume needs the space of the blocks that only this backup keeps.
+    lacks_room: Box<dyn Fn() -> bool + Send>,
+    room_checked: Instant,
+    /// The last answer of `lacks_room`.
+    is_out_of_room: bool,
 }
 
 impl Pieces {
@@ -194,13 +216,26 @@ impl Pieces {
         }
     }
 
-    /// Waits for room in the queue; breaks if the client is gone or takes nothing.
-    fn put(&self, message: Message) -> ControlFlow<()> {
-        let sent = self.sender.send_timeout(message, STALL_MAX);
-        match self.runtime.block_on(sent) {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(_gone_or_stalled) => ControlFlow::Break(()),
+    /// Waits for room in the queue; breaks if the client is gone or takes nothing, or if the
+    /// volume is out of room.
+    fn put(&mut self, mut message: Message) -> ControlFlow<()> {
+        let began = Instant::now();
+        while began.elapsed() < STALL_MAX {
+            if self.room_checked.elapsed() >= ROOM_CHECK_INTERVAL {
+                self.is_out_of_room = (self.lacks_room)();
+                self.room_checked = Instant::now();
+            }
+            if self.is_out_of_room {
+                break;
+            }
+            let sent = self.sender.send_timeout(message, ROOM_CHECK_INTERVAL);
+            message = match self.runtime.block_on(sent) {
+                Ok(()) => return ControlFlow::Continue(()),
+                Err(SendTimeoutError::Timeout(message)) => message,
+                Err(SendTimeoutError::Closed(_)) => break,
+            };
         }
+        ControlFlow::Break(())
     }
 }
 
@@ -218,6 +253,9 @@ mod tests {
             buffer: BytesMut::new(),
             hasher: Sha256::new(),
             remaining_bytes,
+            lacks_room: Box::new(|| false),
+            room_checked: Instant::now(),
+            is_out_of_room: false,
         }
     }
 
@@ -290,6 +328,17 @@ mod tests {
         assert_eq!(status.code(), tonic::Code::Unavailable);
         assert!(stream.next().await.is_none());
         assert!(sender.is_closed());
+    }
+
+    #[tokio::test]
+    async fn a_volume_that_needs_the_room_ends_the_wait_for_a_client() {
+        let (sender, _receiver) = mpsc::channel(1);
+        let mut pieces = pieces(sender, u64::MAX);
+        pieces.lacks_room = Box::new(|| true);
+        let task = tokio::task::spawn_blocking(move || {
+            pieces.take(&[0; 2 * CHUNK_BYTES]).is_break() && pieces.is_out_of_room
+        });
+        assert!(task.await.unwrap());
     }
 
     #[tokio::test]

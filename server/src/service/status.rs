@@ -302,6 +302,23 @@ pub(crate) fn state_replaced() -> Status {
     Status::unavailable("quoin: this member installed a snapshot while it read the reply")
 }
 
+/// The reply's pin was revoked. Only a Range gets `Unavailable`, at which clients repeat a call.
+pub(crate) fn reply_held_up_compaction(is_range: bool) -> Status {
+    let text = "quoin: the reply took so long that it held up a compaction";
+    match is_range {
+        true => Status::unavailable(format!("{text}; try again, or read it in pages")),
+        false => Status::resource_exhausted(format!("{text}; the request has taken effect")),
+    }
+}
+
+/// A backup keeps obsolete data on a volume that is running out of space.
+pub(crate) fn snapshot_needs_room() -> Status {
+    Status::resource_exhausted(
+        "quoin: the snapshot took so long that this member needs its disk space back; \
+         try again over a faster connection, or make room on the member's volume",
+    )
+}
+
 /// This member sends as many snapshots as it may.
 pub(crate) fn too_many_snapshots(max: usize) -> Status {
     Status::resource_exhausted(format!(

@@ -15,6 +15,7 @@ mod limits;
 mod model;
 mod pumped;
 mod random;
+mod readers;
 mod rot;
 mod scrub;
 mod sizes;

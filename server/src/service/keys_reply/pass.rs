@@ -56,6 +56,17 @@ pub(super) struct Pass {
     pub(super) kept: Option<Vec<(Bytes, Charge)>>,
 }
 
+/// A view for the next step of `reads`.
+pub(super) fn view_for(reads: &Reads, store: &Store) -> Result<ReadTransaction, Status> {
+    reads
+        .pin
+        .view(store)
+        .ok_or_else(|| match reads.pin.is_revoked() {
+            true => status::reply_held_up_compaction(reads.is_range),
+            false => status::state_replaced(),
+        })
+}
+
 impl Pass {
     pub(super) fn new(reads: Arc<Reads>) -> Self {
         Self {
@@ -177,10 +188,7 @@ impl Pass {
     }
 
     fn view(&self, store: &Store) -> Result<ReadTransaction, Status> {
-        self.reads
-            .pin
-            .view(store)
-            .ok_or_else(status::state_replaced)
+        view_for(&self.reads, store)
     }
 
     /// The keys that the pass visits, counted up to [`LONG_READ_KEYS_COUNT`].

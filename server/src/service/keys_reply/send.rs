@@ -19,7 +19,7 @@ use tonic::Status;
 
 use super::{
     framing::Framing,
-    pass::{Measured, Pass},
+    pass::{Measured, Pass, view_for},
 };
 use crate::{
     base::budget::Charge,
@@ -138,7 +138,7 @@ fn sort_bytes(store: &Store, reads: &Reads) -> Result<usize, Status> {
     if !reads.reads.iter().any(|read| read.scan.is_sorted()) {
         return Ok(0);
     }
-    let view = reads.pin.view(store).ok_or_else(status::state_replaced)?;
+    let view = view_for(reads, store)?;
     let each = reads.reads.iter().map(|read| read.scan.sort_bytes(&view));
     Ok(each.max().unwrap_or(0))
 }

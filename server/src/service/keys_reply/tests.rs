@@ -230,3 +230,23 @@ async fn stalled_readers_give_way_to_one_that_waits_and_never_delay_a_small_repl
     let reply: etcdserverpb::RangeResponse = received(stalled.pop().unwrap()).await.unwrap();
     assert_eq!(reply.kvs.len(), 400);
 }
+
+#[tokio::test]
+async fn a_revoked_reply_ends_with_an_error_and_a_step_under_way_keeps_its_history() {
+    let bed = Bed::new(1000);
+    let body = bed.range(1, all()).await.unwrap();
+    let pin = bed.store.read().pin();
+    assert!(!bed.store.revoke_pins(), "no compaction waits");
+    assert!(!bed.delete_and_compact());
+    let step = pin.view(&bed.store).unwrap();
+    assert!(bed.store.revoke_pins());
+    assert!(!bed.compact());
+    drop(step);
+    assert!(pin.view(&bed.store).is_none());
+    let status = received::<etcdserverpb::RangeResponse>(body)
+        .await
+        .unwrap_err();
+    assert_eq!(status.code(), Code::Unavailable);
+    assert!(status.message().contains("held up a compaction"));
+    assert!(bed.compact());
+}

@@ -1,0 +1,86 @@
+//! Notices that the backend's files were deleted, moved or replaced while it is open.
+//!
+//! An engine goes on writing to files that have lost their names, and the next start finds none
+//! of it. The check remembers the inodes of each state directory when it first sees it.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use super::checkpoint_thread::Stop;
+use super::error::Error;
+use super::handle::Backend;
+use super::state_directory::CURRENT;
+
+/// Checks one backend again and again.
+#[derive(Debug)]
+pub(crate) struct FileCheck {
+    backend: Backend,
+    /// The number of the state directory that `paths` describes.
+    generation: Option<u64>,
+    /// What must exist, with the inode for a file that the engine never replaces.
+    paths: Vec<(PathBuf, Option<u64>)>,
+}
+
+impl FileCheck {
+    pub(crate) fn new(backend: Backend) -> Self {
+        Self {
+            paths: vec![(backend.shared().state.root().to_owned(), None)],
+            generation: None,
+            backend,
+        }
+    }
+
+    /// Fails the backend if a file is gone. There is no last checkpoint then, because the paths
+    /// may name another state. Blocks.
+    pub(crate) fn run(&mut self) {
+        if let Some(path) = self.displaced() {
+            let shared = self.backend.shared();
+            shared.failure.send_replace(Some(Error::Displaced { path }));
+            shared.order_stop(Stop::AsIs);
+        }
+    }
+
+    fn displaced(&mut self) -> Option<PathBuf> {
+        let shared = self.backend.shared();
+        if shared.opener.is_volatile() {
+            return None;
+        }
+        // While this is held, the backend itself does not remove the state directory.
+        let cold = shared.view.load().directory.cold.clone();
+        let unseen = (cold.as_ref()).filter(|cold| Some(cold.generation) != self.generation);
+        if let Some(cold) = unseen {
+            self.paths.truncate(1);
+            self.paths.push((shared.state.root().join(CURRENT), None));
+            // Without a free descriptor the listing fails, and the next check repeats it.
+            let listed = list(cold.path(), &mut self.paths);
+            self.generation = listed.is_ok().then_some(cold.generation);
+        }
+        let is_gone = |(path, inode): &&(PathBuf, Option<u64>)| match fs::metadata(path) {
+            Ok(found) => inode.is_some_and(|inode| inode != found.ino()),
+            Err(error) => quoin_raft::storage::is_absent(&error),
+        };
+        self.paths
+            .iter()
+            .find(is_gone)
+            .map(|(path, _)| path.clone())
+    }
+}
+
+/// Adds `directory` and all below it.
+fn list(directory: &Path, paths: &mut Vec<(PathBuf, Option<u64>)>) -> io::Result<()> {
+    paths.push((directory.to_owned(), None));
+    // sled replaces the files in there as it goes.
+    if directory.ends_with("metadata") {
+        return Ok(());
+    }
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        match fs::metadata(&path)? {
+            found if found.is_dir() => list(&path, paths)?,
+            found => paths.push((path, Some(found.ino()))),
+        }
+    }
+    Ok(())
+}

@@ -1,1 +1,0 @@
-//! Slow readers, a blocked log pipe, a deleted WAL and frequent restarts.

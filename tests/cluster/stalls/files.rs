@@ -1,0 +1,99 @@
+//! The files of a running member are deleted, moved or replaced.
+
+use std::{fs, path::Path};
+
+use futures_util::future::join_all;
+use quoin_tests::{
+    cluster::{Cluster, Options, files_under},
+    wait::{self, DEADLINE},
+};
+
+use crate::support::{get, put};
+
+/// A member that has made a checkpoint, and has seen the files of that since its start.
+async fn member(engine: &str) -> Cluster {
+    let flags = [format!("--backend-engine={engine}")];
+    let mut cluster = Cluster::start(Options::new(1).flags(flags)).await.unwrap();
+    put(&cluster, 0, "k", "old").await;
+    cluster.terminate(0).await.unwrap();
+    cluster.start_all().unwrap();
+    put(&cluster, 0, "k", "new").await;
+    cluster
+}
+
+async fn assert_stops(cluster: &mut Cluster, path: &Path) {
+    let process = cluster.process(0).unwrap();
+    let status = process.wait_ended(DEADLINE).await.unwrap();
+    let last = process.output_end(1);
+    assert_eq!(status.code(), Some(1), "{last}");
+    let texts = [
+        "fatal",
+        "deleted, moved or replaced",
+        path.to_str().unwrap(),
+    ];
+    assert!(texts.iter().all(|text| last.contains(text)), "{last}");
+    cluster.kill(0).unwrap();
+}
+
+fn delete(path: &Path) {
+    fs::remove_dir_all(path).unwrap();
+}
+
+fn delete_segments(directory: &Path) {
+    let files = files_under(directory).into_iter();
+    let segments = files.filter(|path| path.extension().is_some_and(|it| it == "wal"));
+    segments.for_each(|path| fs::remove_file(path).unwrap());
+}
+
+/// Puts a copy in the place of each file, so that no name is ever missing.
+fn replace_files(directory: &Path) {
+    for path in files_under(directory) {
+        let copy = path.with_added_extension("copy");
+        fs::copy(&path, &copy).unwrap();
+        fs::rename(copy, path).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_member_whose_files_are_deleted_or_replaced_stops_and_names_them() {
+    let cases: [(_, _, fn(&Path)); 7] = [
+        ("redb", "", delete),
+        ("redb", "member/wal", delete),
+        ("redb", "member/wal", delete_segments),
+        ("redb", "member/wal", replace_files),
+        ("redb", "member/backend", delete),
+        ("redb", "member/backend", replace_files),
+        ("sled", "member/backend/state-1/slabs", delete),
+    ];
+    let run = async |(engine, part, harm): (&str, &str, fn(&Path))| {
+        let mut cluster = member(engine).await;
+        let path = cluster.member(0).unwrap().data.join(part);
+        harm(&path);
+        assert_stops(&mut cluster, &path).await;
+    };
+    join_all(cases.map(run)).await;
+}
+
+#[tokio::test]
+async fn a_data_directory_that_is_moved_and_put_back_has_every_acknowledged_write() {
+    let mut cluster = member("redb").await;
+    let data = cluster.member(0).unwrap().data.clone();
+    let aside = data.with_extension("aside");
+    fs::rename(&data, &aside).unwrap();
+    let (mut kv, mut count) = (cluster.kv(0).unwrap(), 0);
+    let refused = wait::until("a refused put", DEADLINE, async || {
+        let request = crate::support::put_request(&format!("k{}", count + 1), "v");
+        let Err(status) = kv.put(request).await else {
+            count += 1;
+            return Err("acknowledged");
+        };
+        Ok(status)
+    });
+    refused.await.unwrap();
+    assert_stops(&mut cluster, &data).await;
+
+    fs::rename(&aside, &data).unwrap();
+    cluster.start_all().unwrap();
+    assert_eq!(get(&cluster, 0, "k").await.unwrap(), "new");
+    assert!(count == 0 || get(&cluster, 0, &format!("k{count}")).await.is_some());
+}
