@@ -21,6 +21,7 @@ use crate::{
     base::error_chain::error_chain,
     bootstrap::Ids,
     cluster::Cluster,
+    etcd_file::{Description, EtcdWal, History},
     lease,
     mvcc::Store,
     proposal::{
@@ -213,6 +214,38 @@ pub fn identity_again(directory: &Path) -> Result<bool, String> {
 /// Reads `quarantine.json` of a member's directory; false if it is refused.
 pub fn reads_quarantine(directory: &Path) -> bool {
     Quarantine::open(directory).is_ok()
+}
+
+/// Reads etcd's log and Raft snapshots in `directory`, for a database that ends at `index`.
+/// Returns whether the membership could be derived.
+///
+/// # Errors
+/// What was read contradicts itself.
+pub fn etcd_history(directory: &Path, index: u64) -> Result<bool, String> {
+    let wal = EtcdWal::list(directory).map_err(|error| error.to_string())?;
+    let history = History::read(&wal, directory, &Description::made_up(index, 1));
+    let log = &history.log;
+    for (entry, expected) in log.tail.iter().zip(index + 1..) {
+        if entry.index != expected {
+            return Err(format!("entry {} stands for {expected}", entry.index));
+        }
+        log.request(entry).map_err(|error| error.to_string())?;
+    }
+    if let Some(index) = log.conflict_with(log) {
+        return Err(format!("the log conflicts with itself at {index}"));
+    }
+    if history.v2_keys.to_string().len() > 16 << 10 {
+        return Err("the list of v2 keys is long".to_owned());
+    }
+    let Ok(membership) = history.membership else {
+        return Ok(false);
+    };
+    let voters = membership.members.iter().filter(|it| !it.is_learner);
+    let voters: Vec<u64> = voters.map(|member| member.id).collect();
+    match membership.voter_sets.contains(&voters) {
+        true => Ok(true),
+        false => Err("the last voters are not among those that count".to_owned()),
+    }
 }
 
 /// Reads what a member answers about its recent digests; false if it is refused.

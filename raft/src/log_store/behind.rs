@@ -23,6 +23,14 @@ impl LogStore {
     /// # Errors
     /// The directory cannot be used or holds a log already, or `position` is none.
     pub fn create_behind(config: &Config, position: LogId) -> Result<(), Error> {
+        Self::create_behind_in_term(config, position, position.term)
+    }
+
+    /// Like [`Self::create_behind`], but the first election is for a term above `term` too.
+    ///
+    /// # Errors
+    /// As [`Self::create_behind`].
+    pub fn create_behind_in_term(config: &Config, position: LogId, term: u64) -> Result<(), Error> {
         let upto = hidden(&position).ok_or_else(no_position)?;
         let log = Self::open(config)?;
         if !log.is_new() {
@@ -31,7 +39,7 @@ impl LogStore {
         }
         let vote = Vote {
             leader_id: LeaderId {
-                term: position.term,
+                term: term.max(position.term),
                 voted_for: config.member_id,
             },
             committed: false,

@@ -124,6 +124,10 @@ impl Import {
                 return Err(Walk::Row(key.to_vec(), reason.to_owned()));
             }
             let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+            let value = match table {
+                Table::AuthRoles => without_void_permissions(value),
+                _ => value,
+            };
             self.rows.push((table, key, value));
             Ok(())
         })
@@ -251,6 +255,18 @@ impl Import {
             base: Some(0),
             value,
         })
+    }
+}
+
+/// etcd 3.4 stores a permission with an empty key, and grants nothing for it. Here its range
+/// would begin at the first key.
+fn without_void_permissions(encoded: Bytes) -> Bytes {
+    match Role::decode(&encoded[..]) {
+        Ok(mut role) if role.key_permission.iter().any(|it| it.key.is_empty()) => {
+            role.key_permission.retain(|it| !it.key.is_empty());
+            role.encode_to_vec().into()
+        }
+        _ => encoded,
     }
 }
 

@@ -10,13 +10,17 @@ mod directory;
 mod error;
 mod export;
 mod file;
+mod history;
 mod import;
 mod layout;
 mod log;
 mod members;
+mod membership;
 mod pairs;
+mod raft_snapshot;
 mod record;
 mod status;
+mod v2;
 mod wal;
 
 #[cfg(test)]
@@ -26,9 +30,11 @@ pub(crate) use directory::{FENCE, KEPT_MEMBER, etcd_file_in, is_left_by_adoption
 pub use error::{ExportError, ImportError};
 pub use export::Export;
 pub use file::EtcdFile;
+pub(crate) use history::History;
 pub use import::{Changes, Import};
 pub(crate) use log::{EtcdLog, FIELDS_WITHOUT_EFFECT, TailEntry};
-pub(crate) use members::{member_from_json, members_of, release_of};
+pub(crate) use members::{Description, release_of};
+pub(crate) use membership::Membership;
 pub use status::FileStatus;
 pub use wal::{EtcdWal, WalCheck};
 

@@ -108,20 +108,28 @@ impl EtcdWal {
     /// Reads the log from the last entry of a database on, up to its end or the first damage.
     /// A database term of 0 is unknown. Blocks.
     pub(crate) fn read(&self, database: Applied) -> EtcdLog {
+        self.read_since(database, database.index)
+    }
+
+    /// Like [`Self::read`], but begins after the earlier entry `since`, or as early as it can.
+    pub(super) fn read_since(&self, database: Applied, since: u64) -> EtcdLog {
         let mut scan = Scan {
             log: EtcdLog::after(database),
             crc: None,
             offset: 0,
         };
-        scan.log.damage = self.scan(&mut scan, database.index).err();
+        scan.log.damage = self.scan(&mut scan, database.index, since).err();
         scan.log.check_continuity();
         scan.log
     }
 
-    fn scan(&self, scan: &mut Scan, consistent_index: u64) -> Result<(), String> {
-        let covers = |segment: &Segment| segment.first_index <= consistent_index.saturating_add(1);
-        let start = self.segments.iter().rposition(covers);
-        let start = start.ok_or("the segment with the next entry is missing")?;
+    fn scan(&self, scan: &mut Scan, consistent_index: u64, since: u64) -> Result<(), String> {
+        let after = |index: u64| {
+            let covers = |segment: &Segment| segment.first_index <= index.saturating_add(1);
+            self.segments.iter().rposition(covers)
+        };
+        after(consistent_index).ok_or("the segment with the next entry is missing")?;
+        let start = after(since).unwrap_or(0);
         let mut previous = None;
         for (position, segment) in self.segments.iter().enumerate().skip(start) {
             let name = segment.path.display();
@@ -248,4 +256,4 @@ const CUT_OFF: &str = "the file ends within a record";
 
 #[cfg(test)]
 #[path = "wal_tests.rs"]
-mod tests;
+pub(super) mod tests;

@@ -39,7 +39,10 @@ fn put(index: u64, term: u64) -> (i64, Vec<u8>) {
     (RECORD_ENTRY, entry.encode_to_vec())
 }
 
-fn framed(crc: &mut u32, records: impl IntoIterator<Item = (i64, Vec<u8>)>) -> Vec<u8> {
+pub(in crate::etcd_file) fn framed(
+    crc: &mut u32,
+    records: impl IntoIterator<Item = (i64, Vec<u8>)>,
+) -> Vec<u8> {
     let records = std::iter::once((RECORD_CRC, Vec::new())).chain(records);
     let framed = records.flat_map(|(kind, data)| {
         *crc = crc32c::crc32c_append(*crc, &data);
@@ -121,7 +124,12 @@ fn entries_of_a_deposed_leader_never_follow_the_database() {
     let snapshot = |index, term| {
         (
             RECORD_SNAPSHOT,
-            SnapshotMark { index, term }.encode_to_vec(),
+            SnapshotMark {
+                index,
+                term,
+                conf_state: None,
+            }
+            .encode_to_vec(),
         )
     };
     // A member's own snapshot leaves its log as it is; a later leader's replaces it.

@@ -22,6 +22,7 @@ use super::{
     EtcdError, Founder, HashCheck, KeyFile, OfflineError,
     etcd::PLACE,
     etcd_member::EtcdMember,
+    etcd_plan::prove,
     founder::{engine, separate_log},
     place::{make_directory, sync, sync_tree},
 };
@@ -116,6 +117,9 @@ pub(super) fn adopt(config: &ServerConfig, steps: &[Step]) -> Result<(), EtcdErr
     let _database = EtcdFile::open(etcd.source.file.path())?;
     let writes = etcd.log.as_ref().map_or(0, EtcdLog::writes_count);
     tracing::info!("writes-to-replay" = writes, "adopting etcd's data");
+    if let Some(warning) = &etcd.v2_warning {
+        tracing::warn!("{warning}; they stay in etcd's files");
+    }
     let import = etcd.make(&founder, Changes::default(), false, position)?;
     let swapped = swap.run(steps);
     // etcd's files are still in place, so etcd may run again and outdate what was built.
@@ -150,20 +154,31 @@ fn founder(
              what is there"
         ))
     })?;
-    if !log.is_restored() && (etcd.members.len() > 1 || log.changes_members()) {
+    let members = match &etcd.membership {
+        Ok(membership) => &membership.members,
+        Err(reason) => {
+            return Err(refused(format!(
+                "{reason}, so other members may hold newer writes; check --wal-dir, then start \
+                 etcd once, stop it with SIGTERM and try again, or restore a snapshot of it"
+            )));
+        }
+    };
+    if !members.iter().any(|member| member.id == log.member_id) {
+        return Err(refused(format!(
+            "etcd's log is of member {:x}, which was removed or had not joined yet; check \
+             --wal-dir, or give the other members' data directories to `quoinctl import \
+             --from-etcd`",
+            log.member_id
+        )));
+    }
+    if !log.is_restored() && (members.len() > 1 || prove(etcd, &[]).is_err()) {
         return Err(refused(
             "this etcd has other members, or was changing them, and they may hold newer writes; \
              stop all, and give their data directories to `quoinctl import --from-etcd`"
                 .to_owned(),
         ));
     }
-    if !etcd.members.iter().any(|member| member.id == log.member_id) {
-        return Err(refused(format!(
-            "etcd's log is of member {:x}, which the database does not list; check --wal-dir",
-            log.member_id
-        )));
-    }
-    let members = etcd.members.iter().map(|member| quoin_raft::Member {
+    let members = members.iter().map(|member| quoin_raft::Member {
         id: member.id,
         name: member.name.clone(),
         peer_urls: member.peer_urls.clone(),

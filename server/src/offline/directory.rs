@@ -38,6 +38,8 @@ pub struct NewDirectory {
     log: Option<LogPlace>,
     /// Where the stream comes from, as members of another origin will report it.
     source: String,
+    /// The cluster's first leader gets a higher term than this.
+    term: u64,
 }
 
 impl NewDirectory {
@@ -69,6 +71,7 @@ impl NewDirectory {
             member,
             log,
             source: "a snapshot stream".to_owned(),
+            term: 0,
         })
     }
 
@@ -76,6 +79,14 @@ impl NewDirectory {
     pub(super) fn name_source(&mut self, path: &Path) {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         self.source = path.display().to_string();
+    }
+
+    /// Makes the cluster go on above `term`, which the source had reached. The flags may give it
+    /// the source's cluster id, and clients such as Patroni shun a member whose term is lower
+    /// than one that they have seen under that id. Only the vote is raised, not the position of
+    /// the state, so founders that are given different terms still have one origin.
+    pub(super) fn resume_term(&mut self, term: u64) {
+        self.term = self.term.max(term.min(TERM_MAX));
     }
 
     /// The parent for a `Scratch` on the same volume, which the caller drops before
@@ -125,6 +136,7 @@ impl NewDirectory {
             member,
             mut log,
             source,
+            term,
         } = self;
         let at = quoin_raft::LogId {
             term: position.term,
@@ -153,7 +165,7 @@ impl NewDirectory {
         } = founder.ids;
         let config = quoin_raft::Config::new(member_id, cluster_id, Vec::new(), wal);
         failpoint!("offline-directory-before-log");
-        quoin_raft::LogStore::create_behind(&config, at)?;
+        quoin_raft::LogStore::create_behind_in_term(&config, at, term)?;
         failpoint!("offline-directory-before-identity");
         let origin = origin::of_state(&made, &format!("{source} at revision {}", made.revision));
         founder.ids.write(member.path(), &origin)?;
@@ -168,3 +180,6 @@ impl NewDirectory {
         Ok(made)
     }
 }
+
+/// Leaves room for elections, whatever a damaged source claims.
+const TERM_MAX: u64 = 1 << 48;

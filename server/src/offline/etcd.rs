@@ -141,6 +141,7 @@ impl EtcdSource {
     pub fn make(&self, founder: Founder, changes: Changes) -> Result<Recovered, EtcdError> {
         let mut directory = NewDirectory::create(founder)?;
         directory.name_source(self.file.path());
+        directory.resume_term(self.file.position()?.term);
         self.write_to(&mut directory, changes)?;
         Ok(directory.finish(PLACE)?)
     }

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     backend::Applied,
     etcd_file::{
-        Changes, EtcdLog, EtcdWal, Import, is_left_by_adoption, member_from_json, members_of,
+        Changes, Description, EtcdLog, EtcdWal, History, Import, Membership, is_left_by_adoption,
     },
 };
 
@@ -26,8 +26,12 @@ pub(super) struct EtcdMember {
     pub(super) database: Applied,
     /// `None` for a snapshot, and for a database whose log was not found.
     pub(super) log: Option<EtcdLog>,
-    /// The cluster's members as of `database`.
-    pub(super) members: Vec<Member>,
+    /// Raft's membership at the end of `log`, or why that is unknown.
+    pub(super) membership: Result<Membership, String>,
+    /// The members that the database lists, which may be out of date.
+    listed: Vec<Member>,
+    /// What to tell the operator about keys of the v2 API, if there are any.
+    pub(super) v2_warning: Option<String>,
 }
 
 impl EtcdMember {
@@ -40,36 +44,44 @@ impl EtcdMember {
         key: Option<&super::KeyFile>,
     ) -> Result<Self, EtcdError> {
         let source = EtcdSource::open_with(&database_in(path)?, check, key)?;
-        let database = source.file.position()?;
+        let description = Description::of(&source.file)?;
         let wal_directory = wal_directory.map(Path::to_owned);
-        let mut log = None;
+        let mut history = None;
         if let Some(directory) = wal_directory.or_else(|| source.wal_beside())
             && !source.file.has_hash()
         {
             let wal = EtcdWal::list(&directory).map_err(OfflineError::io("list", &directory))?;
-            log = wal.first_segment().map(|_| wal.read(database));
+            let snap = source.file.path().with_file_name(".");
+            let read = |_| History::read(&wal, &snap, &description);
+            history = wal.first_segment().map(read);
         }
-        let mut members = members_of(&source.file)?;
-        if let Some(log) = &mut log {
-            // A young database lacks founders. etcdutl before 3.5 left the old members in it.
-            if log.is_restored() || database.index < log.founders().len() as u64 {
-                let founders = log.founders().iter().map(|json| member_from_json(json));
-                let bad = || EtcdError::refused(path, "the log adds a member that cannot be read");
-                members = founders.collect::<Option<_>>().ok_or_else(bad)?;
-            }
-            if log.damage.is_some() {
-                // The unreadable part may overrule what is not marked as committed.
-                let committed = log.commit_index;
-                log.tail.retain(|entry| entry.index <= committed);
-            }
-        }
-        Ok(Self {
+        let mut member = Self {
             path: path.to_owned(),
             source,
-            database,
-            log,
-            members,
-        })
+            database: description.position,
+            log: None,
+            membership: Err(NO_LOG.to_owned()),
+            listed: description.members,
+            v2_warning: None,
+        };
+        if let Some(mut history) = history {
+            if history.log.damage.is_some() {
+                // The unreadable part may overrule what is not marked as committed.
+                let committed = history.log.commit_index;
+                history.log.tail.retain(|entry| entry.index <= committed);
+            }
+            member.log = Some(history.log);
+            member.membership = history.membership.map_err(|error| error.to_string());
+            member.v2_warning = (!history.v2_keys.is_empty())
+                .then(|| format!("keys of the v2 API are not moved ({})", history.v2_keys));
+        }
+        Ok(member)
+    }
+
+    /// Raft's members if they are known, otherwise the database's. No proof may rest on these.
+    pub(super) fn members(&self) -> &[Member] {
+        let known = self.membership.as_ref();
+        known.map_or(&self.listed, |membership| &membership.members)
     }
 
     /// The last entry that a member made from this holds.
@@ -79,7 +91,7 @@ impl EtcdMember {
 
     /// The log, if it shows every entry that this member ever confirmed; otherwise why not.
     pub(super) fn whole_log(&self) -> Result<&EtcdLog, String> {
-        let log = self.log.as_ref().ok_or("etcd's log was not found")?;
+        let log = self.log.as_ref().ok_or(NO_LOG)?;
         if let Some(damage) = &log.damage {
             return Err(format!("etcd's log cannot be read to its end ({damage})"));
         }
@@ -109,7 +121,9 @@ impl EtcdMember {
     ) -> Result<Import, EtcdError> {
         let mut directory = NewDirectory::create(founder.clone())?;
         directory.name_source(&self.path);
-        let log = self.log.as_ref().filter(|log| log.writes_count() > 0);
+        // Clients see the term of the last entry that a member has applied.
+        directory.resume_term(self.end().term);
+        let log = self.log.as_ref().filter(|log| log.needs_replay());
         let replayed = log.map(|log| replay(&self.source, log, founder, &directory.scratch()));
         let (mut replayed, mut original) = (replayed.transpose()?, self.source);
         let source = replayed.as_mut().unwrap_or(&mut original);
@@ -143,3 +157,5 @@ fn database_in(path: &Path) -> Result<PathBuf, EtcdError> {
         _ => Ok(database),
     }
 }
+
+const NO_LOG: &str = "etcd's log was not found";

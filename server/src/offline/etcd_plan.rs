@@ -1,13 +1,18 @@
 //! Chooses the freshest of what the members of an etcd cluster left, and proves it complete.
 //!
-//! The argument is that of a Raft election. An acknowledged write is in the logs of a quorum.
-//! If the whole logs at hand meet every quorum, one of them has the write, and so has the log
-//! whose last entry has the highest term and index. A snapshot can be the freshest source, but
-//! is no evidence: the cluster may have taken writes after it.
+//! The rule is `verdict`'s. This file collects its evidence: the voters from the freshest
+//! member's Raft snapshot and log, and the members whose logs are whole. It first makes sure that
+//! the logs are of one history. A snapshot of the database can be the freshest source, but is no
+//! evidence: the cluster may have taken writes after it.
 
-use std::{cmp::Reverse, collections::BTreeSet, path::PathBuf};
+use std::{cmp::Reverse, path::PathBuf};
 
-use super::{EtcdError, Founder, HashCheck, OfflineError, etcd::PLACE, etcd_member::EtcdMember};
+use super::{
+    EtcdError, Founder, HashCheck, OfflineError,
+    etcd::PLACE,
+    etcd_member::EtcdMember,
+    verdict::{Electorate, Gap, Witnesses},
+};
 use crate::{
     base::error_chain::error_chain,
     etcd_file::{Changes, Import, ImportError},
@@ -80,7 +85,7 @@ impl EtcdPlan {
         lines.extend(self.unusable.iter().cloned());
         let mut taken = format!("The freshest is {}.", self.chosen.path.display());
         if let Some(log) = &self.chosen.log {
-            let writes = log.tail.iter().filter(|entry| entry.is_write);
+            let writes = log.tail.iter().filter(|entry| entry.is_write());
             let open = writes
                 .filter(|entry| entry.index > log.commit_index)
                 .count();
@@ -91,8 +96,28 @@ impl EtcdPlan {
                 );
             }
         }
+        if let Some(index) = self.chosen.log.as_ref().and_then(|log| log.forced_index()) {
+            taken += &format!(
+                " It ran with --force-new-cluster at entry {index}; writes that etcd dropped then \
+                 are not considered."
+            );
+        }
         lines.push(taken);
         lines
+    }
+
+    /// How many voters the old cluster had. For a snapshot, how many it lists.
+    #[must_use]
+    pub fn voters_count(&self) -> usize {
+        let members = self.chosen.members().iter();
+        members.filter(|member| !member.is_learner).count()
+    }
+
+    /// Counts and names the keys of the v2 API, which an import leaves behind; `None` if there
+    /// are none.
+    #[must_use]
+    pub fn v2_warning(&self) -> Option<&str> {
+        self.chosen.v2_warning.as_deref()
     }
 
     /// Whether all sources are snapshots, which are whole as of the moment they were saved.
@@ -107,51 +132,7 @@ impl EtcdPlan {
     /// # Errors
     /// Why that cannot be proven.
     pub fn proof(&self) -> Result<String, String> {
-        let path = self.chosen.path.display();
-        if self.chosen.was_adopted() {
-            return Err(format!(
-                "{path} is what quoin kept when it adopted the data, and lacks every later write"
-            ));
-        }
-        let log = self.chosen.whole_log();
-        let log = log.map_err(|reason| format!("{path} is the freshest, but {reason}"))?;
-        if log.changes_members() {
-            return Err(format!(
-                "the members were being changed at the end of the log of {path}"
-            ));
-        }
-        let logs = self.members().filter_map(|member| member.whole_log().ok());
-        let read: BTreeSet<u64> = logs.map(|log| log.member_id).collect();
-        let voters = self.chosen.members.iter().filter(|it| !it.is_learner);
-        let (present, absent): (Vec<_>, Vec<_>) = voters.partition(|it| read.contains(&it.id));
-        let count = present.len() + absent.len();
-        let quorum = count / 2 + 1;
-        let found = format!(
-            "whole logs of {} of {count} voters were read",
-            present.len()
-        );
-        if present.is_empty() || absent.len() >= quorum {
-            let names = absent.iter().map(|it| format!("{} ({:x})", it.name, it.id));
-            let names = names.collect::<Vec<_>>().join(", ");
-            return Err(format!(
-                "{found}, and the others are a quorum; add data directories of {names}"
-            ));
-        }
-        // A quorum reached the term of the last entry when it elected that entry's leader.
-        let term = self.chosen.end().term;
-        let logs = self.members().filter_map(|member| member.whole_log().ok());
-        let logs = logs.filter(|log| log.term >= term);
-        let reached: BTreeSet<u64> = logs.map(|log| log.member_id).collect();
-        let behind = present.iter().filter(|it| !reached.contains(&it.id));
-        if behind.count() >= quorum {
-            return Err(format!(
-                "{path} ends in term {term}, which a quorum of the logs never reached, so either \
-                 it dates from before a restore or they are old copies; leave out what is outdated"
-            ));
-        }
-        Ok(format!(
-            "{found}, and every quorum ({quorum}) includes one of them"
-        ))
+        prove(&self.chosen, &self.others)
     }
 
     /// Makes the data directory of `founder` from the freshest source, proven or not; returns
@@ -174,6 +155,99 @@ impl EtcdPlan {
     }
 }
 
+/// Why `chosen` holds every acknowledged write, or why that cannot be proven.
+pub(super) fn prove(chosen: &EtcdMember, others: &[EtcdMember]) -> Result<String, String> {
+    let path = chosen.path.display();
+    if chosen.was_adopted() {
+        return Err(format!(
+            "{path} is what quoin kept when it adopted the data, and lacks every later write"
+        ));
+    }
+    let but = |reason: &str| format!("{path} is the freshest, but {reason}");
+    chosen.whole_log().map_err(|reason| but(&reason))?;
+    let membership = chosen.membership.as_ref().map_err(|reason| but(reason))?;
+    for other in others {
+        if let Some(conflict) = conflict(chosen, other).or_else(|| conflict(other, chosen)) {
+            return Err(format!(
+                "{path} and {} disagree about {conflict}, as after --force-new-cluster or a \
+                 restore; give only the directories of the cluster that clients used last",
+                other.path.display()
+            ));
+        }
+    }
+    let logs = others.iter().chain([chosen]);
+    let logs = logs.filter_map(|member| member.whole_log().ok());
+    let witnesses = Witnesses::new(logs.map(|log| (log.member_id, log.term)));
+    // The last voters first: messages name them unless only earlier ones fall short.
+    let voters = membership.members.iter().filter(|it| !it.is_learner);
+    let last: Vec<u64> = voters.map(|member| member.id).collect();
+    let earlier = membership.voter_sets.iter().filter(|set| **set != last);
+    let sets = std::iter::once(&last).chain(earlier);
+    let electorates: Vec<_> = sets.map(|set| witnesses.among(set)).collect();
+    let found = |of: &Electorate| {
+        let (read, count) = (of.surviving.len(), of.voters.len());
+        let when = match of.voters == last {
+            true => "",
+            false => " from before the last changes of members",
+        };
+        format!("whole logs of {read} of {count} voters{when} were read")
+    };
+    let term = chosen.end().term;
+    match Gap::find(&electorates, &witnesses, term) {
+        None => {
+            let last = witnesses.among(&last);
+            let (found, quorum) = (found(&last), last.quorum());
+            Ok(format!(
+                "{found}, and every quorum ({quorum}) includes one of them"
+            ))
+        }
+        Some(Gap::NoVoters) => Err(but("it names no voters")),
+        Some(Gap::TooFew(unmet)) => Err(format!(
+            "{}, and the others are a quorum; add data directories of {}",
+            found(unmet),
+            absent(unmet, chosen)
+        )),
+        Some(Gap::Outdated) => Err(format!(
+            "{path} ends in term {term}, which a quorum of the logs never reached, so either it \
+             dates from before a restore or they are old copies; leave out what is outdated"
+        )),
+    }
+}
+
+/// What `one` has committed and `other` contradicts, if anything.
+fn conflict(one: &EtcdMember, other: &EtcdMember) -> Option<String> {
+    let (log, other_log) = (one.whole_log().ok()?, other.whole_log().ok()?);
+    if let Some(index) = log.conflict_with(other_log) {
+        return Some(format!("entry {index}"));
+    }
+    // The freshest log of a cluster holds all that is committed, and so every removal.
+    let position = |member: &EtcdMember| (member.end().term, member.end().index);
+    if position(other) < position(one) {
+        return None;
+    }
+    if log.committed() > other.end().index {
+        return Some(format!("entry {}", log.committed()));
+    }
+    let removed = &one.membership.as_ref().ok()?.removed;
+    let mut members = other.membership.as_ref().ok()?.members.iter();
+    let kept = members.find(|member| removed.contains(&member.id))?;
+    Some(format!("the removal of member {:x}", kept.id))
+}
+
+/// Names the voters whose logs are missing.
+fn absent(electorate: &Electorate, chosen: &EtcdMember) -> String {
+    let ids = electorate.voters.iter();
+    let names = ids
+        .filter(|id| !electorate.surviving.contains(id))
+        .map(|id| {
+            let member = chosen.members().iter().find(|member| member.id == *id);
+            let name = member.map_or("a former member", |member| &member.name);
+            let name: String = name.escape_debug().take(NAME_CHARACTERS_MAX).collect();
+            format!("{name} ({id:x})")
+        });
+    names.collect::<Vec<_>>().join(", ")
+}
+
 /// A snapshot names no cluster id, so it has to share a member with the other source.
 fn same_cluster(one: &EtcdMember, other: &EtcdMember) -> bool {
     let id = |of: &EtcdMember| {
@@ -185,8 +259,8 @@ fn same_cluster(one: &EtcdMember, other: &EtcdMember) -> bool {
     match (id(one), id(other)) {
         (Some(one), Some(other)) => one == other,
         _ => {
-            let is_shared = |id| other.members.iter().any(|member| member.id == id);
-            one.members.iter().any(|member| is_shared(member.id))
+            let is_shared = |id| other.members().iter().any(|member| member.id == id);
+            one.members().iter().any(|member| is_shared(member.id))
         }
     }
 }
@@ -208,6 +282,9 @@ fn describe(member: &EtcdMember) -> String {
         end.index, end.term
     )
 }
+
+/// As long as a host name may be.
+const NAME_CHARACTERS_MAX: usize = 253;
 
 #[cfg(test)]
 mod tests {

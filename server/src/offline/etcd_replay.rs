@@ -38,7 +38,8 @@ pub(super) fn replay(
     work_directory: &Path,
 ) -> Result<EtcdSource, EtcdError> {
     let refused = |reason: String| {
-        let advice = "start etcd on this data once more, stop it with SIGTERM, and try again";
+        let advice = "start etcd on this data once more, put any key, stop it with SIGTERM, and \
+                      try again";
         EtcdError::refused(source.file.path(), format!("{reason}; {advice}"))
     };
     if let Some((major, minor)) = release_of(&source.file)?.filter(|found| *found > RELEASE_MAX) {

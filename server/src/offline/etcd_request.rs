@@ -2,9 +2,10 @@
 //!
 //! etcd's log also holds the requests that etcd refused when it applied them, for a missing
 //! lease or permission, say. So a command carries its caller, and the applier decides again.
-//! Source: etcd 3.7, `InternalRaftRequest`.
+//! Source: etcd 3.4 to 3.7, `InternalRaftRequest`.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bcrypt::Version;
 use bytes::{Buf, Bytes};
 use prost::{
     DecodeError, Message,
@@ -18,6 +19,7 @@ use quoin_proto::{
     },
     quoinpb::{LeaseCheckpoints, command::Request},
 };
+use sha2::{Digest as _, Sha256};
 
 use crate::{
     auth::{self, Action, Identity},
@@ -32,7 +34,7 @@ pub(super) enum Unfaithful {
     Malformed(#[from] DecodeError),
     #[error("its kind of request (field {0}) is unknown")]
     Unknown(u32),
-    #[error("it carries no password hash, as in etcd before 3.5")]
+    #[error("its password hash cannot be decoded")]
     Password,
     #[error("quoin refuses it ({0}), and etcd may not have")]
     Refused(ApplyError),
@@ -59,7 +61,7 @@ pub(super) fn translate(mut encoded: Bytes, term: u64) -> Result<Option<Envelope
         user: header.user.into(),
         revision: header.auth_revision,
     };
-    let command = |(field, body)| command(field, body, caller, term);
+    let command = |(field, body)| command(field, body, caller, header.request_id, term);
     Ok(found.map(command).transpose()?.flatten())
 }
 
@@ -67,6 +69,7 @@ fn command(
     field: u32,
     body: Bytes,
     mut caller: Identity,
+    request_id: u64,
     term: u64,
 ) -> Result<Option<Envelope>, Unfaithful> {
     let request = match field {
@@ -86,7 +89,10 @@ fn command(
             ..Message::decode(body)?
         }),
         _ if FIELDS_WITHOUT_EFFECT.contains(&field) => return Ok(None),
-        _ => return Ok(Some(Envelope::auth(Some(&caller), action(field, body)?))),
+        _ => {
+            let action = action(field, body, request_id)?;
+            return Ok(Some(Envelope::auth(Some(&caller), action)));
+        }
     };
     // etcd checks who may compact, raise alarms and use leases before it logs the request.
     Ok(Some(match request {
@@ -99,7 +105,7 @@ fn command(
     }))
 }
 
-fn action(field: u32, body: Bytes) -> Result<Action, Unfaithful> {
+fn action(field: u32, body: Bytes, request_id: u64) -> Result<Action, Unfaithful> {
     Ok(match field {
         1000 => Action::Enable(Message::decode(body)?),
         1011 => Action::Disable(Message::decode(body)?),
@@ -107,7 +113,7 @@ fn action(field: u32, body: Bytes) -> Result<Action, Unfaithful> {
             let add = AuthUserAddRequest::decode(body)?;
             let password = match add.options.is_some_and(|options| options.no_password) {
                 true => Bytes::new(),
-                false => password_hash(&add.password, &add.hashed_password)?,
+                false => password_hash(&add.password, &add.hashed_password, request_id)?,
             };
             Action::UserAdd(User {
                 name: add.name.into(),
@@ -120,7 +126,7 @@ fn action(field: u32, body: Bytes) -> Result<Action, Unfaithful> {
         1103 => {
             let change = AuthUserChangePasswordRequest::decode(body)?;
             Action::UserChangePassword(User {
-                password: password_hash(&change.password, &change.hashed_password)?,
+                password: password_hash(&change.password, &change.hashed_password, request_id)?,
                 name: change.name.into(),
                 ..User::default()
             })
@@ -135,12 +141,18 @@ fn action(field: u32, body: Bytes) -> Result<Action, Unfaithful> {
     })
 }
 
-/// Hashing a plain password here would give each new member another salt.
-fn password_hash(plain: &str, hashed: &str) -> Result<Bytes, Unfaithful> {
-    match STANDARD.decode(hashed) {
-        Ok(hash) if plain.is_empty() || !hash.is_empty() => Ok(hash.into()),
-        _ => Err(Unfaithful::Password),
+/// etcd 3.4 logs the plain password, and hashes it when it applies the entry. Every new member
+/// must come to the same hash, so the salt is derived from the request's id, which is unique.
+fn password_hash(plain: &str, hashed: &str, request_id: u64) -> Result<Bytes, Unfaithful> {
+    if plain.is_empty() || !hashed.is_empty() {
+        let hash = STANDARD.decode(hashed).map_err(|_| Unfaithful::Password)?;
+        return Ok(hash.into());
     }
+    let digest = Sha256::digest(request_id.to_le_bytes());
+    let salt = digest.first_chunk().copied().unwrap_or_default();
+    let hash = bcrypt::hash_with_salt(plain, BCRYPT_COST, salt);
+    let hash = hash.map_err(|_| Unfaithful::Password)?;
+    Ok(hash.format_for_version(Version::TwoA).into())
 }
 
 /// Accepts the applier's refusal of `command` only if every release of etcd refuses it too.
@@ -170,6 +182,8 @@ fn has_newer_checks(txn: &TxnRequest) -> bool {
 
 #[derive(Message)]
 struct Header {
+    #[prost(uint64, tag = "1")]
+    request_id: u64,
     #[prost(string, tag = "2")]
     user: String,
     #[prost(uint64, tag = "3")]
@@ -177,6 +191,8 @@ struct Header {
 }
 
 const FIELD_HEADER: u32 = 100;
+/// etcd's default. Not a flag, because all new members must use the same.
+const BCRYPT_COST: u32 = 10;
 /// etcd raises a shorter TTL when it applies the grant; to this, at its default election timeout.
 const LEASE_TTL_SECONDS_MIN: i64 = 2;
 /// Stands in for an anonymous caller, whom the applier would refuse any lease.
@@ -198,7 +214,7 @@ mod tests {
     fn what_cannot_be_replayed_faithfully_is_refused_without_showing_a_password() {
         let add = AuthUserAddRequest {
             name: "app".to_owned(),
-            password: "secret".to_owned(),
+            hashed_password: "secret!".to_owned(),
             ..AuthUserAddRequest::default()
         };
         assert!(matches!(translated(1100, &add), Err(Unfaithful::Password)));
@@ -206,6 +222,13 @@ mod tests {
         assert!(matches!(translated(1012, &add), Ok(None)));
         let cut_off = translate(Bytes::from_static(&[4 << 3 | 2, 9, 0]), 1);
         assert!(matches!(cut_off, Err(Unfaithful::Malformed(_))));
+    }
+
+    #[test]
+    fn a_plain_password_gets_one_hash_on_every_member_and_a_salt_of_its_own() {
+        let hash = |request_id| password_hash("secret", "", request_id).unwrap();
+        let first = hash(1);
+        assert!(first == hash(1) && first != hash(2));
     }
 
     #[test]

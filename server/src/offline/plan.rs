@@ -1,16 +1,13 @@
 //! What the surviving directories of a cluster hold, and what to make of them.
 
-use std::{
-    collections::BTreeSet,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use super::{
     error::OfflineError,
     progress::{Progress, Told},
     state::{Memberships, State},
     survivor::{Position, Report, Survivor},
-    verdict::{Electorate, Evidence, Verdict},
+    verdict::{Electorate, Evidence, Verdict, Witnesses},
 };
 use crate::{agreement::Quarantine, backend, base::error_chain::error_chain};
 
@@ -117,7 +114,8 @@ impl Plan {
             .iter()
             .map(|survivor| survivor.report.committed_index);
         let committed_index = committed_index.max().unwrap_or_default();
-        let electorates = electorates(&survivors, memberships, committed_index);
+        let witnesses = witnesses(&survivors);
+        let electorates = electorates(&witnesses, memberships, committed_index);
         let freshest = by_freshness(&survivors)
             .first()
             .copied()
@@ -144,6 +142,8 @@ impl Plan {
             .map(|survivor| unreached(&survivor.report, common_index));
         let verdict = Verdict::of(&Evidence {
             electorates: electorates.clone(),
+            witnesses,
+            last_term: freshest_last.term,
             committed_index,
             last_index: last.index,
             common_index,
@@ -496,15 +496,18 @@ fn of_log(survivor: &Survivor) -> Memberships {
     memberships
 }
 
+fn witnesses(survivors: &[Survivor]) -> Witnesses {
+    let reports = survivors.iter().map(|survivor| &survivor.report);
+    let sound = reports.filter(|report| report.is_log_sound);
+    Witnesses::new(sound.map(|it| (it.member_id, it.vote_term.max(it.last.term))))
+}
+
 /// The sets of voters that may have been in force at the end.
 fn electorates(
-    survivors: &[Survivor],
+    witnesses: &Witnesses,
     memberships: &Memberships,
     committed_index: u64,
 ) -> Vec<Electorate> {
-    let reports = survivors.iter().map(|survivor| &survivor.report);
-    let sound = reports.filter(|report| report.is_log_sound);
-    let sound: BTreeSet<u64> = sound.map(|report| report.member_id).collect();
     let is_open = memberships.newest_index > committed_index;
     let before = memberships.before.iter().filter(|_| is_open);
     let mut electorates: Vec<Electorate> = memberships
@@ -512,7 +515,7 @@ fn electorates(
         .iter()
         .chain(before)
         .flat_map(|quorums| &quorums.voters)
-        .map(|voters| Electorate::new(voters, &sound))
+        .map(|voters| witnesses.among(voters))
         .collect();
     electorates.sort_by(|one, other| one.voters.cmp(&other.voters));
     electorates.dedup();

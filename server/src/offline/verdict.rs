@@ -9,8 +9,10 @@
 //! It has to hold for every set of voters that may have been in force at the
 //! end: both sets of a joint membership, and, if the newest membership is not known
 //! to be committed, those of the one before it.
+//!
+//! [`Gap::find`] is that rule, for the directories of Quoin (`plan`) and of etcd (`etcd_plan`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
@@ -25,7 +27,7 @@ pub struct Electorate {
 
 impl Electorate {
     /// Of `voters`, those in `sound`.
-    pub(super) fn new(voters: &[u64], sound: &BTreeSet<u64>) -> Self {
+    fn new(voters: &[u64], sound: &BTreeSet<u64>) -> Self {
         let surviving = voters.iter().filter(|id| sound.contains(id));
         Self {
             voters: voters.to_vec(),
@@ -63,6 +65,59 @@ impl Electorate {
     }
 }
 
+/// The members whose logs are whole, each with the highest term that it has reached.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Witnesses(BTreeMap<u64, u64>);
+
+impl Witnesses {
+    /// From pairs of member id and term; a member may come twice.
+    pub(super) fn new(logs: impl IntoIterator<Item = (u64, u64)>) -> Self {
+        let mut terms = BTreeMap::new();
+        for (id, term) in logs {
+            let held = terms.entry(id).or_insert(term);
+            *held = term.max(*held);
+        }
+        Self(terms)
+    }
+
+    /// `voters`, and which of them are witnesses.
+    pub(super) fn among(&self, voters: &[u64]) -> Electorate {
+        Electorate::new(voters, &self.0.keys().copied().collect())
+    }
+}
+
+/// Why the freshest log may lack an acknowledged write.
+#[derive(Debug)]
+pub(super) enum Gap<'a> {
+    /// It is unknown who voted.
+    NoVoters,
+    /// These voters have a quorum without any witness.
+    TooFew(&'a Electorate),
+    /// A quorum never reached the term of the freshest log, though one must have elected that
+    /// term's leader: the logs are not of one time, or not of one history.
+    Outdated,
+}
+
+impl<'a> Gap<'a> {
+    /// `None` proves that the freshest log, which ends in `last_term`, has every acknowledged
+    /// write. `electorates` are all sets of voters that may have been in force at its end.
+    pub(super) fn find(
+        electorates: &'a [Electorate],
+        witnesses: &Witnesses,
+        last_term: u64,
+    ) -> Option<Self> {
+        if electorates.is_empty() {
+            return Some(Self::NoVoters);
+        }
+        if let Some(unmet) = electorates.iter().find(|it| !it.meets_every_quorum()) {
+            return Some(Self::TooFew(unmet));
+        }
+        let is_behind = |id: &&u64| witnesses.0.get(id).is_some_and(|term| *term < last_term);
+        let missed = |it: &Electorate| it.voters.iter().filter(is_behind).count() >= it.quorum();
+        electorates.iter().all(missed).then_some(Self::Outdated)
+    }
+}
+
 /// What can be said about acknowledged writes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "verdict", rename_all = "snake_case")]
@@ -87,6 +142,9 @@ pub enum Verdict {
 #[derive(Debug, Clone)]
 pub(super) struct Evidence {
     pub(super) electorates: Vec<Electorate>,
+    pub(super) witnesses: Witnesses,
+    /// Term of the last entry of the freshest log.
+    pub(super) last_term: u64,
     /// Last entry that any survivor knew to be committed.
     pub(super) committed_index: u64,
     /// Last entry of the directory that is used.
@@ -100,12 +158,20 @@ pub(super) struct Evidence {
 impl Verdict {
     pub(super) fn of(evidence: &Evidence) -> Self {
         let electorates = &evidence.electorates;
-        let is_met =
-            !electorates.is_empty() && electorates.iter().all(Electorate::meets_every_quorum);
+        let gap = Gap::find(electorates, &evidence.witnesses, evidence.last_term);
+        let is_met = gap.is_none();
         let mut arguments: Vec<String> = electorates.iter().map(Electorate::argument).collect();
         arguments.dedup();
-        if electorates.is_empty() {
-            arguments.push("no membership can be read, so nobody knows who voted".to_owned());
+        match gap {
+            Some(Gap::NoVoters) => {
+                arguments.push("no membership can be read, so nobody knows who voted".to_owned());
+            }
+            Some(Gap::Outdated) => arguments.push(format!(
+                "but a quorum of the logs never reached term {}, in which the freshest ends, so \
+                 they are old copies",
+                evidence.last_term
+            )),
+            Some(Gap::TooFew(_)) | None => {}
         }
         if is_met && !evidence.is_behind {
             let argument = arguments.join("; ");
@@ -168,12 +234,11 @@ mod tests {
     use super::*;
 
     fn evidence(sets: &[&[u64]], sound: &[u64]) -> Evidence {
-        let sound = sound.iter().copied().collect();
+        let witnesses = Witnesses::new(sound.iter().map(|id| (*id, 2)));
         Evidence {
-            electorates: sets
-                .iter()
-                .map(|set| Electorate::new(set, &sound))
-                .collect(),
+            electorates: sets.iter().map(|set| witnesses.among(set)).collect(),
+            witnesses,
+            last_term: 2,
             committed_index: 7,
             last_index: 10,
             common_index: 10,
@@ -214,6 +279,19 @@ mod tests {
         assert!(is_complete(&[&[1, 2, 3], &[1, 2, 3, 4]], &[2, 3]));
         assert!(!is_complete(&[&[1, 2, 3], &[3, 4, 5]], &[1, 2]));
         assert!(!is_complete(&[], &[1, 2]));
+    }
+
+    #[test]
+    fn old_copies_of_a_quorum_prove_nothing() {
+        let verdict = |terms: [u64; 3]| {
+            Verdict::of(&Evidence {
+                witnesses: Witnesses::new([1, 2, 3].into_iter().zip(terms)),
+                ..evidence(&[&[1, 2, 3]], &[1, 2, 3])
+            })
+        };
+        assert!(verdict([2, 2, 1]).is_complete());
+        let old = verdict([2, 1, 1]);
+        assert!(!old.is_complete() && old.argument().contains("never reached term 2"));
     }
 
     #[test]

@@ -56,7 +56,11 @@ pub(super) async fn import(flags: Flags<'_>) -> Result<(), Failure> {
     let target = Target::read(flags)?;
     aside(move || {
         let (import, revision, note) = match &sources[..] {
-            [(file, _)] if !file.is_dir() => target.make(file, check)?,
+            [(file, _)] if !file.is_dir() => {
+                let made = target.make(file, check)?;
+                target.warn_of_fewer_members(made.0.old_member_ids.len())?;
+                made
+            }
             _ => target.make_from_freshest(&sources, check)?,
         };
         let note = note.map(|note| note + "\n").unwrap_or_default();
@@ -206,11 +210,34 @@ impl Target {
                 return Err(Failure::new(STATUS_ERROR, text));
             }
         };
+        let (voters_count, v2) = (plan.voters_count(), plan.v2_warning().map(str::to_owned));
         let import = plan.make(&founder, self.changes, self.accepts_no_auth);
         let import = import.map_err(|error| failure(&error))?;
         self.tell(&import, &founder);
+        self.warn_of_fewer_members(voters_count)?;
+        if let Some(v2) = v2 {
+            crate::output::write(format!("Warning: {v2}.\n").as_bytes())?;
+        }
         let revision = import.revision_after(self.changes);
         Ok((import, revision, Some(note)))
+    }
+
+    /// The flags of a member that joined name only those before it, as kubeadm writes them.
+    /// Moving to fewer members is legitimate too, so this is no refusal.
+    fn warn_of_fewer_members(&self, old_count: usize) -> Result<(), Failure> {
+        let founder = Founder::from_flags(&self.flags).map_err(|error| failure(&error))?;
+        let count = founder.members().count();
+        if count >= old_count {
+            return Ok(());
+        }
+        let text = format!(
+            "Warning: the data is of a cluster of {old_count} members, but --initial-cluster \
+             founds one of {count}. Members that are imported with different lists form separate \
+             clusters. Unless the cluster is meant to shrink, remove {} and import again, with \
+             the same list of all members on each.\n",
+            self.data_directory
+        );
+        crate::output::write(text.as_bytes())
     }
 
     /// What to tell the operator, or the refusal of a file that lacks writes.
