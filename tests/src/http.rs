@@ -22,10 +22,24 @@ pub async fn get(port: u16, path: &str) -> Result<(u16, String)> {
 pub async fn send(port: u16, method: &str, path: &str, body: &str) -> Result<(u16, String)> {
     let stream = TcpStream::connect(("127.0.0.1", port)).await;
     let stream = stream.map_err(Error::io(format!("{method} {path} on port {port}")))?;
-    exchange(stream, port, method, path, body).await
+    exchange(stream, port, method, path, "", body).await
 }
 
-/// The same on a member's client port, with mutual TLS if its cluster has that.
+/// Posts with an auth token, unless that is empty.
+///
+/// # Errors
+/// As [`get`].
+pub async fn post_as(port: u16, path: &str, body: &str, token: &str) -> Result<(u16, String)> {
+    let stream = TcpStream::connect(("127.0.0.1", port)).await;
+    let stream = stream.map_err(Error::io(format!("POST {path} on port {port}")))?;
+    let header = match token {
+        "" => String::new(),
+        token => format!("Authorization: {token}\r\n"),
+    };
+    exchange(stream, port, "POST", path, &header, body).await
+}
+
+/// Like [`send`], on a member's client port, with mutual TLS if its cluster has that.
 ///
 /// # Errors
 /// As [`get`].
@@ -41,7 +55,7 @@ pub async fn send_to(
     }
     let stream = mutual_tls::connect(&member.host, port, &[]).await;
     let stream = stream.map_err(Error::io(format!("{method} {path} on port {port}")))?;
-    exchange(stream, port, method, path, body).await
+    exchange(stream, port, method, path, "", body).await
 }
 
 async fn exchange(
@@ -49,13 +63,14 @@ async fn exchange(
     port: u16,
     method: &str,
     path: &str,
+    headers: &str,
     body: &str,
 ) -> Result<(u16, String)> {
     let what = format!("{method} {path} on port {port}");
     let length = body.len();
     let request = format!(
         "{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\
-         Content-Length: {length}\r\n\r\n{body}"
+         {headers}Content-Length: {length}\r\n\r\n{body}"
     );
     stream
         .write_all(request.as_bytes())

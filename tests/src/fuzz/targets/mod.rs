@@ -5,6 +5,7 @@
 //! that an input of zeros is the well-formed one.
 
 mod configuration;
+mod etcd_log;
 mod files;
 mod frames;
 mod json;
@@ -27,6 +28,7 @@ pub fn all() -> Vec<Target> {
         peer_stream::TARGETS,
         state::TARGETS,
         files::TARGETS,
+        etcd_log::TARGETS,
         configuration::TARGETS,
         listener::TARGETS,
         frames::TARGETS,
