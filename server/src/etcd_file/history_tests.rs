@@ -127,6 +127,8 @@ fn voters_count_from_before_the_last_committed_change_on() {
 #[test]
 fn the_database_tells_how_many_learners_etcd_allowed() {
     let log = || founded(&[(ADD_LEARNER, 4, 4), (ADD_LEARNER, 5, 5), (ADD_VOTER, 5, 0)]);
+    // A record of the state whose field 3 marks entry 6 as committed.
+    let log = || [log(), vec![(3, vec![3 << 3, 6])]].concat();
     let with = |recorded| voters(log(), &database(6, 6, recorded));
     assert_eq!(with(conf_state(&[1, 2, 3], &[4])), "{[1, 2, 3]}");
     let promoted = conf_state(&[1, 2, 3, 5], &[4]);

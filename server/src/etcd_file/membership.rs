@@ -82,7 +82,7 @@ impl Membership {
             match runs.iter().any(|run| run.passes(recorded, from, to)) {
                 true => runs.retain(|run| run.passes(recorded, from, to)),
                 // A restore leaves the old cluster's record until the first change.
-                false => runs.retain(|run| run.first_change.is_none_or(|index| index > from)),
+                false => runs.retain(|run| run.first_change.is_none_or(|index| index > applied)),
             }
         }
         let voter_sets = runs.iter().flat_map(|run| run.voter_sets(log.committed()));
