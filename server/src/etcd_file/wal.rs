@@ -137,7 +137,11 @@ impl EtcdWal {
                 return Err(format!("the segment before {name} is missing"));
             }
             previous = Some(segment.sequence);
-            scan.log.skip_to(segment.first_index.saturating_sub(1));
+            let skipped = segment.first_index.saturating_sub(1);
+            if skipped > scan.log.last_index.max(consistent_index) {
+                return Err(format!("entries are missing before {name}"));
+            }
+            scan.log.skip_to(skipped);
             let is_last = position + 1 == self.segments.len();
             let read = scan.read_segment(&segment.path, is_last);
             read.map_err(|error| format!("{name} at offset {}: {error}", scan.offset))?;
