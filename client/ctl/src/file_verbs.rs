@@ -40,6 +40,8 @@ pub(crate) fn lock_timeout() -> Arg {
 /// `--encryption-key-file`
 pub(crate) fn key_file(help: &'static str) -> Arg {
     value("encryption-key-file", "", help)
+        .env("ETCDCTL_ENCRYPTION_KEY_FILE")
+        .hide_env_values(true)
 }
 
 /// Help of [`key_file`] in a verb that only reads.
@@ -122,7 +124,11 @@ pub(crate) fn export() -> Command {
         "",
     )
     .args([
-        value("to-etcd", "", "file to write, for etcdutl snapshot restore"),
+        value(
+            "to-etcd",
+            "",
+            "file to write, for snapshot restore of etcd 3.4 to 3.7",
+        ),
         value(
             "data-dir",
             "",

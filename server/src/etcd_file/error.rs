@@ -19,6 +19,9 @@ pub enum ExportError {
     /// The file cannot be written.
     #[error("cannot write the file")]
     Io(#[from] io::Error),
+    /// The file that was to be copied cannot be read.
+    #[error(transparent)]
+    Original(#[from] ImportError),
 }
 
 /// A file that could not be taken over. The file is never changed.

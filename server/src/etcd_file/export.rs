@@ -17,6 +17,7 @@ use super::layout::{
     FINISHED_COMPACT_REVISION, KEY, LEASE, MEMBERS, MEMBERS_REMOVED, META, REMOVED,
     SCHEDULED_COMPACT_REVISION, STORAGE_VERSION, TERM, TOMBSTONE_MARK,
 };
+use super::portable::is_portable;
 use crate::backend::{AUTH_ENFORCED_ROW, Table};
 use crate::base::revision::Revision;
 use crate::base::version;
@@ -27,6 +28,7 @@ use crate::mvcc::{KeptHistory, ReadTransaction, record};
 pub struct Export {
     view: KeptHistory,
     members: Vec<Member>,
+    is_portable: bool,
     is_cancelled: Box<dyn Fn() -> bool + Send>,
 }
 
@@ -45,6 +47,7 @@ impl Export {
         Self {
             view: KeptHistory::new(view),
             members,
+            is_portable: false,
             is_cancelled: Box::new(|| false),
         }
     }
@@ -53,6 +56,14 @@ impl Export {
     #[must_use]
     pub fn cancelled_by(mut self, is_cancelled: impl Fn() -> bool + Send + 'static) -> Self {
         self.is_cancelled = Box::new(is_cancelled);
+        self
+    }
+
+    /// Leaves out the rows that tie the file to this cluster and to etcd 3.7, so that every etcd
+    /// from 3.4 on starts on it.
+    #[must_use]
+    pub fn portable(mut self) -> Self {
+        self.is_portable = true;
         self
     }
 
@@ -88,22 +99,7 @@ impl Export {
     /// # Errors
     /// The store cannot be read, or the file cannot be written.
     pub fn save(&self, out: &mut dyn io::Write) -> Result<u64, ExportError> {
-        let layout = self.measure()?;
-        let mut hasher = Sha256::new();
-        let mut written = Ok(());
-        let image = self.write(&layout, &mut |bytes| {
-            hasher.update(bytes);
-            written = out.write_all(bytes);
-            match written {
-                Ok(()) => ControlFlow::Continue(()),
-                Err(_) => ControlFlow::Break(()),
-            }
-        });
-        written?;
-        image?;
-        let hash = hasher.finalize();
-        out.write_all(&hash)?;
-        Ok(layout.image_bytes() + hash.len() as u64)
+        save_image(&|builder| self.fill(builder), out)
     }
 
     /// Everything, in bucket order.
@@ -126,7 +122,7 @@ impl Export {
         self.copy(AUTH_USERS, Table::AuthUsers, out)?;
         out.bucket(CLUSTER)?;
         if let Some(version) = self.view.backend().row(Table::Cluster, CLUSTER_VERSION) {
-            out.row(CLUSTER_VERSION, &version)?;
+            self.cluster_row(CLUSTER, CLUSTER_VERSION, &version, out)?;
         }
         self.fill_keys(out)?;
         self.copy(LEASE, Table::Lease, out)?;
@@ -178,7 +174,7 @@ impl Export {
         named.sort_by(|one, other| one.0.cmp(&other.0));
         out.bucket(MEMBERS)?;
         for (id, member) in named {
-            out.row(id.as_bytes(), member_json(member).as_bytes())?;
+            self.cluster_row(MEMBERS, id.as_bytes(), member_json(member).as_bytes(), out)?;
         }
         let removed = self.view.backend().rows(Table::MembersRemoved).into_iter();
         let removed = removed.filter_map(|(key, _)| Some(u64::from_be_bytes(*key.first_chunk()?)));
@@ -186,7 +182,7 @@ impl Export {
         removed.sort();
         out.bucket(MEMBERS_REMOVED)?;
         for id in removed {
-            out.row(id.as_bytes(), REMOVED)?;
+            self.cluster_row(MEMBERS_REMOVED, id.as_bytes(), REMOVED, out)?;
         }
         Ok(())
     }
@@ -195,7 +191,8 @@ impl Export {
         let applied = self.view.backend().applied();
         let (index, term) = applied.map_or((0, 0), |applied| (applied.index, applied.term));
         out.bucket(META)?;
-        out.row(CONF_STATE, conf_state_json(&self.members).as_bytes())?;
+        let conf_state = conf_state_json(&self.members);
+        self.cluster_row(META, CONF_STATE, conf_state.as_bytes(), out)?;
         out.row(CONSISTENT_INDEX, &index.to_be_bytes())?;
         if let Some(revision) = self.view.stored_compact_revision()? {
             // What compaction removes is not in the file: it is finished.
@@ -203,10 +200,47 @@ impl Export {
             out.row(FINISHED_COMPACT_REVISION, &value)?;
             out.row(SCHEDULED_COMPACT_REVISION, &value)?;
         }
-        out.row(STORAGE_VERSION, version::STORAGE.as_bytes())?;
-        out.row(TERM, &term.to_be_bytes())?;
+        self.cluster_row(META, STORAGE_VERSION, version::STORAGE.as_bytes(), out)?;
+        self.cluster_row(META, TERM, &term.to_be_bytes(), out)?;
         Ok(())
     }
+
+    /// Writes a row that describes the cluster, unless the file is portable and so omits it.
+    fn cluster_row(
+        &self,
+        bucket: &[u8],
+        key: &[u8],
+        value: &[u8],
+        out: &mut Builder<'_>,
+    ) -> Result<(), WriteError> {
+        if self.is_portable && !is_portable(bucket, key) {
+            return Ok(());
+        }
+        out.row(key, value)
+    }
+}
+
+/// Runs `fill` once to measure and once to write, appends the SHA-256, and returns the length.
+pub(super) fn save_image(
+    fill: &dyn Fn(&mut Builder<'_>) -> Result<(), ExportError>,
+    out: &mut dyn io::Write,
+) -> Result<u64, ExportError> {
+    let layout = bbolt::measure(fill)?;
+    let mut hasher = Sha256::new();
+    let mut written = Ok(());
+    let image = bbolt::write(&layout, fill, &mut |bytes| {
+        hasher.update(bytes);
+        written = out.write_all(bytes);
+        match written {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(_) => ControlFlow::Break(()),
+        }
+    });
+    written?;
+    image?;
+    let hash = hasher.finalize();
+    out.write_all(&hash)?;
+    Ok(layout.image_bytes() + hash.len() as u64)
 }
 
 fn put_record(revision: Revision, encoded: &[u8], out: &mut Builder<'_>) -> Result<(), WriteError> {

@@ -17,6 +17,7 @@ mod log;
 mod members;
 mod membership;
 mod pairs;
+mod portable;
 mod raft_snapshot;
 mod record;
 mod status;

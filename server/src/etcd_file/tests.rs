@@ -498,3 +498,33 @@ fn bad_rows_are_named() {
         .to_string();
     assert!(error.contains("no bucket meta"), "{error}");
 }
+
+#[test]
+fn a_portable_file_has_the_data_and_names_no_release_or_member() {
+    let bed = Bed::imported(&real(), Changes::default());
+    let path = bed.folder.path().join("portable");
+    let save_portable = |original: &Path| {
+        let mut bytes = Vec::new();
+        let original = EtcdFile::open(original).unwrap();
+        original.save_portable(&mut bytes).unwrap();
+        bytes
+    };
+    std::fs::write(&path, save_portable(&real())).unwrap();
+    EtcdFile::open(&path).unwrap().verify_hash().unwrap();
+    for bucket in ["auth", "authRoles", "authUsers", "key", "lease"] {
+        assert_eq!(rows(&path, bucket), rows(&real(), bucket), "{bucket}");
+    }
+    for bucket in ["cluster", "members"] {
+        assert!(!rows(&real(), bucket).is_empty() && rows(&path, bucket).is_empty());
+    }
+    let meta = [
+        "consistent_index",
+        "finishedCompactRev",
+        "scheduledCompactRev",
+    ];
+    let found: Vec<_> = rows(&path, "meta").into_keys().collect();
+    assert_eq!(found, meta.map(str::as_bytes));
+
+    let direct = exported(&Export::new(bed.store.read(), members()).portable());
+    assert!(direct == save_portable(&bed.export("snapshot")));
+}

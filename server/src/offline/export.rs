@@ -51,4 +51,13 @@ impl StateExport {
     pub fn write(&self, out: &mut dyn io::Write) -> Result<u64, ExportError> {
         Export::new(self.state.store.read(), self.state.members()).save(out)
     }
+
+    /// Like [`Self::write`], in the form that every etcd from 3.4 on starts on.
+    ///
+    /// # Errors
+    /// As [`Self::write`].
+    pub fn write_portable(&self, out: &mut dyn io::Write) -> Result<u64, ExportError> {
+        let export = Export::new(self.state.store.read(), self.state.members());
+        export.portable().save(out)
+    }
 }

@@ -1,12 +1,11 @@
-//! export: etcd's file from the data directory of a stopped member
+//! export: a file that etcd 3.4 to 3.7 restore, from a running member or a data directory
 //!
-//! `snapshot` has the export from a running member.
+//! It is a snapshot without the rows that name the cluster's release and members.
 
-use std::fs::File;
-use std::io::BufWriter;
+use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use quoin_server::offline::{Source, StateExport};
+use quoin_server::offline::{EtcdFile, ExportError, Source, StateExport};
 
 use super::etcd_file::failure;
 use super::recover::{aside, reporter};
@@ -15,9 +14,47 @@ use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::output::size;
 
-/// `export` from the directory of a member that does not run.
-pub(super) async fn export(flags: Flags<'_>) -> Result<(), Failure> {
-    let path = PathBuf::from(flags.text("to-etcd"));
+pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
+    let path = flags.text("to-etcd");
+    if path.is_empty() || !flags.texts().is_empty() {
+        return Err(Failure::arguments(
+            "export expects --to-etcd=<file>, and no other argument",
+        ));
+    }
+    match flags.text("data-dir") {
+        "" => from_member(flags, path.into()).await,
+        _ => from_directory(flags, path.into()).await,
+    }
+}
+
+async fn from_member(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> {
+    if flags.is_given("encryption-key-file") {
+        return Err(Failure::arguments(
+            "--encryption-key-file only opens a --data-dir; an export is plain text",
+        ));
+    }
+    if !flags.text("encryption-key-file").is_empty() {
+        crate::complain("the export is plain text, although ETCDCTL_ENCRYPTION_KEY_FILE is set");
+    }
+    let part = part_of(&path);
+    snapshot::save(flags, &part, None).await?;
+    aside(move || {
+        // The open snapshot needs no name, so the system frees it however this process ends.
+        let saved = EtcdFile::open(part.as_ref());
+        std::fs::remove_file(&part).map_err(|error| snapshot::file(part.as_ref(), &error))?;
+        let saved = saved.map_err(|error| failure(&error))?;
+        write(&path, |out| saved.save_portable(out))?;
+        let path = path.display();
+        let text = format!(
+            "Exported to {path}. Make an etcd of it: etcdutl snapshot restore {path} --data-dir \
+             <new directory>\n"
+        );
+        crate::output::write(text.as_bytes())
+    })
+    .await
+}
+
+async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> {
     let source = Source {
         data_directory: flags.text("data-dir").into(),
         wal_directory: match flags.text("wal-dir") {
@@ -37,14 +74,7 @@ pub(super) async fn export(flags: Flags<'_>) -> Result<(), Failure> {
         for damage in &state.damage {
             crate::complain(&format!("damaged: {damage}"));
         }
-        let part = PathBuf::from(format!("{}.part", path.display()));
-        let out = snapshot::create(&part).map_err(|error| snapshot::file(&part, &error))?;
-        let written = write(&state, out, &part, &path);
-        if written.is_err() {
-            // Best effort: the failure itself is what matters.
-            let _ = std::fs::remove_file(&part);
-        }
-        let bytes = written?;
+        let bytes = write(&path, |out| state.write_portable(out))?;
         let mut text = format!(
             "Exported to {}: revision {}, {}\n",
             path.display(),
@@ -69,16 +99,29 @@ pub(super) async fn export(flags: Flags<'_>) -> Result<(), Failure> {
 }
 
 /// Writes under a temporary name and renames what is whole and on disk.
-fn write(state: &StateExport, out: File, part: &Path, path: &Path) -> Result<u64, Failure> {
-    let unwritten = |error: std::io::Error| snapshot::file(path, &error);
-    let mut out = BufWriter::new(out);
-    let bytes = state.write(&mut out).map_err(|error| failure(&error))?;
-    let file = out
-        .into_inner()
-        .map_err(|error| unwritten(error.into_error()))?;
-    file.sync_all().map_err(unwritten)?;
-    snapshot::rename(part, path).map_err(unwritten)?;
-    Ok(bytes)
+fn write(
+    path: &Path,
+    save: impl FnOnce(&mut dyn Write) -> Result<u64, ExportError>,
+) -> Result<u64, Failure> {
+    let part = PathBuf::from(part_of(path));
+    let file = snapshot::create(&part).map_err(|error| snapshot::file(&part, &error))?;
+    let mut out = BufWriter::new(&file);
+    let saved = save(&mut out).map_err(|error| failure(&error));
+    let written = saved.and_then(|bytes| {
+        let synced = out.flush().and_then(|()| file.sync_all());
+        let renamed = synced.and_then(|()| snapshot::rename(&part, path));
+        renamed.map_err(|error| snapshot::file(path, &error))?;
+        Ok(bytes)
+    });
+    if written.is_err() {
+        // Best effort: the failure itself is what matters.
+        let _ = std::fs::remove_file(&part);
+    }
+    written
+}
+
+fn part_of(path: &Path) -> String {
+    format!("{}.part", path.display())
 }
 
 /// The end of the log could not be applied, or there is none.

@@ -80,7 +80,7 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<(), Failure> {
             let _progress = Progress::start("importing");
             etcd_file::import(flags).await
         }
-        "export" => snapshot::export(flags).await,
+        "export" => export::run(flags).await,
         "verify" => verify::run(flags).await,
         "version" => version::run(),
         "options" => crate::verbs::print_options(),

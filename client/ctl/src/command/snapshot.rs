@@ -1,4 +1,4 @@
-//! snapshot save, and export from a running member
+//! snapshot save
 //!
 //! The copy is written to a temporary name beside its own and renamed once it
 //! is whole and on disk, so that a file with the right name is always usable.
@@ -53,31 +53,12 @@ async fn run_save(flags: Flags<'_>) -> Result<(), Failure> {
     crate::output::write(text.as_bytes())
 }
 
-/// `export`: from a running member, or from its directory.
-pub(super) async fn export(flags: Flags<'_>) -> Result<(), Failure> {
-    let path = flags.text("to-etcd");
-    if path.is_empty() || !flags.texts().is_empty() {
-        return Err(Failure::arguments(
-            "export expects --to-etcd=<file>, and no other argument",
-        ));
-    }
-    if !flags.text("data-dir").is_empty() {
-        return super::export::export(flags).await;
-    }
-    if flags.is_given("encryption-key-file") {
-        return Err(Failure::arguments(
-            "--encryption-key-file only opens a --data-dir; an export is plain text",
-        ));
-    }
-    save(flags, path, None).await?;
-    let text = format!(
-        "Exported to {path}. Make an etcd of it: etcdutl snapshot restore {path} --data-dir <new directory>\n"
-    );
-    crate::output::write(text.as_bytes())
-}
-
 /// Returns the version that the server names.
-async fn save(flags: Flags<'_>, path: &str, key: Option<KeyFile>) -> Result<String, Failure> {
+pub(super) async fn save(
+    flags: Flags<'_>,
+    path: &str,
+    key: Option<KeyFile>,
+) -> Result<String, Failure> {
     connect::printer(flags)?;
     let client = connect::client(flags, Patience::Endless).await;
     let client = client.map_err(|failure| match failure.status {
