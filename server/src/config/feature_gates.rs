@@ -157,7 +157,7 @@ impl FeatureGates {
             .unwrap_or_else(|| gate.default())
     }
 
-    fn explicit(&self, gate: FeatureGate) -> Option<bool> {
+    pub(super) fn explicit(&self, gate: FeatureGate) -> Option<bool> {
         self.set.get(gate.position()).copied().flatten()
     }
 

@@ -140,6 +140,7 @@ impl Reader<'_> {
 fn flag_of(prefix: &str, key: &str) -> Option<&'static Flag> {
     let name = match (prefix, key) {
         (_, "config-file" | "version") => return None,
+        ("", "experimental-snapshot-catch-up-entries") => key.replace("catch-up", "catchup"),
         ("" | "client-transport-security.", "allowed-cn" | "allowed-hostname") => {
             format!("client-cert-{key}")
         }

@@ -195,6 +195,10 @@ fn check(kind: Kind, value: &str) -> Result<(), String> {
         Kind::Word(words) if words.contains(&value) => Ok(()),
         Kind::Word(_) => Err("invalid value".to_owned()),
         Kind::QuotedWord(words) if value.split(',').all(|word| words.contains(&word)) => Ok(()),
+        // Valid in etcd 3.5. The tests of 3.7 expect this refusal.
+        Kind::QuotedWord(_) if value == "not-yet" => Err(format!(
+            "invalid value \"{value}\"; quoin has no v2 store, so remove the flag"
+        )),
         Kind::QuotedWord(_) => Err(format!("invalid value \"{value}\"")),
         Kind::Level if super::logs::level(value).is_some() => Ok(()),
         Kind::Level => Err(format!("unrecognized level: \"{value}\"")),
@@ -290,7 +294,6 @@ mod tests {
     fn refusals_have_the_words_of_gos_parser() {
         for (argument, expected) in [
             ("--foo", "flag provided but not defined: -foo"),
-            ("--proxy=off", "flag provided but not defined: -proxy"),
             ("--name", "flag needs an argument: -name"),
             ("--=x", "bad flag syntax: --=x"),
             ("---name=x", "bad flag syntax: ---name=x"),
@@ -312,7 +315,8 @@ mod tests {
             ),
             (
                 "--v2-deprecation=not-yet",
-                "invalid value \"not-yet\" for flag -v2-deprecation: invalid value \"not-yet\"",
+                "invalid value \"not-yet\" for flag -v2-deprecation: invalid value \"not-yet\"; \
+                 quoin has no v2 store, so remove the flag",
             ),
             (
                 "--max-concurrent-streams=4294967296",

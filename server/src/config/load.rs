@@ -11,7 +11,7 @@ use super::environment::{self, EnvironmentError};
 use super::flags::{self, FlagError};
 use super::no_effect::note_no_effect;
 use super::resolved::ServerConfig;
-use super::{earlier_builds, file, resolve};
+use super::{earlier_builds, file, older_etcd, resolve};
 
 /// A configuration and what to log about how it came about.
 #[derive(Debug)]
@@ -127,7 +127,9 @@ pub(super) fn load_on(
     } else if let Err(error) = environment::apply(environment, &mut values, &mut notices) {
         return Err(environment_error(error, notices));
     }
-    let resolved = resolve::resolve(&values, file.is_some(), find_host, &mut notices);
+    let values = older_etcd::translate(values, &mut notices).map_err(resolve::Refusal::Verify);
+    let resolved = values
+        .and_then(|values| resolve::resolve(&values, file.is_some(), find_host, &mut notices));
     let checked = resolved.and_then(|config| {
         if let Some(bytes) = &file {
             earlier_builds::check_directories(bytes, &config)?;
@@ -138,7 +140,7 @@ pub(super) fn load_on(
         Ok(config) => Ok(Loaded { config, notices }),
         Err(resolve::Refusal::Verify(error)) => Err(LoadError::Refused { error, notices }),
         Err(resolve::Refusal::Fatal(error)) => {
-            let notice = Notice::warn("discovery failed", &[("error", &error)]);
+            let notice = Notice::warn("failed to verify flags", &[("error", &error)]);
             Err(LoadError::Fatal { notice, notices })
         }
     }

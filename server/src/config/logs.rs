@@ -22,7 +22,8 @@ const FILE_BYTES_DEFAULT: u64 = 100 << 20;
 pub(super) fn resolve(values: &Values, notices: &mut Vec<Notice>) -> Result<LogsConfig, String> {
     match values.text("logger") {
         "zap" => {}
-        "capnslog" => return Err("--logger=capnslog is removed in v3.5".to_owned()),
+        // The default of etcd 3.4.
+        "capnslog" => note_no_effect(notices, "logger", "lines have the format of zap"),
         other => return Err(format!("unknown logger option \"{other}\"")),
     }
     let format = match values.text("log-format") {

@@ -21,6 +21,7 @@ mod load;
 mod logs;
 mod memory;
 mod no_effect;
+mod older_etcd;
 mod registry;
 mod resolve;
 mod resolved;

@@ -11,8 +11,8 @@ use super::super::go_values::{parse_bool, parse_duration};
 use super::super::table::{self, Kind, Support};
 use super::super::{FeatureGate, Loaded, Notice, NoticeLevel, RegistryLogin, ServerConfig, load};
 
-/// Flags that have no other value to try, or select where the others come from.
-const WITHOUT_CASE: [&str; 4] = ["config-file", "version", "logger", "discovery-fallback"];
+/// Flags that have no value that acts, or select where the others come from.
+const WITHOUT_CASE: [&str; 4] = ["config-file", "version", "logger", "discovery"];
 
 /// The settings that the warning names, sorted. There is one warning at most.
 pub(in super::super) fn named(notices: &[Notice]) -> Vec<&str> {

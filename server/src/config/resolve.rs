@@ -19,7 +19,7 @@ use super::resolved::{
     LogLevel, Quota, ServerConfig,
 };
 use super::url::Url;
-use super::verify::{check_deprecated, check_urls};
+use super::verify::{check_urls, note_deprecated};
 
 /// Why values that parse are refused.
 #[derive(Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub(super) fn resolve(
     notices: &mut Vec<Notice>,
 ) -> Result<ServerConfig, Refusal> {
     let logs = super::logs::resolve(values, notices)?;
-    check_deprecated(values, from_file, notices)?;
+    note_deprecated(values, notices);
     check_urls(values, from_file)?;
     let values = &default_host::advertise(values.clone(), find_host, notices)?;
     let (heartbeat_interval, election_timeout) = timing(values)?;

@@ -88,10 +88,7 @@ fn refusals_have_etcds_texts() {
             &["--log-outputs=default,stderr"],
             "multi logoutput for \"default\" is not supported yet",
         ),
-        (
-            &["--logger=capnslog"],
-            "--logger=capnslog is removed in v3.5",
-        ),
+        (&["--logger=x"], "unknown logger option \"x\""),
         (
             &["--initial-advertise-peer-urls=http://:2380"],
             "--initial-advertise-peer-urls \"http://:2380\" must be \"host:port\" (unexpected \

@@ -6,17 +6,8 @@ use super::flags::Values;
 use super::load::Notice;
 use super::resolve::Refusal;
 
-/// Refuses the v2 proxy and warns of deprecated flags.
-pub(super) fn check_deprecated(
-    values: &Values,
-    from_file: bool,
-    notices: &mut Vec<Notice>,
-) -> Result<(), Refusal> {
-    if !from_file && values.text("discovery-fallback") == "proxy" {
-        let text =
-            "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"";
-        return Err(text.to_owned().into());
-    }
+/// Warns of deprecated flags.
+pub(super) fn note_deprecated(values: &Values, notices: &mut Vec<Notice>) {
     if values.is_set("v2-deprecation") {
         notices.push(Notice::warn(
             "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value \
@@ -30,7 +21,6 @@ pub(super) fn check_deprecated(
             &[],
         ));
     }
-    Ok(())
 }
 
 pub(super) fn check_urls(values: &Values, from_file: bool) -> Result<(), Refusal> {

@@ -162,7 +162,7 @@ pub(super) const DISCOVERY: &[Flag] = &[
         "discovery-fallback",
         Word(&["exit", "proxy"]),
         "exit",
-        "Has one legal value.",
+        "Belongs to v2 discovery, which quoin does not have.",
     ),
     honoured(
         "discovery-srv",

@@ -1,13 +1,16 @@
 //! Every flag by name: its grammar, default, whether it acts here, its help.
 //!
-//! The table is complete for etcd 3.7, so that a manifest written for etcd is
+//! The table is complete for etcd 3.4 to 3.7, so that a manifest written for etcd is
 //! either obeyed or named in a warning, plus Quoin's own flags. Defaults are text,
 //! as an operator would type them; an empty default means "not set".
 
 mod clustering;
 mod member;
 mod observability;
+mod older;
 mod security;
+
+pub(crate) use older::{RENAMED, Renamed, Successor};
 
 /// One flag.
 #[derive(Clone, Copy, Debug)]
@@ -120,6 +123,8 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Flag> {
         .iter()
         .flat_map(|section| section.flags)
         .chain(observability::HIDDEN)
+        .chain(RENAMED.iter().map(|renamed| &renamed.flag))
+        .chain(older::DROPPED)
 }
 
 const fn honoured(
