@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quoin_server::backend;
 use quoin_server::base::error_chain::error_chain;
 use quoin_server::bootstrap::{self, MemberEnd, Server, StartError};
 use quoin_server::config::{self, LoadError, Loaded, Notice, ServerConfig};
@@ -80,8 +81,8 @@ fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode {
             );
             ExitCode::FAILURE
         }
-        Err(error) => {
-            tracing::error!(severity = "fatal", error, "discovery failed");
+        Err(StartFailure { summary, error }) => {
+            tracing::error!(severity = "fatal", error, "{summary}");
             ExitCode::FAILURE
         }
     }
@@ -114,21 +115,39 @@ enum End {
     Itself(MemberEnd),
 }
 
-fn run(config: ServerConfig, environment: &[(String, String)]) -> Result<End, String> {
-    process::raise_limit().map_err(|error| error.to_string())?;
+/// The fatal log line of a start that failed.
+struct StartFailure {
+    /// The message: which step failed.
+    summary: &'static str,
+    /// The error with its causes.
+    error: String,
+}
+
+/// Returns a function that turns an error into the failure of the step `summary`.
+fn failed<E: std::error::Error>(summary: &'static str) -> impl FnOnce(E) -> StartFailure {
+    move |error| StartFailure {
+        summary,
+        error: error_chain(&error),
+    }
+}
+
+fn run(config: ServerConfig, environment: &[(String, String)]) -> Result<End, StartFailure> {
+    process::raise_limit().map_err(failed("failed to raise the limit of open files"))?;
     if let Some(path) = config
         .encryption_key_file
         .as_ref()
         .filter(|_| config.adopt_etcd_data)
     {
         // Before etcd's directory is moved aside.
-        quoin_server::encryption::KeyFile::read(path).map_err(|error| error_chain(&error))?;
+        quoin_server::encryption::KeyFile::read(path)
+            .map_err(failed("failed to set up encryption"))?;
     }
-    quoin_server::offline::adopt_etcd_data(&config).map_err(|error| error_chain(&error))?;
-    process::announce(&config)
-        .map_err(|error| format!("failed to list data directory: {error}"))?;
-    process::refuse_etcd_data(&config).map_err(|error| error.to_string())?;
-    let metrics = Metrics::new(config.metrics_extensive).map_err(|error| error.to_string())?;
+    quoin_server::offline::adopt_etcd_data(&config)
+        .map_err(failed("failed to adopt etcd's data"))?;
+    process::announce(&config).map_err(failed("failed to list data directory"))?;
+    process::refuse_etcd_data(&config).map_err(failed("failed to open data directory"))?;
+    let metrics =
+        Metrics::new(config.metrics_extensive).map_err(failed("failed to register metrics"))?;
     metrics.server.set_feature_gates(&config.feature_gates);
     let mut builder = match config.rpc_threads_count {
         0 => tokio::runtime::Builder::new_current_thread(),
@@ -140,7 +159,7 @@ fn run(config: ServerConfig, environment: &[(String, String)]) -> Result<End, St
         .thread_name("quoin-rpc")
         .enable_all()
         .build()
-        .map_err(|error| error.to_string())?;
+        .map_err(failed("failed to start threads"))?;
     let end = runtime.block_on(supervise(
         Arc::new(config),
         Arc::new(metrics),
@@ -155,19 +174,27 @@ async fn supervise(
     config: Arc<ServerConfig>,
     metrics: Arc<Metrics>,
     notify_socket: &str,
-) -> Result<End, String> {
-    let mut signals = Signals::listen().map_err(|error| error.to_string())?;
+) -> Result<End, StartFailure> {
+    let mut signals = Signals::listen().map_err(failed("failed to handle signals"))?;
     let patience = config.request_timeout();
     // Nothing is promised before the start is complete.
     let is_starting = Arc::new(AtomicBool::new(true));
-    process::end_at_once_while(&is_starting).map_err(|error| error.to_string())?;
+    process::end_at_once_while(&is_starting).map_err(failed("failed to handle signals"))?;
+    let state_directory = config.member_directory().join("backend");
     let mut server = match bootstrap::start(config, metrics).await {
         Ok(server) => server,
         Err(StartError::Removed) => {
             say_removed();
             return Ok(End::Itself(MemberEnd::Removed));
         }
-        Err(error) => return Err(error_chain(&error)),
+        Err(error @ StartError::Backend(backend::Error::Engine { .. })) => {
+            // An engine's errors carry no path.
+            return Err(StartFailure {
+                summary: error.summary(),
+                error: format!("{}: {}", state_directory.display(), error_chain(&error)),
+            });
+        }
+        Err(error) => return Err(failed(error.summary())(error)),
     };
     is_starting.store(false, Ordering::SeqCst);
     let end = tokio::select! {

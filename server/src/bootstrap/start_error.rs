@@ -113,3 +113,31 @@ pub enum StartError {
         source: io::Error,
     },
 }
+
+impl StartError {
+    /// Which step failed, as the message of the fatal log line.
+    #[must_use]
+    pub fn summary(&self) -> &'static str {
+        match self {
+            Self::Identity(
+                IdentityError::Io { .. }
+                | IdentityError::Damaged { .. }
+                | IdentityError::Newer { .. },
+            )
+            | Self::Directory { .. }
+            | Self::Quarantine(_)
+            | Self::Unfinished { .. }
+            | Self::OthersData { .. } => "failed to open data directory",
+            // etcd's message when a member cannot found or join its cluster; tools match it.
+            Self::Identity(_) | Self::Removed => "discovery failed",
+            Self::Bind(_) | Self::Serve { .. } => "failed to listen",
+            Self::Tls(_) => "failed to load TLS files",
+            Self::Raft(_) | Self::LogMissing { .. } => "failed to open the write-ahead log",
+            Self::Backend(_) | Self::Store(_) | Self::SmallState(_) => "failed to load the state",
+            Self::NotForced { .. } => "failed to force a new cluster",
+            Self::Encryption(_) | Self::NotEncrypted { .. } => "failed to set up encryption",
+            Self::Observers(_) => "failed to set up the audit log or tracing",
+            Self::AuthToken(_) => "failed to load the keys of --auth-token",
+        }
+    }
+}

@@ -12,7 +12,7 @@ use crate::telemetry::logs::json;
 /// Writes the lines that come before anything is opened.
 ///
 /// # Errors
-/// The data directory exists and cannot be listed.
+/// The data directory or its `member` exists and cannot be listed; the text names which.
 pub fn announce(config: &ServerConfig) -> io::Result<()> {
     let directory = &config.data_directory;
     let initialized = inspect(directory)?;
@@ -52,9 +52,10 @@ fn inspect(directory: &Path) -> io::Result<bool> {
     let names = match names_in(directory) {
         Ok(names) => names,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-        Err(error) => return Err(error),
+        Err(error) => return Err(naming(directory)(error)),
     };
-    let mode = std::fs::metadata(directory)?.permissions().mode() & 0o777;
+    let metadata = std::fs::metadata(directory).map_err(naming(directory))?;
+    let mode = metadata.permissions().mode() & 0o777;
     if mode & 0o077 != 0 {
         let error = format!(
             "directory \"{}\" exist, but the permission is \"{}\". The recommended permission is \
@@ -67,6 +68,8 @@ fn inspect(directory: &Path) -> io::Result<bool> {
     let mut initialized = false;
     for name in names {
         if name == "member" {
+            let member = directory.join(name);
+            names_in(&member).map_err(naming(&member))?;
             initialized = true;
         } else if name != "fixtures" && !is_left_by_adoption(&name) {
             tracing::warn!(
@@ -77,6 +80,10 @@ fn inspect(directory: &Path) -> io::Result<bool> {
         }
     }
     Ok(initialized)
+}
+
+fn naming(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 fn has_entries(directory: &Path) -> bool {
