@@ -36,6 +36,10 @@ struct Arguments {
     /// The reference server's tool for files.
     #[arg(long, default_value = "etcdutl")]
     etcdutl: PathBuf,
+    /// A folder with etcd, etcdctl and etcdutl of one release, for `etcd-releases`. Give it once
+    /// for each of 3.4 to 3.7 that is not in PATH.
+    #[arg(long)]
+    etcd_release: Vec<PathBuf>,
     /// Runs the kubeadm case on this server, inside the namespace that the case has created.
     #[arg(long = kubeadm::INSIDE_FLAG, hide = true)]
     kubeadm_inside: Option<PathBuf>,
@@ -62,7 +66,7 @@ fn case_names() -> Vec<&'static str> {
     [
         &languages[..],
         &NEED_REFERENCE,
-        &["patroni", "kubeadm", "prometheus"],
+        &["etcd-releases", "patroni", "kubeadm", "prometheus"],
     ]
     .concat()
 }
@@ -185,6 +189,10 @@ async fn main() -> Result<ExitCode> {
         let case = etcd_files::run(etcd, etcdctl, &arguments.etcdutl, &mut tell);
         rows.push(Row::of("etcd-files", case).await);
     }
+    if wanted("etcd-releases") {
+        let case = etcd_files::releases::run(&arguments.etcd_release, &tell);
+        rows.push(Row::of("etcd-releases", case).await);
+    }
     if wanted("grpc-proxy") {
         rows.push(Row::of("grpc-proxy", grpc_proxy::run(etcd, target.clone())).await);
     }
@@ -242,14 +250,14 @@ fn report(rows: &[Row]) -> ExitCode {
             println!("{}: {problem}\n", row.name);
         }
     }
-    println!("{:<12} {:<8} {:>8}", "case", "result", "seconds");
+    println!("{:<14} {:<8} {:>8}", "case", "result", "seconds");
     for row in rows {
         let result = if row.problem.is_some() {
             "FAILED"
         } else {
             "ok"
         };
-        println!("{:<12} {result:<8} {:>8.1}", row.name, row.seconds);
+        println!("{:<14} {result:<8} {:>8.1}", row.name, row.seconds);
     }
     ExitCode::from(u8::from(rows.iter().any(|row| row.problem.is_some())))
 }

@@ -78,7 +78,9 @@ impl Access {
     /// The newest and the compact revision.
     async fn revisions(&self) -> Result<(i64, i64)> {
         let reply = self.hash_kv(0).await?;
-        Ok((reply.hash_revision, reply.compact_revision))
+        // Releases before 3.6 lack `hash_revision`.
+        let newest = reply.header.map_or(0, |header| header.revision);
+        Ok((newest, reply.compact_revision))
     }
 
     async fn hash(&self, revision: i64) -> Result<u32> {

@@ -61,17 +61,7 @@ async fn transaction(access: &Access, operations: Vec<Operation>) -> Result<()> 
 /// compaction in the middle, leases with and without keys, values from empty to
 /// larger than many pages.
 pub(super) async fn history(access: &Access) -> Result<()> {
-    let mut leases = LeaseClient::new(access.channel.clone());
-    for id in 1..=LEASES {
-        let request = LeaseGrantRequest {
-            id: id * 7919,
-            ttl: 3600 + id,
-        };
-        leases
-            .lease_grant(request)
-            .await
-            .map_err(refused("lease grant"))?;
-    }
+    grant_leases(access).await?;
     for round in 0..ROUNDS {
         let puts = (0..PUTS).map(|at| {
             let key = format!("bulk/{:06}", round * PUTS + at);
@@ -87,12 +77,44 @@ pub(super) async fn history(access: &Access) -> Result<()> {
     for change in 0..CHANGES {
         one_change(access, change).await?;
         if change == CHANGES / 2 {
-            compact(access).await?;
+            compact(access, 1000, true).await?;
         }
     }
     for bytes in [0, 4096, 100_000, 1_000_000] {
         let request = put(format!("large/{bytes}"), vec![b'x'; bytes], 0);
         access.kv().put(request).await.map_err(refused("put"))?;
+    }
+    Ok(())
+}
+
+/// The same kinds of changes as [`history`], a few hundred in all.
+pub(super) async fn short_history(access: &Access) -> Result<()> {
+    grant_leases(access).await?;
+    for change in 0..300 {
+        one_change(access, change).await?;
+    }
+    compact(access, 200, true).await?;
+    let large = put("large/0".to_owned(), vec![b'x'; 100_000], 0);
+    access.kv().put(large).await.map_err(refused("put"))?;
+    Ok(())
+}
+
+/// Asks for a compaction, and does not wait for it.
+pub(super) async fn begin_compaction(access: &Access) -> Result<()> {
+    compact(access, MORE_REVISIONS / 2, false).await
+}
+
+async fn grant_leases(access: &Access) -> Result<()> {
+    let mut leases = LeaseClient::new(access.channel.clone());
+    for id in 1..=LEASES {
+        let request = LeaseGrantRequest {
+            id: id * 7919,
+            ttl: 3600 + id,
+        };
+        leases
+            .lease_grant(request)
+            .await
+            .map_err(refused("lease grant"))?;
     }
     Ok(())
 }
@@ -149,22 +171,22 @@ async fn one_change(access: &Access, change: usize) -> Result<()> {
     Ok(())
 }
 
-async fn compact(access: &Access) -> Result<()> {
+async fn compact(access: &Access, kept_revisions: i64, physical: bool) -> Result<()> {
     let reply = access
         .kv()
-        .range(RangeRequest {
+        .range(access.request(RangeRequest {
             key: "x".into(),
             ..Default::default()
-        })
+        }))
         .await;
     let header = reply.map_err(refused("range"))?.into_inner().header;
     let request = CompactionRequest {
-        revision: header.map_or(0, |header| header.revision) - 1000,
-        physical: true,
+        revision: header.map_or(0, |header| header.revision) - kept_revisions,
+        physical,
     };
     access
         .kv()
-        .compact(request)
+        .compact(access.request(request))
         .await
         .map(drop)
         .map_err(refused("compact"))
@@ -174,6 +196,7 @@ async fn compact(access: &Access) -> Result<()> {
 pub(super) async fn more(access: &Access) -> Result<()> {
     for change in 0..MORE_REVISIONS {
         let request = put(format!("more/{}", change % 30), vec![5; 200], 7919);
+        let request = access.request(request);
         access.kv().put(request).await.map_err(refused("put"))?;
     }
     Ok(())

@@ -8,6 +8,7 @@
 
 mod facts;
 mod fill;
+pub mod releases;
 mod tools;
 
 use std::path::Path;

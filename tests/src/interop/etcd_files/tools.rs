@@ -29,7 +29,11 @@ impl Tools {
     /// authentication ignore.
     pub(super) fn ctl(&self, endpoints: &[String], line: &[&str]) -> Result<String> {
         let endpoints = format!("--endpoints={}", endpoints.join(","));
-        let mut arguments = vec![endpoints.as_str()];
+        let mut arguments = vec![
+            endpoints.as_str(),
+            "--dial-timeout=30s",
+            "--command-timeout=30s",
+        ];
         arguments.extend(line);
         let open = run(&self.etcdctl, &arguments);
         if open.is_ok() {
@@ -48,18 +52,25 @@ impl Tools {
         run(&self.quoinctl, line)
     }
 
-    /// Users with their roles, and roles with their permissions, as text.
+    /// [`Self::users_and_roles`] and the auth revision, which 3.4 does not tell.
     pub(super) fn auth(&self, endpoints: &[String]) -> Result<String> {
+        Ok(self.users_and_roles(endpoints)? + &self.ctl(endpoints, &["auth", "status"])?)
+    }
+
+    /// Users with their roles, and roles with their permissions, as text.
+    pub(super) fn users_and_roles(&self, endpoints: &[String]) -> Result<String> {
         let mut text = String::new();
         for (list, get) in [("user", "user"), ("role", "role")] {
             let names = self.ctl(endpoints, &[list, "list"])?;
-            for name in names.lines() {
+            // Releases differ in whether they list permissions for the role root.
+            for name in names
+                .lines()
+                .filter(|name| (list, *name) != ("role", "root"))
+            {
                 text.push_str(&self.ctl(endpoints, &[get, "get", name])?);
             }
         }
-        // Its revision, without the header, which is the cluster's.
-        let status = self.ctl(endpoints, &["auth", "status"])?;
-        Ok(text + &status)
+        Ok(text)
     }
 }
 
