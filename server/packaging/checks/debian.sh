@@ -2,26 +2,43 @@
 # The Debian package on three minimal Debian hosts, each with systemd as its process 1.
 
 check_debian() {
-  local base=$target/check/debian cgroup status=0
   need_root
   need lintian lintian
-  need mmdebstrap mmdebstrap
   unpack
   cp "$deb" quoin.deb
-
-  if [ ! -d "$base" ]; then
-    rm -rf "$base.part" && mkdir -p "$base.part"
-    mmdebstrap --quiet --variant=essential --include=systemd,adduser bookworm "$base.part"
-    mv "$base.part" "$base"
-  fi
-  # systemd needs a cgroup to manage. Each host gets a new one below ours.
-  cgroup=$(findmnt -t cgroup2 -nfo TARGET)$(sed -n 's/^0:://p' /proc/self/cgroup)/quoin-check-$$
-  mkdir -p "$cgroup"/{1,2,3}
-  isolated debian_hosts "$base" "$cgroup" || status=$?
-  eventually find "$cgroup" -depth -type d -delete
-  [ $status = 0 ] || exit $status
+  make_base "$target/check/debian" --include=systemd,adduser
+  with_cgroups debian_hosts "$target/check/debian"
   lintian --allow-root --fail-on error,warning quoin.deb
   ok "lintian finds no error and no warning"
+}
+
+# make_base FOLDER OPTION...: makes a minimal Debian there with mmdebstrap, unless there is one.
+make_base() {
+  need mmdebstrap mmdebstrap
+  [ ! -d "$1" ] || return 0
+  rm -rf "$1.part" && mkdir -p "$1.part"
+  mmdebstrap --quiet --variant=essential "${@:2}" bookworm "$1.part"
+  mv "$1.part" "$1"
+}
+
+# with_cgroups FUNCTION BASE: runs FUNCTION BASE CGROUP isolated. systemd needs a cgroup to manage,
+# so each host gets a new one below ours.
+with_cgroups() {
+  local cgroup status=0
+  cgroup=$(findmnt -t cgroup2 -nfo TARGET)$(sed -n 's/^0:://p' /proc/self/cgroup)/quoin-check-$$
+  mkdir -p "$cgroup"/{1,2,3}
+  isolated "$1" "$2" "$cgroup" || status=$?
+  eventually find "$cgroup" -depth -type d -delete
+  [ $status = 0 ] || exit $status
+}
+
+# start_host N BASE CGROUP: boots host N, waits for it, and sets init[N] for `on`.
+start_host() {
+  add_host "$1"
+  boot "$@" >"host$1.log" 2>&1 &
+  eventually pgrep --parent $! --exact systemd
+  init[$1]=$(child_of $!)
+  eventually on "$1" systemctl is-active multi-user.target
 }
 
 # boot N BASE CGROUP: starts host N on an overlay of BASE, with the kernel's settings read-only.
@@ -63,11 +80,7 @@ debian_hosts() {
   local n pid id init=() ctl=archive/bin/quoinctl
   add_bridge
   for n in 1 2 3; do
-    add_host $n
-    boot $n "$1" "$2" >"host$n.log" 2>&1 &
-    eventually pgrep --parent $! --exact systemd
-    init[n]=$(child_of $!)
-    eventually on $n systemctl is-active multi-user.target
+    start_host $n "$1" "$2"
     on $n dpkg --install /quoin.deb >>dpkg.log
     unit_has $n ActiveState inactive
   done
