@@ -7,7 +7,7 @@ check_move_debian() {
 }
 
 check_move_kubeadm() {
-  local program
+  local program home=layer/root
   for program in kubeadm kubectl kube-apiserver; do
     need $program "Kubernetes (conda-forge has kubernetes-server and kubernetes-client)"
   done
@@ -21,10 +21,10 @@ check_move_kubeadm() {
   install -D -t layer/images/etcd "$(command -v etcd)"
   install -D -t layer/images/kube-apiserver "$(command -v kube-apiserver)"
   install -D archive/bin/quoin layer/images/quoin/etcd
-  install -d -m700 layer/root layer/root/.ssh
-  tee layer/root/.ssh/authorized_keys <"$base/etc/ssh/ssh_host_ed25519_key.pub" |
-    sed 's/^/* /' >layer/root/.ssh/known_hosts
-  install -m600 "$base/etc/ssh/ssh_host_ed25519_key" layer/root/.ssh/id_ed25519
+  install -d -m700 "$home" "$home"/.ssh
+  tee "$home"/.ssh/authorized_keys <"$base/etc/ssh/ssh_host_ed25519_key.pub" |
+    sed 's/^/* /' >"$home"/.ssh/known_hosts
+  install -m600 "$base/etc/ssh/ssh_host_ed25519_key" "$home"/.ssh/id_ed25519
   with_cgroups move_kubeadm "$scratch/layer:$base"
 }
 
@@ -65,7 +65,7 @@ move_debian() {
   local init=() state lease heading="Debian's etcd service"
   add_bridge
   start_host 1 "$1" "$2"
-  on 1 cp /quoin.deb /root/quoin_check.deb
+  on 1 HOME=/root sh -c "cp /quoin.deb ~/quoin_check.deb"
   on 1 sh -c 'dpkg --install /etcd-*.deb' >>dpkg.log
   on 1 systemctl stop etcd
   on 1 rm -rf /var/lib/etcd/default

@@ -28,7 +28,8 @@ pub(super) fn translate(mut values: Values, notices: &mut Vec<Notice>) -> Result
 fn refuse_other_roles(values: &Values) -> Result<(), String> {
     if !matches!(values.text("proxy"), "" | "off") {
         let text = "--proxy asks for the v2 proxy, which quoin does not have; run `quoin gateway \
-                    start` to forward clients to the members, or remove the setting to run a member";
+                    start` to forward clients to the members, or remove the setting to run a \
+                    member";
         return Err(text.to_owned());
     }
     // As in etcd, discovery counts only while there is no log.
