@@ -13,7 +13,6 @@ mod failure;
 mod file_verbs;
 mod flags;
 mod history_verbs;
-mod interruption;
 mod log;
 mod output;
 mod parsing;
@@ -56,7 +55,9 @@ fn run() -> Result<(), Failure> {
     };
     environment::warn_of_ignored();
     if command::writes_files(&matches) {
-        interruption::clean_up_on_signal()?;
+        let caught = quoin_server::offline::discard_unfinished_on_signal(progress::erase);
+        let failed = |error| Failure::new(STATUS_ERROR, format!("cannot catch signals: {error}"));
+        caught.map_err(failed)?;
     }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -55,9 +55,14 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if bar().take().is_some() {
-            draw("");
-        }
+        erase();
+    }
+}
+
+/// Removes the bar, if there is one.
+pub(crate) fn erase() {
+    if bar().take().is_some() {
+        draw("");
     }
 }
 

@@ -42,7 +42,7 @@ pub use progress::Progress;
 pub use recover::Recovery;
 pub use restarted::Restarted;
 pub use survivor::{Position, Report};
-pub use unfinished::{Unfinished, discard_unfinished};
+pub use unfinished::{Unfinished, discard_unfinished_on_signal};
 pub use upkeep::{defragment_directory, etcd_file_hash};
 pub use verdict::{Electorate, Verdict};
 

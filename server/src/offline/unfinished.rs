@@ -1,7 +1,7 @@
 //! Files and directories that are removed unless the work on them finishes.
 //!
-//! A signal runs no destructor, so every such path is also in one list of the process, which a
-//! program empties with [`discard_unfinished`] before it ends by the signal.
+//! A signal runs no destructor, so every such path is also in one list of the process, which
+//! [`discard_unfinished_on_signal`] works off.
 
 use std::{
     fs, io,
@@ -10,12 +10,14 @@ use std::{
 
 use parking_lot::Mutex;
 
+use crate::process::Signals;
+
 /// Another thread may create files in a directory while it is removed.
 const REMOVAL_ATTEMPTS: usize = 8;
 
 static PATHS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
-/// A file or directory that is removed when this is dropped, or by [`discard_unfinished`].
+/// A file or directory that is removed when this is dropped, or on a signal.
 #[derive(Debug)]
 #[must_use]
 pub struct Unfinished {
@@ -60,12 +62,28 @@ impl Drop for Unfinished {
     }
 }
 
-/// Removes all unfinished work, then calls `end`, which ends the process. Until `end` returns,
-/// every thread that begins, finishes or drops such work waits.
-pub fn discard_unfinished(end: impl FnOnce()) {
-    let paths = PATHS.lock();
-    paths.iter().for_each(|path| remove(path));
-    end();
+/// From here on, SIGINT and SIGTERM remove all unfinished work, call `last_step`, and end the
+/// process by that signal. Meanwhile a thread that begins, finishes or drops such work waits.
+///
+/// # Errors
+/// The system refuses a handler or a thread.
+pub fn discard_unfinished_on_signal(last_step: fn()) -> io::Result<()> {
+    // The work may block the caller's runtime, so the signals get their own, and a thread.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build()?;
+    let mut signals = {
+        let _context = runtime.enter();
+        Signals::listen()?
+    };
+    let wait = move || {
+        let signal = runtime.block_on(signals.next());
+        let paths = PATHS.lock();
+        paths.iter().for_each(|path| remove(path));
+        last_step();
+        signal.end_process()
+    };
+    std::thread::Builder::new().spawn(wait).map(drop)
 }
 
 /// Errors are ignored: the next run removes or overwrites what is left.
