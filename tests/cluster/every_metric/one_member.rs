@@ -231,6 +231,7 @@ pub(super) async fn storage(observer: &Observer) {
     member.is("etcd_disk_defrag_inflight", 0.0).await;
     member.rises("quoin_wal_segments_recycled_total").await;
     member.rises("quoin_backend_scrub_bytes_total").await;
+    member.rises("quoin_backend_scrub_passes_total").await;
 }
 
 /// A watcher and a backup whose clients do not read, with more data than all buffers hold.
