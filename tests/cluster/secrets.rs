@@ -203,6 +203,27 @@ async fn the_key_variable_acts_like_the_flag_and_others_are_named() {
     assert!(!errors.contains(SECRET));
 }
 
+#[tokio::test]
+async fn an_interrupted_download_leaves_no_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let (work, log) = (folder.path().join("work"), folder.path().join("log"));
+    fs::create_dir(&work).unwrap();
+    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+    cluster.process(0).unwrap().pause().unwrap();
+    let program = binaries::quoinctl().unwrap();
+    for verb in ["snapshot save ", "export --to-etcd="] {
+        let line = format!("{verb}{}/db --endpoints={}", work.display(), cluster.url(0));
+        let words: Vec<OsString> = line.split(' ').map(Into::into).collect();
+        let _ = fs::remove_file(&log);
+        let mut process = Process::spawn("quoinctl", &program, &words, &[], &log).unwrap();
+        let created = process.wait_output("created temporary db file", wait::DEADLINE);
+        created.await.unwrap();
+        assert_eq!(names(&work).len(), 1);
+        end_by(process, Signal::INT).await;
+        assert_eq!(names(&work), [] as [PathBuf; 0], "{verb}");
+    }
+}
+
 #[test]
 fn a_rotation_says_that_copies_of_the_key_file_are_outdated() {
     let folder = tempfile::tempdir().unwrap();

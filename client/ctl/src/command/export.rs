@@ -5,7 +5,7 @@
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use quoin_server::offline::{EtcdFile, ExportError, Source, StateExport};
+use quoin_server::offline::{EtcdFile, ExportError, Source, StateExport, Unfinished};
 
 use super::etcd_file::failure;
 use super::recover::{aside, reporter};
@@ -105,19 +105,13 @@ fn write(
 ) -> Result<u64, Failure> {
     let part = PathBuf::from(part_of(path));
     let file = snapshot::create(&part).map_err(|error| snapshot::file(&part, &error))?;
+    let unfinished = Unfinished::new(part);
     let mut out = BufWriter::new(&file);
-    let saved = save(&mut out).map_err(|error| failure(&error));
-    let written = saved.and_then(|bytes| {
-        let synced = out.flush().and_then(|()| file.sync_all());
-        let renamed = synced.and_then(|()| snapshot::rename(&part, path));
-        renamed.map_err(|error| snapshot::file(path, &error))?;
-        Ok(bytes)
-    });
-    if written.is_err() {
-        // Best effort: the failure itself is what matters.
-        let _ = std::fs::remove_file(&part);
-    }
-    written
+    let bytes = save(&mut out).map_err(|error| failure(&error))?;
+    let synced = out.flush().and_then(|()| file.sync_all());
+    let renamed = synced.and_then(|()| snapshot::rename(unfinished, path));
+    renamed.map_err(|error| snapshot::file(path, &error))?;
+    Ok(bytes)
 }
 
 fn part_of(path: &Path) -> String {

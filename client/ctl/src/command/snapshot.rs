@@ -11,7 +11,7 @@ use std::time::Instant;
 use futures_util::future::join_all;
 use quoin_client::proto::etcdserverpb::StatusRequest;
 use quoin_client::{Client, Error};
-use quoin_server::offline::{BackupWriter, KeyFile};
+use quoin_server::offline::{BackupWriter, KeyFile, Unfinished};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -81,17 +81,11 @@ pub(super) async fn save(
     let part = PathBuf::from(format!("{}.part", path.display()));
     // Open until the end, which keeps others from the temporary name.
     let out = create(&part).map_err(|error| file(&part, &error))?;
-    let result = download(&client, endpoint, &part, &out, key).await;
-    let renamed = result.and_then(|version| {
-        rename(&part, path).map_err(|error| file(path, &error))?;
-        log::json("saved", &[("path", json!(path.display().to_string()))]);
-        Ok(version)
-    });
-    if renamed.is_err() {
-        // Best effort: the failure itself is what matters.
-        let _ = std::fs::remove_file(&part);
-    }
-    renamed
+    let unfinished = Unfinished::new(&part);
+    let version = download(&client, endpoint, &part, &out, key).await?;
+    rename(unfinished, path).map_err(|error| file(path, &error))?;
+    log::json("saved", &[("path", json!(path.display().to_string()))]);
+    Ok(version)
 }
 
 /// Of several endpoints from `ETCDCTL_ENDPOINTS` or DNS, which name a cluster for every verb, the
@@ -203,8 +197,8 @@ impl Written {
 }
 
 /// Gives the file its name, for good.
-pub(super) fn rename(part: &Path, path: &Path) -> std::io::Result<()> {
-    std::fs::rename(part, path)?;
+pub(super) fn rename(part: Unfinished, path: &Path) -> std::io::Result<()> {
+    part.rename(path)?;
     File::open(folder(path))?.sync_all()
 }
 
