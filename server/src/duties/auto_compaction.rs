@@ -23,7 +23,7 @@ use crate::{
     cluster::{Cluster, unix_milliseconds},
     config::AutoCompaction,
     mvcc::Store,
-    proposal::{ApplyError, LeaderView, ProposalError, Proposer, ReadGate},
+    proposal::{ApplyError, LeaderView, ProposalError, Proposer, ReadError, ReadGate},
 };
 
 /// How often mode `revision` looks.
@@ -37,6 +37,7 @@ const SAMPLES_PER_PERIOD: u32 = 10;
 const RETAINED_MORE: u32 = 1;
 /// How long a new leader lets watchers reconnect before it looks.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(5);
+const CATCH_UP_RETRY: Duration = Duration::from_millis(100);
 /// A pause between two time marks counts for this part of the retention at most.
 const MARK_STEP_DIVISOR: u32 = 4;
 
@@ -55,7 +56,7 @@ pub(crate) async fn run(
         return;
     };
     // The marks may still be in the log, or in a snapshot that is on its way.
-    if gate.pass().await.is_err() {
+    if catch_up(&gate).await.is_err() {
         return;
     }
     if let AutoCompaction::Periodic(retention) = mode {
@@ -101,6 +102,16 @@ pub(crate) async fn run(
                 tracing::info!(revision, "completed auto compaction");
             }
             Err(error) => tracing::warn!(revision, %error, "failed auto compaction"),
+        }
+    }
+}
+
+/// Passes the read barrier, however many elections come between.
+async fn catch_up(gate: &ReadGate) -> Result<(), ReadError> {
+    loop {
+        match gate.pass().await {
+            Err(ReadError::LeaderChanged) => sleep(CATCH_UP_RETRY).await,
+            passed => return passed,
         }
     }
 }
@@ -215,6 +226,18 @@ impl Periodic {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_election_during_the_start_does_not_end_the_task() {
+        for last in [Ok(1), Err(ReadError::Stopped)] {
+            let answers = parking_lot::Mutex::new(vec![last, Err(ReadError::LeaderChanged)]);
+            let read_index: crate::proposal::ReadIndexFn = std::sync::Arc::new(move |_| {
+                Box::pin(std::future::ready(answers.lock().pop().unwrap()))
+            });
+            let gate = ReadGate::new(read_index, crate::proposal::Applied::new(1, 1));
+            assert_eq!(catch_up(&gate).await, last.map(drop));
+        }
+    }
 
     /// Runs a plan on a clock of its own for `intervals`, one revision per interval;
     /// gives what it asks for and when, in intervals. `fails` says which fail.
