@@ -44,9 +44,9 @@ impl Connector {
             .server_name
             .as_deref()
             .unwrap_or(host);
-        let host = host.trim_start_matches('[').trim_end_matches([']', '.']);
+        let host = host.trim_start_matches('[').trim_end_matches(']');
         // Only for SNI, which an address turns off; the verifier checks `host` itself.
-        let indicated = ServerName::try_from(host.to_owned());
+        let indicated = ServerName::try_from(host.trim_end_matches('.').to_owned());
         let indicated = indicated.unwrap_or_else(|_| Ipv4Addr::UNSPECIFIED.into());
         let handshake = async {
             let verifier = Verifier::new(&self.credentials, Some(host)).await;

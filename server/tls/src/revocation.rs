@@ -6,8 +6,8 @@
 //! shutting out all its clients, an entry applies to a CA only if
 //!
 //! - the CA's issuer made the list, or
-//! - the other side sent the CA's certificate (etcd checks those), and neither that CA nor one
-//!   below it made the list.
+//! - the other side sent the CA's certificate (etcd checks those), and that CA did not make the
+//!   list itself. Names further down do not count, because a revoked CA could choose them.
 //!
 //! No entry applies to a trusted root.
 
@@ -66,9 +66,9 @@ impl Serials {
 impl Revocations {
     pub(crate) fn check(&self, Serials(links): &Serials) -> Result<(), Fault> {
         for (depth, link) in links.iter().enumerate() {
-            let is_below = |lister: &[u8]| links[..depth].iter().any(|one| one.issuer == lister);
+            let own_name = links[..depth].last().map(|below| &below.issuer[..]);
             let applies =
-                |lister: &[u8]| link.issuer == lister || (link.is_sent && !is_below(lister));
+                |lister: &[u8]| link.issuer == lister || (link.is_sent && own_name != Some(lister));
             if self
                 .0
                 .iter()
@@ -109,5 +109,24 @@ impl Material<1> for Revocations {
             }
         }
         Ok(Self(revoked))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_revoked_ca_is_not_exempted_by_a_ca_below_it_with_the_name_of_the_lister() {
+        let link = |serial: u32, issuer: &str| Link {
+            serial: serial.into(),
+            issuer: issuer.into(),
+            is_sent: true,
+        };
+        let lists = Revocations([(b"lister".to_vec(), [7_u32.into()].into())].into());
+        let below_revoked = vec![link(1, "lister"), link(2, "revoked"), link(7, "root")];
+        assert!(lists.check(&Serials(below_revoked)).is_err());
+        let below_lister = vec![link(1, "lister"), link(7, "root")];
+        assert!(lists.check(&Serials(below_lister)).is_ok());
     }
 }

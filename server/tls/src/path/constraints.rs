@@ -34,6 +34,8 @@ pub(super) enum Name<'a> {
 pub(super) struct Constraints<'a> {
     permitted: Vec<Name<'a>>,
     excluded: Vec<Name<'a>>,
+    /// The length of their encoding.
+    bytes: usize,
 }
 
 impl<'a> Name<'a> {
@@ -151,6 +153,7 @@ impl<'a> Constraints<'a> {
         let constraints = Self {
             permitted: bases(permitted)?,
             excluded: bases(excluded)?,
+            bytes: value.len(),
         };
         (!permitted.is_empty() || !excluded.is_empty()).then_some(constraints)
     }
@@ -175,13 +178,22 @@ impl<'a> Constraints<'a> {
             let is_exempt = subject.is_empty() || (depth > 0 && one.is_self_issued());
             let subject = (!is_exempt).then_some(Name::Directory(subject));
             for name in one.extensions.names.iter().chain(&subject) {
-                let left = comparisons_left.checked_sub(self.permitted.len() + self.excluded.len());
+                let left = comparisons_left.checked_sub(self.cost(name));
                 *comparisons_left = left.ok_or(Fault::Limit("comparisons of names"))?;
                 self.check_name(name)
                     .map_err(|reason| name.refusal(reason))?;
             }
         }
         Ok(())
+    }
+
+    /// The comparisons that one name is charged. Long constraints and long names count as several.
+    fn cost(&self, name: &Name<'_>) -> usize {
+        let count = (self.permitted.len() + self.excluded.len()).max(self.bytes / 64);
+        match name {
+            Name::Dns(text) | Name::Mail(text) | Name::Uri(text) => count * (1 + text.len() / 256),
+            _ => count,
+        }
     }
 
     fn check_name(&self, name: &Name<'_>) -> Result<(), &'static str> {

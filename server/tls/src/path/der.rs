@@ -28,6 +28,10 @@ pub(super) fn elements(mut der: &[u8]) -> Option<Vec<Element<'_>>> {
         if tag & 0x1f == 0x1f {
             return None;
         }
+        // DER requires the shortest form of a length.
+        if let [_, 0x81, 0..0x80, ..] | [_, 0x82..=0xff, 0, ..] = der {
+            return None;
+        }
         found.push((tag, element.data));
         der = rest;
     }
@@ -48,13 +52,18 @@ pub(super) fn only(tag: u8, der: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Whether the content of an object identifier is well formed, with arcs below 2^31 as Go
-/// requires. Printing a much longer arc would take quadratic time.
+/// Whether the content of an object identifier is well formed.
+pub(super) fn is_oid(content: &[u8]) -> bool {
+    !content.is_empty() && arcs(content).all(|arc| !matches!(arc, [0x80, ..] | [.., 0x80..=0xff]))
+}
+
+/// As [`is_oid`], with arcs below 2^31 as Go requires of most. Printing a much longer arc would
+/// take quadratic time.
 pub(super) fn is_small_oid(content: &[u8]) -> bool {
-    let is_small = |arc: &[u8]| match arc {
-        [0x80, ..] | [.., 0x80..=0xff] => false,
-        [first, _, _, _, _] => *first < 0x88,
-        _ => arc.len() < 5,
-    };
-    !content.is_empty() && content.split_inclusive(|octet| *octet < 0x80).all(is_small)
+    is_oid(content)
+        && arcs(content).all(|arc| arc.len() < 5 || matches!(arc, [0..0x88, _, _, _, _]))
+}
+
+fn arcs(content: &[u8]) -> impl Iterator<Item = &[u8]> {
+    content.split_inclusive(|octet| *octet < 0x80)
 }

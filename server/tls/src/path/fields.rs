@@ -41,6 +41,8 @@ pub(super) struct Extensions<'a> {
     pub(super) encoded_names: Option<&'a [u8]>,
     pub(super) constraints: Option<Constraints<'a>>,
     pub(super) policies: Policies<'a>,
+    subject_key_id: Option<&'a [u8]>,
+    authority_key_id: Option<&'a [u8]>,
     basic: Option<BasicConstraints>,
     /// The key usage leaves out signing certificates.
     forbids_issuing: bool,
@@ -62,6 +64,12 @@ impl<'a> Fields<'a> {
             [0x80..=0xff, ..] => return Err(malformed("negative serial number")),
             [] | [0, 0..0x80, ..] => return Err(malformed("invalid serial number")),
             _ => {}
+        }
+        let key = certificate.public_key();
+        if key.algorithm.algorithm.as_bytes() == EC_KEY
+            && !key.subject_public_key.data.starts_with(&[4])
+        {
+            return Err(malformed("compressed elliptic curve point"));
         }
         let algorithm = outline::check(encoded).ok_or_else(|| malformed("invalid structure"))?;
         let (issuer, subject) = (certificate.issuer.as_raw(), certificate.subject.as_raw());
@@ -125,6 +133,19 @@ impl<'a> Fields<'a> {
         self.certificate.subject.as_raw() == self.certificate.issuer.as_raw()
     }
 
+    /// Orders the candidates for this certificate's issuer as Go does: equal key ids first, then
+    /// a missing one, then different ones.
+    pub(super) fn rank(&self, issuer: &Self) -> u8 {
+        match (
+            self.extensions.authority_key_id,
+            issuer.extensions.subject_key_id,
+        ) {
+            (wanted, found) if wanted == found => 0,
+            (Some(_), Some(_)) => 2,
+            _ => 1,
+        }
+    }
+
     /// The checks of every certificate in a path, whose leaf belongs to `owner`.
     pub(super) fn check(&self, now: i64, owner: Side) -> Result<(), Fault> {
         if let Some(id) = &self.extensions.unhandled {
@@ -182,7 +203,7 @@ impl<'a> Extensions<'a> {
     fn read(&mut self, extension: &X509Extension<'a>) -> Option<bool> {
         use ParsedExtension as Parsed;
         let value = extension.value;
-        // These decide nothing. RFC 5280 forbids marking some of them critical.
+        // These decide no verdict. RFC 5280 forbids marking some of them critical.
         let informs = |tag, may_be_critical: bool| {
             der::only(tag, value).filter(|_| may_be_critical || !extension.critical)
         };
@@ -235,8 +256,15 @@ impl<'a> Extensions<'a> {
             (KEY_USAGE | BASIC | POLICY_CONSTRAINTS | EXTENDED_USAGE | INHIBIT_ANY, _) => {
                 return None;
             }
-            (SUBJECT_KEY_ID, _) => _ = informs(OCTET_STRING, false)?,
-            (AUTHORITY_KEY_ID | AUTHORITY_ACCESS, _) => _ = informs(SEQUENCE, false)?,
+            (SUBJECT_KEY_ID, _) => self.subject_key_id = Some(informs(OCTET_STRING, false)?),
+            (AUTHORITY_KEY_ID, _) => {
+                if let Some(&[(KEY_ID, id), ..]) =
+                    der::elements(informs(SEQUENCE, false)?).as_deref()
+                {
+                    self.authority_key_id = Some(id);
+                }
+            }
+            (AUTHORITY_ACCESS, _) => _ = informs(SEQUENCE, false)?,
             (DISTRIBUTION_POINTS, _) => _ = informs(SEQUENCE, true)?,
             _ => return Some(false),
         }
@@ -246,6 +274,11 @@ impl<'a> Extensions<'a> {
 
 /// The nine bits that RFC 5280 defines. With none of them set, Go allows every usage.
 const KEY_USAGES: u16 = 0x1ff;
+
+/// The tag of the key id in an authority key identifier.
+const KEY_ID: u8 = 0x80;
+/// The encoded id of an elliptic curve key: 1.2.840.10045.2.1.
+const EC_KEY: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
 
 // The encoded ids of extensions: 2.5.29.n, and 1.3.6.1.5.5.7.1.1.
 const SUBJECT_KEY_ID: &[u8] = &[0x55, 29, 14];

@@ -41,8 +41,15 @@ pub(super) fn check(certificate: &[u8]) -> Option<&[u8]> {
         }
     }
     let is_time = |(tag, text): &(u8, &[u8])| {
-        matches!(*tag, UTC_TIME | GENERALIZED_TIME) && !text.contains(&b'.')
+        // A GeneralizedTime has seconds, and then `Z` or an offset.
+        matches!(
+            (*tag, text.len()),
+            (UTC_TIME, _) | (GENERALIZED_TIME, 15 | 19)
+        ) && !text.contains(&b'.')
     };
+    if algorithm.len() > ED25519.len() && algorithm.starts_with(ED25519) {
+        return None;
+    }
     (signed_algorithm == algorithm && der::elements(validity)?.iter().all(is_time))
         .then_some(algorithm)
 }
@@ -56,6 +63,8 @@ fn check_extension(extension: &[u8]) -> Option<()> {
     der::is_small_oid(id).then_some(())
 }
 
+/// The identifier of Ed25519, which has no parameters.
+const ED25519: &[u8] = &[OID, 3, 0x2b, 0x65, 0x70];
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 // The tags of the optional fields of TBSCertificate.

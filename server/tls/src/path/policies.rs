@@ -29,7 +29,7 @@ pub(super) fn parse_asserted(value: &[u8]) -> Option<HashSet<Policy<'_>>> {
     let mut asserted = HashSet::new();
     for entry in der::all(SEQUENCE, der::only(SEQUENCE, value)?)? {
         match der::elements(entry)?[..] {
-            [(OID, policy), ..] if asserted.insert(policy) => {}
+            [(OID, policy), ..] if der::is_oid(policy) && asserted.insert(policy) => {}
             _ => return None,
         }
     }

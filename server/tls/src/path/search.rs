@@ -73,10 +73,10 @@ impl Search<'_> {
             .sent
             .iter()
             .filter(|one| one.certificate.subject.as_raw() == name);
-        let candidates = trusted
-            .iter()
-            .map(|one| (one, true))
-            .chain(sent.map(|one| (one, false)));
+        let trusted = trusted.iter().map(|one| (one, true));
+        let mut candidates: Vec<_> = trusted.chain(sent.map(|one| (one, false))).collect();
+        // The limit on signature checks must not hide the right one of many CAs with one name.
+        candidates.sort_by_key(|(issuer, is_trusted)| (!is_trusted, last.rank(issuer)));
         for (issuer, is_trusted) in candidates {
             let left = budget.issuers_count.checked_sub(1);
             budget.issuers_count = left.ok_or(Fault::Limit("signature checks"))?;

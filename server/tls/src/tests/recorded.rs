@@ -262,3 +262,80 @@ async fn a_changed_or_missing_byte_never_passes_and_never_panics() {
         }
     }
 }
+
+/// A leaf with `names` below the last of `roots_count` roots that all have one name.
+fn generated(
+    roots_count: usize,
+    constraints: Option<rcgen::NameConstraints>,
+    names: Vec<rcgen::SanType>,
+) -> Chain {
+    let mut root = rcgen::CertificateParams::default();
+    root.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    root.name_constraints = constraints;
+    let issue = |_| {
+        let key = rcgen::KeyPair::generate().unwrap();
+        rcgen::CertifiedIssuer::self_signed(root.clone(), key).unwrap()
+    };
+    let roots: Vec<_> = (0..roots_count).map(issue).collect();
+    let mut leaf = rcgen::CertificateParams::default();
+    leaf.distinguished_name
+        .push(rcgen::DnType::CommonName, "leaf");
+    (
+        leaf.subject_alt_names,
+        leaf.use_authority_key_identifier_extension,
+    ) = (names, true);
+    let key = rcgen::KeyPair::from_pem(&fs::read_to_string(path("p256.key")).unwrap());
+    let leaf = leaf.signed_by(&key.unwrap(), roots.last().unwrap());
+    Chain {
+        name: String::new(),
+        is_accepted: [true; 2],
+        common_name: String::new(),
+        host: String::new(),
+        key: "p256.key".to_owned(),
+        trusted: roots.iter().map(|root| root.der().to_vec()).collect(),
+        sent: vec![leaf.unwrap().der().to_vec()],
+    }
+}
+
+#[tokio::test]
+async fn the_key_id_finds_the_issuer_among_more_roots_than_are_tried() {
+    let chain = generated(120, None, Vec::new());
+    assert_eq!(chain.as_client(&TLS13).await.unwrap(), "leaf");
+}
+
+#[tokio::test]
+async fn a_long_constraint_is_charged_by_its_length() {
+    let long = rcgen::GeneralSubtree::Rfc822Name("a".repeat(24_000) + "@x");
+    let constraints = rcgen::NameConstraints {
+        permitted_subtrees: Vec::new(),
+        excluded_subtrees: vec![long],
+    };
+    let name = rcgen::SanType::Rfc822Name("a@b".try_into().unwrap());
+    let chain = |count| generated(1, Some(constraints.clone()), vec![name.clone(); count]);
+    chain(2).as_client(&TLS13).await.unwrap();
+    let refusal = chain(700).as_client(&TLS13).await.unwrap_err().to_string();
+    assert!(refusal.contains("comparisons of names"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_length_that_is_not_in_its_shortest_form_is_refused() {
+    let mut chain = generated(1, None, Vec::new());
+    chain.as_client(&TLS13).await.unwrap();
+    chain.sent[0][1] += 1;
+    chain.sent[0].insert(2, 0);
+    let refusal = chain.as_client(&TLS13).await.unwrap_err().to_string();
+    assert!(refusal.contains("malformed"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_host_with_a_final_dot_matches_a_name_with_or_without_it() {
+    for name in ["m0.example", "m0.example."] {
+        let mut chain = generated(
+            1,
+            None,
+            vec![rcgen::SanType::DnsName(name.try_into().unwrap())],
+        );
+        chain.host = "m0.example.".to_owned();
+        assert_eq!(chain.as_server(&TLS13).await.unwrap(), "leaf", "{name}");
+    }
+}
