@@ -34,8 +34,10 @@ fn refuse_other_roles(values: &Values) -> Result<(), String> {
     }
     // As in etcd, discovery counts only while there is no log.
     let has_log = || {
-        let (_, wal) = directories(values, values.text("name"), &mut Vec::new());
-        fs::read_dir(wal).is_ok_and(|mut entries| entries.next().is_some())
+        let (data, wal) = directories(values, values.text("name"), &mut Vec::new());
+        // An interrupted adoption keeps the log in its staging directory.
+        data.join("quoin.adopting/member").exists()
+            || fs::read_dir(wal).is_ok_and(|mut entries| entries.next().is_some())
     };
     if !values.text("discovery").is_empty() && !has_log() {
         let text = "--discovery asks for v2 discovery, which quoin does not have; remove it, and \

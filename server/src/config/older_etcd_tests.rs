@@ -126,6 +126,10 @@ fn v2_discovery_is_refused_until_there_is_a_log() {
     let wal = data.path().join("member/wal");
     fs::create_dir_all(&wal).unwrap();
     assert!(refusal(from_words(&words)).contains("--initial-cluster"));
+    let staged = data.path().join("quoin.adopting/member");
+    fs::create_dir_all(&staged).unwrap();
+    assert_eq!(named(&from_words(&words).unwrap().notices), ["discovery"]);
+    fs::remove_dir(staged).unwrap();
     fs::write(wal.join("0.wal"), "").unwrap();
     assert_eq!(named(&from_words(&words).unwrap().notices), ["discovery"]);
 }

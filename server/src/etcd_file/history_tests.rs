@@ -162,6 +162,24 @@ fn without_its_file_a_leaders_snapshot_is_known_from_the_log_or_not_at_all() {
 }
 
 #[test]
+fn a_snapshot_whose_store_is_ahead_of_its_voters_hides_no_change() {
+    let removed = r#"{"removed_members":{"Children":{"3":{},"4":{}}}}"#;
+    let store = format!(r#"{{"Root":{{"Children":{{"0":{{"Children":{removed}}}}}}}}}"#);
+    let base = RaftSnapshot {
+        index: 3,
+        conf_state: conf_state(&[1, 2, 3], &[]).unwrap(),
+        store: store.into(),
+    };
+    let cluster = crate::etcd_file::v2::Node::of_cluster(&base.store).unwrap();
+    assert!(cluster.child("removed_members").is_some());
+    let database = database(6, 6, conf_state(&[1, 2], &[]));
+    let steps = [(REMOVE, 3, 3), (ADD_VOTER, 4, 4), (REMOVE, 4, 4)];
+    let log = read(founded(&steps), &database).log;
+    let found = Membership::derive(&base, &log, &database).unwrap();
+    assert_eq!(format!("{:?}", found.voter_sets), "{[1, 2], [1, 2, 4]}");
+}
+
+#[test]
 fn a_forced_change_conflicts_with_the_entry_that_it_displaced() {
     let log = |last: Option<Record>| {
         let records = founded(&[]).into_iter().chain(last).collect();

@@ -33,8 +33,13 @@ impl Description {
             }
             Ok(())
         })?;
+        let mut position = file.position()?;
+        if release.is_some_and(|release| release < (3, 5)) {
+            // The same holds for the row `term`.
+            position.term = 0;
+        }
         Ok(Self {
-            position: file.position()?,
+            position,
             members: members_of(file)?,
             release,
             conf_state,

@@ -56,7 +56,15 @@ impl Membership {
         log: &EtcdLog,
         database: &Description,
     ) -> Result<Self, UnknownMembership> {
-        let (start, changes) = (State::of(base, database)?, changes_after(base.index, log)?);
+        let (mut start, changes) = (State::of(base, database)?, changes_after(base.index, log)?);
+        // While etcd 3.6 replays its log at a start, it writes snapshots whose v2 store already
+        // lists later removals. An id that is still a member, or is added later, is not removed yet.
+        let added = changes
+            .iter()
+            .filter(|it| matches!(it.kind, ADD_VOTER | ADD_LEARNER));
+        for id in added.map(|it| &it.id).chain(start.members.keys()) {
+            start.removed.remove(id);
+        }
         // From 3.6 on the limit is a flag, which the files do not record.
         let limits: &[usize] = match database.release {
             Some(release) if release < (3, 6) => &[1],
