@@ -79,6 +79,7 @@ fn a_state_that_is_open_elsewhere_is_not_called_damaged() {
     let place = Place::new(EngineKind::Redb);
     let backend = place.open();
     commit(&backend, 1);
+    wait(backend.checkpoint()).unwrap();
     let path = backend.shared().view.load().directory.cold.clone().unwrap();
     let error = place.opener.open(path.path()).unwrap_err();
     assert!(!error.is_damage());
