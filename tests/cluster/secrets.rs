@@ -180,7 +180,11 @@ async fn the_key_variable_acts_like_the_flag_and_others_are_named() {
         status != 0 && errors.contains(KEY_VARIABLE) && !backup.exists(),
         "{errors}"
     );
-    succeed(command(&save).env(KEY_VARIABLE, &key));
+    let (status, _, errors) = finish(command(&save).env(KEY_VARIABLE, &key), "");
+    assert!(
+        status == 0 && errors.contains("sealed with key"),
+        "{errors}"
+    );
     assert!(!has(&backup, SECRET));
     let restore = format!(
         "snapshot restore {} --data-dir={}",

@@ -45,7 +45,13 @@ async fn run_save(flags: Flags<'_>) -> Result<(), Failure> {
             "snapshot save expects one argument <filename>",
         ));
     };
-    let version = save(flags, path, encryption::key(flags)?).await?;
+    let key = encryption::key(flags)?;
+    let key_id = key.as_ref().map(KeyFile::id);
+    let version = save(flags, path, key).await?;
+    if let Some(id) = key_id {
+        // On stderr, because scripts read etcdctl's lines from stdout.
+        crate::complain(&format!("The backup is sealed with key {id}."));
+    }
     let mut text = format!("Snapshot saved at {path}\n");
     if !version.is_empty() {
         text.push_str(&format!("Server version {version}\n"));
