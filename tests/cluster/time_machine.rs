@@ -222,15 +222,7 @@ async fn a_revert_says_what_it_does_and_does_nothing_else() {
         "{refusal}"
     );
 
-    let dry_run = ctl("revert k/ --prefix --to=5 --dry-run --yes");
-    let ending = "Dry run: nothing was changed.\n";
-    assert!(dry_run.starts_with("change  k/changed\n") && dry_run.ends_with(ending));
-    let counts = ctl("revert k/ --prefix --to=5 --dry-run -w json");
-    let counts: Value = serde_json::from_str(&counts).unwrap();
-    assert!(counts["dry_run"] == true && counts["revision"].is_null());
     let (status, said, _) = finish(&mut run("revert k/ --prefix --to=5"), "y\n");
-    let planned = format!("{} put, {} deleted", counts["put"], counts["deleted"]);
-    assert!(said.contains(&planned), "{said}");
     assert!(
         status == 0 && said.contains("revision 12: 2 put, 0 deleted, 1 whose lease is gone"),
         "{said}"
@@ -371,4 +363,23 @@ async fn a_leader_that_wakes_up_deposed_marks_no_old_revision() {
     let time = now.as_millis().try_into().unwrap();
     let found = client.revision_at(RevisionAtRequest { time }).await;
     assert_eq!(found.unwrap().revision, revision);
+}
+
+#[tokio::test]
+async fn a_dry_run_changes_nothing_and_counts_what_the_revert_then_does() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    for (key, value) in [("k/a", "old"), ("k/a", "new"), ("k/b", "new")] {
+        put(&cluster, 0, key, value).await;
+    }
+    let revert = format!(
+        "revert k/ --prefix --to=2 --yes --endpoints={}",
+        cluster.url(0)
+    );
+    let ctl = |more: &str| succeed(&mut command(&format!("{revert} {more}")));
+    let said = ctl("--dry-run");
+    assert!(said.starts_with("change  k/a\ndelete  k/b\n"), "{said}");
+    assert!(said.ends_with("Dry run: nothing was changed.\n"), "{said}");
+    let counts: Value = serde_json::from_str(&ctl("--dry-run -w json")).unwrap();
+    assert!(counts["dry_run"] == true && counts["put"] == 1 && counts["deleted"] == 1);
+    assert!(ctl("").contains("Reverted at revision 5: 1 put, 1 deleted"));
 }

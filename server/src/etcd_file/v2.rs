@@ -22,7 +22,7 @@ pub(super) struct Node {
     pub(super) value: String,
     expire_time: String,
     /// `None` for a key.
-    children: Option<BTreeMap<String, Node>>,
+    children: Option<BTreeMap<String, Self>>,
 }
 
 impl Node {
