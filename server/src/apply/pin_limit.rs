@@ -1,4 +1,4 @@
-//! How much a slow reader may cost others by holding up a compaction.
+//! Limits how long a slow reader may hold up a compaction.
 //!
 //! A reply that is read as the client takes it holds an `mvcc::HistoryPin`, and history piles up
 //! behind that pin. Nobody knows how much of the new data a compaction would remove, so all growth

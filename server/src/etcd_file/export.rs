@@ -2,7 +2,7 @@
 //!
 //! Everything comes from one view, which both passes over the rows read: nothing
 //! is copied aside, and what happens meanwhile is not in the file. Compaction waits
-//! for the first pass only, so whoever writes slowly does not hold it up.
+//! for the first pass only, so a slow client does not hold it up.
 
 use std::io;
 use std::ops::ControlFlow;

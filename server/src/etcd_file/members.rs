@@ -1,4 +1,4 @@
-//! What an etcd database says about its cluster.
+//! Reads the members, release and Raft position that an etcd database records.
 //!
 //! Its list of members can be out of date; `membership` derives Raft's.
 

@@ -1,4 +1,4 @@
-//! What a reader that keeps an old version costs: disk space, but no quota.
+//! A reader that keeps an old version costs disk space, but no quota.
 
 use super::space::{RECORDS_PER_ENTRY, commit};
 use super::{Place, wait};
