@@ -277,6 +277,8 @@ async fn a_follower_that_is_cut_off_does_not_make_the_log_grow() {
     let metrics = Arc::clone(cluster.members[away].node().metrics());
     assert!(metrics.snapshots_received.value() >= 1);
     assert_eq!(cluster.members[away].disk.live.lock().values.len(), number);
+    // A cut that loses the answer makes the leader repeat this transfer, as one more try.
+    until(|| leading.snapshots_sent.value() >= 1 && leading.snapshots_sending.value() == 0).await;
     // Two in quick succession: it is cut off again as soon as it is back.
     network.cut(&address(away), &address(leader));
     network.cut(&address(away), &address(other));
