@@ -58,7 +58,7 @@ impl Membership {
     ) -> Result<Self, UnknownMembership> {
         let (mut start, changes) = (State::of(base, database)?, changes_after(base.index, log)?);
         // While etcd 3.6 replays its log at a start, it writes snapshots whose v2 store already
-        // lists later removals. An id that is still a member, or is added later, is not removed yet.
+        // lists later removals. An id that is a member, or is added later, is not removed yet.
         let added = changes
             .iter()
             .filter(|it| matches!(it.kind, ADD_VOTER | ADD_LEARNER));

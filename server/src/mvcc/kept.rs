@@ -7,6 +7,7 @@
 
 use std::cell::{OnceCell, RefCell};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -27,6 +28,8 @@ pub(crate) struct KeptHistory {
     view: RefCell<Option<ReadTransaction>>,
     /// Bit `n` says whether record `n` of the backend's scan is kept.
     kept: OnceCell<Vec<u64>>,
+    /// Counts the reader as an open read transaction after its view has ended.
+    _reader: Arc<()>,
 }
 
 impl KeptHistory {
@@ -34,6 +37,7 @@ impl KeptHistory {
         Self {
             records: view.records.clone(),
             stored_revision: view.stored_revision(),
+            _reader: Arc::clone(&view._reader),
             view: RefCell::new(Some(view)),
             kept: OnceCell::new(),
         }

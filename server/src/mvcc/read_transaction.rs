@@ -32,7 +32,7 @@ pub struct ReadTransaction {
     /// The earlier epoch of the pin that this view serves.
     earlier: Option<Arc<Hold>>,
     /// Counts this view as open.
-    _reader: Arc<()>,
+    pub(super) _reader: Arc<()>,
 }
 
 impl ReadTransaction {
