@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quoin_raft::transport::{Connection, TcpDialer};
-use quoin_tls::{Cause, Connector, HandshakeError};
+use quoin_tls::{Cause, Connector, HandshakeError, LogLimiter};
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::schemes::PLAIN_PEER_ADVICE;
@@ -137,7 +137,7 @@ struct FailureLog(Arc<Mutex<HashMap<String, Failing>>>);
 
 struct Failing {
     since: Instant,
-    logged_at: Option<Instant>,
+    limiter: LogLimiter,
 }
 
 impl FailureLog {
@@ -146,14 +146,13 @@ impl FailureLog {
         let mut urls = self.0.lock();
         let failing = urls.entry(url.to_owned()).or_insert(Failing {
             since: now,
-            logged_at: None,
+            limiter: LogLimiter::new(1, 1, LOG_INTERVAL),
         });
         let may_pass =
             matches!(error.cause, Cause::Closed | Cause::Timeout) && now - failing.since < GRACE;
-        if may_pass || failing.logged_at.is_some_and(|at| now - at < LOG_INTERVAL) {
+        if may_pass || failing.limiter.admit(None, now).is_none() {
             return;
         }
-        failing.logged_at = Some(now);
         drop(urls);
         tracing::warn!("remote-peer-url" = url, %error, advice, "TLS handshake with peer failed");
     }

@@ -23,6 +23,7 @@ mod connector;
 mod credentials;
 mod error;
 mod established;
+mod log_limiter;
 mod material;
 mod path;
 mod pending;
@@ -42,6 +43,8 @@ pub use certificate::PeerCertificate;
 pub use connector::Connector;
 pub use credentials::{Credentials, Expiry};
 pub use error::{Cause, HandshakeError, LoadError};
+#[doc(hidden)]
+pub use log_limiter::LogLimiter;
 pub use pending::{PendingHandshakes, Slot};
 pub use refusal_log::RefusalLog;
 pub use settings::{Identity, Settings, Source, Version};

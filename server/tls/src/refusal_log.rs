@@ -11,7 +11,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::{Cause, HandshakeError, certificate::shorten};
+use crate::{Cause, HandshakeError, LogLimiter, certificate::shorten};
 
 const PERIOD: Duration = Duration::from_secs(10);
 const LINES_PER_PERIOD: usize = 20;
@@ -23,11 +23,13 @@ pub struct RefusalLog {
     window: Arc<Mutex<Window>>,
 }
 
-#[derive(Debug, Default)]
-struct Window {
-    start: Option<Instant>,
-    logged: Vec<(Option<IpAddr>, String)>,
-    suppressed: u64,
+#[derive(Debug)]
+struct Window(LogLimiter<(Option<IpAddr>, String)>);
+
+impl Default for Window {
+    fn default() -> Self {
+        Self(LogLimiter::new(LINES_PER_PERIOD, LINES_PER_PERIOD, PERIOD))
+    }
 }
 
 impl RefusalLog {
@@ -76,20 +78,11 @@ impl RefusalLog {
 impl Window {
     /// If the refusal is to be logged: the number of those left out since the last line.
     fn admit(&mut self, mut key: (Option<IpAddr>, String), now: Instant) -> Option<u64> {
-        if self.start.is_none_or(|start| now - start >= PERIOD) {
-            self.start = Some(now);
-            self.logged.clear();
-        }
         // The text about an expired certificate changes every second.
         if let Some(at) = key.1.find("current time") {
             key.1.truncate(at);
         }
-        if self.logged.len() >= LINES_PER_PERIOD || self.logged.contains(&key) {
-            self.suppressed += 1;
-            return None;
-        }
-        self.logged.push(key);
-        Some(std::mem::take(&mut self.suppressed))
+        self.0.admit(Some(key), now.into_std())
     }
 }
 

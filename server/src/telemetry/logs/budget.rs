@@ -7,22 +7,11 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quoin_tls::LogLimiter;
 
 /// A token bucket for lines of one kind.
 #[derive(Debug)]
-pub(crate) struct LineBudget {
-    /// Time in which the budget gains one line.
-    interval: Duration,
-    state: Mutex<State>,
-}
-
-#[derive(Debug)]
-struct State {
-    /// When the budget is whole again.
-    whole_at: Instant,
-    /// Left out since the last line.
-    suppressed: u64,
-}
+pub(crate) struct LineBudget(Mutex<LogLimiter>);
 
 impl LineBudget {
     /// Twenty lines a second.
@@ -33,16 +22,10 @@ impl LineBudget {
     /// For lines about requests slower than `threshold`: ten a minute at the default of 100 ms.
     /// An operator who lowers the threshold to trace requests gets up to twenty a second.
     pub(crate) fn for_slower_than(threshold: Duration) -> Self {
-        let state = State {
-            whole_at: Instant::now(),
-            suppressed: 0,
-        };
-        Self {
-            interval: threshold
-                .saturating_mul(60)
-                .clamp(INTERVAL_MIN, INTERVAL_MAX),
-            state: Mutex::new(state),
-        }
+        let interval = threshold
+            .saturating_mul(60)
+            .clamp(INTERVAL_MIN, INTERVAL_MAX);
+        Self(Mutex::new(LogLimiter::new(BURST_COUNT, 1, interval)))
     }
 
     /// How many lines were left out before the one that may be written now;
@@ -52,19 +35,12 @@ impl LineBudget {
     }
 
     fn take_at(&self, now: Instant) -> Option<u64> {
-        let mut state = self.state.lock();
-        let whole_at = state.whole_at.max(now) + self.interval;
-        if whole_at > now + self.interval * BURST_COUNT {
-            state.suppressed += 1;
-            return None;
-        }
-        state.whole_at = whole_at;
-        Some(std::mem::take(&mut state.suppressed))
+        self.0.lock().admit(None, now)
     }
 }
 
 /// Lines that a whole budget allows at once: enough to see what is slow.
-const BURST_COUNT: u32 = 20;
+const BURST_COUNT: usize = 20;
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
 const INTERVAL_MAX: Duration = Duration::from_secs(6);
 
