@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::type_config::TypeConfigExt;
-use tokio::task::JoinError;
+use tokio::task::{JoinError, JoinHandle};
 
 use crate::types::TypeConfig;
 
@@ -34,10 +34,18 @@ impl Blocking {
     ) -> Result<T, JoinError> {
         match self {
             Self::Threads => tokio::task::spawn_blocking(work).await,
-            Self::InPlace(delay) => {
-                TypeConfig::sleep(delay()).await;
-                Ok(work())
-            }
+            Self::InPlace(delay) => Ok(after(delay(), work).await),
+        }
+    }
+
+    /// Starts the work as a task of its own, which runs even if the caller drops the handle.
+    pub fn spawn<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> JoinHandle<T> {
+        match self {
+            Self::Threads => tokio::task::spawn_blocking(work),
+            Self::InPlace(delay) => tokio::spawn(after(delay(), work)),
         }
     }
 
@@ -52,6 +60,11 @@ impl Blocking {
             Self::InPlace(_) => drop(what),
         }
     }
+}
+
+async fn after<T>(delay: Duration, work: impl FnOnce() -> T) -> T {
+    TypeConfig::sleep(delay).await;
+    work()
 }
 
 impl fmt::Debug for Blocking {

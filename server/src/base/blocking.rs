@@ -4,29 +4,24 @@
 //! In a process that simulates members there are no such threads: one thread runs
 //! everything, in an order that can be repeated. That is said once, for the process.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use quoin_raft::Blocking;
 use tokio::task::JoinHandle;
 
-static IS_SIMULATED: AtomicBool = AtomicBool::new(false);
+static SIMULATED: OnceLock<Blocking> = OnceLock::new();
 
 /// From now on work that may block is done by the runtime's own thread, after a
 /// moment. For simulations.
 #[doc(hidden)]
 pub fn simulate() {
-    IS_SIMULATED.store(true, Ordering::Relaxed);
+    SIMULATED.get_or_init(|| Blocking::InPlace(Arc::new(|| MOMENT)));
 }
 
 /// Does the work beside the tasks of the current runtime.
 pub fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-    if !IS_SIMULATED.load(Ordering::Relaxed) {
-        return tokio::task::spawn_blocking(work);
-    }
-    tokio::spawn(async move {
-        tokio::time::sleep(MOMENT).await;
-        work()
-    })
+    SIMULATED.get().unwrap_or(&Blocking::Threads).spawn(work)
 }
 
 /// Runs CPU-heavy work on a new thread that gets about a tenth of a contended processor.
@@ -35,7 +30,7 @@ pub async fn run_at_low_priority<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
-    if IS_SIMULATED.load(Ordering::Relaxed) {
+    if SIMULATED.get().is_some() {
         return spawn(work).await.ok();
     }
     let (sender, result) = tokio::sync::oneshot::channel();
