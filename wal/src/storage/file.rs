@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use rustix::fs::{FlockOperation, flock};
 
-use super::{LockGuard, Storage, StorageFile};
+use super::{LockGuard, Storage, StorageFile, volume_available_bytes};
 
 /// The operating system's files.
 #[derive(Clone, Copy, Debug, Default)]
@@ -26,8 +26,8 @@ struct FileLock(#[expect(dead_code, reason = "held for its lock, never read")] F
 
 impl Storage for FileStorage {
     fn available_bytes(&self, directory: &Path) -> Option<u64> {
-        let stat = rustix::fs::statvfs(directory).ok()?;
-        (stat.f_blocks > 0).then(|| stat.f_bavail.saturating_mul(stat.f_frsize))
+        let available = volume_available_bytes(directory).ok();
+        available.filter(|bytes| *bytes != u64::MAX)
     }
 
     fn create_directory(&self, directory: &Path) -> io::Result<()> {

@@ -12,6 +12,7 @@ mod faulty;
 mod file;
 mod memory;
 mod read_only;
+mod volume;
 
 use std::fmt::Debug;
 use std::io;
@@ -22,6 +23,7 @@ pub use faulty::{FaultyStorage, Loss};
 pub use file::{FileStorage, create_directory, is_absent};
 pub use memory::MemoryStorage;
 pub use read_only::ReadOnlyStorage;
+pub use volume::volume_available_bytes;
 
 /// A file system as the log sees it. Any thread may call any method at any
 /// time; the log never writes one range of a file from two threads.

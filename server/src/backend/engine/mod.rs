@@ -245,7 +245,7 @@ pub(super) trait OpenEngine: Debug + Send + Sync {
 
     /// Bytes that the volume of `root` has free for us.
     fn available_bytes(&self, root: &Path) -> io::Result<u64> {
-        super::free_space::volume_available_bytes(root)
+        quoin_raft::storage::volume_available_bytes(root)
     }
 }
 
