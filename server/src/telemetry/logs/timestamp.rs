@@ -1,20 +1,17 @@
 //! Wall-clock time as log lines show it: `2006-01-02T15:04:05.000000Z`.
 
-use std::fmt::Write as _;
 use std::time::{SystemTime, UNIX_EPOCH};
+
+use chrono::{DateTime, SecondsFormat, Utc};
 
 /// Appends the time in UTC with microseconds.
 pub(super) fn write_utc(time: SystemTime, text: &mut String) {
     let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let seconds = since_epoch.as_secs();
-    let (year, month, day) = civil_from_days(seconds / 86_400);
-    let in_day = seconds % 86_400;
-    let (hour, minute, second) = (in_day / 3_600, in_day / 60 % 60, in_day % 60);
-    let micros = since_epoch.subsec_micros();
-    let _ = write!(
-        text,
-        "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z"
-    );
+    let micros = i64::try_from(since_epoch.as_micros()).unwrap_or(i64::MAX);
+    let time = DateTime::from_timestamp_micros(micros).unwrap_or(DateTime::<Utc>::MAX_UTC);
+    let stamp = time.to_rfc3339_opts(SecondsFormat::Micros, true);
+    // chrono puts a sign before a year of five digits.
+    text.push_str(stamp.trim_start_matches('+'));
 }
 
 /// The time as lines show it.
@@ -22,27 +19,6 @@ pub fn utc(time: SystemTime) -> String {
     let mut text = String::new();
     write_utc(time, &mut text);
     text
-}
-
-/// Gregorian date of a day counted from 1970-01-01.
-///
-/// Source: era arithmetic over 400-year cycles of 146 097 days that begin on
-/// the first of March, so that the leap day is the last of its year.
-fn civil_from_days(days_since_epoch: u64) -> (u64, u64, u64) {
-    let days = days_since_epoch + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 {
-        shifted_month + 3
-    } else {
-        shifted_month - 9
-    };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
-    (year, month, day)
 }
 
 #[cfg(test)]
