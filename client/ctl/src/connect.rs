@@ -275,8 +275,8 @@ fn print_debug(flags: Flags<'_>) -> Result<(), Failure> {
         "command-timeout",
         "keepalive-time",
     ] {
-        let variable = name.to_uppercase().replace('-', "_");
-        crate::complain(&format!("ETCDCTL_{variable}={}", flags.global(name)?));
+        let variable = crate::environment::variable_of(name);
+        crate::complain(&format!("{variable}={}", flags.global(name)?));
     }
     Ok(())
 }

@@ -1,10 +1,15 @@
-//! Warns of `ETCDCTL_` variables that have no effect, as etcdctl does.
+//! Names the `ETCDCTL_` variables, and warns of those that have no effect, as etcdctl does.
 
 use crate::output::quote;
 
 const PREFIX: &str = "ETCDCTL_";
 /// Variables that stand for no global flag. Scripts set `API` for etcdctl before 3.4.
 const OTHERS: [&str; 4] = ["API", "ENCRYPTION_KEY_FILE", "WATCH_KEY", "WATCH_RANGE_END"];
+
+/// The environment variable that sets the global flag `name`.
+pub(crate) fn variable_of(name: &str) -> String {
+    format!("{PREFIX}{}", name.to_uppercase().replace('-', "_"))
+}
 
 /// Prints one line with the names of the ignored variables. Their values may be secrets.
 pub(crate) fn warn_of_ignored() {
@@ -24,8 +29,8 @@ pub(crate) fn warn_of_ignored() {
 
 fn is_ignored(variable: &str) -> bool {
     variable.strip_prefix(PREFIX).is_some_and(|name| {
-        let spelled = |flag: &clap::Arg| flag.get_id().as_str().to_uppercase().replace('-', "_");
+        let spelled = |flag: &clap::Arg| variable_of(flag.get_id().as_str());
         let flags = crate::verbs::global_flags();
-        !OTHERS.contains(&name) && flags.iter().all(|flag| spelled(flag) != name)
+        !OTHERS.contains(&name) && flags.iter().all(|flag| spelled(flag) != variable)
     })
 }

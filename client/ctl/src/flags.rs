@@ -66,7 +66,7 @@ impl<'a> Flags<'a> {
     /// A global flag: the command line, the environment, the default. Both at
     /// once are refused.
     pub(crate) fn global(self, name: &str) -> Result<String, Failure> {
-        let variable = format!("ETCDCTL_{}", name.to_uppercase().replace('-', "_"));
+        let variable = crate::environment::variable_of(name);
         match std::env::var(&variable) {
             Ok(value) if !value.is_empty() => match self.is_given(name) {
                 true => Err(Failure::new(
@@ -109,40 +109,20 @@ impl<'a> Flags<'a> {
 }
 
 fn parse_bool(name: &str, text: &str) -> Result<bool, Failure> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(invalid(name, text, "strconv.ParseBool", "invalid syntax")),
-    }
+    quoin_server::config::parse_bool(text)
+        .ok_or_else(|| invalid(name, text, "strconv.ParseBool", "invalid syntax"))
 }
 
 /// `1h2m3.5s`, `150ms`, `0`.
 pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
-    if text == "0" {
-        return Some(Duration::ZERO);
+    // Unlike the server, quoinctl refuses the Greek mu, and a point right after a unit.
+    if ["\u{3bc}", "h.", "m.", "s."]
+        .iter()
+        .any(|it| text.contains(it))
+    {
+        return None;
     }
-    let mut rest = text;
-    let mut total = Duration::ZERO;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let unit_end = rest
-            .find(|c: char| c.is_ascii_digit())
-            .unwrap_or(rest.len());
-        let seconds = match &rest[..unit_end] {
-            "h" => 3600.0,
-            "m" => 60.0,
-            "s" => 1.0,
-            "ms" => 1e-3,
-            "us" | "\u{b5}s" => 1e-6,
-            "ns" => 1e-9,
-            _ => return None,
-        };
-        total = total.checked_add(Duration::try_from_secs_f64(number * seconds).ok()?)?;
-        rest = &rest[unit_end..];
-    }
-    (!text.is_empty()).then_some(total)
+    quoin_server::config::parse_unsigned_duration(text)
 }
 
 fn invalid(name: &str, text: &str, parser: &str, reason: &str) -> Failure {

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 /// Parses Go's boolean words.
-pub(crate) fn parse_bool(text: &str) -> Option<bool> {
+pub fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
         "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),
@@ -62,24 +62,28 @@ pub(crate) fn parse_duration(text: &str) -> Option<(bool, Duration)> {
         Some(rest) => (true, rest),
         None => (false, text.strip_prefix('+').unwrap_or(text)),
     };
-    if rest == "0" {
-        return Some((false, Duration::ZERO));
+    // Go's durations are 64-bit signed nanoseconds.
+    let duration =
+        parse_unsigned_duration(rest).filter(|it| i64::try_from(it.as_nanos()).is_ok())?;
+    Some((negative && rest != "0", duration))
+}
+
+/// Parses a Go duration that has no sign, up to [`Duration::MAX`].
+pub fn parse_unsigned_duration(text: &str) -> Option<Duration> {
+    if text == "0" {
+        return Some(Duration::ZERO);
     }
-    if rest.is_empty() {
+    if text.is_empty() {
         return None;
     }
     let mut nanoseconds: u128 = 0;
-    let mut rest = rest;
+    let mut rest = text;
     while !rest.is_empty() {
         let (part, after) = duration_part(rest)?;
         nanoseconds = nanoseconds.checked_add(part)?;
         rest = after;
     }
-    // Go's durations are 64-bit signed nanoseconds.
-    let nanoseconds = u64::try_from(nanoseconds)
-        .ok()
-        .filter(|n| *n <= i64::MAX.unsigned_abs())?;
-    Some((negative, Duration::from_nanos(nanoseconds)))
+    (nanoseconds <= Duration::MAX.as_nanos()).then(|| Duration::from_nanos_u128(nanoseconds))
 }
 
 /// Writes a duration as Go prints it (`7s`, `1.248266ms`, `1h0m0s`).
@@ -149,7 +153,7 @@ fn duration_part(text: &str) -> Option<(u128, &str)> {
     let mut unit_left = scale;
     for digit in decimals.chars() {
         unit_left /= 10;
-        part += u128::from(digit.to_digit(10)?) * unit_left;
+        part = part.checked_add(u128::from(digit.to_digit(10)?) * unit_left)?;
     }
     Some((part, after))
 }

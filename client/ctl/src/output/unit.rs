@@ -1,6 +1,6 @@
 //! Sizes and durations as etcdctl writes them.
 
-use std::time::Duration;
+pub(crate) use quoin_server::config::format_duration as duration;
 
 /// Decimal units with two significant digits: `20 kB`, `2.1 GB`.
 pub(crate) fn size(bytes: u64) -> String {
@@ -20,42 +20,12 @@ pub(crate) fn size(bytes: u64) -> String {
     }
 }
 
-/// `2.168483ms`, `1m3.5s`: the largest unit that leaves a whole part, all
-/// digits that are not zero.
-pub(crate) fn duration(duration: Duration) -> String {
-    let nanoseconds = duration.as_nanos();
-    match nanoseconds {
-        0 => "0s".to_owned(),
-        1..1_000 => format!("{nanoseconds}ns"),
-        1_000..1_000_000 => format!("{}\u{b5}s", decimal(nanoseconds, 3)),
-        1_000_000..1_000_000_000 => format!("{}ms", decimal(nanoseconds, 6)),
-        _ => {
-            let seconds = duration.as_secs();
-            let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
-            let rest = decimal(nanoseconds % 60_000_000_000, 9);
-            match (hours, minutes) {
-                (0, 0) => format!("{rest}s"),
-                (0, _) => format!("{minutes}m{rest}s"),
-                _ => format!("{hours}h{minutes}m{rest}s"),
-            }
-        }
-    }
-}
-
-/// `value / 10^digits` without trailing zeros.
-fn decimal(value: u128, digits: usize) -> String {
-    let scale = 10_u128.pow(digits as u32);
-    let fraction = format!("{:0digits$}", value % scale);
-    match fraction.trim_end_matches('0') {
-        "" => (value / scale).to_string(),
-        fraction => format!("{}.{fraction}", value / scale),
-    }
-}
-
 const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
