@@ -1,91 +1,28 @@
-//! The gateway's paths and the gRPC methods behind them. Source: etcd 3.7.
+//! Resolves the gateway's paths, which the method table lists, to method descriptors.
 
 use std::{collections::HashMap, sync::LazyLock};
 
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 
+use crate::service::{self, Method};
+
 /// The client API's descriptors. The tidy suite generates the file from `proto/definitions`.
 const DESCRIPTORS: &[u8] = include_bytes!("descriptors.binpb");
-
-/// Path below the version prefix, and short name of the method.
-const ROUTES: [(&str, &str); 51] = [
-    ("kv/range", "KV.Range"),
-    ("kv/put", "KV.Put"),
-    ("kv/deleterange", "KV.DeleteRange"),
-    ("kv/txn", "KV.Txn"),
-    ("kv/compaction", "KV.Compact"),
-    ("watch", "Watch.Watch"),
-    ("lease/grant", "Lease.LeaseGrant"),
-    ("lease/revoke", "Lease.LeaseRevoke"),
-    ("lease/keepalive", "Lease.LeaseKeepAlive"),
-    ("lease/timetolive", "Lease.LeaseTimeToLive"),
-    ("lease/leases", "Lease.LeaseLeases"),
-    ("kv/lease/revoke", "Lease.LeaseRevoke"),
-    ("kv/lease/timetolive", "Lease.LeaseTimeToLive"),
-    ("kv/lease/leases", "Lease.LeaseLeases"),
-    ("cluster/member/add", "Cluster.MemberAdd"),
-    ("cluster/member/remove", "Cluster.MemberRemove"),
-    ("cluster/member/update", "Cluster.MemberUpdate"),
-    ("cluster/member/list", "Cluster.MemberList"),
-    ("cluster/member/promote", "Cluster.MemberPromote"),
-    ("maintenance/alarm", "Maintenance.Alarm"),
-    ("maintenance/status", "Maintenance.Status"),
-    ("maintenance/defragment", "Maintenance.Defragment"),
-    ("maintenance/hash", "Maintenance.Hash"),
-    ("maintenance/hashkv", "Maintenance.HashKV"),
-    ("maintenance/snapshot", "Maintenance.Snapshot"),
-    ("maintenance/transfer-leadership", "Maintenance.MoveLeader"),
-    ("maintenance/downgrade", "Maintenance.Downgrade"),
-    ("auth/enable", "Auth.AuthEnable"),
-    ("auth/disable", "Auth.AuthDisable"),
-    ("auth/status", "Auth.AuthStatus"),
-    ("auth/authenticate", "Auth.Authenticate"),
-    ("auth/user/add", "Auth.UserAdd"),
-    ("auth/user/get", "Auth.UserGet"),
-    ("auth/user/list", "Auth.UserList"),
-    ("auth/user/delete", "Auth.UserDelete"),
-    ("auth/user/changepw", "Auth.UserChangePassword"),
-    ("auth/user/grant", "Auth.UserGrantRole"),
-    ("auth/user/revoke", "Auth.UserRevokeRole"),
-    ("auth/role/add", "Auth.RoleAdd"),
-    ("auth/role/get", "Auth.RoleGet"),
-    ("auth/role/list", "Auth.RoleList"),
-    ("auth/role/delete", "Auth.RoleDelete"),
-    ("auth/role/grant", "Auth.RoleGrantPermission"),
-    ("auth/role/revoke", "Auth.RoleRevokePermission"),
-    ("lock/lock", "Lock.Lock"),
-    ("lock/unlock", "Lock.Unlock"),
-    ("election/campaign", "Election.Campaign"),
-    ("election/proclaim", "Election.Proclaim"),
-    ("election/leader", "Election.Leader"),
-    ("election/resign", "Election.Resign"),
-    ("election/observe", "Election.Observe"),
-];
-
-/// Quoin's own service, which only the console's path serves: `/v3/` stays etcd's.
-const CONSOLE_ROUTES: [(&str, &str); 6] = [
-    ("quoin/history", "Quoin.History"),
-    ("quoin/diff", "Quoin.Diff"),
-    ("quoin/revision-at", "Quoin.RevisionAt"),
-    ("quoin/revert", "Quoin.Revert"),
-    ("quoin/list", "Quoin.List"),
-    ("quoin/top", "Quoin.Top"),
-];
 
 /// Built at the first request, so that a member without gateway clients pays nothing.
 static METHODS: LazyLock<HashMap<&str, MethodDescriptor>> = LazyLock::new(|| {
     let pool = DescriptorPool::decode(DESCRIPTORS).expect("the descriptors are generated");
-    let resolve = |(path, name): (&'static str, &str)| {
-        let (service, method) = name.split_once('.')?;
-        let service = pool.services().find(|found| found.name() == service)?;
-        let method = service.methods().find(|found| found.name() == method)?;
-        Some((path, method))
+    let resolve = |row: &'static Method| {
+        let (service, name) = row.path.strip_prefix('/')?.split_once('/')?;
+        let service = pool.get_service_by_name(service)?;
+        let method = service.methods().find(|found| found.name() == name)?;
+        Some(row.routes.iter().map(move |route| (*route, method.clone())))
     };
-    let routes = ROUTES.into_iter().chain(CONSOLE_ROUTES);
-    routes.filter_map(resolve).collect()
+    let rows = service::METHODS.iter();
+    rows.filter_map(resolve).flatten().collect()
 });
 
-/// The method that `path` calls.
+/// The method that `path` calls. Only the console's path serves `quoin/`: `/v3/` stays etcd's.
 pub(super) fn find(path: &str) -> Option<&'static MethodDescriptor> {
     let route = path
         .strip_prefix("/v3/")
@@ -101,6 +38,11 @@ pub(super) fn find_for_console(route: &str) -> Option<&'static MethodDescriptor>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    static ROUTES: LazyLock<Vec<&&str>> = LazyLock::new(|| {
+        let routes = service::METHODS.iter().flat_map(|row| row.routes);
+        routes.filter(|path| !path.starts_with("quoin/")).collect()
+    });
 
     #[test]
     fn every_method_but_range_stream_has_a_route() {

@@ -2,7 +2,7 @@
 //!
 //! gRPC, the JSON gateway, the Lock and Election services and the simulator all enter through
 //! [`super::Router`], which enforces these rows. A method without a row cannot be called.
-//! Source: etcd 3.7 for learners and permissions.
+//! Source: etcd 3.7 for learners, permissions and gateway paths.
 
 use crate::telemetry::metrics::CallType;
 
@@ -11,6 +11,8 @@ use crate::telemetry::metrics::CallType;
 pub struct Method {
     /// `/package.Service/Method`.
     pub path: &'static str,
+    /// Its paths in the JSON gateway, below the version prefix.
+    pub(crate) routes: &'static [&'static str],
     pub(super) handler: Handler,
     pub(super) permission: Permission,
     /// The reply is a stream of messages.
@@ -74,6 +76,7 @@ pub(super) enum Permission {
 const fn method(path: &'static str, handler: Handler, permission: Permission) -> Method {
     Method {
         path,
+        routes: &[],
         handler,
         permission,
         is_streaming: false,
@@ -101,6 +104,11 @@ impl Method {
     pub(super) fn is_lasting(&self) -> bool {
         use ServiceName::{Election, Lock};
         self.is_streaming || matches!(self.handler, Handler::Generated(Lock | Election))
+    }
+
+    const fn at(mut self, routes: &'static [&'static str]) -> Self {
+        self.routes = routes;
+        self
     }
 
     const fn streaming(mut self) -> Self {
@@ -134,65 +142,82 @@ pub static METHODS: &[Method] = {
     use ServiceName::{Auth, Cluster, Election, Health, Kv, Lease, Lock, Maintenance, Quoin, Repair};
     &[
         // A learner serves only serializable ranges; the handler rejects the others.
-        method("/etcdserverpb.KV/Range", Range, PerRequest).reading().on_learner(),
+        method("/etcdserverpb.KV/Range", Range, PerRequest).reading().on_learner()
+            .at(&["kv/range"]),
         tonic("/etcdserverpb.KV/RangeStream", Kv, PerRequest).reading().streaming(),
-        method("/etcdserverpb.KV/Put", Put, PerRequest),
-        method("/etcdserverpb.KV/DeleteRange", DeleteRange, PerRequest),
-        method("/etcdserverpb.KV/Txn", Txn, PerRequest),
-        tonic("/etcdserverpb.KV/Compact", Kv, Root),
+        method("/etcdserverpb.KV/Put", Put, PerRequest).at(&["kv/put"]),
+        method("/etcdserverpb.KV/DeleteRange", DeleteRange, PerRequest).at(&["kv/deleterange"]),
+        method("/etcdserverpb.KV/Txn", Txn, PerRequest).at(&["kv/txn"]),
+        tonic("/etcdserverpb.KV/Compact", Kv, Root).at(&["kv/compaction"]),
 
-        method("/etcdserverpb.Watch/Watch", Watch, PerMessage).reading().streaming(),
+        method("/etcdserverpb.Watch/Watch", Watch, PerMessage).reading().streaming().at(&["watch"]),
 
-        method("/etcdserverpb.Lease/LeaseGrant", Grant, User),
-        tonic("/etcdserverpb.Lease/LeaseRevoke", Lease, User),
-        method("/etcdserverpb.Lease/LeaseKeepAlive", KeepAlive, PerMessage).reading().streaming(),
-        method("/etcdserverpb.Lease/LeaseTimeToLive", TimeToLive, User).reading(),
-        method("/etcdserverpb.Lease/LeaseLeases", Leases, User).reading(),
+        method("/etcdserverpb.Lease/LeaseGrant", Grant, User).at(&["lease/grant"]),
+        tonic("/etcdserverpb.Lease/LeaseRevoke", Lease, User)
+            .at(&["lease/revoke", "kv/lease/revoke"]),
+        method("/etcdserverpb.Lease/LeaseKeepAlive", KeepAlive, PerMessage).reading().streaming()
+            .at(&["lease/keepalive"]),
+        method("/etcdserverpb.Lease/LeaseTimeToLive", TimeToLive, User).reading()
+            .at(&["lease/timetolive", "kv/lease/timetolive"]),
+        method("/etcdserverpb.Lease/LeaseLeases", Leases, User).reading()
+            .at(&["lease/leases", "kv/lease/leases"]),
 
-        tonic("/etcdserverpb.Cluster/MemberAdd", Cluster, Root),
-        tonic("/etcdserverpb.Cluster/MemberRemove", Cluster, Root),
-        tonic("/etcdserverpb.Cluster/MemberUpdate", Cluster, Root),
-        tonic("/etcdserverpb.Cluster/MemberPromote", Cluster, Root),
+        tonic("/etcdserverpb.Cluster/MemberAdd", Cluster, Root).at(&["cluster/member/add"]),
+        tonic("/etcdserverpb.Cluster/MemberRemove", Cluster, Root).at(&["cluster/member/remove"]),
+        tonic("/etcdserverpb.Cluster/MemberUpdate", Cluster, Root).at(&["cluster/member/update"]),
+        tonic("/etcdserverpb.Cluster/MemberPromote", Cluster, Root).at(&["cluster/member/promote"]),
         // In quarantine a linearizable list fails at its read barrier.
-        tonic("/etcdserverpb.Cluster/MemberList", Cluster, User).reading().in_quarantine(),
+        tonic("/etcdserverpb.Cluster/MemberList", Cluster, User).reading().in_quarantine()
+            .at(&["cluster/member/list"]),
 
-        tonic("/etcdserverpb.Maintenance/Alarm", Maintenance, User),
+        tonic("/etcdserverpb.Maintenance/Alarm", Maintenance, User).at(&["maintenance/alarm"]),
         tonic("/etcdserverpb.Maintenance/Status", Maintenance, User)
-            .reading().on_learner().in_quarantine(),
-        tonic("/etcdserverpb.Maintenance/Defragment", Maintenance, Root),
-        tonic("/etcdserverpb.Maintenance/Hash", Maintenance, Root).reading(),
-        tonic("/etcdserverpb.Maintenance/HashKV", Maintenance, Root).reading().in_quarantine(),
-        tonic("/etcdserverpb.Maintenance/Snapshot", Maintenance, Root).streaming().on_learner(),
-        tonic("/etcdserverpb.Maintenance/MoveLeader", Maintenance, Root),
-        tonic("/etcdserverpb.Maintenance/Downgrade", Maintenance, Root),
+            .reading().on_learner().in_quarantine().at(&["maintenance/status"]),
+        tonic("/etcdserverpb.Maintenance/Defragment", Maintenance, Root)
+            .at(&["maintenance/defragment"]),
+        tonic("/etcdserverpb.Maintenance/Hash", Maintenance, Root).reading()
+            .at(&["maintenance/hash"]),
+        tonic("/etcdserverpb.Maintenance/HashKV", Maintenance, Root).reading().in_quarantine()
+            .at(&["maintenance/hashkv"]),
+        tonic("/etcdserverpb.Maintenance/Snapshot", Maintenance, Root).streaming().on_learner()
+            .at(&["maintenance/snapshot"]),
+        tonic("/etcdserverpb.Maintenance/MoveLeader", Maintenance, Root)
+            .at(&["maintenance/transfer-leadership"]),
+        tonic("/etcdserverpb.Maintenance/Downgrade", Maintenance, Root)
+            .at(&["maintenance/downgrade"]),
 
-        tonic("/etcdserverpb.Auth/Authenticate", Auth, Public),
-        tonic("/etcdserverpb.Auth/AuthStatus", Auth, PerRequest).reading(),
-        tonic("/etcdserverpb.Auth/AuthEnable", Auth, Root),
-        tonic("/etcdserverpb.Auth/AuthDisable", Auth, Root),
-        tonic("/etcdserverpb.Auth/UserAdd", Auth, Root),
-        tonic("/etcdserverpb.Auth/UserGet", Auth, User).reading(),
-        tonic("/etcdserverpb.Auth/UserList", Auth, Root).reading(),
-        tonic("/etcdserverpb.Auth/UserDelete", Auth, Root),
-        tonic("/etcdserverpb.Auth/UserChangePassword", Auth, Root),
-        tonic("/etcdserverpb.Auth/UserGrantRole", Auth, Root),
-        tonic("/etcdserverpb.Auth/UserRevokeRole", Auth, Root),
-        tonic("/etcdserverpb.Auth/RoleAdd", Auth, Root),
-        tonic("/etcdserverpb.Auth/RoleGet", Auth, User).reading(),
-        tonic("/etcdserverpb.Auth/RoleList", Auth, Root).reading(),
-        tonic("/etcdserverpb.Auth/RoleDelete", Auth, Root),
-        tonic("/etcdserverpb.Auth/RoleGrantPermission", Auth, Root),
-        tonic("/etcdserverpb.Auth/RoleRevokePermission", Auth, Root),
+        tonic("/etcdserverpb.Auth/Authenticate", Auth, Public).at(&["auth/authenticate"]),
+        tonic("/etcdserverpb.Auth/AuthStatus", Auth, PerRequest).reading().at(&["auth/status"]),
+        tonic("/etcdserverpb.Auth/AuthEnable", Auth, Root).at(&["auth/enable"]),
+        tonic("/etcdserverpb.Auth/AuthDisable", Auth, Root).at(&["auth/disable"]),
+        tonic("/etcdserverpb.Auth/UserAdd", Auth, Root).at(&["auth/user/add"]),
+        tonic("/etcdserverpb.Auth/UserGet", Auth, User).reading().at(&["auth/user/get"]),
+        tonic("/etcdserverpb.Auth/UserList", Auth, Root).reading().at(&["auth/user/list"]),
+        tonic("/etcdserverpb.Auth/UserDelete", Auth, Root).at(&["auth/user/delete"]),
+        tonic("/etcdserverpb.Auth/UserChangePassword", Auth, Root).at(&["auth/user/changepw"]),
+        tonic("/etcdserverpb.Auth/UserGrantRole", Auth, Root).at(&["auth/user/grant"]),
+        tonic("/etcdserverpb.Auth/UserRevokeRole", Auth, Root).at(&["auth/user/revoke"]),
+        tonic("/etcdserverpb.Auth/RoleAdd", Auth, Root).at(&["auth/role/add"]),
+        tonic("/etcdserverpb.Auth/RoleGet", Auth, User).reading().at(&["auth/role/get"]),
+        tonic("/etcdserverpb.Auth/RoleList", Auth, Root).reading().at(&["auth/role/list"]),
+        tonic("/etcdserverpb.Auth/RoleDelete", Auth, Root).at(&["auth/role/delete"]),
+        tonic("/etcdserverpb.Auth/RoleGrantPermission", Auth, Root).at(&["auth/role/grant"]),
+        tonic("/etcdserverpb.Auth/RoleRevokePermission", Auth, Root).at(&["auth/role/revoke"]),
 
         // These write through the router, which audits each of those calls.
-        tonic("/v3lockpb.Lock/Lock", Lock, PerMessage).reading(),
-        tonic("/v3lockpb.Lock/Unlock", Lock, PerMessage).reading(),
+        tonic("/v3lockpb.Lock/Lock", Lock, PerMessage).reading().at(&["lock/lock"]),
+        tonic("/v3lockpb.Lock/Unlock", Lock, PerMessage).reading().at(&["lock/unlock"]),
 
-        tonic("/v3electionpb.Election/Campaign", Election, PerMessage).reading(),
-        tonic("/v3electionpb.Election/Proclaim", Election, PerMessage).reading(),
-        tonic("/v3electionpb.Election/Leader", Election, PerMessage).reading(),
-        tonic("/v3electionpb.Election/Observe", Election, PerMessage).reading().streaming(),
-        tonic("/v3electionpb.Election/Resign", Election, PerMessage).reading(),
+        tonic("/v3electionpb.Election/Campaign", Election, PerMessage).reading()
+            .at(&["election/campaign"]),
+        tonic("/v3electionpb.Election/Proclaim", Election, PerMessage).reading()
+            .at(&["election/proclaim"]),
+        tonic("/v3electionpb.Election/Leader", Election, PerMessage).reading()
+            .at(&["election/leader"]),
+        tonic("/v3electionpb.Election/Observe", Election, PerMessage).reading().streaming()
+            .at(&["election/observe"]),
+        tonic("/v3electionpb.Election/Resign", Election, PerMessage).reading()
+            .at(&["election/resign"]),
 
         tonic("/grpc.health.v1.Health/Check", Health, Public)
             .reading().on_learner().in_quarantine(),
@@ -202,11 +227,11 @@ pub static METHODS: &[Method] = {
 
         tonic("/quoinrepairpb.Repair/Repair", Repair, Root).in_quarantine(),
 
-        tonic("/quoinapipb.Quoin/History", Quoin, PerRequest).reading(),
-        tonic("/quoinapipb.Quoin/Diff", Quoin, PerRequest).reading(),
-        tonic("/quoinapipb.Quoin/RevisionAt", Quoin, User).reading(),
-        method("/quoinapipb.Quoin/Revert", Revert, User),
-        tonic("/quoinapipb.Quoin/List", Quoin, PerRequest).reading(),
-        tonic("/quoinapipb.Quoin/Top", Quoin, Root).reading().on_learner(),
+        tonic("/quoinapipb.Quoin/History", Quoin, PerRequest).reading().at(&["quoin/history"]),
+        tonic("/quoinapipb.Quoin/Diff", Quoin, PerRequest).reading().at(&["quoin/diff"]),
+        tonic("/quoinapipb.Quoin/RevisionAt", Quoin, User).reading().at(&["quoin/revision-at"]),
+        method("/quoinapipb.Quoin/Revert", Revert, User).at(&["quoin/revert"]),
+        tonic("/quoinapipb.Quoin/List", Quoin, PerRequest).reading().at(&["quoin/list"]),
+        tonic("/quoinapipb.Quoin/Top", Quoin, Root).reading().on_learner().at(&["quoin/top"]),
     ]
 };
