@@ -83,10 +83,7 @@ impl Maintenance for MaintenanceService {
         let (call, request) = (Call::of(&request), request.into_inner());
         if AlarmAction::try_from(request.action).is_err() {
             // etcd crashes on this one.
-            return Err(Status::invalid_argument(format!(
-                "quoin: unknown alarm action {}",
-                request.action
-            )));
+            return Err(status::unknown_alarm_action(request.action));
         }
         // Apply requires the root role for every action but listing.
         let proposed = self

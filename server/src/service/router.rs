@@ -159,7 +159,7 @@ impl Router {
         }
         let path = request.uri().path();
         let Some((method, counters)) = self.services.routes.get(path) else {
-            return unary::refusal(unknown_method(path));
+            return unary::refusal(status::unknown_method(path));
         };
         let trusts_certificates = self.services.trusts_certificates;
         let call = Call::new(request.headers(), connection, trusts_certificates);
@@ -204,7 +204,7 @@ impl Router {
     ) -> Result<Response<ReplyBody>, Status> {
         let path = request.uri().path();
         let route = self.services.routes.get(path);
-        let (method, _) = route.ok_or_else(|| unknown_method(path))?;
+        let (method, _) = route.ok_or_else(|| status::unknown_method(path))?;
         self.serve(method, call, request).await
     }
 
@@ -566,19 +566,6 @@ impl Services {
             let failures = &metrics.network.server_stream_failures_total;
             failures.with_label_values(&["receive", api]).inc();
         })
-    }
-}
-
-/// The refusal of a path that has no row, in grpc-go's words.
-fn unknown_method(path: &str) -> Status {
-    let Some((service, name)) = path.strip_prefix('/').and_then(|path| path.split_once('/')) else {
-        return Status::unimplemented(format!("malformed method name: {path:?}"));
-    };
-    let prefix = format!("/{service}/");
-    if METHODS.iter().any(|known| known.path.starts_with(&prefix)) {
-        Status::unimplemented(format!("unknown method {name} for service {service}"))
-    } else {
-        Status::unimplemented(format!("unknown service {service}"))
     }
 }
 

@@ -9,6 +9,7 @@
 use quoin_raft::ReplaceError;
 use tonic::{Code, Status};
 
+use super::methods::METHODS;
 use crate::{
     agreement::Divergence,
     auth,
@@ -240,6 +241,29 @@ pub(crate) fn malformed_timeout(found: &[u8]) -> Status {
 /// An error of the Lock and Election services, which all have one code. Source: etcd 3.7.
 pub(crate) fn unknown(error: &Status) -> Status {
     Status::unknown(error.message())
+}
+
+/// The server canceled the watch on which a Lock or Election call waits.
+pub(crate) fn queue_watch_canceled(reason: String) -> Status {
+    Status::unknown(reason)
+}
+
+/// An `AlarmRequest` whose action the API does not define.
+pub(crate) fn unknown_alarm_action(action: i32) -> Status {
+    Status::invalid_argument(format!("quoin: unknown alarm action {action}"))
+}
+
+/// The refusal of a path that has no row, in grpc-go's words.
+pub(crate) fn unknown_method(path: &str) -> Status {
+    let Some((service, name)) = path.strip_prefix('/').and_then(|path| path.split_once('/')) else {
+        return Status::unimplemented(format!("malformed method name: {path:?}"));
+    };
+    let prefix = format!("/{service}/");
+    if METHODS.iter().any(|known| known.path.starts_with(&prefix)) {
+        Status::unimplemented(format!("unknown method {name} for service {service}"))
+    } else {
+        Status::unimplemented(format!("unknown service {service}"))
+    }
 }
 
 /// There is no older release that reads what this one keeps.

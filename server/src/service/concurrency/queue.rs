@@ -327,7 +327,7 @@ impl Changes {
                 return Ok(None);
             }
             if response.canceled {
-                return Err(Status::unknown(response.cancel_reason));
+                return Err(status::queue_watch_canceled(response.cancel_reason));
             }
             if !response.events.is_empty() {
                 return Ok(Some((response.header, response.events)));
