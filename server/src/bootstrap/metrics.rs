@@ -18,19 +18,50 @@ use crate::{
     watch::Hub,
 };
 
+/// The parts of a member that a scrape reads. They hold the metrics, so the server owns this and
+/// the metrics refer to it weakly.
+pub(super) struct Scraped {
+    context: Context,
+    registry: Registry,
+    hub: Hub,
+}
+
+impl Scraped {
+    /// Calls `hook` before each scrape, until the member is dropped.
+    fn on_scrape(self: &Arc<Self>, hook: impl Fn(&Metrics, &Self) + Send + Sync + 'static) {
+        let member = Arc::downgrade(self);
+        self.context.metrics.on_scrape(move |metrics| {
+            if let Some(member) = member.upgrade() {
+                hook(metrics, &member);
+            }
+        });
+    }
+}
+
 /// Registers everything a running member can tell about itself.
-pub(super) fn connect(metrics: &Arc<Metrics>, context: &Context, registry: &Registry, hub: &Hub) {
+pub(super) fn connect(
+    metrics: &Metrics,
+    context: &Context,
+    registry: &Registry,
+    hub: &Hub,
+) -> Arc<Scraped> {
+    let member = Arc::new(Scraped {
+        context: context.clone(),
+        registry: registry.clone(),
+        hub: hub.clone(),
+    });
     let member_id = context.header.member_id;
     metrics.server.set_identity(member_id, version::ETCD);
-    raft_gauges(metrics, context, registry);
-    store_gauges(metrics, context, hub);
-    wal_sources(metrics, &context.node);
-    raft_sources(metrics, &context.node);
-    snapshot_sources(metrics, &context.node);
+    raft_gauges(metrics, &member);
+    member.on_scrape(store_gauges);
+    wal_sources(&member);
+    raft_sources(&member);
+    snapshot_sources(&member);
     stage_sources(metrics, &context.node, registry);
-    digest_gauges(metrics, context);
-    alarm_gauges(metrics, context);
+    member.on_scrape(digest_gauges);
+    alarm_gauges(&member);
     peer_counters(metrics, context);
+    member
 }
 
 /// Raises an exported counter to the total that its owner keeps. Scrape hooks run one at a time.
@@ -39,10 +70,10 @@ fn advance(exported: &IntCounter, total: u64) {
 }
 
 /// An alarm that was disarmed stays as a series of 0. Source: etcd 3.7.
-fn alarm_gauges(metrics: &Metrics, context: &Context) {
-    let (alarms, shown) = (context.alarms.clone(), Mutex::new(BTreeSet::new()));
-    metrics.on_scrape(move |metrics| {
-        let active = alarms.list(AlarmType::None as i32).into_iter();
+fn alarm_gauges(member: &Arc<Scraped>) {
+    let shown = Mutex::new(BTreeSet::new());
+    member.on_scrape(move |metrics, Scraped { context, .. }| {
+        let active = context.alarms.list(AlarmType::None as i32).into_iter();
         let active: BTreeSet<_> = active.map(|one| (one.member_id, one.alarm())).collect();
         let mut shown = shown.lock();
         shown.extend(active.iter().copied());
@@ -94,22 +125,20 @@ fn peer_counters(metrics: &Metrics, context: &Context) {
     });
 }
 
-fn digest_gauges(metrics: &Metrics, context: &Context) {
-    let (agreement, quarantine) = (context.agreement.clone(), context.quarantine.clone());
-    metrics.on_scrape(move |metrics| {
-        let (digest, tally) = (&metrics.digest, agreement.tally());
-        digest.equal_index.set(signed(tally.equal_index));
-        advance(&digest.differences_total, tally.differences_count);
-        digest.quarantined.set(i64::from(quarantine.is_active()));
-    });
+fn digest_gauges(metrics: &Metrics, Scraped { context, .. }: &Scraped) {
+    let (agreement, quarantine) = (&context.agreement, &context.quarantine);
+    let (digest, tally) = (&metrics.digest, agreement.tally());
+    digest.equal_index.set(signed(tally.equal_index));
+    advance(&digest.differences_total, tally.differences_count);
+    digest.quarantined.set(i64::from(quarantine.is_active()));
 }
 
-fn raft_gauges(metrics: &Metrics, context: &Context, registry: &Registry) {
-    let (context, registry) = (context.clone(), registry.clone());
+fn raft_gauges(metrics: &Metrics, member: &Arc<Scraped>) {
     // As etcd shows one that is off: dashboards divide by it, and 0 sets off their alarms.
-    let quota_bytes = context.limits.quota_bytes.map_or(-1, signed);
+    let quota_bytes = member.context.limits.quota_bytes.map_or(-1, signed);
     metrics.server.quota_backend_bytes.set(quota_bytes);
-    metrics.on_scrape(move |metrics| {
+    member.on_scrape(|metrics, member| {
+        let (context, registry) = (&member.context, &member.registry);
         let status = context.node.status();
         let server = &metrics.server;
         server.has_leader.set(i64::from(status.leader.is_some()));
@@ -141,7 +170,7 @@ fn raft_gauges(metrics: &Metrics, context: &Context, registry: &Registry) {
             raft.read_index_failures.value(),
         );
         server.auth_revision.set(signed(context.auth.revision()));
-        known_peers(metrics, &context);
+        known_peers(metrics, context);
         if let Some(version) = context.cluster.version() {
             server.set_cluster_version(version.rsplit_once('.').map_or(&*version, |v| v.0));
         }
@@ -159,112 +188,108 @@ fn known_peers(metrics: &Metrics, context: &Context) {
     }
 }
 
-fn store_gauges(metrics: &Metrics, context: &Context, hub: &Hub) {
-    let (context, hub) = (context.clone(), hub.clone());
-    metrics.on_scrape(move |metrics| {
-        let (mvcc, sizes, watch) = (&metrics.mvcc, context.backend.sizes(), hub.metrics());
-        mvcc.db_total_size_bytes.set(signed(sizes.allocated_bytes));
-        mvcc.db_in_use_bytes.set(signed(sizes.in_use_bytes));
-        mvcc.keys_total
-            .set(i64::try_from(context.store.keys_count()).unwrap_or(i64::MAX));
-        mvcc.current_revision.set(context.store.revision());
-        mvcc.compact_revision.set(context.store.compact_revision());
-        mvcc.watcher_total.set(watch.watchers_count);
-        mvcc.watch_stream_total.set(watch.streams_count);
-        mvcc.slow_watcher_total.set(watch.slow_watchers_count);
-        mvcc.pending_events_total.set(watch.pending_events_count);
-        advance(&mvcc.events_total, watch.events_sent_total);
-        let readers_count = context.store.readers_count();
-        mvcc.db_open_read_transactions
-            .set(signed(readers_count as u64));
-    });
+fn store_gauges(metrics: &Metrics, Scraped { context, hub, .. }: &Scraped) {
+    let (mvcc, sizes, watch) = (&metrics.mvcc, context.backend.sizes(), hub.metrics());
+    mvcc.db_total_size_bytes.set(signed(sizes.allocated_bytes));
+    mvcc.db_in_use_bytes.set(signed(sizes.in_use_bytes));
+    mvcc.keys_total
+        .set(i64::try_from(context.store.keys_count()).unwrap_or(i64::MAX));
+    mvcc.current_revision.set(context.store.revision());
+    mvcc.compact_revision.set(context.store.compact_revision());
+    mvcc.watcher_total.set(watch.watchers_count);
+    mvcc.watch_stream_total.set(watch.streams_count);
+    mvcc.slow_watcher_total.set(watch.slow_watchers_count);
+    mvcc.pending_events_total.set(watch.pending_events_count);
+    advance(&mvcc.events_total, watch.events_sent_total);
+    let readers_count = context.store.readers_count();
+    mvcc.db_open_read_transactions
+        .set(signed(readers_count as u64));
 }
 
 /// Adds a counter that is read when a scrape comes.
 fn counter(
-    metrics: &Metrics,
-    node: &Node,
+    member: &Arc<Scraped>,
     name: &str,
     help: &str,
     read: impl Fn(&Node) -> u64 + Send + Sync + 'static,
 ) {
-    source(metrics, SourceKind::Counter, node, name, help, read);
+    source(member, SourceKind::Counter, name, help, read);
 }
 
 /// Adds a gauge that is read when a scrape comes.
 fn gauge(
-    metrics: &Metrics,
-    node: &Node,
+    member: &Arc<Scraped>,
     name: &str,
     help: &str,
     read: impl Fn(&Node) -> u64 + Send + Sync + 'static,
 ) {
-    source(metrics, SourceKind::Gauge, node, name, help, read);
+    source(member, SourceKind::Gauge, name, help, read);
 }
 
 fn source(
-    metrics: &Metrics,
+    member: &Arc<Scraped>,
     kind: SourceKind,
-    node: &Node,
     name: &str,
     help: &str,
     read: impl Fn(&Node) -> u64 + Send + Sync + 'static,
 ) {
-    let node = node.clone();
+    let (metrics, read) = (&member.context.metrics, node_reader(member, read));
     #[expect(clippy::cast_precision_loss, reason = "Prometheus numbers are floats")]
-    metrics.add_source(kind, name, help, &[], move || read(&node) as f64);
+    metrics.add_source(kind, name, help, &[], move || read() as f64);
 }
 
-fn wal_sources(metrics: &Metrics, node: &Node) {
+/// Reads the node through a weak reference; yields the default once the member is dropped.
+fn node_reader<T: Default, F: Fn(&Node) -> T>(
+    member: &Arc<Scraped>,
+    read: F,
+) -> impl Fn() -> T + use<T, F> {
+    let member = Arc::downgrade(member);
+    move || (member.upgrade()).map_or_else(T::default, |it| read(&it.context.node))
+}
+
+fn wal_sources(member: &Arc<Scraped>) {
     use std::sync::atomic::Ordering::Relaxed;
     counter(
-        metrics,
-        node,
+        member,
         "etcd_disk_wal_write_bytes_total",
         "Bytes written to the WAL.",
         |n| n.wal_metrics().written_bytes.load(Relaxed),
     );
     counter(
-        metrics,
-        node,
+        member,
         "quoin_wal_groups_total",
         "Writes with one fdatasync each.",
         |n| n.wal_metrics().groups.load(Relaxed),
     );
     counter(
-        metrics,
-        node,
+        member,
         "quoin_wal_records_total",
         "Records written to the WAL.",
         |n| n.wal_metrics().records.load(Relaxed),
     );
     counter(
-        metrics,
-        node,
+        member,
         "quoin_wal_buffer_hits_total",
         "Write buffers reused.",
         |n| n.wal_metrics().buffer_hits.load(Relaxed),
     );
     counter(
-        metrics,
-        node,
+        member,
         "quoin_wal_buffer_misses_total",
         "Write buffers allocated.",
         |n| n.wal_metrics().buffer_misses.load(Relaxed),
     );
     counter(
-        metrics,
-        node,
+        member,
         "quoin_wal_segments_recycled_total",
         "Segments reused.",
         |n| n.wal_metrics().segments_recycled.load(Relaxed),
     );
-    let node = node.clone();
-    metrics.add_histogram_source(
+    member.context.metrics.add_histogram_source(
         "etcd_disk_wal_fsync_duration_seconds",
         "The latency distributions of fdatasync called by the WAL.",
         &[],
-        move || reading(&node.wal_metrics().fsync),
+        node_reader(member, |n| reading(&n.wal_metrics().fsync)),
     );
 }
 
@@ -316,104 +341,90 @@ fn reading(histogram: &Histogram) -> HistogramReading {
     }
 }
 
-fn raft_sources(metrics: &Metrics, node: &Node) {
+fn raft_sources(member: &Arc<Scraped>) {
     counter(
-        metrics,
-        node,
+        member,
         "quoin_entry_pool_gets_total",
         "Entry buffers asked for.",
         |n| n.metrics().pool_gets.value(),
     );
     counter(
-        metrics,
-        node,
+        member,
         "quoin_entry_pool_misses_total",
         "Entry buffers allocated.",
         |n| n.metrics().pool_misses.value(),
     );
     counter(
-        metrics,
-        node,
+        member,
         "quoin_raft_peer_sent_bytes_total",
         "Bytes sent to peers.",
         |n| n.metrics().peer_sent_bytes.value(),
     );
     counter(
-        metrics,
-        node,
+        member,
         "quoin_raft_peer_received_bytes_total",
         "Bytes from peers.",
         |n| n.metrics().peer_received_bytes.value(),
     );
     counter(
-        metrics,
-        node,
+        member,
         "quoin_raft_proposals_total",
         "Entries proposed here.",
         |n| n.metrics().proposals.value(),
     );
     counter(
-        metrics,
-        node,
+        member,
         "quoin_raft_read_index_rounds_total",
         "Read-index rounds.",
         |n| n.metrics().read_index_rounds.value(),
     );
     counter(
-        metrics,
-        node,
+        member,
         "quoin_raft_disk_stalls_total",
         "Log writes that took longer than an election timeout.",
         |n| n.metrics().disk_stalls.value(),
     );
     counter(
-        metrics,
-        node,
+        member,
         "quoin_raft_checkpoints_total",
         "Checkpoints for the log.",
         |n| n.metrics().checkpoints.value(),
     );
 }
 
-fn snapshot_sources(metrics: &Metrics, node: &Node) {
+fn snapshot_sources(member: &Arc<Scraped>) {
     counter(
-        metrics,
-        node,
+        member,
         "quoin_raft_snapshots_sent_total",
         "Snapshots sent.",
         |n| n.metrics().snapshots_sent.value(),
     );
     counter(
-        metrics,
-        node,
+        member,
         "quoin_raft_snapshots_resumed_total",
         "Transfers of snapshots that went on after a break.",
         |n| n.metrics().snapshots_resumed.value(),
     );
     counter(
-        metrics,
-        node,
+        member,
         "quoin_raft_snapshot_chunks_sent_total",
         "Chunks of snapshots sent, of 256 KiB or less.",
         |n| n.metrics().snapshot_chunks_sent.value(),
     );
     gauge(
-        metrics,
-        node,
+        member,
         "quoin_raft_snapshots_sending",
         "Snapshots being sent.",
         |n| n.metrics().snapshots_sending.value(),
     );
     gauge(
-        metrics,
-        node,
+        member,
         "quoin_raft_snapshots_waiting",
         "Snapshots waiting until others are sent.",
         |n| n.metrics().snapshots_waiting.value(),
     );
     counter(
-        metrics,
-        node,
+        member,
         "quoin_raft_snapshots_received_total",
         "Snapshots installed.",
         |n| n.metrics().snapshots_received.value(),

@@ -219,3 +219,29 @@ impl Port {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The services, the applier and the background tasks each hold the metrics, so the
+    /// reference count shows whether any of them is left.
+    #[test]
+    fn metrics_that_outlive_a_member_do_not_keep_its_parts() {
+        let directory = tempfile::tempdir().unwrap();
+        let members = Member::configure(1, directory.path(), &[]).unwrap();
+        let metrics = Arc::new(Metrics::new(false).unwrap());
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_all().build().unwrap();
+        runtime.block_on(async {
+            let starting = bootstrap::start(Arc::clone(&members[0].config), Arc::clone(&metrics));
+            let mut server = starting.await.unwrap();
+            server.ready().await.unwrap();
+            assert!(metrics.render().unwrap().contains("server_has_leader 1"));
+            server.shutdown(Duration::ZERO).await;
+        });
+        drop(runtime);
+        assert_eq!(Arc::strong_count(&metrics), 1);
+        assert!(metrics.render().is_ok());
+    }
+}

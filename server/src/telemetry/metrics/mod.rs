@@ -95,15 +95,10 @@ impl Metrics {
     }
 
     /// Calls `hook` before every scrape, to set gauges. It must not block.
+    ///
+    /// A hook or source needs a weak reference to any part that holds these metrics.
     pub fn on_scrape(&self, hook: impl Fn(&Self) + Send + Sync + 'static) {
         self.hooks.lock().push(Box::new(hook));
-    }
-
-    /// Drops the hooks and sources. They hold parts of the member that hold these metrics, so
-    /// until then neither is freed.
-    pub(crate) fn disconnect(&self) {
-        self.hooks.lock().clear();
-        self.sources.lock().clear();
     }
 
     /// Exports a number that is read when a scrape comes.
