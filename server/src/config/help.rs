@@ -39,12 +39,13 @@ pub fn help_text() -> String {
     for section in SECTIONS {
         let _ = write!(text, "\n{}:\n", section.title);
         for flag in section.flags {
-            let note = match flag.support {
-                Support::Ineffective => " (accepted without effect)",
-                Support::Honoured => "",
+            let (mark, note) = match flag.support {
+                Support::Honoured => ("", ""),
+                Support::QuoinOnly => ("quoin: ", ""),
+                Support::Ineffective => ("", " (accepted without effect)"),
             };
             let (name, default, help) = (flag.name, flag.default, flag.help);
-            let _ = write!(text, "  --{name} '{default}'\n    {help}{note}\n");
+            let _ = write!(text, "  --{name} '{default}'\n    {mark}{help}{note}\n");
         }
     }
     text

@@ -1,7 +1,7 @@
 //! Flags of the member itself, its storage and its limits.
 
 use super::Kind::{Bool, Duration, Signed, Text, Unsigned, Unsigned32, Urls, Word};
-use super::{Flag, honoured, ineffective};
+use super::{Flag, honoured, ineffective, quoin_only};
 
 pub(super) const MEMBER: &[Flag] = &[
     honoured(
@@ -22,11 +22,11 @@ pub(super) const MEMBER: &[Flag] = &[
         "",
         "Directory of the write-ahead log, if not below the data-dir.",
     ),
-    honoured(
+    quoin_only(
         "adopt-etcd-data",
         Bool,
         "false",
-        "Convert the data-dir of a single etcd in place, keeping etcd's files.",
+        "convert the data-dir of a single etcd in place, keeping etcd's files.",
     ),
     honoured(
         "listen-peer-urls",
@@ -68,13 +68,13 @@ pub(super) const MEMBER: &[Flag] = &[
         "snapshot-count",
         Unsigned,
         "10000",
-        "Applied entries between two snapshots.",
+        "Applied entries between two checkpoints that let the log shrink.",
     ),
     honoured(
         "snapshot-catchup-entries",
         Unsigned,
         "5000",
-        "Log entries kept behind a snapshot for slow followers.",
+        "Log entries kept behind a checkpoint for slow followers.",
     ),
     ineffective(
         "max-snapshots",
@@ -104,76 +104,63 @@ pub(super) const STORAGE: &[Flag] = &[
         "0",
         "Database bound; 0 is 2 GiB, negative is none.",
     ),
-    honoured(
+    quoin_only(
         "backend-engine",
         Word(&["auto", "redb", "sled", "memory"]),
         "auto",
-        "quoin: engine that stores the data (auto: that of the data directory, redb in a \
+        "engine that stores the data (auto: that of the data directory, redb in a \
          new one; redb, sled; memory for tests).",
     ),
-    honoured(
+    quoin_only(
         "memory-limit",
         Text,
         "auto",
-        "quoin: memory that caches and budgets are sized for, such as 512MiB (auto: the limit \
+        "memory that caches and budgets are sized for, such as 512MiB (auto: the limit \
          of the cgroup, else the machine's memory).",
     ),
-    honoured(
-        "client-stall-timeout",
-        Duration,
-        "30s",
-        "quoin: how long a client may stall in the middle of a request or a reply.",
-    ),
-    honoured(
+    quoin_only(
         "backend-hot-bytes",
         Unsigned,
         "134217728",
-        "quoin: not yet checkpointed bytes in memory, past which writes are slowed (by \
+        "not yet checkpointed bytes in memory, past which writes are slowed (by \
          default at most 1/8 of --memory-limit).",
     ),
-    honoured(
+    quoin_only(
         "backend-cache-bytes",
         Unsigned,
         "67108864",
-        "quoin: stored blocks cached for reads (by default at most 1/16 of --memory-limit).",
+        "stored blocks cached for reads (by default at most 1/16 of --memory-limit).",
     ),
-    honoured(
+    quoin_only(
         "backend-scrub-interval",
         Duration,
         "6h",
-        "quoin: pause between two background checks of all stored data; 0: no checks.",
+        "pause between two background checks of all stored data; 0: no checks.",
     ),
-    honoured(
+    quoin_only(
         "backend-scrub-rate",
         Unsigned,
         "4194304",
-        "quoin: bytes per second that such a check reads at most; 0: no checks.",
+        "bytes per second that such a check reads at most; 0: no checks.",
     ),
-    honoured(
+    quoin_only(
         "wal-kept-bytes",
         Unsigned,
         "268435456",
-        "quoin: log bytes kept at most behind a snapshot for slow followers.",
+        "log bytes kept at most behind a checkpoint for slow followers.",
     ),
-    honoured(
+    quoin_only(
         "wal-segment-bytes",
         Unsigned,
         "67108864",
-        "quoin: length of a file of the log, 8192 to 1073741824.",
+        "length of a file of the log, 8192 to 1073741824.",
     ),
-    honoured(
+    quoin_only(
         "state-digest-interval",
         Duration,
         "5s",
-        "quoin: how often the leader lets all members compare their states, if anything was applied; \
+        "how often the leader lets all members compare their states, if anything was applied; \
          0: only every 1024 entries.",
-    ),
-    honoured(
-        "rpc-threads",
-        Text,
-        "auto",
-        "quoin: threads that serve clients beside the Raft thread, 'auto' or a number; 0: the Raft \
-         thread serves them. 'auto' is 0 on up to two processors and 2 on more.",
     ),
     ineffective(
         "backend-bbolt-freelist-type",
@@ -225,6 +212,19 @@ pub(super) const REQUESTS: &[Flag] = &[
         Unsigned32,
         "4294967295",
         "Streams at a time on one client connection.",
+    ),
+    quoin_only(
+        "client-stall-timeout",
+        Duration,
+        "30s",
+        "how long a client may stall in the middle of a request or a reply.",
+    ),
+    quoin_only(
+        "rpc-threads",
+        Text,
+        "auto",
+        "threads that serve clients beside the Raft thread, 'auto' or a number; 0: the Raft \
+         thread serves them. 'auto' is 0 on up to two processors and 2 on more.",
     ),
     ineffective(
         "grpc-keepalive-min-time",

@@ -58,6 +58,8 @@ pub(crate) enum Kind {
 pub(crate) enum Support {
     /// It acts.
     Honoured,
+    /// It acts, and etcd has no such setting; the help says so.
+    QuoinOnly,
     /// Accepted and named in a warning; the help text is the reason given there.
     Ineffective,
 }
@@ -134,6 +136,15 @@ const fn honoured(
     help: &'static str,
 ) -> Flag {
     flag(Support::Honoured, name, kind, default, help)
+}
+
+const fn quoin_only(
+    name: &'static str,
+    kind: Kind,
+    default: &'static str,
+    help: &'static str,
+) -> Flag {
+    flag(Support::QuoinOnly, name, kind, default, help)
 }
 
 const fn ineffective(

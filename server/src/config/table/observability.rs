@@ -1,7 +1,7 @@
 //! Flags of logs, metrics, warnings, checks and the unsafe ones.
 
 use super::Kind::{Bool, Duration, Gates, Ignored, Level, Text, Urls};
-use super::{Flag, honoured, ineffective};
+use super::{Flag, honoured, ineffective, quoin_only};
 
 pub(super) const OBSERVABILITY: &[Flag] = &[
     honoured(
@@ -65,17 +65,17 @@ pub(super) const OBSERVABILITY: &[Flag] = &[
         "100ms",
         "Log an apply that takes longer.",
     ),
-    honoured(
+    quoin_only(
         "audit-log",
         Text,
         "",
-        "File for a JSON line per write, administrative call and refusal.",
+        "file for a JSON line per write, administrative call and refusal.",
     ),
-    honoured(
+    quoin_only(
         "enable-console",
         Bool,
         "false",
-        "Serve the web console at /console on client ports.",
+        "serve the web console at /console on client ports.",
     ),
     honoured(
         "enable-distributed-tracing",

@@ -1,7 +1,7 @@
 //! Flags of TLS, HTTP origins and authentication.
 
 use super::Kind::{Bool, Origins, Text, Unsigned};
-use super::{Flag, honoured, ineffective};
+use super::{Flag, honoured, ineffective, quoin_only};
 
 pub(super) const SECURITY: &[Flag] = &[
     honoured(
@@ -161,11 +161,11 @@ pub(super) const SECURITY: &[Flag] = &[
         "*",
         "Hosts accepted from HTTP clients; empty or * for all.",
     ),
-    honoured(
+    quoin_only(
         "encryption-key-file",
         Text,
         "",
-        "Encrypt the log and the state; see `quoinctl encryption new-key`.",
+        "encrypt the log and the state; see `quoinctl encryption new-key`.",
     ),
 ];
 
