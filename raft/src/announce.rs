@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::node::Leadership;
-use crate::shared::Shared;
+use crate::shared::{Leadership, Shared};
 
 /// Runs as long as the member.
 pub(crate) async fn leaders(shared: Arc<Shared>) {

@@ -27,26 +27,21 @@ use quoin_failpoint::failpoint;
 use tokio::sync::Notify;
 
 use crate::blocking::Blocking;
+use crate::conversions::committed;
 use crate::core::Core;
 use crate::error::{ReplaceError, StateMachineError, StopReason};
 use crate::log_store::entry_codec;
 use crate::repair;
-use crate::shared::{Shared, members_of, removed_between};
-use crate::snapshot::{Pinned, Pins, sink_closed_off_thread, source_closed_off_thread};
+use crate::shared::Shared;
+use crate::snapshot::{
+    Pinned, Pins, SnapshotData, sink_closed_off_thread, source_closed_off_thread,
+};
 use crate::state_machine::{
     Applied, Committed, Payload, SnapshotSink, SnapshotSource, StateMachine,
 };
 use crate::types::{
-    Entry, LogId, Membership, SnapshotMeta, StoredMembership, Tag, TypeConfig, hidden, shown,
+    Entry, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig, hidden, shown,
 };
-
-/// The data of a snapshot, by where it is.
-pub(crate) enum SnapshotData {
-    /// A state that is durable here already: only its position matters.
-    Checkpoint,
-    /// On its way out.
-    Outgoing(Arc<Pinned>),
-}
 
 /// openraft's state machine around the server's.
 pub(crate) struct Applier<S> {
@@ -518,32 +513,6 @@ fn copy(
         sink.write(chunk)?;
     }
     Ok(sink)
-}
-
-/// `before` is the membership in force so far; an entry that sets another one
-/// replaces it.
-pub(crate) fn committed(entry: &Entry, before: &mut Arc<Membership>) -> Committed {
-    let payload = match entry.body.tag {
-        Tag::Blank => Payload::Blank,
-        Tag::Normal => Payload::Normal(entry.body.bytes.clone()),
-        Tag::Membership => {
-            let membership = entry.get_membership().unwrap_or_default();
-            let members = members_of(&membership);
-            let removed = removed_between(before, &membership);
-            *before = Arc::new(membership.clone());
-            let stored = StoredMembership::new(Some(entry.log_id), membership);
-            Payload::Membership {
-                encoded: entry_codec::encode_stored_membership(&stored),
-                members,
-                removed,
-            }
-        }
-    };
-    Committed {
-        log_id: shown(&entry.log_id),
-        payload,
-        stages: entry.body.trace.stages(),
-    }
 }
 
 fn meta_of(applied: &Applied) -> io::Result<SnapshotMeta> {

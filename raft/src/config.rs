@@ -10,21 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::blocking::Blocking;
-use crate::log_store::Cipher;
+use crate::cipher::Cipher;
+use crate::member::Member;
 use crate::origin::Origin;
-
-/// One member of the cluster as Raft knows it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Member {
-    /// Member id; never reused after a removal.
-    pub id: u64,
-    /// Human readable name.
-    pub name: String,
-    /// Addresses peers dial, `http://host:port`; the first that answers wins.
-    pub peer_urls: Vec<String>,
-    /// True while the member receives the log but has no vote.
-    pub is_learner: bool,
-}
 
 /// Where and how the write-ahead log is kept.
 #[derive(Clone, Debug)]

@@ -15,16 +15,15 @@ use openraft::type_config::TypeConfigExt;
 use quoin_failpoint::{failpoint, planted};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-use crate::core::{Command, Core};
+use crate::core::Core;
 use crate::error::{ForwardError, ProposeError};
-use crate::membership;
-use crate::repair;
 use crate::rpc::Forwarded;
 use crate::stages::Trace;
 use crate::state_machine::StateMachine;
 use crate::transport::frame::{Frame, Kind};
 use crate::transport::{Class, LinkError};
 use crate::types::{Callback, Data, TypeConfig};
+use crate::{membership, repair};
 
 /// A proposal on its way.
 pub(crate) struct Proposal {
@@ -333,6 +332,29 @@ fn attempt_of(result: ClientWriteResult<TypeConfig>) -> Attempt {
 
 fn unknown(reason: String) -> Attempt {
     Attempt::Done(Err(ProposeError::Unknown(reason)))
+}
+
+/// Rare requests of the server.
+pub(crate) enum Command {
+    Request {
+        /// `None` for whoever leads.
+        member: Option<u64>,
+        payload: Bytes,
+        reply: oneshot::Sender<Result<Bytes, ForwardError>>,
+    },
+    Membership {
+        change: crate::member::MembershipChange,
+        reply: oneshot::Sender<Result<(), crate::error::MembershipError>>,
+    },
+    Transfer {
+        target: Option<u64>,
+        timeout: Duration,
+        reply: oneshot::Sender<Result<(), crate::error::TransferError>>,
+    },
+    Standing(bool),
+    Replace {
+        reply: oneshot::Sender<Result<u64, crate::error::ReplaceError>>,
+    },
 }
 
 /// Proposals taken off the queue at once.

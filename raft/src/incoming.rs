@@ -17,13 +17,13 @@ use quoin_failpoint::failpoint;
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::core::Core;
-use crate::node::Leadership;
 use crate::repair;
 use crate::rpc::{self, AppendRequest, Forwarded, SnapshotBegin, SnapshotReply};
+use crate::shared::Leadership;
 use crate::snapshot::{Receiver, WINDOW_CHUNKS_MAX, install};
 use crate::state_machine::StateMachine;
-use crate::transport::frame::{Frame, Kind, OutFrame};
-use crate::transport::{Outbox, Service, Session};
+use crate::transport::frame::{Frame, Kind};
+use crate::transport::{Outbox, Service, Session, send};
 use crate::types::{TypeConfig, Vote};
 
 /// Makes sessions.
@@ -193,11 +193,6 @@ impl<S: StateMachine> PeerSession<S> {
         });
         Ok(())
     }
-}
-
-pub(crate) async fn send(outbox: &Outbox, kind: Kind, id: u64, head: Bytes) {
-    // Nobody is left to tell when the connection is gone.
-    let _ = outbox.send(OutFrame::new(kind, id, head)).await;
 }
 
 /// Only who was elected replicates, sends snapshots and hands over (Raft, figure 2): openraft

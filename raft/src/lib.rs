@@ -13,8 +13,10 @@ mod announce;
 mod answers;
 mod applier;
 mod blocking;
+mod cipher;
 mod config;
 mod contact;
+mod conversions;
 mod core;
 mod disk_watch;
 mod error;
@@ -25,7 +27,9 @@ mod forward;
 pub mod fuzzing;
 mod heartbeats;
 mod incoming;
+mod leader_handler;
 mod log_store;
+mod member;
 mod membership;
 mod metrics;
 mod network;
@@ -35,6 +39,7 @@ mod probes;
 mod read_index;
 mod repair;
 mod rpc;
+mod run;
 mod shared;
 mod snapshot;
 mod stages;
@@ -47,15 +52,18 @@ mod types;
 mod tests;
 
 pub use blocking::Blocking;
-pub use config::{Config, Member, Placement, WalConfig};
+pub use cipher::Cipher;
+pub use config::{Config, Placement, WalConfig};
 pub use error::{
     Error, ForwardError, MembershipError, ProposeError, ReadIndexError, ReplaceError,
     StateMachineError, StopReason, TransferError,
 };
+pub use leader_handler::LeaderHandler;
 pub use log_store::entry_pool::{EntryBuffer, EntryPool};
-pub use log_store::{Cipher, Durable, Entries, LogExamination, LogStore, Quorums};
+pub use log_store::{Durable, Entries, LogExamination, LogStore, Quorums};
+pub use member::{Member, MembershipChange};
 pub use metrics::{Counter, Metrics, PeerMetrics};
-pub use node::{LeaderHandler, Leadership, MembershipChange, Node, Status};
+pub use node::{Node, Status};
 pub use origin::Origin;
 /// Version of the log's format that this build writes and reads.
 pub use quoin_wal::FORMAT_VERSION as LOG_FORMAT_VERSION;
@@ -63,6 +71,7 @@ pub use quoin_wal::FORMAT_VERSION as LOG_FORMAT_VERSION;
 pub use quoin_wal::{DURATION_BUCKET_BOUNDS, Histogram};
 /// Works a log without threads, see [`LogStore::open_pumped`], and what it may lie on.
 pub use quoin_wal::{Pump, storage};
+pub use shared::Leadership;
 pub use stages::Stages;
 pub use state_machine::{
     Applied, Committed, LogId, Payload, SnapshotSink, SnapshotSource, StateMachine,

@@ -16,10 +16,9 @@ use openraft::type_config::TypeConfigExt;
 use openraft::{ChangeMembers, Instant, RaftMetrics};
 use quoin_failpoint::failpoint;
 
-use crate::config::Member;
 use crate::core::Core;
 use crate::error::{MembershipError, StopReason, TransferError};
-use crate::node::MembershipChange;
+use crate::member::{Member, MembershipChange};
 use crate::state_machine::StateMachine;
 use crate::transport::frame::Kind;
 use crate::transport::{Class, ask_roster};

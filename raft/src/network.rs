@@ -27,11 +27,10 @@ use tokio::sync::{mpsc, watch};
 
 use crate::acknowledged::Acknowledged;
 use crate::answers::{Asked, learnt};
-use crate::applier::SnapshotData;
 use crate::followers::{Followers, Question};
 use crate::rpc::{self, AppendRequest, AppendResult};
 use crate::shared::Shared;
-use crate::snapshot::Transfers;
+use crate::snapshot::{SnapshotData, Transfers};
 use crate::transport::frame::{Frame, Kind};
 use crate::transport::{Class, Link, LinkError, Peers, Stream};
 use crate::types::{PeerNode, TypeConfig, Vote};

@@ -11,62 +11,29 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use openraft::Instant;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
-use crate::config::{Config, Member, Placement};
-use crate::core::{self, Command, DataMetrics, Handles, Queues, Start};
+use crate::config::{Config, Placement};
+use crate::conversions::members_of;
+use crate::core::{DataMetrics, ReadRequest};
 use crate::error::{
     Error, ForwardError, MembershipError, ProposeError, ReadIndexError, ReplaceError, StopReason,
     TransferError,
 };
-use crate::forward::Proposal;
+use crate::forward::{Command, Proposal};
+use crate::leader_handler::LeaderHandler;
 use crate::log_store::LogStore;
 use crate::log_store::entry_pool::EntryPool;
+use crate::member::{Member, MembershipChange};
 use crate::metrics::Metrics;
-use crate::read_index::ReadRequest;
-use crate::shared::{Shared, members_of};
+use crate::run::{Handles, Queues, Start, run};
+use crate::shared::{Leadership, Shared};
 use crate::stages::Trace;
 use crate::state_machine::StateMachine;
 use crate::transport::Transport;
-
-/// Answers requests that only the leader may answer, and what a roster needs to
-/// know beyond the membership.
-pub trait LeaderHandler: Send + Sync + 'static {
-    /// Called on the raft thread of the leader: hand over, do not compute.
-    fn handle(&self, payload: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
-
-    /// Whether `handle` answers this payload also on a member that does not lead.
-    fn is_for_any_member(&self, _payload: &[u8]) -> bool {
-        false
-    }
-
-    /// The name under which a member has published itself; `None` if it has never
-    /// run. Called on the raft thread of any member.
-    fn published_name(&self, _member: u64) -> Option<String> {
-        None
-    }
-
-    /// Whether leadership must not be handed to a member, because it would not
-    /// take it. Called on the raft thread of the leader.
-    fn is_unfit(&self, _member: u64) -> bool {
-        false
-    }
-}
-
-/// Who leads, as far as this member knows.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Leadership {
-    /// The leader.
-    pub leader: Option<u64>,
-    /// The term this member is in.
-    pub term: u64,
-    /// True while this member leads.
-    pub is_leader: bool,
-}
 
 /// A cheap view of the member. Indexes start at 1; 0 means none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,20 +55,6 @@ pub struct Status {
     pub is_learner: bool,
     /// False once the member has stopped.
     pub running: bool,
-}
-
-/// A change of the membership; see [`Node::change_membership`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MembershipChange {
-    /// Adds a member; as a learner when `is_learner`, else as a learner that
-    /// is promoted in the background as soon as it has caught up.
-    Add(Member),
-    /// Gives a learner a vote; refused while it is far behind.
-    Promote(u64),
-    /// Removes a member.
-    Remove(u64),
-    /// Replaces name and addresses of a member.
-    Update(Member),
 }
 
 /// One running member. Clones share it.
@@ -499,7 +452,7 @@ fn spawn<S: StateMachine>(
         let runtime = tokio::runtime::Handle::current();
         runtime.spawn(async move {
             let end = end;
-            core::run(start).await;
+            run(start).await;
             // Waits for the disk. Of use to nobody if it fails: the runtime ends.
             let _ = blocking.run(move || drop(end)).await;
         });
@@ -511,7 +464,7 @@ fn spawn<S: StateMachine>(
     let handle = runtime.handle().clone();
     let body = move || {
         let _end = end;
-        runtime.block_on(core::run(start));
+        runtime.block_on(run(start));
         // Blocking reads in flight are bounded; do not wait for a stuck disk.
         runtime.shutdown_timeout(SHUTDOWN_WAIT);
     };

@@ -17,24 +17,16 @@ use openraft::{ReadPolicy, async_runtime::watch::WatchReceiver, type_config::Typ
 use quoin_failpoint::{failpoint, planted};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::core::Core;
-use crate::error::ReadIndexError;
-use crate::forward::RETRY_MIN;
-use crate::log_store::entry_codec::Reader;
-use crate::rpc::Forwarded;
-use crate::state_machine::StateMachine;
-use crate::transport::Class;
-use crate::transport::frame::Kind;
-use crate::types::TypeConfig;
-
-/// Readers that wait for one index together.
-pub(crate) struct ReadRequest {
-    pub(crate) reply: oneshot::Sender<Result<u64, ReadIndexError>>,
-    /// How many they are.
-    pub(crate) readers_count: u32,
-    /// Came from another member: serve it here or refuse it.
-    pub(crate) is_forwarded: bool,
-}
+use crate::{
+    core::{Core, ReadRequest},
+    error::ReadIndexError,
+    forward::RETRY_MIN,
+    log_store::entry_codec::Reader,
+    rpc::Forwarded,
+    state_machine::StateMachine,
+    transport::{Class, frame::Kind},
+    types::TypeConfig,
+};
 
 impl<S: StateMachine> Core<S> {
     /// Serves reads in rounds.

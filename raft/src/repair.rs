@@ -25,12 +25,11 @@ use tokio::sync::{mpsc, oneshot};
 use crate::applier::Applier;
 use crate::core::Core;
 use crate::error::ReplaceError;
-use crate::incoming;
 use crate::rpc::{Forwarded, SnapshotReply};
 use crate::snapshot::Receiver;
 use crate::state_machine::{SnapshotSink, StateMachine};
 use crate::transport::frame::{Frame, Kind};
-use crate::transport::{Class, Outbox};
+use crate::transport::{self, Class, Outbox};
 use crate::types::{LogId, SnapshotMeta, TypeConfig, shown};
 
 /// A snapshot that arrived completely.
@@ -178,14 +177,14 @@ pub(crate) async fn receive(
     outbox: &Outbox,
 ) -> Result<(), String> {
     let accepted = SnapshotReply::Accepted(receiver.next()).encode();
-    incoming::send(outbox, Kind::SnapshotReply, stream, accepted).await;
+    transport::send(outbox, Kind::SnapshotReply, stream, accepted).await;
     loop {
         let frame = frames.recv().await.ok_or("the sender went away")?;
         match frame.kind {
             Kind::SnapshotChunk => {
                 let sequence = receiver.write(frame.payload).await?;
                 let reply = SnapshotReply::Written(sequence).encode();
-                incoming::send(outbox, Kind::SnapshotReply, stream, reply).await;
+                transport::send(outbox, Kind::SnapshotReply, stream, reply).await;
             }
             Kind::SnapshotEnd => {
                 let (_vote, meta, sink) = receiver.finish(frame.payload)?;

@@ -8,10 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use crate::config::Member;
+use crate::conversions::{members_of, removed_between};
 use crate::error::StopReason;
 use crate::metrics::Metrics;
-use crate::node::Leadership;
 use crate::transport::{Identity, Roster};
 use crate::types::Membership;
 
@@ -148,28 +147,13 @@ impl Shared {
     }
 }
 
-/// The members of a membership as the server sees them.
-pub(crate) fn members_of(membership: &Membership) -> Vec<Member> {
-    let member = |(id, node): (&u64, &crate::types::PeerNode)| Member {
-        id: *id,
-        name: node.name.as_ref().to_owned(),
-        peer_urls: node.peer_urls.to_vec(),
-        is_learner: is_learner(membership, *id),
-    };
-    membership.nodes().map(member).collect()
-}
-
-/// Members of `before` that `after` does not have.
-pub(crate) fn removed_between(before: &Membership, after: &Membership) -> Vec<u64> {
-    let ids = before.nodes().map(|(id, _)| *id);
-    ids.filter(|id| after.get_node(id).is_none()).collect()
-}
-
-/// The member is to stay without a vote.
-pub(crate) fn is_learner(membership: &Membership, member: u64) -> bool {
-    let mut learners = membership.learner_ids();
-    let is_asked_to = membership
-        .get_node(&member)
-        .is_some_and(|node| node.is_learner);
-    is_asked_to && learners.any(|id| id == member)
+/// Who leads, as far as this member knows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Leadership {
+    /// The leader.
+    pub leader: Option<u64>,
+    /// The term this member is in.
+    pub term: u64,
+    /// True while this member leads.
+    pub is_leader: bool,
 }

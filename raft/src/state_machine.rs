@@ -14,8 +14,8 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-use crate::config::Member;
 use crate::error::StateMachineError;
+use crate::member::Member;
 use crate::stages::Stages;
 
 /// Position of an entry; `index` starts at 1.

@@ -18,8 +18,8 @@ use openraft::impls::InlineBatch;
 use openraft::raft::responder::Responder;
 use openraft::{AnyError, Membership as RaftMembership, RaftTypeConfig};
 
-use crate::config::Member;
 use crate::log_store::{entry_codec, entry_pool};
+use crate::member::Member;
 use crate::stages::Trace;
 use crate::state_machine::LogId as ShownLogId;
 

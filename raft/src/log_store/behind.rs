@@ -5,14 +5,16 @@
 //! to the state's position is purged. The vote is of that term too, because a
 //! candidate of an earlier one would write entries older than the state.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
 use openraft::impls::leader_id_std::LeaderId;
 use quoin_failpoint::failpoint;
-use std::collections::{BTreeMap, BTreeSet};
 
 use super::{LogStore, entry_codec};
-use crate::config::{Config, Member};
+use crate::config::Config;
 use crate::error::Error;
+use crate::member::Member;
 use crate::state_machine::{Applied, LogId};
 use crate::types::{Membership, PeerNode, StoredMembership, Vote, hidden};
 

@@ -4,29 +4,16 @@
 //! tag marks them. Peers and the cache get plain entries, so members with and without
 //! encryption work together.
 
-use std::fmt::Debug;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use quoin_wal::Entry;
 
 use super::LogStore;
+use crate::cipher::Cipher;
 use crate::error::Error;
 use crate::types::Tag;
 
 const SEALED: u8 = 0x80;
-
-/// Authenticated encryption under keys that the caller manages. Any thread may call it.
-pub trait Cipher: Debug + Send + Sync {
-    /// Encrypts `plain` under a new nonce, and binds it to `context`.
-    fn seal(&self, context: &[u8], plain: &[u8]) -> Bytes;
-
-    /// Decrypts what `seal` returned for the same `context`.
-    ///
-    /// # Errors
-    /// Why the bytes are not that.
-    fn open(&self, context: &[u8], sealed: &[u8]) -> Result<Bytes, &'static str>;
-}
 
 /// Seals the normal entries among `entries`, if there is a cipher.
 pub(super) fn seal(cipher: Option<&Arc<dyn Cipher>>, entries: &mut [Entry]) {

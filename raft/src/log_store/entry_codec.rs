@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::impls::leader_id_std::LeaderId;
 
-use crate::config::Member;
+use crate::member::Member;
 use crate::types::{
     Entry, EntryBody, LogId, Membership, PeerNode, StoredMembership, Tag, Vote, log_id,
 };

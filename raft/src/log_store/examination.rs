@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use quoin_wal::Position;
 
-use super::{Cipher, cipher, entry_codec, rewrite, stored};
-use crate::applier::committed;
-use crate::config::Member;
+use super::{cipher, entry_codec, rewrite, stored};
+use crate::cipher::Cipher;
+use crate::conversions::{committed, members_of};
 use crate::error::Error;
-use crate::shared::members_of;
+use crate::member::Member;
 use crate::state_machine::{Applied, Committed, LogId};
 use crate::types::{Membership, log_id, shown};
 

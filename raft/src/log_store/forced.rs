@@ -131,8 +131,9 @@ const READ_BYTES_MAX: usize = 4 << 20;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Config, Member, WalConfig};
+    use crate::config::{Config, WalConfig};
     use crate::log_store::LogExamination;
+    use crate::member::Member;
     use crate::state_machine::LogId;
     use crate::{Payload, Quorums};
 

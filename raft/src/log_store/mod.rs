@@ -32,11 +32,8 @@ use parking_lot::Mutex;
 use quoin_wal::storage::{FileStorage, Storage};
 use quoin_wal::{Log, LogIdentity, Pump, Recovery, TornTail};
 
-pub use cipher::Cipher;
-pub use durable::Durable;
-pub use examination::{Entries, LogExamination, Quorums};
-
 use crate::blocking::Blocking;
+use crate::cipher::Cipher;
 use crate::config::Config;
 use crate::error::Error;
 use crate::metrics::Metrics;
@@ -46,6 +43,9 @@ use entry_cache::EntryCache;
 use entry_codec::CodecError;
 use entry_pool::EntryPool;
 use weights::Weights;
+
+pub use durable::Durable;
+pub use examination::{Entries, LogExamination, Quorums};
 
 /// The log of one member. Clones share it.
 #[derive(Clone)]

@@ -19,7 +19,8 @@ use openraft::Snapshot;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::StreamAppendError;
 
-use crate::applier::{Applier, SnapshotData};
+use super::SnapshotData;
+use crate::applier::Applier;
 use crate::core::Core;
 use crate::error::StopReason;
 use crate::rpc::AppendRequest;

@@ -26,7 +26,7 @@ mod stages;
 mod transfers;
 
 pub(crate) use off_thread::{sink_closed_off_thread, source_closed_off_thread};
-pub(crate) use pinned::{Pinned, Pins};
+pub(crate) use pinned::{Pinned, Pins, SnapshotData};
 pub(crate) use purge::purge_loop;
 pub(crate) use receiver::Receiver;
 pub(crate) use stages::Stages;

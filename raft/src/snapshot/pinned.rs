@@ -100,3 +100,11 @@ impl Pins {
         alive.map(|pinned| pinned.index()).min()
     }
 }
+
+/// The data of a snapshot, by where it is.
+pub(crate) enum SnapshotData {
+    /// A state that is durable here already: only its position matters.
+    Checkpoint,
+    /// On its way out.
+    Outgoing(Arc<Pinned>),
+}

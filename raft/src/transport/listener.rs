@@ -214,6 +214,11 @@ where
     }
 }
 
+pub(crate) async fn send(outbox: &Outbox, kind: Kind, id: u64, head: Bytes) {
+    // Nobody is left to tell when the connection is gone.
+    let _ = outbox.send(OutFrame::new(kind, id, head)).await;
+}
+
 /// The most that pings alone bring in one interval.
 const PINGS_BYTES_MAX: u64 = 3 * HEADER_BYTES as u64;
 /// Greeted connections at once: three per member and restarts, with room.

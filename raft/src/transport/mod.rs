@@ -32,7 +32,7 @@ pub use early::answer_during;
 pub use handshake::refuse;
 pub(crate) use handshake::{Identity, greeting_again};
 pub(crate) use link::{Link, LinkError, Stream};
-pub(crate) use listener::{Outbox, Service, Session, accept_loop};
+pub(crate) use listener::{Outbox, Service, Session, accept_loop, send};
 pub(crate) use peers::{Peers, Shared as PeersShared, Timing};
 pub use roster::{Roster, RosterError, ask_roster};
 pub use tcp::{TcpDialer, TcpTransport};

@@ -15,9 +15,9 @@ use super::Transport;
 use super::frame::{FrameReader, Kind, OutFrame};
 use super::handshake::{Identity, MAGIC, Refusal, VERSION};
 use super::vectored::FrameWriter;
-use crate::config::Member;
 use crate::log_store::entry_codec::{CodecError, Reader, put_member, take_member};
 use crate::log_store::entry_pool::EntryPool;
+use crate::member::Member;
 use crate::metrics::Metrics;
 use crate::types::TypeConfig;
 

@@ -1,0 +1,17 @@
+//! The trait through which the log store encrypts entries; the server holds the keys.
+
+use std::fmt::Debug;
+
+use bytes::Bytes;
+
+/// Authenticated encryption under keys that the caller manages. Any thread may call it.
+pub trait Cipher: Debug + Send + Sync {
+    /// Encrypts `plain` under a new nonce, and binds it to `context`.
+    fn seal(&self, context: &[u8], plain: &[u8]) -> Bytes;
+
+    /// Decrypts what `seal` returned for the same `context`.
+    ///
+    /// # Errors
+    /// Why the bytes are not that.
+    fn open(&self, context: &[u8], sealed: &[u8]) -> Result<Bytes, &'static str>;
+}

@@ -1,0 +1,28 @@
+//! The trait through which the server answers requests of other members, outside the log.
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+
+/// Answers requests that only the leader may answer, and what a roster needs to
+/// know beyond the membership.
+pub trait LeaderHandler: Send + Sync + 'static {
+    /// Called on the raft thread of the leader: hand over, do not compute.
+    fn handle(&self, payload: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+
+    /// Whether `handle` answers this payload also on a member that does not lead.
+    fn is_for_any_member(&self, _payload: &[u8]) -> bool {
+        false
+    }
+
+    /// The name under which a member has published itself; `None` if it has never
+    /// run. Called on the raft thread of any member.
+    fn published_name(&self, _member: u64) -> Option<String> {
+        None
+    }
+
+    /// Whether leadership must not be handed to a member, because it would not
+    /// take it. Called on the raft thread of the leader.
+    fn is_unfit(&self, _member: u64) -> bool {
+        false
+    }
+}

@@ -1,0 +1,28 @@
+//! A member of the cluster, and a change of the membership.
+
+/// One member of the cluster as Raft knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Member {
+    /// Member id; never reused after a removal.
+    pub id: u64,
+    /// Human readable name.
+    pub name: String,
+    /// Addresses peers dial, `http://host:port`; the first that answers wins.
+    pub peer_urls: Vec<String>,
+    /// True while the member receives the log but has no vote.
+    pub is_learner: bool,
+}
+
+/// A change of the membership; see [`Node::change_membership`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MembershipChange {
+    /// Adds a member; as a learner when `is_learner`, else as a learner that
+    /// is promoted in the background as soon as it has caught up.
+    Add(Member),
+    /// Gives a learner a vote; refused while it is far behind.
+    Promote(u64),
+    /// Removes a member.
+    Remove(u64),
+    /// Replaces name and addresses of a member.
+    Update(Member),
+}
