@@ -19,11 +19,11 @@ use crate::{
     auth::{AuthStore, Jwt},
     backend::{Backend, Config, EngineKind, Identity, Table, Unlogged},
     base::error_chain::error_chain,
-    bootstrap::Ids,
     cluster::Cluster,
     etcd_file::{Description, EtcdWal, History},
     lease,
     mvcc::Store,
+    offline::identity::Ids,
     proposal::{
         Registry,
         frame::{BatchId, FrameBuilder},

@@ -5,16 +5,19 @@
 //! Nothing here waits for a disk: the one lock taken is held for a push.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
+use quoin_failpoint::failpoint;
 
 use super::digest::{Digest, Effects};
 use super::error::Error;
-use super::handle::{Applied, Shared};
+use super::position::Applied;
 use super::read_transaction::ReadTransaction;
 use super::read_view::{Tables, View};
 use super::record::RecordInfo;
-use super::segment::{Arena, HotRecord};
+use super::segment::{Arena, HotRecord, SEGMENT_BYTES, Segment};
+use super::shared::Shared;
 use super::table::Table;
 use crate::base::revision::Revision;
 
@@ -200,4 +203,58 @@ pub(super) struct Changes {
     pub(super) applied: Applied,
     pub(super) revision: i64,
     pub(super) digest: Digest,
+}
+
+impl Shared {
+    pub(super) fn batch(self: &Arc<Self>) -> BatchTransaction {
+        let mut writer = self.writer.lock();
+        let arena = loop {
+            match writer.take() {
+                Some(arena) => break arena,
+                None => self.writer_returned.wait(&mut writer),
+            }
+        };
+        drop(writer);
+        BatchTransaction::new(Arc::clone(self), arena, self.view.load_full())
+    }
+
+    /// Takes the writer's arena back from a batch that ended.
+    fn return_writer(&self, arena: Arena) {
+        *self.writer.lock() = Some(arena);
+        self.writer_returned.notify_one();
+    }
+
+    /// Makes the changes of one batch visible.
+    fn publish_changes(&self, changes: Changes) {
+        let bytes: usize = changes
+            .records
+            .iter()
+            .map(|record| record.memory_bytes())
+            .sum();
+        failpoint!("backend-batch-before-publish");
+        {
+            let mut unwritten = self.publish.lock();
+            let mut view = View::clone(&self.view.load());
+            if let Some(first) = changes.records.first().map(|record| record.revision) {
+                let is_room = |segment: &&Arc<Segment>| segment.bytes().max(bytes) < SEGMENT_BYTES;
+                match view.segments.last().filter(is_room) {
+                    Some(segment) => segment.append(changes.records),
+                    None => {
+                        let segment = Arc::new(Segment::new(first));
+                        segment.append(changes.records);
+                        view.segments = view.segments.with(segment);
+                    }
+                }
+            }
+            view.revision = changes.revision;
+            view.digest = changes.digest;
+            view.applied = Some(changes.applied);
+            view.membership = changes.membership.or(view.membership);
+            view.tables = changes.tables;
+            unwritten.changed_rows.extend(changes.changed_rows);
+            self.unwritten_bytes.fetch_add(bytes, Ordering::AcqRel);
+            self.view.store(Arc::new(view));
+        }
+        self.note_commit();
+    }
 }

@@ -20,8 +20,9 @@ use super::checkpoint::Checkpointer;
 use super::collect::{CANDIDATE_PERCENT, Effort, LITTERED_PERCENT};
 use super::defragment::Waiter as DefragmentWaiter;
 use super::error::Error;
-use super::handle::{Recovered, Shared};
-use super::stage::Staged;
+use super::install::Staged;
+use super::position::Recovered;
+use super::shared::Shared;
 
 /// What the thread is asked to do.
 #[derive(Debug, Default)]

@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 
 use super::block::{BLOCK_BYTES_MAX, BlockEntry, Shape};
-use super::dead_marks::{DeadMarks, DeadRecords, block_key};
+use super::dead_marks::{DeadMarks, DeadRecords, DeadSet, block_key};
 use super::directory::Directory;
 use super::inventory::Tally;
 use super::meta::Grave;
@@ -65,13 +65,6 @@ struct BlockLife {
     entry: BlockEntry,
     shape: Shape,
     dead: DeadSet,
-}
-
-/// Dead records of one block by ordinal; empty while none is.
-#[derive(Debug, Clone, Default)]
-pub(super) struct DeadSet {
-    words: Vec<u64>,
-    count: u32,
 }
 
 /// How much a checkpoint may do for space.
@@ -130,27 +123,6 @@ pub(super) struct Outcome<'a> {
     pub(super) checkpointed: Revision,
     /// The directory that was published with it.
     pub(super) directory: &'a Arc<Directory>,
-}
-
-impl DeadSet {
-    /// Whether the record at this place is dead.
-    pub(super) fn contains(&self, ordinal: usize) -> bool {
-        self.words
-            .get(ordinal / 64)
-            .is_some_and(|word| word >> (ordinal % 64) & 1 == 1)
-    }
-
-    fn insert(&mut self, ordinal: usize, records_count: u32) -> bool {
-        if self.contains(ordinal) {
-            return false;
-        }
-        self.words.resize((records_count as usize).div_ceil(64), 0);
-        if let Some(word) = self.words.get_mut(ordinal / 64) {
-            *word |= 1 << (ordinal % 64);
-            self.count += 1;
-        }
-        true
-    }
 }
 
 impl BlockLife {

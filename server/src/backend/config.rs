@@ -11,16 +11,8 @@ use prometheus::Histogram;
 use quoin_raft::Cipher;
 
 use super::engine::EngineKind;
+use super::meta::Identity;
 use crate::telemetry::metrics::DiskMetrics;
-
-/// Whose data a directory holds. A directory of another member is refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Identity {
-    /// Id of the cluster.
-    pub cluster_id: u64,
-    /// Id of the member within it.
-    pub member_id: u64,
-}
 
 /// Resolved settings of one backend.
 #[derive(Debug, Clone)]

@@ -17,7 +17,6 @@ use std::collections::{BTreeSet, HashMap};
 use bytes::{Bytes, BytesMut};
 use prost::encoding::{decode_varint, encode_varint};
 
-use super::collect::DeadSet;
 use super::row_table::RowTable;
 use super::table::Table;
 use crate::base::revision::Revision;
@@ -118,6 +117,34 @@ pub(super) fn decode(mut value: &[u8]) -> Result<Vec<Revision>, &'static str> {
         dead.push(Revision::new(main, next()?.cast_signed()));
     }
     Ok(dead)
+}
+
+/// Dead records of one block by ordinal; empty while none is.
+#[derive(Debug, Clone, Default)]
+pub(super) struct DeadSet {
+    words: Vec<u64>,
+    pub(super) count: u32,
+}
+
+impl DeadSet {
+    /// Whether the record at this place is dead.
+    pub(super) fn contains(&self, ordinal: usize) -> bool {
+        self.words
+            .get(ordinal / 64)
+            .is_some_and(|word| word >> (ordinal % 64) & 1 == 1)
+    }
+
+    pub(super) fn insert(&mut self, ordinal: usize, records_count: u32) -> bool {
+        if self.contains(ordinal) {
+            return false;
+        }
+        self.words.resize((records_count as usize).div_ceil(64), 0);
+        if let Some(word) = self.words.get_mut(ordinal / 64) {
+            *word |= 1 << (ordinal % 64);
+            self.count += 1;
+        }
+        true
+    }
 }
 
 #[cfg(test)]

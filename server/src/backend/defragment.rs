@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::checkpoint::Checkpointer;
 use super::collect::{Effort, FULL_PERCENT};
 use super::error::Error;
-use super::handle::Recovered;
+use super::position::Recovered;
 use super::recycle::Step;
 
 /// Who waits for a defragmentation.

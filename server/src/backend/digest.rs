@@ -18,7 +18,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::handle::Applied;
+use super::position::Applied;
 use super::table::Table;
 use crate::base::revision::Revision;
 

@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::config::Identity;
+use super::meta::Identity;
 
 /// Failure of a backend operation.
 #[derive(Debug, Clone, thiserror::Error)]

@@ -14,8 +14,8 @@ use quoin_failpoint::{failpoint, planted};
 
 use super::block::BlockEntry;
 use super::error::Error;
-use super::handle::Recovered;
 use super::page::encode_page;
+use super::position::Recovered;
 use super::read_view::View;
 use super::segment::HotRecord;
 use super::table::Table;

@@ -1,10 +1,6 @@
 //! What the volume has free, and who may not begin because it is too little.
 
-use super::{
-    ReadTransaction,
-    error::Error,
-    handle::{Backend, Shared},
-};
+use super::{ReadTransaction, error::Error, handle::Backend};
 
 impl Backend {
     /// What the volume has free. Blocks.
@@ -28,33 +24,6 @@ impl Backend {
                 .filter(|block| new.block_of(block.first).is_none_or(|it| it.id != block.id))
                 .map(|block| u64::from(block.block_bytes) + u64::from(block.key_row_bytes))
                 .sum(),
-        }
-    }
-}
-
-impl Shared {
-    /// What the volume has free for us.
-    pub(super) fn available_bytes(&self) -> Result<u64, Error> {
-        if self.opener.is_volatile() {
-            return Ok(u64::MAX);
-        }
-        let path = self.state.root();
-        let available = self.opener.available_bytes(path);
-        available.map_err(|error| match quoin_raft::storage::is_absent(&error) {
-            true => Error::Displaced { path: path.into() },
-            false => Error::io("stat", path)(error),
-        })
-    }
-
-    /// Refuses what needs more than that: an engine may not survive a full disk.
-    pub(super) fn check_space(&self, available_bytes: u64, needed_bytes: u64) -> Result<(), Error> {
-        match available_bytes < needed_bytes {
-            true => Err(Error::NoSpace {
-                path: self.state.root().to_owned(),
-                available_bytes,
-                needed_bytes,
-            }),
-            false => Ok(()),
         }
     }
 }

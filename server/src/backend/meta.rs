@@ -9,9 +9,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::block::{seal, verify};
-use super::config::Identity;
 use super::digest::{DIGEST_BYTES, Digest};
-use super::handle::{Applied, Recovered};
+use super::position::{Applied, Recovered};
 use crate::base::revision::Revision;
 
 /// The state as of one commit.
@@ -153,6 +152,15 @@ impl From<&'static str> for MetaError {
     fn from(reason: &'static str) -> Self {
         Self::Damaged(reason)
     }
+}
+
+/// Whose data a directory holds. A directory of another member is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Identity {
+    /// Id of the cluster.
+    pub cluster_id: u64,
+    /// Id of the member within it.
+    pub member_id: u64,
 }
 
 /// Version of a state that uses authentication, with the same layout; later ones are refused.

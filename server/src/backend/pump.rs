@@ -22,7 +22,7 @@ use tokio::sync::Notify;
 use super::checkpoint_thread::{Orders, Stop};
 use super::config::Durability;
 use super::error::Error;
-use super::handle::Shared;
+use super::shared::Shared;
 use super::simulated_disk::SimulatedDisk;
 
 /// What a simulation gives a backend to stand on.

@@ -15,7 +15,7 @@ use super::block::{BLOCK_BYTES_MAX, Block, BlockEntry};
 use super::cold::ColdStore;
 use super::digest::Digest;
 use super::error::Error;
-use super::handle::Applied;
+use super::position::Applied;
 use super::read_view::View;
 use super::segment::HotRecord;
 use super::table::Table;

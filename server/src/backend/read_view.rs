@@ -15,7 +15,7 @@ use super::digest::Digest;
 use super::directory::Directory;
 use super::engine::EngineTable;
 use super::error::Error;
-use super::handle::{Applied, Recovered};
+use super::position::{Applied, Recovered};
 use super::record::RecordInfo;
 use super::row_table::RowTable;
 use super::segment_list::SegmentList;

@@ -20,7 +20,6 @@ use super::checkpoint::Checkpointer;
 use super::cold::ColdStore;
 use super::config::Config;
 use super::error::Error;
-use super::handle::Backend;
 use super::inventory::Inventory;
 use super::recovery::{corrupt_meta, read_meta};
 use super::recycle::RETRY_PAUSE;
@@ -65,13 +64,6 @@ enum Cursor {
     /// The first block that ends at or after this revision.
     Block(Revision),
     End,
-}
-
-impl Backend {
-    /// Progress of the background scrub.
-    pub fn scrub_counters(&self) -> Arc<ScrubCounters> {
-        Arc::clone(&self.shared().scrubbed)
-    }
 }
 
 impl Scrub {

@@ -15,24 +15,24 @@ use quoin_failpoint::failpoint;
 
 use super::block::{Block, KeyRow, PackedBlock};
 use super::block_writer::BlockWriter;
-use super::checkpoint::{Checkpointer, SPACE_RESERVE_BYTES};
+use super::checkpoint::SPACE_RESERVE_BYTES;
 use super::cold::ColdStore;
-use super::collect::Collector;
 use super::digest::{DIGEST_BYTES, Digest};
-use super::directory::Directory;
 use super::error::Error;
 use super::export::{
     FRAME_HEADER_BYTES, FrameKind, STREAM_VERSION, STREAM_VERSION_AUTH, STREAM_VERSION_UNDIGESTED,
     Totals, frame_checksum,
 };
-use super::handle::{Applied, Recovered, Shared};
+use super::install::Staged;
 use super::inventory::{Inventory, Tally};
 use super::meta::Meta;
 use super::page::{PageMap, decode_page};
-use super::read_view::{Tables, View};
+use super::position::{Applied, Recovered};
+use super::read_view::Tables;
 use super::record::RecordInfo;
-use super::recovery::{self, Loaded};
+use super::recovery;
 use super::row_table::RowTable;
+use super::shared::Shared;
 use super::table::Table;
 use crate::base::revision::Revision;
 
@@ -59,13 +59,6 @@ pub struct Staging {
     /// Whether the engine has changes that a commit can still end: it did not fail.
     is_committable: bool,
     started: Instant,
-}
-
-/// A received state, ready to be switched to.
-#[derive(Debug)]
-pub(super) struct Staged {
-    cold: Arc<ColdStore>,
-    loaded: Loaded,
 }
 
 impl Staging {
@@ -380,74 +373,6 @@ impl Drop for Staging {
             let path = self.cold.path().display();
             tracing::warn!(%path, %error, "cannot close a state that was received in part");
         }
-    }
-}
-
-impl Checkpointer {
-    /// Makes a received state the current one.
-    pub(super) fn install(&mut self, staged: Staged) -> Result<Recovered, Error> {
-        let Staged { cold, loaded } = staged;
-        self.abandon_recycling()?;
-        failpoint!("backend-install-before-switch", |text| Err(
-            Error::failpoint(text)
-        ));
-        let switching = Instant::now();
-        self.make_current(&cold)?;
-        self.shared
-            .config
-            .observe(|disk| &disk.snap_fsync_duration_seconds, switching);
-        failpoint!("backend-install-after-switch");
-        if let Some(old) = self.cold.replace(Arc::clone(&cold)) {
-            old.set_obsolete(true);
-        }
-        self.next_id = loaded.meta.next_id;
-        let position = loaded.meta.position.clone();
-        self.pages = self.shared.adopt(&cold, loaded);
-        Ok(position)
-    }
-}
-
-impl Shared {
-    /// Makes a loaded state the visible one; whatever was in memory is dropped.
-    pub(super) fn adopt(&self, cold: &Arc<ColdStore>, loaded: Loaded) -> PageMap {
-        use std::sync::atomic::Ordering;
-
-        let Loaded {
-            meta,
-            blocks,
-            mut tables,
-            dead,
-            pages,
-        } = loaded;
-        let entries: Vec<_> = blocks.iter().map(|(entry, _)| *entry).collect();
-        let directory = Arc::new(Directory::new(Some(Arc::clone(cold)), &entries));
-        let mut collector = self.collector.lock();
-        let mut unwritten = self.publish.lock();
-        // Only the collector has the marks that are true now.
-        let marks = (std::mem::take(tables.table_mut(Table::Dead)), dead);
-        *collector =
-            Collector::recovered(blocks, meta.graves, meta.checkpointed, &directory, marks);
-        self.space.note_collector(&collector);
-        self.view.store(Arc::new(View {
-            revision: meta.position.revision,
-            applied: meta.position.applied,
-            digest: meta.position.digest,
-            membership: meta.position.membership.clone(),
-            checkpointed: meta.checkpointed,
-            directory,
-            tables: Arc::new(tables),
-            ..View::default()
-        }));
-        unwritten.changed_rows.clear();
-        self.is_dirty.store(false, Ordering::SeqCst);
-        self.has_garbage
-            .store(collector.has_graves(), Ordering::SeqCst);
-        self.unwritten_bytes.store(0, Ordering::Release);
-        self.space.note_pages(pages.bytes());
-        self.space.note_disk(cold.disk_bytes());
-        *self.durable.lock() = meta.position;
-        self.below_hot_limit.notify_waiters();
-        pages
     }
 }
 

@@ -7,8 +7,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::export::{CHUNK_BYTES, FRAME_BYTES, FrameKind, Totals, encode_manifest, put_frame};
-use super::handle::Recovered;
 use super::page::encode_page;
+use super::position::Recovered;
 use super::record::RecordInfo;
 use super::table::Table;
 

@@ -9,6 +9,7 @@ pub mod error_chain;
 pub(crate) mod hosts;
 pub mod interval_map;
 pub mod key_range;
+pub(crate) mod markers;
 pub mod revision;
 pub mod sharded_map;
 pub mod task_set;

@@ -12,47 +12,11 @@ use std::{
 
 use quoin_discovery::{LookupError, Resolver, Service, service_name, with_suffix};
 
-use super::registry::{self, RegistryError};
-use crate::config::{InitialMember, ServerConfig, Url};
-
-/// Why DNS does not tell the initial cluster.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum DiscoveryError {
-    /// Neither service is known.
-    #[error("{}", .0.join("\n"))]
-    NotFound(Vec<String>),
-    /// No record has one of this member's addresses.
-    #[error("cannot find local etcd member \"{name}\" in SRV records")]
-    NotListed {
-        /// `--name`.
-        name: String,
-    },
-    /// This member is listed with another scheme than it advertises.
-    #[error("bootstrap at {listed} from DNS has scheme mismatch with expected peer {advertised}")]
-    Scheme {
-        /// The URL that the record makes.
-        listed: String,
-        /// `--initial-advertise-peer-urls`.
-        advertised: String,
-    },
-    /// A record does not make a URL.
-    #[error("SRV record {target}:{port}: {reason}")]
-    Target {
-        /// Host name.
-        target: String,
-        /// TCP port.
-        port: u16,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// The registry of v3 discovery refuses.
-    #[error(transparent)]
-    Registry(#[from] RegistryError),
-    /// The lookup itself broke off.
-    #[error("the lookup did not end: {0}")]
-    Aborted(String),
-}
+use super::registry;
+use crate::{
+    config::{InitialMember, ServerConfig, Url},
+    offline::identity_error::DiscoveryError,
+};
 
 /// The configuration with the initial cluster that DNS or the registry lists.
 ///

@@ -12,74 +12,15 @@ use futures_util::future::join_all;
 use quoin_raft::transport::Transport;
 use quoin_raft::{Roster, RosterError};
 
-use crate::base::hosts::Hosts;
-use crate::config::{InitialMember, ServerConfig, Url};
-use crate::peer::{MIGRATION_ADVICE, is_etcd};
+use crate::{
+    base::hosts::Hosts,
+    config::{InitialMember, ServerConfig, Url},
+    offline::identity_error::JoinError,
+    peer::is_etcd,
+};
 
 /// How long one peer may take to answer. Source: etcd 3.7.
 const ASK_MAX: Duration = Duration::from_secs(10);
-
-/// Why a cluster cannot be joined.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum JoinError {
-    /// The initial cluster names nobody else.
-    #[error(
-        "--initial-cluster names no other member to ask for the cluster; list the existing \
-         members and their peer URLs too"
-    )]
-    Alone,
-    /// Nobody answers.
-    #[error(
-        "cannot fetch cluster info from peer urls: could not retrieve cluster information from \
-         the given URLs ({reason})"
-    )]
-    NoPeer {
-        /// What became of the last question.
-        reason: String,
-    },
-    /// The cluster to be joined is one of etcd.
-    #[error("cannot join: the peer at {url} is an etcd; {MIGRATION_ADVICE}")]
-    Etcd {
-        /// Its peer URL.
-        url: String,
-    },
-    /// Peers belong to different clusters.
-    #[error(
-        "peers of --initial-cluster belong to different clusters: {one} to {first:x}, {other} to \
-         {second:x}; list the members of one cluster only"
-    )]
-    DifferentClusters {
-        /// A peer.
-        one: String,
-        /// Its cluster.
-        first: u64,
-        /// Another peer.
-        other: String,
-        /// Its cluster.
-        second: u64,
-    },
-    /// This member has run in this cluster before, and its data is gone: it has
-    /// forgotten its votes. Text: etcd 3.7, which says so of a new cluster only.
-    #[error("member {member_id:x} has already been bootstrapped")]
-    Bootstrapped {
-        /// Its id.
-        member_id: u64,
-    },
-    /// The cluster has other members than the initial cluster names.
-    #[error(
-        "error validating peerURLs {roster}: {problem}; --initial-cluster must name the members \
-         of cluster {cluster:x} and this one, which `member add` has to have added"
-    )]
-    Mismatch {
-        /// The members as the cluster knows them.
-        roster: String,
-        /// What does not match.
-        problem: String,
-        /// The cluster.
-        cluster: u64,
-    },
-}
 
 /// What a new member learns from its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,13 +3,10 @@
 use std::{fs, path::Path};
 
 use super::start_error::StartError;
-use crate::config::ServerConfig;
-
-/// Name of a member directory in the making.
-pub(crate) const PARTIAL_MEMBER: &str = "member.partial";
-
-/// File beside a log outside of its data directory that names the one it is made for.
-pub(crate) const LOG_MARK: &str = "PARTIAL";
+use crate::{
+    base::markers::{LOG_MARK, PARTIAL_MEMBER},
+    config::ServerConfig,
+};
 
 /// Refuses what was not made to its end. A member would found an empty cluster beside it,
 /// or take over a log that begins behind a state which is not there, and serve without it.

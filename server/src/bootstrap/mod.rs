@@ -26,12 +26,10 @@ mod registry;
 mod server;
 mod simulated;
 mod start_error;
-pub(crate) mod stores;
+mod stores;
 mod tls;
 
-pub use identity::IdentityError;
-pub(crate) use identity::{FORMAT as IDENTITY_FORMAT, Ids};
-pub(crate) use log_mark::{LOG_MARK, PARTIAL_MEMBER};
+pub use crate::offline::identity_error::IdentityError;
 #[doc(hidden)]
 pub use server::{Embedding, start_embedded};
 pub use server::{MemberEnd, Server, start};

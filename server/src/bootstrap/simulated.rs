@@ -201,7 +201,7 @@ impl SimulatedMember {
     #[must_use]
     pub fn client(&self, user: Option<&str>) -> Loopback {
         Loopback::new(
-            self.router.clone(),
+            Arc::new(self.router.clone()),
             user.map(Call::as_user).unwrap_or_default(),
         )
     }

@@ -2,8 +2,10 @@
 
 use std::io;
 
-use super::identity::IdentityError;
-use crate::{agreement::QuarantineError, apply::SmallStateError, listener, mvcc};
+use crate::{
+    agreement::QuarantineError, apply::SmallStateError, listener, mvcc,
+    offline::identity_error::IdentityError,
+};
 
 /// Why a member could not start.
 #[derive(Debug, thiserror::Error)]

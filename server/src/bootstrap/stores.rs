@@ -2,18 +2,17 @@
 
 use std::{ops::Deref, path::PathBuf, sync::Arc};
 
+use super::{identity::Identity, start_error::StartError};
 use crate::{
     agreement::Quarantine,
     apply::State,
     auth::AuthStore,
-    backend::{self, Backend, Durability, EngineKind},
-    config::{Engine, FeatureGate, ServerConfig},
+    backend::{self, Backend, Durability},
+    config::{FeatureGate, ServerConfig},
     lease,
     mvcc::Store,
     telemetry::metrics::DiskMetrics,
 };
-
-use super::{identity::Identity, start_error::StartError};
 
 /// Everything that is rebuilt from the backend.
 #[derive(Debug, Clone)]
@@ -71,7 +70,7 @@ pub(super) fn backend_config(
 ) -> Result<backend::Config, StartError> {
     let directory = backend_directory(config);
     let engine = match config.backend.engine {
-        Some(engine) => engine_kind(engine),
+        Some(engine) => engine.into(),
         None => backend::engine_in(&directory)?.unwrap_or_default(),
     };
     let owner = backend::Identity {
@@ -116,15 +115,6 @@ pub(super) fn stand_on(config: &ServerConfig, backend: Backend) -> Result<Stores
         state: State::open(backend, store, leases, auth).map_err(StartError::SmallState)?,
         quarantine: Quarantine::open(&config.member_directory())?,
     })
-}
-
-/// `--backend-engine` as the backend takes it.
-pub(crate) fn engine_kind(engine: Engine) -> EngineKind {
-    match engine {
-        Engine::Sled => EngineKind::Sled,
-        Engine::Redb => EngineKind::Redb,
-        Engine::Memory => EngineKind::Memory,
-    }
 }
 
 fn size(bytes: u64) -> usize {

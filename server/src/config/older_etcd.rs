@@ -11,6 +11,7 @@ use super::load::Notice;
 use super::no_effect::note_no_effect;
 use super::resolve::directories;
 use super::table::{self, RENAMED, Renamed, Successor};
+use crate::base::markers::STAGING;
 
 /// Returns `values` with the successors of all renamed flags set.
 pub(super) fn translate(mut values: Values, notices: &mut Vec<Notice>) -> Result<Values, String> {
@@ -36,7 +37,7 @@ fn refuse_other_roles(values: &Values) -> Result<(), String> {
     let has_log = || {
         let (data, wal) = directories(values, values.text("name"), &mut Vec::new());
         // An interrupted adoption keeps the log in its staging directory.
-        data.join("quoin.adopting/member").exists()
+        data.join(STAGING).join("member").exists()
             || fs::read_dir(wal).is_ok_and(|mut entries| entries.next().is_some())
     };
     if !values.text("discovery").is_empty() && !has_log() {

@@ -242,19 +242,6 @@ fn threads_are_counted_or_chosen() {
 }
 
 #[test]
-fn the_default_initial_cluster_follows_the_name() {
-    let flags = [
-        "--name=a",
-        "--initial-cluster=default=http://localhost:2380",
-    ];
-    let config = loaded(&flags).unwrap().config;
-    assert_eq!(config.initial_cluster_text(), "a=http://localhost:2380");
-    let flags = [flags[0], flags[1], "--data-dir=d"].map(str::to_owned);
-    let restore = crate::offline::Founder::from_flags(&flags).unwrap_err();
-    assert!(restore.to_string().contains("couldn't find local name"));
-}
-
-#[test]
 fn log_outputs_are_paths_or_file_urls() {
     for (word, path) in [
         ("a%20b.log", "a%20b.log"),

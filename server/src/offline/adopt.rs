@@ -24,12 +24,12 @@ use super::{
     etcd_member::EtcdMember,
     etcd_plan::prove,
     founder::{engine, separate_log},
+    identity::Ids,
     place::{make_directory, sync, sync_tree},
 };
 use crate::{
     backend::Applied,
-    base::{atomic_file, error_chain::error_chain, volume::names_in},
-    bootstrap::Ids,
+    base::{atomic_file, error_chain::error_chain, markers::STAGING, volume::names_in},
     config::ServerConfig,
     etcd_file::{Changes, EtcdFile, EtcdLog, EtcdWal, FENCE, KEPT_MEMBER, etcd_file_in},
 };
@@ -379,8 +379,6 @@ fn remove(directory: &Path) -> Result<(), OfflineError> {
     }
 }
 
-/// The data directory of the new member while it is built.
-const STAGING: &str = "quoin.adopting";
 /// The file in [`STAGING`] that holds the new name of etcd's `member`. The conversion is
 /// committed once that name exists.
 const KEPT_NAME: &str = "kept-as";

@@ -18,11 +18,11 @@ use quoin_failpoint::failpoint;
 use super::{
     error::OfflineError,
     founder::Founder,
+    identity::Ids,
     place::{LogPlace, MemberPlace, make_directory},
 };
 use crate::{
     backend::{self, Applied, Backend, Recovered, Snapshot, Staging},
-    bootstrap::Ids,
     cluster::origin,
     encryption::Keyring,
 };

@@ -5,7 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{backend, bootstrap::IdentityError};
+use super::identity_error::IdentityError;
+use crate::backend;
 
 /// Why work on a data directory did not succeed. Nothing was changed then.
 #[derive(Debug, thiserror::Error)]

@@ -12,11 +12,11 @@ use tempfile::TempDir;
 
 use super::{
     adopt::{STEPS, adopt},
+    identity::Ids,
     *,
 };
 use crate::{
     bbolt::{Database, ReadError},
-    bootstrap::Ids,
     config::{self, ServerConfig},
     etcd_file::EtcdWal,
 };

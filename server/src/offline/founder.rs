@@ -7,11 +7,10 @@
 
 use std::path::{Path, PathBuf, absolute};
 
-use super::error::OfflineError;
+use super::{error::OfflineError, identity::Ids};
 use crate::{
     backend::EngineKind,
     base::hosts::Hosts,
-    bootstrap::{Ids, stores::engine_kind},
     config::{self, LoadError, ServerConfig},
     encryption::KeyFile,
 };
@@ -117,7 +116,7 @@ impl Founder {
 
 /// The engine that `--backend-engine` names, which must keep its data on disk.
 pub(super) fn engine(config: &ServerConfig) -> Result<EngineKind, OfflineError> {
-    match config.backend.engine.map(engine_kind).unwrap_or_default() {
+    match config.backend.engine.map(Into::into).unwrap_or_default() {
         EngineKind::Memory => {
             let text = "--backend-engine=memory keeps nothing on disk; choose redb or sled";
             Err(OfflineError::Flags(text.to_owned()))

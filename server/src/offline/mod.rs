@@ -18,6 +18,8 @@ mod etcd_replay;
 mod etcd_request;
 mod export;
 mod founder;
+pub(crate) mod identity;
+pub(crate) mod identity_error;
 mod place;
 mod plan;
 mod progress;

@@ -20,9 +20,13 @@ use quoin_raft::storage::create_directory;
 use rustix::fs::{FlockOperation, flock};
 
 use super::{error::OfflineError, unfinished::Unfinished};
-use crate::base::volume::names_in;
-use crate::bootstrap::{LOG_MARK, PARTIAL_MEMBER};
-use crate::etcd_file::etcd_file_in;
+use crate::{
+    base::{
+        markers::{LOG_MARK, PARTIAL_MEMBER},
+        volume::names_in,
+    },
+    etcd_file::etcd_file_in,
+};
 
 /// The member directory under its temporary name.
 #[derive(Debug)]

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use super::{
-    directory::NewDirectory, error::OfflineError, founder::Founder, plan::Plan, progress::Progress,
-    survivor::Report, verdict::Verdict,
+    directory::NewDirectory, error::OfflineError, founder::Founder, identity::Ids, plan::Plan,
+    progress::Progress, survivor::Report, verdict::Verdict,
 };
-use crate::{backend::Applied, bootstrap::Ids};
+use crate::backend::Applied;
 
 /// What was made of a lost cluster.
 #[derive(Debug, Clone)]

@@ -11,10 +11,11 @@ use quoin_raft::{LogExamination, LogStore, WalConfig};
 
 use super::{
     error::OfflineError,
+    identity::Ids,
     state::State,
     survivor::{Position, cipher_in},
 };
-use crate::{backend, bootstrap::Ids, encryption::KeyFile, mvcc::ReadTransaction};
+use crate::{backend, encryption::KeyFile, mvcc::ReadTransaction};
 
 /// A member's state as after a start, with everything in its log applied, committed
 /// or not. No member can start on the directory meanwhile.

@@ -10,10 +10,13 @@ use std::{
 use quoin_raft::{Cipher, LogExamination, Origin};
 use serde::Serialize;
 
-use super::{error::OfflineError, plan::Source};
+use super::{
+    error::OfflineError,
+    identity::{FORMAT as IDENTITY_FORMAT, Ids},
+    plan::Source,
+};
 use crate::{
     backend::{self, disk_bytes},
-    bootstrap::{IDENTITY_FORMAT, Ids},
     encryption::{self, KeyFile, Keyring},
     etcd_file::etcd_file_in,
 };

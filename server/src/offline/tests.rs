@@ -314,3 +314,18 @@ fn flags_that_do_not_fit_together_are_refused_with_the_servers_text() {
     let text = refused(&["--initial-cluster=m0=127.0.0.1"]);
     assert!(text.contains("scheme"), "{text}");
 }
+
+#[test]
+fn the_default_initial_cluster_follows_the_name() {
+    let flags = [
+        "--name=a",
+        "--initial-cluster=default=http://localhost:2380",
+    ];
+    let config = crate::config::load(&flags.map(str::to_owned), &[])
+        .unwrap()
+        .config;
+    assert_eq!(config.initial_cluster_text(), "a=http://localhost:2380");
+    let flags = [flags[0], flags[1], "--data-dir=d"].map(str::to_owned);
+    let restore = Founder::from_flags(&flags).unwrap_err();
+    assert!(restore.to_string().contains("couldn't find local name"));
+}

@@ -17,10 +17,7 @@ use quoin_raft::transport::{Accepted, Connection, Transport, address_of};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, timeout};
 
-/// Why an etcd cannot be a peer, and what to do instead.
-pub(crate) const MIGRATION_ADVICE: &str = "etcd and quoin members cannot form one cluster. To \
-    migrate, stop the writers, run `etcdctl snapshot save`, make every member of a new cluster \
-    from that file with `quoinctl import --from-etcd`, and move the clients there";
+use crate::offline::identity_error::MIGRATION_ADVICE;
 
 /// Whether the server at a peer URL says that it is an etcd.
 pub(crate) async fn is_etcd(transport: &dyn Transport, url: &str) -> bool {

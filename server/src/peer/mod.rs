@@ -12,7 +12,7 @@ mod network;
 mod schemes;
 mod stream;
 
-pub(crate) use etcd::{EtcdDetector, MIGRATION_ADVICE, is_etcd};
+pub(crate) use etcd::{EtcdDetector, is_etcd};
 pub(crate) use grpc::GrpcConnector;
 pub(crate) use network::PeerNetwork;
 pub(crate) use schemes::warn_of_unserved_tls;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tonic::Status;
 
-use super::{Call, Context, call::Credential, status};
+use super::{Call, Context, status};
 use crate::auth::{self, Accesses, Identity, Mode};
 
 /// Longest wait for the read barrier before a refusal stands.
@@ -23,32 +23,9 @@ impl Context {
     /// a later auth revision than this member's. Either the member lags, or the cluster was
     /// restored to an older state, in which no change of a password would outdate the token.
     fn identify(&self, call: &Call) -> Result<Option<Identity>, auth::Error> {
-        match self.named_user(call)? {
+        match call.named_user(&self.auth)? {
             Some(user) if user.revision > self.auth.revision() => Err(auth::Error::OldRevision),
             identity => Ok(identity),
-        }
-    }
-
-    /// The user that an authentic credential names, whatever its auth revision.
-    ///
-    /// # Errors
-    /// The token is unknown, expired or malformed.
-    pub(super) fn named_user(&self, call: &Call) -> Result<Option<Identity>, auth::Error> {
-        if !self.auth.is_enforced() {
-            return Ok(None);
-        }
-        let revision = self.auth.revision();
-        if let Some(known) = call.identity().filter(|known| known.revision == revision) {
-            return Ok(Some(known.clone()));
-        }
-        match &call.credential {
-            Credential::Anonymous => Ok(None),
-            Credential::User(user) => Ok(Some(self.auth.identity_of(user.clone()))),
-            Credential::Token(header) => {
-                let token = header.to_str().map_err(|_| auth::Error::InvalidToken)?;
-                let token = token.strip_prefix("Bearer ").unwrap_or(token);
-                self.auth.resolve(token).map(Some)
-            }
         }
     }
 

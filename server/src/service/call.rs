@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Request, Status};
 
-use super::{deadline, observation::Notes, status};
+use super::{deadline, notes::Notes, status};
 use crate::{
-    auth::Identity,
+    auth::{self, AuthStore, Identity},
     base::{budget::Client, connection::ConnectionInfo},
 };
 
@@ -128,6 +128,29 @@ impl Call {
     pub(super) fn pin(&mut self, identity: Option<Identity>) {
         if let Some(identity) = identity {
             self.credential = Credential::User(identity.user);
+        }
+    }
+
+    /// The user that an authentic credential names, whatever its auth revision.
+    ///
+    /// # Errors
+    /// The token is unknown, expired or malformed.
+    pub(super) fn named_user(&self, store: &AuthStore) -> Result<Option<Identity>, auth::Error> {
+        if !store.is_enforced() {
+            return Ok(None);
+        }
+        let revision = store.revision();
+        if let Some(known) = self.identity().filter(|known| known.revision == revision) {
+            return Ok(Some(known.clone()));
+        }
+        match &self.credential {
+            Credential::Anonymous => Ok(None),
+            Credential::User(user) => Ok(Some(store.identity_of(user.clone()))),
+            Credential::Token(header) => {
+                let token = header.to_str().map_err(|_| auth::Error::InvalidToken)?;
+                let token = token.strip_prefix("Bearer ").unwrap_or(token);
+                store.resolve(token).map(Some)
+            }
         }
     }
 }

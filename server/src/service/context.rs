@@ -13,8 +13,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use super::{
-    Call, HeaderSource, LeaseIds, Meter, Observers, SlowLog, audit::Effect,
-    leader_calls::LeaderCall, status,
+    Call, HeaderSource, LeaseIds, Meter, Observers, SlowLog, leader_calls::LeaderCall,
+    notes::Effect, sinks::Observed, status,
 };
 use crate::{
     agreement::{Agreement, Quarantine, Ring},
@@ -77,6 +77,15 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// This member as its observers need it.
+    pub(super) fn observed(&self) -> Observed<'_> {
+        Observed {
+            observers: &self.observers,
+            auth: &self.auth,
+            member_id: self.header.member_id,
+        }
+    }
+
     /// Waits until a local read is linearizable.
     ///
     /// # Errors

@@ -186,7 +186,13 @@ async fn renew(
         Box::pin(context.catch_up_for_auth()).await;
         authorize().inspect_err(|refusal| {
             let path = "/etcdserverpb.Lease/LeaseKeepAlive";
-            audit::write_refusal(context, call, path, Subject::Lease(request.id), refusal);
+            audit::write_refusal(
+                context.observed(),
+                call,
+                path,
+                Subject::Lease(request.id),
+                refusal,
+            );
         })?;
     }
     let header = Some(context.current_header());

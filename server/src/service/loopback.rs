@@ -3,28 +3,44 @@
 //! The Lock and Election services make their KV, Lease and Watch calls through it, with their
 //! caller's credential, and so do the simulator's clients. Neither can bypass the method table.
 
-use std::pin::Pin;
+use std::{fmt::Debug, sync::Arc};
 
-use futures_util::{Stream, StreamExt, stream};
-use http::{HeaderValue, Request};
+use futures_util::{Stream, StreamExt, future::BoxFuture, stream};
+use http::{HeaderValue, Request, Response};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use prost::Message;
 use tonic::{Status, Streaming, body::Body, codec::Codec};
 use tonic_prost::ProstCodec;
 
-use super::{Call, Router, call::Credential, status, unary};
+use super::{Call, Context, call::Credential, reply::ReplyBody, status, unary};
+use crate::base::task_set::TaskSet;
+
+/// The router, as the handlers that call back into it see it.
+pub(crate) trait Dispatch: Debug + Send + Sync {
+    /// Answers a call made inside the process. It is admitted like any other, and not counted.
+    fn answer_internal(&self, request: Request<Body>, call: Call) -> Answer<'_>;
+
+    /// The member that answers.
+    fn context(&self) -> &Context;
+
+    /// The tasks that the member awaits at its shutdown.
+    fn tasks(&self) -> &TaskSet;
+}
+
+/// Boxed, so that the router's future is compiled once and not for each message type.
+pub(crate) type Answer<'a> = BoxFuture<'a, Result<Response<ReplyBody>, Status>>;
 
 /// Makes calls on behalf of one caller. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Loopback {
-    router: Router,
+    router: Arc<dyn Dispatch>,
     call: Call,
 }
 
 impl Loopback {
     /// A client that acts as the caller of `call`. Its calls have no deadline of their own.
-    pub(crate) fn new(router: Router, mut call: Call) -> Self {
+    pub(crate) fn new(router: Arc<dyn Dispatch>, mut call: Call) -> Self {
         call.deadline = None;
         Self { router, call }
     }
@@ -65,7 +81,8 @@ impl Loopback {
         let frames = requests.map(|request| Ok::<_, Status>(Frame::data(unary::framed(&request))));
         let mut request = Request::new(Body::new(StreamBody::new(frames)));
         *request.uri_mut() = http::Uri::from_static(path);
-        let (head, body) = self.send(request).await?.into_parts();
+        let answer = self.router.answer_internal(request, self.call.clone());
+        let (head, body) = answer.await?.into_parts();
         if let Some(refusal) = Status::from_header_map(&head.headers) {
             return Err(refusal);
         }
@@ -79,11 +96,4 @@ impl Loopback {
             limit,
         ))
     }
-
-    /// Boxed, so that the router's future is compiled once and not for each message type.
-    fn send(&self, request: Request<Body>) -> Pin<Box<dyn Future<Output = Reply> + Send + '_>> {
-        Box::pin(self.router.answer_internal(request, self.call.clone()))
-    }
 }
-
-type Reply = Result<http::Response<super::reply::ReplyBody>, Status>;

@@ -3,7 +3,7 @@
 //! The transport drops a call whose client leaves, and its write may take effect all the same. So
 //! an [`Observation`] reports from its `Drop`.
 
-use std::{sync::Arc, time::Instant};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::Response;
@@ -12,46 +12,25 @@ use quoin_proto::etcdserverpb::TxnRequest;
 use tonic::{Code, Status};
 
 use super::{
-    Call, Context,
-    audit::{self, Effect, Line},
+    Call,
+    audit::{self, Line},
     call::Credential,
     methods::Method,
+    notes::Notes,
     reply::ReplyBody,
+    sinks::Observed,
     subject::Subject,
 };
 use crate::{
-    config::ServerConfig,
-    encryption::Keyring,
-    telemetry::{
-        audit::AuditLog,
-        traces::{CallSpan, Stage, Tracer},
-    },
-    top::{Caller, Pending, Recorder},
+    telemetry::traces::CallSpan,
+    top::{Caller, Pending},
 };
-
-/// Where calls are reported. The default keeps statistics alone.
-#[derive(Debug, Default)]
-pub(crate) struct Observers {
-    pub(crate) top: Recorder,
-    pub(crate) audit: Option<AuditLog>,
-    pub(crate) tracer: Option<Tracer>,
-    /// Its key is part of the member's report in `Top`.
-    pub(crate) keyring: Option<Arc<Keyring>>,
-}
-
-/// What handlers learn about a call that is audited or traced.
-#[derive(Debug, Default)]
-pub(super) struct Notes {
-    pub(super) effect: Effect,
-    /// The stages, and when the first began.
-    pub(super) stages: Option<(Instant, Vec<Stage>)>,
-}
 
 /// A call in progress.
 pub(super) struct Observation<'a> {
     pub(super) call: Call,
     pub(super) method: &'static Method,
-    context: &'a Context,
+    member: Observed<'a>,
     top: Pending,
     /// Of the request and the reply.
     bytes: usize,
@@ -61,38 +40,9 @@ pub(super) struct Observation<'a> {
     result: Option<Result<(), Status>>,
 }
 
-impl Observers {
-    /// Opens the audit log and the tracer, if they are configured.
-    ///
-    /// # Errors
-    /// The flag that cannot be followed, and why.
-    pub(crate) fn open(
-        config: &ServerConfig,
-        keyring: Option<Arc<Keyring>>,
-    ) -> Result<Self, String> {
-        let audit = config.audit_log.as_deref().map(|path| {
-            let failed = |error| format!("--audit-log: cannot open {}: {error}", path.display());
-            AuditLog::open(path).map_err(failed)
-        });
-        let tracer = config.traces.as_ref().map(Tracer::open).transpose();
-        Ok(Self {
-            top: Recorder::default(),
-            audit: audit.transpose()?,
-            tracer: tracer.map_err(|error| format!("--enable-distributed-tracing: {error}"))?,
-            keyring,
-        })
-    }
-
-    /// Writes out what is queued. Blocks.
-    pub(crate) fn close(&self) {
-        self.audit.iter().for_each(AuditLog::close);
-        self.tracer.iter().for_each(Tracer::close);
-    }
-}
-
 impl<'a> Observation<'a> {
-    pub(super) fn begin(context: &'a Context, method: &'static Method, mut call: Call) -> Self {
-        let observers = &context.observers;
+    pub(super) fn begin(member: Observed<'a>, method: &'static Method, mut call: Call) -> Self {
+        let observers = &member.observers;
         let span = observers.tracer.as_ref().and_then(|tracer| {
             let traceparent = call.traceparent.as_ref().and_then(|it| it.to_str().ok());
             tracer.begin(method.path, traceparent).map(Box::new)
@@ -102,7 +52,7 @@ impl<'a> Observation<'a> {
         Self {
             call,
             method,
-            context,
+            member,
             top: observers.top.begin(),
             bytes: 0,
             line: None,
@@ -115,8 +65,8 @@ impl<'a> Observation<'a> {
     pub(super) fn request(&mut self, subject: Subject<'_>, bytes: usize) {
         self.bytes = bytes;
         subject.for_each_key(&mut |used| self.top.add_key(used.key));
-        if self.context.observers.audit.is_some() {
-            self.line = Some(Box::new(Line::of(self.context, self.method, subject)));
+        if self.member.observers.audit.is_some() {
+            self.line = Some(Box::new(Line::of(self.member, self.method, subject)));
         }
     }
 
@@ -148,7 +98,7 @@ impl<'a> Observation<'a> {
 
 impl Drop for Observation<'_> {
     fn drop(&mut self) {
-        let (observers, call) = (&self.context.observers, &self.call);
+        let (observers, call) = (&self.member.observers, &self.call);
         (observers.top).end(&self.top, self.bytes, self.method.is_lasting(), || {
             call.caller()
         });
@@ -167,7 +117,7 @@ impl Drop for Observation<'_> {
         }
         let line = self.line.take().map(|line| *line).unwrap_or_default();
         audit::write(
-            self.context,
+            self.member,
             call,
             self.method.path,
             line,

@@ -13,7 +13,7 @@ use tonic::Status;
 
 use super::{
     accounting::GuardedStream,
-    keys_reply::Pieces,
+    pieces::Pieces,
     streaming::Messages,
     unary::{self, PREFIX_BYTES},
 };

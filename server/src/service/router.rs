@@ -29,18 +29,10 @@ use quoin_proto::server::{
 use tonic::{Status, body::Body};
 use tower_service::Service;
 
-use crate::{
-    auth::Identity,
-    base::{budget::Client, connection::ConnectionInfo, task_set::TaskSet},
-    config::ServerConfig,
-    proposal::REVERT_MESSAGE_BYTES_MAX,
-    telemetry::metrics::MethodMetrics,
-    watch::Hub,
-};
-
 use super::{
     Call, Context, Meter,
     accounting::CallGuard,
+    audit,
     auth::AuthService,
     cluster::ClusterService,
     compression,
@@ -49,6 +41,7 @@ use super::{
     kv::KvService,
     lease::LeaseService,
     lease_lists,
+    loopback::{Answer, Dispatch},
     maintenance::MaintenanceService,
     meter::Admission,
     methods::{Handler, METHODS, Method, Permission, ServiceName},
@@ -61,6 +54,14 @@ use super::{
     subject::Subject,
     unary,
     watch::WatchService,
+};
+use crate::{
+    auth::Identity,
+    base::{budget::Client, connection::ConnectionInfo, task_set::TaskSet},
+    config::ServerConfig,
+    proposal::REVERT_MESSAGE_BYTES_MAX,
+    telemetry::metrics::MethodMetrics,
+    watch::Hub,
 };
 
 /// Room on top of `--max-request-bytes` that a message may take on the wire.
@@ -196,26 +197,6 @@ impl Router {
         guard.finish(result.unwrap_or_else(unary::refusal), method.is_streaming)
     }
 
-    /// Answers a call made inside the process. It is admitted like any other, and not counted.
-    pub(super) async fn answer_internal(
-        &self,
-        request: Request<Body>,
-        call: Call,
-    ) -> Result<Response<ReplyBody>, Status> {
-        let path = request.uri().path();
-        let route = self.services.routes.get(path);
-        let (method, _) = route.ok_or_else(|| status::unknown_method(path))?;
-        self.serve(method, call, request).await
-    }
-
-    pub(super) fn context(&self) -> &Context {
-        &self.services.context
-    }
-
-    pub(super) fn tasks(&self) -> &TaskSet {
-        &self.services.tasks
-    }
-
     async fn serve_gzip<B>(
         &self,
         method: &'static Method,
@@ -246,7 +227,7 @@ impl Router {
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
     {
-        let mut seen = Observation::begin(&self.services.context, method, call);
+        let mut seen = Observation::begin(self.services.context.observed(), method, call);
         let result = self.dispatch(&mut seen, request).await;
         seen.end(&result);
         result
@@ -446,7 +427,7 @@ impl Router {
             };
         }
         let concurrency = || ConcurrencyService {
-            router: self.clone(),
+            router: Arc::new(self.clone()),
         };
         match service {
             ServiceName::Kv => call!(KvServer::from_arc(services.kv.clone())),
@@ -462,6 +443,30 @@ impl Router {
             ServiceName::Quoin => call!(QuoinServer::from_arc(services.quoin.clone())),
             ServiceName::Repair => call!(RepairServer::from_arc(services.repair.clone())),
         }
+    }
+
+    /// Writes the audit line of a call that the gateway refuses for its certificate.
+    pub(crate) fn audit_refusal(&self, path: &str, connection: Arc<ConnectionInfo>, text: &str) {
+        audit::write_certificate_refusal(self.context().observed(), path, connection, text);
+    }
+}
+
+impl Dispatch for Router {
+    fn answer_internal(&self, request: Request<Body>, call: Call) -> Answer<'_> {
+        Box::pin(async move {
+            let path = request.uri().path();
+            let route = self.services.routes.get(path);
+            let (method, _) = route.ok_or_else(|| status::unknown_method(path))?;
+            self.serve(method, call, request).await
+        })
+    }
+
+    fn context(&self) -> &Context {
+        &self.services.context
+    }
+
+    fn tasks(&self) -> &TaskSet {
+        &self.services.tasks
     }
 }
 

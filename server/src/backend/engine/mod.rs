@@ -28,6 +28,7 @@ use bytes::Bytes;
 
 use super::error::Error;
 use super::state_directory::disk_bytes;
+use crate::config;
 
 pub(super) use self::memory::MemoryOpener;
 pub(super) use self::redb::RedbOpener;
@@ -47,6 +48,16 @@ pub enum EngineKind {
     Sled,
     /// Nothing survives the process: for tests.
     Memory,
+}
+
+impl From<config::Engine> for EngineKind {
+    fn from(engine: config::Engine) -> Self {
+        match engine {
+            config::Engine::Sled => Self::Sled,
+            config::Engine::Redb => Self::Redb,
+            config::Engine::Memory => Self::Memory,
+        }
+    }
 }
 
 impl EngineKind {

@@ -15,8 +15,8 @@ use quoin_raft::Cipher;
 use redb::{BackendError, StorageBackend};
 
 use super::redb::{FILE_NAME, RedbOpener};
-use super::{Engine, EngineKind, OpenEngine};
-use crate::backend::{Backend, Config, Error, Unlogged};
+use super::{Engine, OpenEngine};
+use crate::backend::Error;
 
 /// redb's page size, of which the length of a sound file is a multiple.
 const PAGE_BYTES: usize = 4096;
@@ -58,17 +58,12 @@ impl SealedCopy {
         })
     }
 
-    /// Opens the copy in the directory of `config`.
-    pub(crate) fn open(&self, config: Config) -> Result<Backend, Error> {
-        if config.engine != EngineKind::Redb {
-            return Backend::open(config, Arc::new(Unlogged));
-        }
-        let cache_bytes_max = config.engine_cache_bytes_max;
-        let opener = Opener {
+    /// Returns an opener for the copy's redb files.
+    pub(in crate::backend) fn opener(&self, cache_bytes_max: usize) -> Arc<dyn OpenEngine> {
+        Arc::new(Opener {
             copy: self.clone(),
             redb: RedbOpener { cache_bytes_max },
-        };
-        Backend::open_with(config, Arc::new(Unlogged), Arc::new(opener))
+        })
     }
 
     fn wrap(&self, file: File) -> SealedFile {

@@ -27,10 +27,11 @@ use std::sync::Arc;
 
 use tempfile::TempDir;
 
-use super::config::{Config, Identity, Unlogged};
+use super::config::{Config, Unlogged};
 use super::engine::{EngineKind, MemoryOpener, OpenEngine};
 use super::error::Error;
 use super::handle::Backend;
+use super::meta::Identity;
 
 /// A directory that a backend is opened on again and again.
 struct Place {

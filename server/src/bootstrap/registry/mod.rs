@@ -15,42 +15,7 @@ use tonic::Status;
 use self::session::{Dialer, Session};
 use crate::base::error_chain::error_chain;
 use crate::config::{ClusterState, InitialMember, RegistryConfig, ServerConfig, Url, member_id};
-
-/// Why the registry does not give this member an initial cluster. Trying again does not help.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum RegistryError {
-    /// The token has no size.
-    #[error(
-        "failed to join discovery cluster (discovery: size key not found); put the number of \
-         members into {0}"
-    )]
-    SizeNotFound(String),
-    /// The size is not a number in range.
-    #[error(
-        "failed to join discovery cluster (discovery: size key is bad); {0} must hold a number \
-         from 1 to {SIZE_MAX}"
-    )]
-    BadSize(String),
-    /// Enough other members have registered.
-    #[error("failed to join discovery cluster (discovery: cluster is full)")]
-    Full,
-    /// An entry has a URL that does not parse.
-    #[error("failed to join discovery cluster (discovery: invalid peer URL): {0}")]
-    InvalidUrl(String),
-    /// Two entries have one name.
-    #[error(
-        "failed to join discovery cluster: another member has registered the name {0:?}; give \
-         each member its own --name"
-    )]
-    NameTaken(String),
-    /// The TLS files or the credentials are wrong.
-    #[error("failed to join discovery cluster ({0})")]
-    Access(String),
-    /// Discovery only forms new clusters.
-    #[error("discovery URL should not be set when joining existing initial cluster")]
-    Existing,
-}
+use crate::offline::identity_error::{REGISTRY_SIZE_MAX, RegistryError};
 
 /// Why one attempt at one endpoint ended.
 enum Failure {
@@ -180,7 +145,7 @@ async fn size(session: &Session, key: &str) -> Result<usize, Failure> {
     let value = session.get(key).await?;
     let value = value.ok_or_else(|| RegistryError::SizeNotFound(key.to_owned()))?;
     let size = String::from_utf8_lossy(&value).parse().ok();
-    let size = size.filter(|size| (1..=SIZE_MAX).contains(size));
+    let size = size.filter(|size| (1..=REGISTRY_SIZE_MAX).contains(size));
     Ok(size.ok_or_else(|| RegistryError::BadSize(key.to_owned()))?)
 }
 
@@ -215,8 +180,6 @@ fn member(value: &str) -> Result<InitialMember, RegistryError> {
     })
 }
 
-/// More members than a cluster can have.
-const SIZE_MAX: usize = 128;
 /// First pause after all endpoints have failed; it doubles with each round.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);

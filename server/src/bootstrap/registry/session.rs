@@ -16,10 +16,13 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
-use super::{Failure, RegistryError};
-use crate::base::error_chain::error_chain;
-use crate::config::{RegistryConfig, RegistryLogin, Url};
-use crate::peer::GrpcConnector;
+use super::Failure;
+use crate::{
+    base::error_chain::error_chain,
+    config::{RegistryConfig, RegistryLogin, Url},
+    offline::identity_error::RegistryError,
+    peer::GrpcConnector,
+};
 
 /// Opens sessions with the settings of the `--discovery-*` flags.
 pub(super) struct Dialer<'a> {

@@ -14,14 +14,14 @@ use quoin_proto::{
 use serde_json::Value;
 
 use super::{Line, fields::Fields};
-use crate::{auth, service::Context};
+use crate::{auth, service::sinks::Observed};
 
 /// The 64 URLs and 16 KiB that a member may have, with commas.
 const PEER_URLS_BYTES_MAX: usize = (16 << 10) + 64;
 
 /// Adds the arguments of the method `name` to `line`. `None` if the message does not decode,
 /// which the service refuses.
-pub(super) fn add(line: &mut Line, context: &Context, name: &str, message: &[u8]) -> Option<()> {
+pub(super) fn add(line: &mut Line, member: Observed<'_>, name: &str, message: &[u8]) -> Option<()> {
     let fields = &mut line.fields;
     match name {
         "RangeStream" | "Diff" => {
@@ -56,7 +56,7 @@ pub(super) fn add(line: &mut Line, context: &Context, name: &str, message: &[u8]
         "Authenticate" => {
             // An unknown name may be a password that was typed in the wrong place.
             let name: String = decode(message)?;
-            let hash = context.auth.state().password_hash(&name);
+            let hash = member.auth.state().password_hash(&name);
             if matches!(hash, Ok(Some(_)) | Err(auth::Error::NoPasswordUser)) {
                 fields.set_text("target_user", name);
             }

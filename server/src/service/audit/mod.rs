@@ -10,18 +10,17 @@ mod keys;
 use std::{sync::Arc, time::SystemTime};
 
 use bytes::Bytes;
-use quoin_proto::{quoinapipb::RevertRequest, raw::response_op::Response};
+use quoin_proto::quoinapipb::RevertRequest;
 use tonic::{Code, Status};
 
 use self::fields::Fields;
-use super::{Call, Context, Router, methods::Method, status, subject::Subject, unary};
+use super::{
+    Call, methods::Method, notes::Effect, sinks::Observed, status, subject::Subject, unary,
+};
 use crate::{
     auth::{self, Identity},
     base::connection::ConnectionInfo,
-    proposal::{
-        Outcome,
-        nesting::{self, DeepTxn},
-    },
+    proposal::nesting::{self, DeepTxn},
     telemetry::logs,
 };
 
@@ -41,21 +40,8 @@ pub(super) struct Line {
     txn: Option<Bytes>,
 }
 
-/// What a write did.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Effect {
-    /// The revision that it made; `None` if it changed no key.
-    revision: Option<i64>,
-    deleted: i64,
-    succeeded: Option<bool>,
-    lease: Option<i64>,
-    /// In the order in which they ran: for a transaction whether it succeeded, and for a put or
-    /// a delete whether it changed a key.
-    steps: Vec<bool>,
-}
-
 impl Line {
-    pub(super) fn of(context: &Context, method: &Method, subject: Subject<'_>) -> Self {
+    pub(super) fn of(member: Observed<'_>, method: &Method, subject: Subject<'_>) -> Self {
         let mut line = Self {
             is_always: !method.only_reads,
             ..Self::default()
@@ -71,7 +57,7 @@ impl Line {
             }
             Subject::Encoded(message) => {
                 let name = method.path.rsplit('/').next().unwrap_or_default();
-                let _ = arguments::add(&mut line, context, name, message);
+                let _ = arguments::add(&mut line, member, name, message);
             }
             Subject::Revert(revert) => {
                 line.add_keys(subject);
@@ -107,77 +93,26 @@ impl Line {
     }
 }
 
-impl Effect {
-    pub(super) fn of(outcome: &Outcome) -> Self {
-        let mut effect = Self::default();
-        match outcome {
-            Outcome::Keys(reply) => {
-                let (header, succeeded) = match &reply.response {
-                    Response::ResponsePut(put) => (put.header, None),
-                    Response::ResponseDeleteRange(delete) => (delete.header, None),
-                    Response::ResponseTxn(txn) => (txn.header, Some(txn.succeeded)),
-                    Response::ResponseRange(_) => (None, None),
-                };
-                let has_changed = effect.count(&reply.response);
-                effect.revision = header.filter(|_| has_changed).map(|it| it.revision);
-                effect.succeeded = succeeded;
-            }
-            Outcome::Revert {
-                revision,
-                put,
-                deleted,
-                ..
-            } => {
-                effect.revision = Some(*revision).filter(|_| put + deleted > 0);
-                effect.deleted = *deleted;
-            }
-            Outcome::LeaseRevoke { revision } => effect.revision = Some(*revision),
-            Outcome::LeaseGrant { id, .. } => effect.lease = Some(*id),
-            _ => {}
-        }
-        effect
-    }
-
-    /// Adds up the deletions and steps in `response`. Returns whether it changed a key.
-    fn count(&mut self, response: &Response) -> bool {
-        let has_changed = match response {
-            Response::ResponseRange(_) => return false,
-            Response::ResponsePut(_) => true,
-            Response::ResponseDeleteRange(delete) => {
-                self.deleted += delete.deleted;
-                delete.deleted > 0
-            }
-            Response::ResponseTxn(txn) => {
-                self.steps.push(txn.succeeded);
-                let parts = txn.responses.iter().filter_map(|it| it.response.as_ref());
-                return parts.filter(|part| self.count(part)).count() > 0;
-            }
-        };
-        self.steps.push(has_changed);
-        has_changed
-    }
-}
-
 /// Writes the line of a call that has ended with `result`, if it gets one.
 pub(super) fn write(
-    context: &Context,
+    member: Observed<'_>,
     call: &Call,
     path: &str,
     mut line: Line,
     result: &Result<(), Status>,
     effect: Effect,
 ) {
-    let Some(log) = &context.observers.audit else {
+    let Some(log) = &member.observers.audit else {
         return;
     };
     if !line.is_always && result.is_ok() {
         return;
     }
     // The router records no identity for a call that it refuses.
-    let identity = (call.identity.clone()).or_else(|| context.named_user(call).ok().flatten());
+    let identity = (call.identity.clone()).or_else(|| call.named_user(member.auth).ok().flatten());
     let outcome = match result {
         Ok(()) => "ok",
-        Err(error) => outcome_of(context, identity.as_ref(), error),
+        Err(error) => outcome_of(member, identity.as_ref(), error),
     };
     if !line.is_always && outcome != "refused" {
         return;
@@ -189,7 +124,7 @@ pub(super) fn write(
     }
     let mut fields = Fields::default();
     fields.set("time", logs::utc(SystemTime::now()));
-    fields.set_id("member", context.header.member_id);
+    fields.set_id("member", member.member_id);
     fields.set("method", path);
     if let Some(identity) = identity {
         fields.set_text("user", &*identity.user);
@@ -212,12 +147,12 @@ pub(super) fn write(
     log.write(fields.into_line().as_bytes());
 }
 
-fn outcome_of(context: &Context, identity: Option<&Identity>, error: &Status) -> &'static str {
+fn outcome_of(member: Observed<'_>, identity: Option<&Identity>, error: &Status) -> &'static str {
     use auth::Error::{InvalidToken, PermissionDenied, UserNotFound};
     // By text, because the Lock and Election services give every error the code `Unknown`.
     let is = |refusal| status::auth(&refusal).message() == error.message();
     // The same error tells an administrator that the user to be changed does not exist.
-    let is_gone = |it: &Identity| context.auth.check_root(Some(it)) == Err(UserNotFound);
+    let is_gone = |it: &Identity| member.auth.check_root(Some(it)) == Err(UserNotFound);
     if status::is_auth_refusal(error)
         || is(InvalidToken)
         || is(PermissionDenied)
@@ -235,20 +170,20 @@ fn outcome_of(context: &Context, identity: Option<&Identity>, error: &Status) ->
 
 /// Writes the line of a refusal inside a stream, which the router does not see.
 pub(super) fn write_refusal(
-    context: &Context,
+    member: Observed<'_>,
     call: &Call,
     path: &str,
     subject: Subject<'_>,
     refusal: &Status,
 ) {
-    if context.observers.audit.is_some() {
+    if member.observers.audit.is_some() {
         let mut line = Line::default();
         match subject {
             Subject::Lease(id) => line.fields.set_id("lease", id),
             _ => line.add_keys(subject),
         }
         write(
-            context,
+            member,
             call,
             path,
             line,
@@ -258,21 +193,24 @@ pub(super) fn write_refusal(
     }
 }
 
-impl Router {
-    /// Writes the line of a call that the gateway refuses for its certificate.
-    pub(crate) fn audit_refusal(&self, path: &str, connection: Arc<ConnectionInfo>, text: &str) {
-        let call = Call {
-            connection: Some(connection),
-            ..Call::default()
-        };
-        let refusal = Err(Status::unauthenticated(text));
-        write(
-            self.context(),
-            &call,
-            path,
-            Line::default(),
-            &refusal,
-            Effect::default(),
-        );
-    }
+/// Writes the line of a call that the gateway refuses for its certificate.
+pub(super) fn write_certificate_refusal(
+    member: Observed<'_>,
+    path: &str,
+    connection: Arc<ConnectionInfo>,
+    text: &str,
+) {
+    let call = Call {
+        connection: Some(connection),
+        ..Call::default()
+    };
+    let refusal = Err(Status::unauthenticated(text));
+    write(
+        member,
+        &call,
+        path,
+        Line::default(),
+        &refusal,
+        Effect::default(),
+    );
 }

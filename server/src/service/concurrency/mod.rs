@@ -8,15 +8,18 @@ mod election;
 mod lock;
 mod queue;
 
+use std::sync::Arc;
+
 use tonic::{Request, Response, Status};
 
-use super::{Call, Loopback, Router, status};
+use super::loopback::Dispatch;
+use super::{Call, Loopback, status};
 use crate::auth::{self, Identity};
 
 /// Implements both services.
 #[derive(Debug)]
 pub(super) struct ConcurrencyService {
-    pub(super) router: Router,
+    pub(super) router: Arc<dyn Dispatch>,
 }
 
 impl ConcurrencyService {

@@ -10,5 +10,4 @@ mod send;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use send::Pieces;
 pub(super) use send::{Sent, send};

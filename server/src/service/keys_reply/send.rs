@@ -3,15 +3,9 @@
 //! hyper does not poll a body whose client takes nothing, so the task holds everything that
 //! must be given up when the client stalls.
 
-use std::{
-    future::Future as _,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll, ready},
-};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use http_body::Frame;
 use quoin_proto::raw::response_op::Response;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
@@ -25,7 +19,7 @@ use crate::{
     base::budget::Charge,
     mvcc::Store,
     proposal::{KeysReply, Reads},
-    service::{Meter, reply::ReplyBody, status, streaming::trailers_of, unary},
+    service::{Meter, pieces::Pieces, reply::ReplyBody, status, unary},
 };
 
 /// Chunks of one reply between the store and the socket: in the channel, in hyper and in h2.
@@ -39,17 +33,6 @@ pub(in crate::service) struct Sent {
     /// The sum of `count` over its ranges.
     pub(in crate::service) keys_count: i64,
     pub(in crate::service) message_bytes: usize,
-}
-
-/// The body of a reply that a task produces.
-#[derive(Debug)]
-pub(crate) struct Pieces {
-    pub(in crate::service) message_bytes: usize,
-    pieces: mpsc::Receiver<[Bytes; 3]>,
-    /// What is left of the last message from `pieces`.
-    parts: Box<[Bytes; 3]>,
-    /// `None` once the trailers are sent.
-    producer: Option<AbortOnDropHandle<Result<(), Status>>>,
 }
 
 /// Where the task gets its chunks.
@@ -188,37 +171,5 @@ impl Sent {
             keys_count: measured.iter().map(|read| read.totals.count).sum(),
             message_bytes,
         }
-    }
-}
-
-impl Pieces {
-    /// The next piece, or the trailers: with an error if the message is cut off.
-    pub(in crate::service) fn poll_frame(
-        &mut self,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Frame<Bytes>>> {
-        loop {
-            if let Some(part) = self.parts.iter_mut().find(|part| !part.is_empty()) {
-                return Poll::Ready(Some(Frame::data(std::mem::take(part))));
-            }
-            match ready!(self.pieces.poll_recv(context)) {
-                Some(parts) => *self.parts = parts,
-                None => break,
-            }
-        }
-        let Some(producer) = &mut self.producer else {
-            return Poll::Ready(None);
-        };
-        let trailers = match ready!(Pin::new(producer).poll(context)) {
-            Ok(Ok(())) => unary::trailers(),
-            Ok(Err(status)) => trailers_of(&status),
-            Err(_aborted) => trailers_of(&status::stopped()),
-        };
-        self.producer = None;
-        Poll::Ready(Some(Frame::trailers(trailers)))
-    }
-
-    pub(in crate::service) fn is_sent(&self) -> bool {
-        self.producer.is_none()
     }
 }

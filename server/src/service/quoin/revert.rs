@@ -14,8 +14,8 @@ use crate::{
     proposal::{Envelope, Outcome, REVERT_BYTES_MAX, REVERT_KEYS_MAX, RequestStages, nesting},
     service::{
         Call,
-        audit::Effect,
         beside::{self, Lane},
+        notes::Effect,
         quota::PUT_OVERHEAD_BYTES,
         status, unary,
     },

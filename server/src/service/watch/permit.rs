@@ -58,7 +58,13 @@ impl CallerPermit {
                 ..RangeRequest::default()
             };
             let path = "/etcdserverpb.Watch/Watch";
-            audit::write_refusal(&self.context, call, path, Subject::Range(&read), refusal);
+            audit::write_refusal(
+                self.context.observed(),
+                call,
+                path,
+                Subject::Range(&read),
+                refusal,
+            );
         })
     }
 }

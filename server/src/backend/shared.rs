@@ -1,0 +1,269 @@
+//! The state that the writer, the readers and the checkpoint thread share, and its recovery.
+//!
+//! The lock order is in the header of `backend`.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use parking_lot::{Condvar, Mutex};
+use quoin_failpoint::failpoint;
+use tokio::sync::{Notify, watch};
+
+use super::checkpoint::Checkpointer;
+use super::checkpoint_thread::Orders;
+use super::cold::ColdStore;
+use super::collect::Collector;
+use super::config::{Config, Durability};
+use super::engine::{Engine, OpenEngine, SealedOpener};
+use super::error::Error;
+use super::page::PageMap;
+use super::position::Recovered;
+use super::pump::Pump;
+use super::read_view::View;
+use super::recovery;
+use super::scrub::{Scrub, ScrubCounters};
+use super::segment::Arena;
+use super::space::Space;
+use super::state_directory::{Current, StateDirectory};
+use super::table::Table;
+use crate::base::revision::Revision;
+
+/// The log's durability; opaque to `Debug`.
+pub(super) struct DurabilityHandle(pub(super) Arc<dyn Durability>);
+
+impl std::fmt::Debug for DurabilityHandle {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("Durability")
+    }
+}
+
+impl std::ops::Deref for DurabilityHandle {
+    type Target = dyn Durability;
+
+    fn deref(&self) -> &Self::Target {
+        self.0.as_ref()
+    }
+}
+
+/// What was published since the last checkpoint began.
+#[derive(Debug, Default)]
+pub(super) struct Unwritten {
+    pub(super) changed_rows: BTreeSet<(Table, Bytes)>,
+}
+
+/// What the parts of one backend share.
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) config: Config,
+    pub(super) durability: DurabilityHandle,
+    pub(super) opener: Arc<dyn OpenEngine>,
+    pub(super) state: StateDirectory,
+    /// Number of the next state directory.
+    next_generation: AtomicU64,
+    /// The current version.
+    pub(super) view: ArcSwap<View>,
+    /// The writer's arena while no batch is open.
+    pub(super) writer: Mutex<Option<Arena>>,
+    pub(super) writer_returned: Condvar,
+    pub(super) collector: Mutex<Collector>,
+    /// Serialises publishers: the writer and the checkpoint thread.
+    pub(super) publish: Mutex<Unwritten>,
+    /// Memory of committed records that no checkpoint has written yet.
+    pub(super) unwritten_bytes: AtomicUsize,
+    /// Whether anything was committed since the last checkpoint began.
+    pub(super) is_dirty: AtomicBool,
+    /// Whether there may be space to give back.
+    pub(super) has_garbage: AtomicBool,
+    pub(super) orders: Mutex<Orders>,
+    pub(super) ordered: Condvar,
+    /// Stands for the checkpoint thread in a simulation.
+    pub(super) pump: Option<Pump>,
+    /// Set once, by the checkpoint thread.
+    pub(super) failure: watch::Sender<Option<Error>>,
+    pub(super) below_hot_limit: Notify,
+    /// What the last commit of the engine made durable.
+    pub(super) durable: Mutex<Recovered>,
+    pub(super) space: Space,
+    pub(super) scrubbed: Arc<ScrubCounters>,
+}
+
+impl Shared {
+    pub(super) fn new(
+        config: Config,
+        durability: DurabilityHandle,
+        opener: Arc<dyn OpenEngine>,
+        state: StateDirectory,
+    ) -> Self {
+        let opener: Arc<dyn OpenEngine> = match config.cipher.clone() {
+            Some(cipher) => Arc::new(SealedOpener {
+                inner: opener,
+                cipher,
+            }),
+            None => opener,
+        };
+        let view = Arc::new(View::default());
+        let collector = Collector::recovered(
+            vec![],
+            vec![],
+            Revision::ZERO,
+            &view.directory,
+            Default::default(),
+        );
+        Self {
+            state,
+            config,
+            durability,
+            opener,
+            next_generation: AtomicU64::new(1),
+            view: ArcSwap::new(view),
+            writer: Mutex::new(Some(Arena::default())),
+            writer_returned: Condvar::new(),
+            collector: Mutex::new(collector),
+            publish: Mutex::default(),
+            unwritten_bytes: AtomicUsize::new(0),
+            is_dirty: AtomicBool::new(false),
+            // What an earlier run left is looked at like what this one makes.
+            has_garbage: AtomicBool::new(true),
+            orders: Mutex::default(),
+            ordered: Condvar::new(),
+            pump: None,
+            failure: watch::channel(None).0,
+            below_hot_limit: Notify::new(),
+            durable: Mutex::default(),
+            space: Space::default(),
+            scrubbed: Arc::default(),
+        }
+    }
+
+    /// Reads what `CURRENT` names, if there is one, and then removes everything else.
+    pub(super) fn recover(self: &Arc<Self>) -> Result<Checkpointer, Error> {
+        let mut checkpointer = Checkpointer {
+            shared: Arc::clone(self),
+            cold: None,
+            is_current: false,
+            pages: PageMap::default(),
+            next_id: 0,
+            recycling: None,
+            defragmentation: None,
+            recycled_percent: 0,
+            recycle_not_before: None,
+            collect_not_before: None,
+            scrub: Scrub::new(&self.config),
+        };
+        if self.opener.is_volatile() {
+            return Ok(checkpointer);
+        }
+        self.state.create()?;
+        let Some(current) = self.state.read_current()? else {
+            recovery::check_meets_log(&self.config, None)?;
+            self.state.remove_all(&*self.opener)?;
+            return Ok(checkpointer);
+        };
+        let cold = Arc::new(self.open_cold_store(&current)?);
+        failpoint!("backend-open-before-load");
+        let loaded = recovery::load(&cold)?;
+        let found = loaded.meta.identity;
+        if found != self.config.identity {
+            return Err(Error::WrongDirectory {
+                path: self.state.root().to_owned(),
+                expected: self.config.identity,
+                found,
+            });
+        }
+        recovery::check_meets_log(&self.config, loaded.meta.position.applied)?;
+        // Not before it is known that the state is whole.
+        self.state
+            .remove_others(current.generation, &*self.opener)?;
+        checkpointer.next_id = loaded.meta.next_id;
+        checkpointer.is_current = true;
+        checkpointer.pages = self.adopt(&cold, loaded);
+        checkpointer.cold = Some(cold);
+        Ok(checkpointer)
+    }
+
+    fn open_cold_store(&self, current: &Current) -> Result<ColdStore, Error> {
+        if current.engine != self.opener.name() {
+            return Err(Error::WrongEngine {
+                path: self.state.root().to_owned(),
+                expected: self.opener.name(),
+                found: current.engine.clone(),
+            });
+        }
+        self.next_generation
+            .store(current.generation + 1, Ordering::Relaxed);
+        let path = self.state.path(current.generation);
+        failpoint!("backend-engine-before-open", |text| Err(Error::failpoint(
+            text
+        )));
+        if !self.config.verifies_files {
+            let cold = self.cold_store(self.opener.open(&path)?, path.clone(), current.generation);
+            if recovery::read_meta(&cold)?.0.has_inventory {
+                return Ok(cold);
+            }
+            // An older release wrote it: only the engine can prove that no row is lost.
+        }
+        let engine = self.opener.open_verified(&path)?;
+        Ok(self.cold_store(engine, path, current.generation))
+    }
+
+    /// An empty engine in a new state directory, which goes with the last use of
+    /// it unless it becomes the current one.
+    pub(super) fn create_cold_store(&self) -> Result<ColdStore, Error> {
+        let generation = self.next_generation.fetch_add(1, Ordering::Relaxed);
+        let path = self.state.path(generation);
+        failpoint!("backend-engine-before-create", |text| Err(
+            Error::failpoint(text)
+        ));
+        let created = self.opener.create(&path).inspect_err(|_| {
+            // Half of an engine is of no use, and the next attempt has another path.
+            let _ = self.opener.remove(&path);
+        });
+        let cold = self.cold_store(created?, path, generation);
+        cold.set_obsolete(!self.opener.is_volatile());
+        Ok(cold)
+    }
+
+    fn cold_store(&self, engine: Arc<dyn Engine>, path: PathBuf, generation: u64) -> ColdStore {
+        let cache = self.config.block_cache_bytes_max;
+        ColdStore::new(engine, Arc::clone(&self.opener), path, generation, cache)
+    }
+
+    /// As `create_cold_store`, for the blocks of `other` under the same ids.
+    pub(super) fn create_cold_store_beside(&self, other: &ColdStore) -> Result<ColdStore, Error> {
+        Ok(self.create_cold_store()?.with_cache_of(other))
+    }
+
+    /// Fails when the checkpoint thread has ended.
+    pub(super) fn running(&self) -> Result<(), Error> {
+        self.orders.lock().ended().map_or(Ok(()), Err)
+    }
+
+    /// What the volume has free for us.
+    pub(super) fn available_bytes(&self) -> Result<u64, Error> {
+        if self.opener.is_volatile() {
+            return Ok(u64::MAX);
+        }
+        let path = self.state.root();
+        let available = self.opener.available_bytes(path);
+        available.map_err(|error| match quoin_raft::storage::is_absent(&error) {
+            true => Error::Displaced { path: path.into() },
+            false => Error::io("stat", path)(error),
+        })
+    }
+
+    /// Refuses what needs more than that: an engine may not survive a full disk.
+    pub(super) fn check_space(&self, available_bytes: u64, needed_bytes: u64) -> Result<(), Error> {
+        match available_bytes < needed_bytes {
+            true => Err(Error::NoSpace {
+                path: self.state.root().to_owned(),
+                available_bytes,
+                needed_bytes,
+            }),
+            false => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Reads and writes `member/identity.json` (docs/formats/identity.md).
+
+use std::{fs, io, path::Path};
+
+use quoin_raft::Origin;
+use serde::{Deserialize, Serialize};
+
+use super::identity_error::IdentityError;
+use crate::base::atomic_file;
+
+/// Name of the file below the member directory.
+pub(crate) const FILE_NAME: &str = "identity.json";
+/// Format of the file; another one is refused.
+pub(crate) const FORMAT: u32 = 1;
+/// What the file says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Ids {
+    pub(crate) cluster_id: u64,
+    pub(crate) member_id: u64,
+    /// It joined a running cluster.
+    pub(crate) joined: bool,
+}
+
+impl Ids {
+    /// Reads the file in a member directory, if there is one.
+    pub(crate) fn read(member_directory: &Path) -> Result<Option<Self>, IdentityError> {
+        Ok(read(&member_directory.join(FILE_NAME))?.map(|(ids, _)| ids))
+    }
+
+    /// Reads the origin from the same file; unknown if there is none.
+    pub(crate) fn read_origin(member_directory: &Path) -> Result<Origin, IdentityError> {
+        let stored = read(&member_directory.join(FILE_NAME))?;
+        Ok(stored.map(|(_, origin)| origin).unwrap_or_default())
+    }
+
+    /// Writes the file of a new member directory.
+    pub(crate) fn write(
+        self,
+        member_directory: &Path,
+        origin: &Origin,
+    ) -> Result<(), IdentityError> {
+        write(&member_directory.join(FILE_NAME), self, origin)
+    }
+}
+
+/// The identity as stored; ids as lower-case hex, as tools show them.
+#[derive(Debug, Serialize, Deserialize)]
+struct Stored {
+    format: u32,
+    cluster_id: String,
+    member_id: String,
+    /// It joined a running cluster. Absent in files of members that did not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    joined: bool,
+    /// Absent while it is unknown. Older builds neither write nor read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    origin: Option<StoredOrigin>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct StoredOrigin {
+    fingerprint: String,
+    source: String,
+}
+
+pub(crate) fn read(path: &Path) -> Result<Option<(Ids, Origin)>, IdentityError> {
+    let text = match fs::read(path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(source) => return Err(failed(path, source)),
+    };
+    let damaged = |reason: String| IdentityError::Damaged {
+        path: path.display().to_string(),
+        reason,
+    };
+    let stored: Stored = serde_json::from_slice(&text).map_err(|e| damaged(e.to_string()))?;
+    if stored.format > FORMAT {
+        return Err(IdentityError::Newer {
+            path: path.display().to_string(),
+            found: stored.format,
+        });
+    }
+    if stored.format != FORMAT {
+        return Err(damaged(format!("format {} is not {FORMAT}", stored.format)));
+    }
+    let id = |hex: &str| u64::from_str_radix(hex, 16).map_err(|e| damaged(e.to_string()));
+    let ids = Ids {
+        cluster_id: id(&stored.cluster_id)?,
+        member_id: id(&stored.member_id)?,
+        joined: stored.joined,
+    };
+    let origin = match stored.origin {
+        Some(origin) => Origin {
+            fingerprint: id(&origin.fingerprint)?,
+            source: origin.source,
+        },
+        None => Origin::default(),
+    };
+    Ok(Some((ids, origin)))
+}
+
+/// Writes the file, whole or not at all.
+pub(crate) fn write(path: &Path, ids: Ids, origin: &Origin) -> Result<(), IdentityError> {
+    let stored = Stored {
+        format: FORMAT,
+        cluster_id: format!("{:x}", ids.cluster_id),
+        member_id: format!("{:x}", ids.member_id),
+        joined: ids.joined,
+        origin: (origin.fingerprint != 0).then(|| StoredOrigin {
+            fingerprint: format!("{:016x}", origin.fingerprint),
+            source: origin.source.clone(),
+        }),
+    };
+    let written =
+        || -> io::Result<()> { atomic_file::write(path, &serde_json::to_vec_pretty(&stored)?) };
+    written().map_err(|source| failed(path, source))
+}
+
+pub(crate) fn failed(path: &Path, source: io::Error) -> IdentityError {
+    IdentityError::Io {
+        path: path.display().to_string(),
+        source,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::origin;
+
+    #[test]
+    fn what_was_written_is_read_back() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(FILE_NAME);
+        assert_eq!(read(&path).unwrap(), None);
+        for (joined, origin) in [(false, origin::empty()), (true, Origin::default())] {
+            let ids = Ids {
+                cluster_id: u64::MAX,
+                member_id: 7,
+                joined,
+            };
+            write(&path, ids, &origin).unwrap();
+            assert_eq!(read(&path).unwrap(), Some((ids, origin)));
+            let text = fs::read_to_string(&path).unwrap();
+            assert_eq!(text.contains("joined"), joined);
+        }
+    }
+
+    #[test]
+    fn a_damaged_file_is_refused_by_name() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(FILE_NAME);
+        for text in ["", "{}", r#"{"format":0,"cluster_id":"1","member_id":"2"}"#] {
+            fs::write(&path, text).unwrap();
+            let error = read(&path).unwrap_err().to_string();
+            assert!(
+                error.contains(FILE_NAME) && error.contains("damaged"),
+                "{error}"
+            );
+        }
+    }
+    #[test]
+    fn a_file_of_a_later_build_is_refused_by_number_and_not_called_damaged() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(FILE_NAME);
+        let text = r#"{"format":99,"cluster_id":"1","member_id":"2"}"#;
+        fs::write(&path, text).unwrap();
+        let error = read(&path).unwrap_err().to_string();
+        assert!(error.contains("format 99, this build reads 1"), "{error}");
+        assert!(!error.contains("damaged"), "{error}");
+    }
+}
