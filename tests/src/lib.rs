@@ -17,7 +17,6 @@ pub mod cluster;
 pub mod codegen;
 pub mod conformance;
 pub mod dns;
-pub mod engines;
 pub mod error;
 pub mod faults;
 pub mod fuzz;

@@ -32,7 +32,7 @@ pub fn page(record: &Record) -> String {
 /// A figure of the totals, the verb that it comes from, and how many make one.
 type Total = (&'static str, Verb, fn(&Figures) -> u64, u64);
 
-const TOTALS: [Total; 15] = [
+const TOTALS: [Total; 14] = [
     ("simulated seeds", Verb::Simulate, |it| it.seeds, 1),
     (
         "simulated hours",
@@ -84,12 +84,6 @@ const TOTALS: [Total; 15] = [
     (
         "fuzz inputs with violations",
         Verb::Fuzz,
-        |it| it.violations,
-        1,
-    ),
-    (
-        "violations in comparisons of the engines",
-        Verb::Engines,
         |it| it.violations,
         1,
     ),

@@ -22,8 +22,6 @@ pub enum Verb {
     PowerLoss,
     /// Named places in the code at which a member is killed, failed or delayed.
     Failpoints,
-    /// Storage engines, side by side.
-    Engines,
 }
 
 impl Verb {
@@ -37,7 +35,6 @@ impl Verb {
             Self::Fuzz => "fuzz",
             Self::PowerLoss => "power-loss",
             Self::Failpoints => "failpoints",
-            Self::Engines => "engines",
         }
     }
 }

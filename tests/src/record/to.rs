@@ -126,14 +126,13 @@ pub(super) fn command(arguments: impl Iterator<Item = String>) -> String {
 }
 
 /// Flags whose values are paths on one machine.
-const PATHS: [&str; 7] = [
+const PATHS: [&str; 6] = [
     "--record",
     "--output",
     "--binary",
     "--other-binary",
     "--etcd",
     "--folder",
-    "--page",
 ];
 
 /// What git answers, asked in the clone that this was built from.

@@ -6,7 +6,6 @@
 //! fuzz` for everything that reads bytes from outside.
 
 mod compare;
-mod engines;
 mod failpoints;
 mod fuzz;
 mod jobs;
@@ -53,8 +52,12 @@ enum Verb {
     Planted(planted::Planted),
     /// Takes the power away from real members, and looks at what their disks hold.
     PowerLoss(power_loss::PowerLoss),
-    /// Puts the storage engines side by side: soak, power loss, full disks, kills.
-    Engines(engines::Engines),
+    /// Removed; says so whatever its arguments are.
+    #[command(hide = true, disable_help_flag = true)]
+    Engines {
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        _arguments: Vec<String>,
+    },
     /// Gives made-up bytes to everything that reads bytes from outside.
     Fuzz(fuzz::Fuzz),
     /// Makes docs/faults.md from the lines that runs with --record left.
@@ -99,7 +102,9 @@ fn run(verb: Verb) -> simulate::Fallible<ExitCode> {
         Verb::Replay(seed) => seed.replay(),
         Verb::Planted(planted) => planted.run(),
         Verb::PowerLoss(power_loss) => power_loss.run(),
-        Verb::Engines(engines) => engines.run(),
+        Verb::Engines { .. } => {
+            Err("`engines` is gone; its results are in docs/decisions/0001-sled-rules.md".into())
+        }
         Verb::Fuzz(fuzz) => fuzz.run(),
         Verb::Record(record) => record.run(),
         Verb::One(seed) => seed.run(),

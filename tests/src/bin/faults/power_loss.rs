@@ -50,7 +50,7 @@ pub(crate) struct PowerLoss {
 
 /// A storage engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub(crate) enum Engine {
+enum Engine {
     /// The second engine.
     Sled,
     /// The default of members.
@@ -59,23 +59,23 @@ pub(crate) enum Engine {
 
 /// What the images of one engine came to.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Totals {
+struct Totals {
     /// Recorded runs.
-    pub(crate) runs_count: u64,
+    runs_count: u64,
     /// Images judged.
-    pub(crate) images_count: u64,
+    images_count: u64,
     /// Of these, started for real.
-    pub(crate) started_count: u64,
+    started_count: u64,
     /// Images with something wrong, and what.
-    pub(crate) violations: Vec<String>,
+    violations: Vec<String>,
     /// Calls that changed files or synced them.
-    pub(crate) records_count: u64,
+    records_count: u64,
     /// Writes that were acknowledged.
-    pub(crate) acknowledged_count: u64,
+    acknowledged_count: u64,
 }
 
 impl Engine {
-    pub(crate) fn name(self) -> &'static str {
+    fn name(self) -> &'static str {
         match self {
             Self::Sled => "sled",
             Self::Redb => "redb",
@@ -128,26 +128,9 @@ impl PowerLoss {
         Ok(ExitCode::from(u8::from(is_violated)))
     }
 
-    /// A number of images of an engine, without anything planted.
-    pub(crate) fn plain(images: u64, from: u64, output: PathBuf) -> Self {
-        Self {
-            engine: vec![Engine::Sled, Engine::Redb],
-            images,
-            from,
-            per_run: 125,
-            members: None,
-            encrypted: false,
-            unsafe_no_fsync: false,
-            forget: String::new(),
-            planted: false,
-            output,
-            record: RecordTo::default(),
-        }
-    }
-
     /// All images of one engine.
     #[expect(clippy::print_stdout, reason = "a command prints its results")]
-    pub(crate) fn of_engine(&self, engine: Engine) -> Fallible<Totals> {
+    fn of_engine(&self, engine: Engine) -> Fallible<Totals> {
         let runtime = tokio::runtime::Runtime::new()?;
         let mut totals = Totals::default();
         println!(
