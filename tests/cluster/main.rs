@@ -1,7 +1,7 @@
 //! Clusters of real processes: replication, crashes, quorum, partitions, shutdown.
 //!
 //! `QUOIN_ROUNDS` sets the rounds of the kill tests (3 by default); other
-//! settings are in docs/TESTING.md.
+//! settings are in docs/testing.md.
 #![expect(clippy::unwrap_used, reason = "a failing test is its error path")]
 
 mod audit;
@@ -24,6 +24,7 @@ mod digest;
 mod discovery;
 mod disk_faults;
 mod encryption;
+mod engines;
 mod etcd_file;
 mod etcd_peer;
 mod every_metric;
@@ -46,7 +47,6 @@ mod overload;
 mod partition;
 mod peer_transport;
 mod permissions;
-mod power_loss;
 mod proxy;
 mod quoinctl;
 mod quorum;

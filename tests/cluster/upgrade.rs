@@ -17,7 +17,7 @@ use tonic::Code;
 
 use crate::support::{assert_members_agree, get, put};
 
-/// The recordings, by the formats they are in: see `docs/TESTING.md`.
+/// The recordings, by the formats they are in: see `docs/testing.md`.
 fn recordings() -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/upgrade")
 }

@@ -16,7 +16,6 @@ use quoin_proto::etcdserverpb::{
     StatusRequest, StatusResponse, kv_client::KvClient, lease_client::LeaseClient,
     maintenance_client::MaintenanceClient, watch_client::WatchClient,
 };
-use quoin_server::encryption::create_key_file;
 use tempfile::TempDir;
 use tonic::{
     Code, Status,
@@ -27,6 +26,7 @@ pub use crate::options::Options;
 use crate::{
     Error, Result, binaries,
     interpose::{self, Control, Recorder},
+    key_file,
     mutual_tls::{self, TlsFiles},
     ports::{self, Reservation},
     process::Process,
@@ -151,7 +151,7 @@ impl Cluster {
         let key_file = options.encrypted.then(|| folder.path().join("members.key"));
         let mut key_flag = None;
         if let Some(path) = &key_file {
-            create_key_file(path).map_err(|error| Error::malformed(path, error.to_string()))?;
+            key_file::create(path)?;
             key_flag = Some(format!("--encryption-key-file={}", path.display()));
         }
         let (flags, environment) = (
@@ -292,7 +292,7 @@ impl Cluster {
     }
 
     /// Starts members without faults and trace from now on.
-    pub(crate) fn stop_recording(&mut self) {
+    pub fn stop_recording(&mut self) {
         self.recorder = None;
         let members = self.members.iter_mut();
         members.for_each(|member| member.control = None);

@@ -12,38 +12,26 @@
 
 pub mod binaries;
 pub mod certificates;
-pub mod checker;
 pub mod cluster;
-pub mod codegen;
 pub mod conformance;
 pub mod dns;
 pub mod error;
-pub mod faults;
-pub mod fuzz;
 pub mod golden;
 pub mod history;
 pub mod http;
-pub mod interop;
 pub mod interpose;
+mod key_file;
 pub mod members;
 pub mod mutual_tls;
 pub mod nested;
 pub mod noise;
 mod options;
-pub mod planted;
 pub mod ports;
-pub mod power_loss;
 pub mod process;
 mod readiness;
-pub mod record;
-pub mod simulation;
 pub mod upgrade;
 pub mod wait;
 pub mod wires;
 pub mod workload;
 
 pub use error::{Error, Result};
-
-/// Where rounds and images that are worth a look are kept, unless a command is told otherwise.
-/// No profile of cargo may have this name: cleaning its build would take them along.
-pub const KEPT_FOLDER: &str = "target/faults-kept";

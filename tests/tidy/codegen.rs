@@ -60,7 +60,7 @@ const WITH_SECRETS: [&str; 5] = [
 ///
 /// # Errors
 /// A definition does not compile, or the temporary directory cannot be used.
-pub fn generate(definitions: &Path) -> io::Result<BTreeMap<String, String>> {
+pub(crate) fn generate(definitions: &Path) -> io::Result<BTreeMap<String, String>> {
     let descriptors = protox::compile(DEFINITIONS, [definitions]).map_err(io::Error::other)?;
     let mut files = BTreeMap::new();
     collect(&mut files, "", |out| clients(&descriptors, out))?;
@@ -75,7 +75,7 @@ pub fn generate(definitions: &Path) -> io::Result<BTreeMap<String, String>> {
 ///
 /// # Errors
 /// A definition does not compile.
-pub fn gateway_descriptors(definitions: &Path) -> io::Result<Vec<u8>> {
+pub(crate) fn gateway_descriptors(definitions: &Path) -> io::Result<Vec<u8>> {
     let files = ["rpc.proto", "lock.proto", "election.proto", "quoin.proto"];
     let mut descriptors = protox::compile(files, [definitions]).map_err(io::Error::other)?;
     for file in &mut descriptors.file {

@@ -5,7 +5,7 @@ use std::{env, fs, path::Path};
 #[test]
 fn generated_code_matches_the_definitions() {
     let proto = Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto");
-    let files = quoin_tests::codegen::generate(&proto.join("definitions")).unwrap();
+    let files = crate::codegen::generate(&proto.join("definitions")).unwrap();
     assert!(
         files.len() > 6,
         "the generator found no packages: {:?}",
@@ -26,7 +26,7 @@ fn generated_code_matches_the_definitions() {
 #[test]
 fn the_gateways_descriptors_match_the_definitions() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let expected = quoin_tests::codegen::gateway_descriptors(&root.join("proto/definitions"));
+    let expected = crate::codegen::gateway_descriptors(&root.join("proto/definitions"));
     let (expected, path) = (
         expected.unwrap(),
         root.join("server/src/gateway/descriptors.binpb"),

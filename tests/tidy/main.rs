@@ -4,6 +4,7 @@
 //! of form. A rule that must be broken somewhere is broken here, by name.
 #![expect(clippy::unwrap_used, reason = "a failing test is its error path")]
 
+mod codegen;
 mod configuration;
 mod failpoints;
 mod form;

@@ -10,7 +10,8 @@ use quoin_failpoint::{Listed, PLANTS, VARIABLE};
 
 use crate::{
     Result,
-    faults::{
+    simulation::{Plant, Settings, run_apart},
+    soak::{
         client::PAUSE_MAX,
         fault::Fault,
         live::Live,
@@ -18,7 +19,6 @@ use crate::{
         round::{self, Settings as RoundSettings, Target},
         workloads::Workload,
     },
-    simulation::{Plant, Settings, run_apart},
 };
 
 /// A bug that is looked for.

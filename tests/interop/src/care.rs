@@ -7,13 +7,14 @@
 
 use std::{path::Path, process::Command, time::Duration};
 
+use quoin_tests::wait;
 use serde_json::Value;
 
 use super::{
     ctl::{self, Line},
     normalise::Strictness,
 };
-use crate::{Error, Result, wait};
+use crate::{Error, Result};
 
 /// The space that both clusters have: little, to be used up below.
 const QUOTA_BYTES: u64 = 24 * 1024 * 1024;

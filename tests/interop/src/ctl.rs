@@ -7,8 +7,10 @@ use std::{
     time::Duration,
 };
 
+use quoin_tests::{process::Process, wait};
+
 use super::normalise::{Strictness, normalise};
-use crate::{Error, Result, process::Process, wait};
+use crate::{Error, Result};
 
 /// One command line, what is typed into it, and how strictly it is compared.
 pub(super) struct Line<'a> {

@@ -13,16 +13,16 @@ use quoin_proto::{
     },
     v3lockpb::{LockRequest, UnlockRequest, lock_client::LockClient},
 };
-use tokio_stream::StreamExt;
-use tonic::{Status, Streaming, transport::Channel};
-
-use super::programs::{STEP_DEADLINE, same, spawn, wait_for};
-use crate::{
-    Error, Result,
+use quoin_tests::{
     cluster::{Cluster, Options, channel, refused},
     ports::Reservation,
     wait,
 };
+use tokio_stream::StreamExt;
+use tonic::{Status, Streaming, transport::Channel};
+
+use super::programs::{STEP_DEADLINE, same, spawn, wait_for};
+use crate::{Error, Result};
 
 /// Long enough that no lease expires during the case.
 const LEASE_SECONDS: i64 = 600;

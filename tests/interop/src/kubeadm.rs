@@ -14,13 +14,14 @@ use std::{
     process::Command,
 };
 
+use quoin_tests::{binaries, http, process::Process};
 use serde_json::Value;
 
 use super::{
     languages::folder,
     programs::{self, STEP_DEADLINE, Tell, find_folder, output, same, spawn, wait_for},
 };
-use crate::{Error, Result, binaries, http, process::Process};
+use crate::{Error, Result};
 
 /// The flag with which `interop` runs itself inside the namespace; its value is the server.
 pub const INSIDE_FLAG: &str = "kubeadm-inside";

@@ -7,8 +7,10 @@ use std::{
     time::Duration,
 };
 
+use quoin_tests::{process::Process, wait};
+
 use super::programs::{install_python, run, sources};
-use crate::{Error, Result, process::Process, wait};
+use crate::{Error, Result};
 
 /// How long a check program may run.
 const CHECK_DEADLINE: Duration = Duration::from_secs(120);
@@ -102,7 +104,7 @@ impl Language {
         let (program, argument) = match self {
             Self::Python => (target.join("bin/python"), Some(source.join("check.py"))),
             Self::Node => (PathBuf::from("node"), Some(target.join("check.js"))),
-            Self::Rust => (target.join("debug/quoin-interop"), None),
+            Self::Rust => (target.join("debug/quoin-interop-check"), None),
             Self::Go => (target.join("check"), None),
             Self::Jetcd => (PathBuf::from("java"), Some(source.join("Check.java"))),
         };

@@ -18,3 +18,5 @@ pub mod normalise;
 pub mod patroni;
 pub mod programs;
 pub mod prometheus;
+
+use quoin_tests::{Error, Result};

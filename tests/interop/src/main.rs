@@ -3,7 +3,7 @@
 //! etcd's gRPC proxy on top of the server, and lets Prometheus evaluate its alerts.
 //!
 //! Prints a table and exits non-zero where something failed. Needs the tools
-//! of the languages and their registries; see docs/TESTING.md.
+//! of the languages and their registries; see docs/testing.md.
 #![expect(clippy::print_stdout, reason = "a command prints its results")]
 
 use std::{
@@ -13,12 +13,12 @@ use std::{
 };
 
 use clap::{Parser, ValueEnum};
+use quoin_interop::{
+    care, ctl, etcd_files, grpc_proxy, kubeadm, languages::Language, patroni, prometheus,
+};
 use quoin_tests::{
     Error, Result,
     cluster::{Cluster, Options},
-    interop::{
-        care, ctl, etcd_files, grpc_proxy, kubeadm, languages::Language, patroni, prometheus,
-    },
 };
 
 /// Runs clients of other languages against a cluster of three.

@@ -11,11 +11,7 @@ use std::{
     process::Command,
 };
 
-use serde_json::{Value, json};
-
-use super::programs::{self, Tell, find_folder, install_python, output, same, spawn, wait_for};
-use crate::{
-    Error, Result,
+use quoin_tests::{
     certificates::Authority,
     cluster::{Cluster, Options},
     http,
@@ -23,6 +19,10 @@ use crate::{
     process::Process,
     wait,
 };
+use serde_json::{Value, json};
+
+use super::programs::{self, Tell, find_folder, install_python, output, same, spawn, wait_for};
+use crate::{Error, Result};
 
 /// Patroni's user in the secured cluster; it may only use the keys below `NAMESPACE`.
 const USER: &str = "patroni";

@@ -9,8 +9,10 @@ use std::{
     time::Duration,
 };
 
+use quoin_tests::{process::Process, wait};
+
 use super::languages::folder;
-use crate::{Error, Result, process::Process, wait};
+use crate::{Error, Result};
 
 /// Receives a line of progress for each step that has passed.
 pub type Tell<'a> = &'a dyn Fn(&str);
@@ -24,7 +26,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(500);
 /// The committed files of a case.
 pub(super) fn sources(case: &str) -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    package.join("interop").join(case)
+    package.join(case)
 }
 
 /// The first folder that has all `programs`: of `PATH`, then of `fallbacks`.

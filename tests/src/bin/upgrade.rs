@@ -2,7 +2,7 @@
 //!
 //! `record` writes the recordings that later builds are tested with. `rolling`
 //! starts a cluster with one build and restarts its members one by one with
-//! another, while writers go on, and then enables authentication: see docs/TESTING.md.
+//! another, while writers go on, and then enables authentication: see docs/testing.md.
 #![expect(clippy::print_stdout, reason = "a command prints its results")]
 
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 //! A recording is a packed data directory and a JSON file with everything its
 //! member answered before it was killed: each revision that can be read, leases,
 //! alarms, members, and the hash of the history. Whatever build opens a copy must
-//! answer the same. How recordings are made is in docs/TESTING.md.
+//! answer the same. How recordings are made is in docs/testing.md.
 
 mod archive;
 mod facts;

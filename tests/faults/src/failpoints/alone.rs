@@ -8,18 +8,18 @@ use std::{
 };
 
 use quoin_proto::etcdserverpb::{PutRequest, RangeRequest};
+use quoin_tests::{
+    binaries,
+    cluster::{Cluster, Options, refused},
+    wait,
+};
 
 use super::{
     counters::Counters,
     deed::{Case, Deed},
     lab::{FLAGS, Played, STRIKE_DEADLINE, never},
 };
-use crate::{
-    Error, Result, binaries,
-    cluster::{Cluster, Options, refused},
-    faults::verdict::panics,
-    wait,
-};
+use crate::{Error, Result, logs::panics};
 
 /// Values that fill the first segment soon.
 const VALUE_BYTES: usize = 64 << 10;
@@ -255,7 +255,7 @@ fn kept(broken: Vec<String>) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::faults::failpoints::all_cases;
+    use crate::failpoints::all_cases;
 
     #[tokio::test]
     async fn a_cluster_is_given_the_engine_and_is_there_to_be_kept_if_it_does_not_start() {

@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use quoin_proto::etcdserverpb::MemberRemoveRequest;
+use quoin_tests::{cluster::refused, wait};
 
 use super::{
     deed::{Case, arm, disarm},
     lab::{Lab, Played, STRIKE_DEADLINE, never},
 };
-use crate::{Error, Result, cluster::refused, wait};
+use crate::{Error, Result};
 
 /// Plays a case of a membership that changes.
 pub(super) async fn membership(lab: &mut Lab, case: &Case) -> Result<Played> {

@@ -2,15 +2,14 @@
 
 use std::{fs, path::Path};
 
+use quoin_tests::cluster::{Cluster, Options, files_under};
+
 use super::{
     alone::{OwnCluster, has, put, start_struck},
     deed::Case,
     lab::Played,
 };
-use crate::{
-    Error, Result,
-    cluster::{Cluster, Options, files_under},
-};
+use crate::{Error, Result};
 
 /// Keys of the recorded etcd: one in its database, and one in its log alone.
 const ETCD_KEYS: [&str; 2] = ["early1", "late5"];
@@ -22,7 +21,8 @@ pub(super) async fn adoption(own: &mut OwnCluster, case: &Case) -> Result<Played
     let cluster = own.prepare(Options::new(1))?;
     let data = cluster.member(0)?.data.clone();
     let log = data.with_extension("wal");
-    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/etcd_file/killed/member");
+    let recorded =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../testdata/etcd_file/killed/member");
     copy_files(&recorded.join("snap"), &data.join("member/snap"))?;
     copy_files(&recorded.join("wal"), &log)?;
     let log_flag = format!("--wal-dir={}", log.display());

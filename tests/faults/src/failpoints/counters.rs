@@ -12,14 +12,14 @@ use std::{
 };
 
 use quoin_proto::etcdserverpb::{PutRequest, RangeRequest, kv_client::KvClient};
-use tokio::{task::JoinSet, time::timeout};
-use tonic::transport::Channel;
-
-use crate::{
-    Result,
+use quoin_tests::{
     cluster::{self, Cluster},
     wait,
 };
+use tokio::{task::JoinSet, time::timeout};
+use tonic::transport::Channel;
+
+use crate::Result;
 
 /// Keys of the load start with this.
 const PREFIX: &str = "count/";

@@ -3,8 +3,9 @@
 use std::{fmt, str::FromStr};
 
 use quoin_failpoint::Listed;
+use quoin_tests::{cluster::Cluster, http};
 
-use crate::{Error, Result, cluster::Cluster, http};
+use crate::{Error, Result};
 
 /// What a failpoint is armed with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,7 +110,7 @@ impl fmt::Display for Case {
 ///
 /// # Errors
 /// It does not answer, or refuses.
-pub(in crate::faults) async fn arm(
+pub(in crate::soak) async fn arm(
     cluster: &Cluster,
     member: usize,
     name: &str,
@@ -127,7 +128,7 @@ pub(in crate::faults) async fn arm(
 }
 
 /// Disarms a place of a member, if it runs and is armed.
-pub(in crate::faults) async fn disarm(cluster: &Cluster, member: usize, name: &str) {
+pub(in crate::soak) async fn disarm(cluster: &Cluster, member: usize, name: &str) {
     let path = format!("/debug/failpoints/{name}");
     if let Ok(member) = cluster.member(member) {
         // One that does not run any more has nothing armed.

@@ -10,17 +10,16 @@ use std::{
 use quoin_proto::etcdserverpb::{
     HashKvRequest, RangeRequest, maintenance_client::MaintenanceClient,
 };
+use quoin_tests::{
+    cluster::{Cluster, Options, refused},
+    wait,
+};
 
 use super::{
     counters::Counters,
     deed::{Case, arm, disarm},
 };
-use crate::{
-    Error, Result,
-    cluster::{Cluster, Options, refused},
-    faults::verdict::panics,
-    wait,
-};
+use crate::{Error, Result, logs::panics};
 
 /// Bytes of a value: the log gets through its segments.
 const VALUE_BYTES: usize = 6 << 10;

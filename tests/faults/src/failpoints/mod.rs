@@ -16,6 +16,7 @@ mod scenes;
 mod stirs;
 
 use quoin_failpoint::POINTS;
+use quoin_tests::cluster::Cluster;
 use rand::{SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 pub use deed::{Case, Deed};
@@ -23,7 +24,6 @@ pub(super) use deed::{arm, disarm};
 pub use lab::Played;
 pub use scenes::{Scene, scene_of};
 
-use crate::cluster::Cluster;
 use alone::OwnCluster;
 use lab::Lab;
 

@@ -6,6 +6,7 @@ use std::{
 };
 
 use quoin_proto::etcdserverpb::RangeRequest;
+use quoin_tests::{binaries, cluster::is_quarantine, wait};
 use tonic::Status;
 
 use super::{
@@ -13,7 +14,7 @@ use super::{
     lab::{Lab, Played, STRIKE_DEADLINE, never},
     stirs,
 };
-use crate::{Error, Result, binaries, cluster::is_quarantine, wait};
+use crate::{Error, Result};
 
 /// What makes the state of one member differ.
 const PLANT: &str = "mvcc-revision-counted-twice";

@@ -2,13 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use quoin_tests::wait;
+
 use super::{
     alone::OwnCluster,
     deed::{Case, Deed},
     lab::{Lab, Played, STRIKE_DEADLINE, never},
     stirs,
 };
-use crate::{Result, wait};
+use crate::Result;
 
 /// A situation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,9 +5,10 @@ use quoin_proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, DeleteRangeRequest, LeaseGrantRequest,
     LeaseRevokeRequest, MoveLeaderRequest, PutRequest, maintenance_client::MaintenanceClient,
 };
+use quoin_tests::cluster::refused;
 
 use super::lab::Lab;
-use crate::{Error, Result, cluster::refused};
+use crate::{Error, Result};
 
 /// Kinds of steps of [`step`].
 const STEPS: usize = 8;
@@ -127,20 +128,21 @@ async fn diverge(lab: &mut Lab, member: usize) -> Result<()> {
         // Nobody answers it while the member is alone.
         lonely.push(tokio::spawn(async move { kv.put(put).await.map(drop) }));
     }
-    let elected = crate::wait::until("another leader", crate::wait::DEADLINE, async || {
-        for other in &others {
-            let status = lab
-                .cluster
-                .status(*other)
-                .await
-                .map_err(|error| error.to_string())?;
-            let own = status.header.map_or(0, |header| header.member_id);
-            if status.leader == own {
-                return Ok(());
+    let elected =
+        quoin_tests::wait::until("another leader", quoin_tests::wait::DEADLINE, async || {
+            for other in &others {
+                let status = lab
+                    .cluster
+                    .status(*other)
+                    .await
+                    .map_err(|error| error.to_string())?;
+                let own = status.header.map_or(0, |header| header.member_id);
+                if status.leader == own {
+                    return Ok(());
+                }
             }
-        }
-        Err("none".to_owned())
-    });
+            Err("none".to_owned())
+        });
     let elected = elected.await;
     lab.cluster.wires()?.mend();
     lonely.into_iter().for_each(|put| put.abort());

@@ -10,8 +10,9 @@ use crate::{Error, Result};
 /// The committed inputs of a target.
 #[must_use]
 pub fn committed(target: &Target) -> PathBuf {
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    tests.join("testdata/fuzz").join(target.name)
+    quoin_tests::golden::testdata()
+        .join("fuzz")
+        .join(target.name)
 }
 
 /// The inputs in a folder, by name; none if there is no such folder.

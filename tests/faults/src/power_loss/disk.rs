@@ -7,16 +7,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use quoin_tests::interpose::trace::{Event, Inode};
+
 use super::{
     content::{Change, Content},
     loss::Loss,
     names::{Names, Tree},
 };
-use crate::{
-    Error, Result,
-    interpose::trace::{Event, Inode},
-    simulation::random::Random,
-};
+use crate::{Error, Result, simulation::random::Random};
 
 /// A disk. Follows the trace record by record.
 #[derive(Debug, Default)]

@@ -15,18 +15,17 @@ use quoin_proto::etcdserverpb::{
     kv_client::KvClient, request_op::Request, watch_client::WatchClient,
     watch_request::RequestUnion,
 };
+use quoin_tests::{
+    cluster::{self, Cluster},
+    interpose::Recorder,
+    wait,
+};
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 use super::truth::Truth;
-use crate::{
-    Error, Result,
-    cluster::{self, Cluster},
-    interpose::Recorder,
-    simulation::random::Random,
-    wait,
-};
+use crate::{Error, Result, simulation::random::Random};
 
 /// Clients that write and one that watches.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! Loss of power, on what real members did to their files.
 //!
-//! A [`run`] takes a trace of members under load ([`crate::interpose`]). At moments of
+//! A [`run`] takes a trace of members under load ([`quoin_tests::interpose`]). At moments of
 //! the trace, `disk` makes images of what could be found on the disks if power had
 //! been lost then: data that was not synced is there in part (`content`), names whose
 //! directory was not synced may be missing (`names`). A `judge` opens each image

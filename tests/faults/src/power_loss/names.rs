@@ -5,8 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use quoin_tests::interpose::trace::Inode;
+
 use super::loss::{Loss, Order, What};
-use crate::{interpose::trace::Inode, simulation::random::Random};
+use crate::simulation::random::Random;
 
 /// Names and what they stand for.
 pub(super) type Tree = BTreeMap<PathBuf, Inode>;

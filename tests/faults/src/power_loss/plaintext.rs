@@ -4,13 +4,12 @@
 //! that were overwritten or removed between them. Runs without encryption are searched too, to
 //! show that the search finds something.
 
+use quoin_tests::interpose::trace::{Event, Record};
+
 use memchr::memmem::Finder;
 
 use super::truth::Truth;
-use crate::{
-    Error, Result,
-    interpose::trace::{Event, Record},
-};
+use crate::{Error, Result};
 
 /// Pairs that are searched for. The load writes each key many times, all through the run.
 const PAIRS_COUNT: usize = 4;

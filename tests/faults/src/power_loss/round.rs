@@ -8,6 +8,10 @@ use std::{
 
 use quoin_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quoin_server::encryption::KeyFile;
+use quoin_tests::{
+    cluster::{Cluster, refused},
+    interpose::trace::{Event, Record},
+};
 
 use super::{
     disk::Disk,
@@ -18,12 +22,7 @@ use super::{
     truth::Truth,
     violation::{Kind, Violation, Wrong},
 };
-use crate::{
-    Error, KEPT_FOLDER, Result,
-    cluster::{Cluster, refused},
-    interpose::trace::{Event, Record},
-    simulation::random::Random,
-};
+use crate::{Error, KEPT_FOLDER, Result, simulation::random::Random};
 
 /// What a round is made of.
 #[derive(Clone, Debug)]

@@ -6,15 +6,14 @@ use std::{path::Path, time::Duration};
 use quoin_proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, maintenance_client::MaintenanceClient,
 };
-
-use super::{load::Load, truth::Truth};
-use crate::{
-    Error, Result,
+use quoin_tests::{
     cluster::{Cluster, Options},
     interpose::trace::{Record, Records},
-    simulation::random::Random,
     wait,
 };
+
+use super::{load::Load, truth::Truth};
+use crate::{Error, Result, simulation::random::Random};
 
 /// What is run.
 #[derive(Clone, Debug)]

@@ -6,7 +6,7 @@ use super::{
     Figures, Run,
     page::{grouped, line},
 };
-use crate::faults::{
+use crate::soak::{
     by_fault::{Served, late_count, percentile},
     nemesis::RECOVERY_GOAL,
 };

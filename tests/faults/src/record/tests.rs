@@ -1,7 +1,7 @@
 //! Lines lead to the page, and what is not a line is refused with its place.
 
 use super::{to::DATE_CHARS, *};
-use crate::faults::by_fault::Served;
+use crate::soak::by_fault::Served;
 
 fn run(verb: Verb, target: &str, figures: Figures) -> Run {
     Run {

@@ -5,11 +5,11 @@ use std::{
     io::Write,
     path::{Path, PathBuf},
     process::Command,
-    time::{Instant, SystemTime},
+    time::Instant,
 };
 
+use chrono::Utc;
 use clap::Args;
-use quoin_server::telemetry::logs::utc;
 
 use super::{Figures, Run, Verb};
 use crate::{Error, Result};
@@ -48,7 +48,7 @@ impl RecordTo {
             target: target.to_owned(),
             commit,
             product,
-            date: utc(SystemTime::now()).chars().take(DATE_CHARS).collect(),
+            date: Utc::now().to_rfc3339().chars().take(DATE_CHARS).collect(),
             command: command(std::env::args().skip(1)),
             build: profile(),
             figures: Figures::default(),
@@ -140,7 +140,7 @@ fn git(arguments: &[&str]) -> Result<String> {
     let mut command = Command::new("git");
     command
         .args(arguments)
-        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     let output = command.output().map_err(Error::io("git"))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());

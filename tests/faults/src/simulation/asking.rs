@@ -20,7 +20,7 @@ use super::hosts::{Ended, Host};
 use super::random::Random;
 use super::wire;
 use crate::checker::operation::{Answer, Key, Operation, Pair};
-use crate::faults::recorder::{Asked, Condition};
+use crate::soak::recorder::{Asked, Condition};
 
 /// One client.
 pub(super) struct Asker {
@@ -181,7 +181,7 @@ impl Asker {
         let mut request = wire::transaction(&asked);
         let is_deep = !asked.changes.is_empty() && self.random.chance(20);
         if is_deep {
-            request.success.push(crate::nested::unreached(100));
+            request.success.push(quoin_tests::nested::unreached(100));
         }
         let (id, begun) = (host.id, self.begin(&host));
         let ended = host.call("/etcdserverpb.KV/Txn", request).await;

@@ -8,9 +8,9 @@ use quoin_proto::mvccpb::{self, KeyValue};
 
 use crate::checker::operation::{Answer, Key, Pair};
 use crate::checker::watch::Event;
-use crate::faults::recorder::{Asked, Recorder};
-use crate::faults::watcher::{self, Shape};
-use crate::faults::wire::Wire;
+use crate::soak::recorder::{Asked, Recorder};
+use crate::soak::watcher::{self, Shape};
+use crate::soak::wire::Wire;
 
 static WIRE: LazyLock<Wire> = LazyLock::new(|| Wire::new("", Arc::new(Recorder::default())));
 

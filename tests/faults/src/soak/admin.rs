@@ -6,12 +6,10 @@ use quoin_proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, MoveLeaderRequest, StatusRequest, StatusResponse,
     kv_client::KvClient, maintenance_client::MaintenanceClient,
 };
+use quoin_tests::cluster::{channel, refused};
 use tokio::time::timeout;
 
-use crate::{
-    Error, Result,
-    cluster::{channel, refused},
-};
+use crate::{Error, Result};
 
 /// How long a call about the cluster may take.
 const CALL_DEADLINE: Duration = Duration::from_secs(10);

@@ -10,6 +10,7 @@ use std::{
 };
 
 use quoin_proto::etcdserverpb::{RangeRequest, kv_client::KvClient};
+use quoin_tests::cluster;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::time::timeout;
 use tonic::{Code, Response, Status, transport::Channel};
@@ -20,10 +21,7 @@ use super::{
     told::Told,
     wire::Wire,
 };
-use crate::{
-    checker::operation::{Answer, Key, Pair},
-    cluster,
-};
+use crate::checker::operation::{Answer, Key, Pair};
 
 /// How long an answer may take: longer than an election, so that most outcomes
 /// become known.

@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use quoin_tests::cluster::Options;
+
 use super::fault::{Fault, Group};
-use crate::cluster::Options;
 
 /// The server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

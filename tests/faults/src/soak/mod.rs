@@ -5,14 +5,13 @@
 //! [`watcher`]) record what they are told ([`recorder`]); [`workloads`] are what clients
 //! do. [`verdict`] has [`crate::checker`] judge it, and [`report`] writes it down.
 //! Nothing of that knows which server it runs: etcd takes the same flags, and
-//! [`outside`] is anybody's cluster. [`failpoints`] is about places in the code of
+//! [`outside`] is anybody's cluster. [`crate::failpoints`] is about places in the code of
 //! Quoin alone.
 
 pub mod addresses;
 pub mod admin;
 pub mod by_fault;
 pub mod client;
-pub mod failpoints;
 pub mod fault;
 pub mod late;
 pub mod live;

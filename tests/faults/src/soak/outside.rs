@@ -4,17 +4,17 @@
 use std::{sync::Arc, time::Duration};
 
 use quoin_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
+use quoin_tests::{
+    cluster::{channel, refused},
+    wait,
+};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
     addresses::Addresses, admin, client::kv, fault::Fault, nemesis::Span, plan::Planned,
     recorder::Recorder, told::Told, wire,
 };
-use crate::{
-    Error, Result,
-    cluster::{channel, refused},
-    wait,
-};
+use crate::{Error, Result};
 
 /// Faults that anybody can make by a call.
 pub const FAULTS: [Fault; 3] = [Fault::MoveLeader, Fault::Compact, Fault::Defragment];

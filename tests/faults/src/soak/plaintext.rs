@@ -8,12 +8,12 @@ use std::fs;
 
 use memchr::memmem;
 use quoin_proto::etcdserverpb::PutRequest;
-
-use crate::{
-    Error, Result,
+use quoin_tests::{
     cluster::{Cluster, files_under},
     wait,
 };
+
+use crate::{Error, Result};
 
 /// The canary. Its key lies outside every range that the workloads and faults use.
 const KEY: &str = "canary/JqX4vT9wLm2Z";
@@ -68,7 +68,7 @@ pub(super) fn find(cluster: &mut Cluster, last_key: &str) -> Result<Vec<String>>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::Options;
+    use quoin_tests::cluster::Options;
 
     async fn found_with(options: Options) -> Vec<String> {
         let mut cluster = Cluster::start(options).await.unwrap();

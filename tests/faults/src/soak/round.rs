@@ -11,6 +11,10 @@ use std::{
 };
 
 use quoin_proto::etcdserverpb::{HashKvRequest, maintenance_client::MaintenanceClient};
+use quoin_tests::{
+    cluster::{Cluster, channel, refused},
+    wait,
+};
 use tokio::task::JoinSet;
 
 use super::{
@@ -34,12 +38,7 @@ use super::{
         informer::{self, Informed},
     },
 };
-use crate::{
-    Error, Result,
-    checker::operation::Operation,
-    cluster::{Cluster, channel, refused},
-    wait,
-};
+use crate::{Error, Result, checker::operation::Operation};
 
 /// Watches of everything.
 const WATCHES_COUNT: usize = 3;
@@ -152,7 +151,7 @@ async fn own_round(means: &Means, settings: &Settings, plan: &[Planned]) -> Resu
     outcome.logs = nemesis.cluster.logs();
     let violations = &mut outcome.verdict.violations;
     violations.append(&mut nemesis.problems);
-    violations.extend(verdict::panics(&outcome.logs));
+    violations.extend(crate::logs::panics(&outcome.logs));
     violations.extend(verdict::divergences(&outcome.logs, &outcome.spans));
     if means.encrypted {
         let found = plaintext::find(&mut nemesis.cluster, &last_key);

@@ -12,6 +12,7 @@ use quoin_proto::{
     },
     mvccpb::{self, event::EventType},
 };
+use quoin_tests::cluster;
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::StreamExt;
 use tonic::Streaming;
@@ -23,7 +24,6 @@ use crate::{
         operation::{Key, Pair},
         watch::{Delivered, Event, Response},
     },
-    cluster,
 };
 
 /// Silence after which another member is asked: a member that was cut off may

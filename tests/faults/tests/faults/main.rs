@@ -1,9 +1,10 @@
 //! The short form of `faults soak`: rounds on real processes that are judged, one by a
 //! seed that stays, one by a fresh one.
+#![expect(clippy::unwrap_used, reason = "a failing test is its error path")]
 
 use std::time::{Duration, SystemTime};
 
-use quoin_tests::faults::{
+use quoin_faults::soak::{
     client::PAUSE_MAX,
     fault::Fault,
     live::Live,
@@ -13,8 +14,11 @@ use quoin_tests::faults::{
     workloads::Workload,
 };
 
-mod engines;
+#[cfg(debug_assertions)]
+mod failpoints;
 mod outside;
+mod power_loss;
+mod record;
 mod tokens;
 
 fn settings(seed: u64, faults: &[Fault], seconds: u64) -> Settings {

@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use quoin_proto::etcdserverpb::{PutRequest, RangeRequest};
-use quoin_tests::{
-    cluster::{Cluster, Options},
-    faults::{
-        client::PAUSE_MAX,
-        fault::Fault,
-        live::Live,
-        outside::Outside,
-        round::{Settings, Target, run},
-        workloads::Workload,
-    },
+use quoin_faults::soak::{
+    client::PAUSE_MAX,
+    fault::Fault,
+    live::Live,
+    outside::Outside,
+    round::{Settings, Target, run},
+    workloads::Workload,
 };
+use quoin_proto::etcdserverpb::{PutRequest, RangeRequest};
+use quoin_tests::cluster::{Cluster, Options};
 
 fn put(key: &str) -> PutRequest {
     PutRequest {

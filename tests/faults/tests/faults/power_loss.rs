@@ -1,7 +1,7 @@
 //! The short form of `faults power-loss`: images of what members' disks may hold after
 //! a loss of power, with a fixed seed and a fresh one, with encryption and without.
 
-use quoin_tests::power_loss::{self, NO_FSYNC, Outcome, Plant, Settings};
+use quoin_faults::power_loss::{self, NO_FSYNC, Outcome, Plant, Settings};
 
 async fn images(change: impl FnOnce(&mut Settings), engine: &str, seed: u64) -> Outcome {
     let mut settings = Settings::new(engine, seed);

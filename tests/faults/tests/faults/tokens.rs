@@ -2,17 +2,15 @@
 
 use std::sync::{Arc, atomic::AtomicBool};
 
-use quoin_tests::{
-    cluster::{Cluster, Options},
-    faults::{
-        addresses::Addresses,
-        client::{PAUSE_MAX, Shared},
-        recorder::{How, Recorder},
-        told::Told,
-        wire::Wire,
-        workloads::contend::stalled,
-    },
+use quoin_faults::soak::{
+    addresses::Addresses,
+    client::{PAUSE_MAX, Shared},
+    recorder::{How, Recorder},
+    told::Told,
+    wire::Wire,
+    workloads::contend::stalled,
 };
+use quoin_tests::cluster::{Cluster, Options};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_token_keeps_a_holder_that_stalled_from_harm() {

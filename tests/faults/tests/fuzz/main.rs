@@ -10,9 +10,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use quoin_tests::fuzz::engine::{self, Plan};
-use quoin_tests::fuzz::limits::{self, Counted};
-use quoin_tests::fuzz::{self, Target, corpus};
+use quoin_faults::fuzz::engine::{self, Plan};
+use quoin_faults::fuzz::limits::{self, Counted};
+use quoin_faults::fuzz::{self, Target, corpus};
 
 #[global_allocator]
 static ALLOCATOR: Counted = Counted;

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::SystemTime;
 
-use quoin_tests::simulation::{Outcome, Plant, Settings, run_apart};
+use quoin_faults::simulation::{Outcome, Plant, Settings, run_apart};
 
 /// A seed in which a member is started on a log with a misdirected write.
 const MISDIRECTED: u64 = 176;

@@ -14,13 +14,13 @@ use quoin_proto::{
     },
     mvccpb::KeyValue,
 };
-use tonic::{Request, metadata::AsciiMetadataValue, transport::Channel};
-
-use crate::{
-    Error, Result,
+use quoin_tests::{
     cluster::{Cluster, refused},
     wait,
 };
+use tonic::{Request, metadata::AsciiMetadataValue, transport::Channel};
+
+use crate::{Error, Result};
 
 /// Pairs asked for at once.
 const PAGE_KEYS: i64 = 5000;

@@ -4,13 +4,11 @@ use quoin_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp,
     TxnRequest, lease_client::LeaseClient, request_op::Request as Operation,
 };
+use quoin_tests::cluster::{Cluster, refused};
 use tonic::Code;
 
 use super::{facts::Access, tools::Tools};
-use crate::{
-    Error, Result,
-    cluster::{Cluster, refused},
-};
+use crate::{Error, Result};
 
 /// Password of root.
 pub(super) const ROOT_PASSWORD: &str = "rootpw";

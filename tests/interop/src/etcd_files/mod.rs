@@ -13,16 +13,14 @@ mod tools;
 
 use std::path::Path;
 
+use quoin_tests::cluster::{Cluster, Options};
 use tempfile::TempDir;
 
 use self::{
     facts::{Access, Facts},
     tools::Tools,
 };
-use crate::{
-    Error, Result,
-    cluster::{Cluster, Options},
-};
+use crate::{Error, Result};
 
 /// Members of the Quoin that imports.
 const MEMBERS: usize = 3;

@@ -11,6 +11,12 @@ use std::{
     process::Command,
 };
 
+use quoin_tests::{
+    binaries,
+    cluster::{Cluster, Options},
+    wait,
+};
+
 use super::{
     REVISIONS_COMPARED,
     facts::{self, Access, Facts},
@@ -18,10 +24,8 @@ use super::{
     tools::{self, Tools},
 };
 use crate::{
-    Error, Result, binaries,
-    cluster::{Cluster, Options},
-    interop::programs::{Tell, output, same},
-    wait,
+    Error, Result,
+    programs::{Tell, output, same},
 };
 
 /// The minor releases that the case needs.
@@ -156,7 +160,7 @@ impl Release {
         let (minor, _) = self.version.rsplit_once('.').unwrap_or_default();
         let port = cluster.member(0)?.client_port;
         wait::until("the cluster's version", wait::DEADLINE, async || {
-            let (_, text) = crate::http::get(port, "/version").await?;
+            let (_, text) = quoin_tests::http::get(port, "/version").await?;
             let has = |name| text.contains(&format!("\"{name}\":\"{minor}.0\""));
             let is_set = has("etcdcluster") && (has("storage") || !text.contains("storage"));
             same(&text, true, is_set)

@@ -5,8 +5,10 @@ use std::{
     process::Command,
 };
 
+use quoin_tests::binaries;
+
 use super::fill::ROOT_PASSWORD;
-use crate::{Error, Result, binaries};
+use crate::{Error, Result};
 
 /// Where the tools are.
 #[derive(Debug)]

@@ -11,17 +11,17 @@ use quoin_proto::etcdserverpb::{
     MoveLeaderRequest, PutRequest, RangeRequest, StatusRequest, kv_client::KvClient,
     maintenance_client::MaintenanceClient,
 };
+use quoin_tests::{
+    cluster::{Cluster, Options, refused},
+    wait,
+    wires::{Line, Trouble, between},
+};
 use tokio::task::JoinSet;
 use tonic::{Request, transport::Channel};
 
 use self::server::{Alerts, Prometheus};
 use super::programs::{Tell, same};
-use crate::{
-    Result,
-    cluster::{Cluster, Options, refused},
-    wait,
-    wires::{Line, Trouble, between},
-};
+use crate::Result;
 
 const MEMBERS_DOWN: &str = "etcdMembersDown";
 const NO_QUORUM: &str = "etcdInsufficientMembers";

@@ -2,16 +2,13 @@
 
 use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
+use quoin_tests::{cluster::Cluster, http, ports::Reservation, process::Process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
     Error, Result,
-    cluster::Cluster,
-    http,
-    interop::programs::{find_folder, run, spawn, wait_for},
-    ports::Reservation,
-    process::Process,
+    programs::{find_folder, run, spawn, wait_for},
 };
 
 /// Every window in the rules, and what replaces it. The horizon of the forecast stays as long as
@@ -50,7 +47,7 @@ impl Prometheus {
             let advice = "install it with promtool (Debian: prometheus), or add it to PATH";
             Error::malformed("Prometheus was not found", advice)
         })?;
-        let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/alerts.yml");
+        let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/alerts.yml");
         let mut check = Command::new(programs.join("promtool"));
         run(check.args(["check", "rules"]).arg(&rules))?;
         let rules = fs::read_to_string(&rules).map_err(Error::io("docs/alerts.yml"))?;

@@ -4,15 +4,15 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quoin_tests::{
-    faults::{
+use quoin_faults::{
+    record::{RecordTo, Verb},
+    soak::{
         by_fault::{Figure, percentile},
         fault::Fault,
         means::Means,
         round,
         workloads::Workload,
     },
-    record::{RecordTo, Verb},
 };
 
 use crate::{

@@ -3,11 +3,11 @@
 use std::{process::ExitCode, time::Instant};
 
 use clap::Args;
-use quoin_tests::{
-    Result,
-    faults::failpoints::{self, Case, Deed, Outcome, scene_of},
+use quoin_faults::{
+    failpoints::{self, Case, Deed, Outcome, scene_of},
     record::{Figures, RecordTo, Verb},
 };
+use quoin_tests::Result;
 
 #[derive(Debug, Args)]
 pub(crate) struct Failpoints {

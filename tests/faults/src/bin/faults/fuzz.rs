@@ -7,9 +7,9 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quoin_tests::fuzz::engine::{self, Found, Outcome, Plan};
-use quoin_tests::fuzz::{self, Target, apart, corpus, coverage, limits};
-use quoin_tests::record::{Figures, RecordTo, Verb};
+use quoin_faults::fuzz::engine::{self, Found, Outcome, Plan};
+use quoin_faults::fuzz::{self, Target, apart, corpus, coverage, limits};
+use quoin_faults::record::{Figures, RecordTo, Verb};
 
 use crate::simulate::Fallible;
 
@@ -224,7 +224,7 @@ fn list(targets: &[Target]) -> ExitCode {
 #[expect(clippy::print_stdout, reason = "its output is what it is for")]
 fn guided() -> Fallible<ExitCode> {
     println!("building faults once more, so that it counts what inputs reach (--as-built: not)");
-    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..");
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
     let host = Command::new(rustc)
@@ -239,7 +239,7 @@ fn guided() -> Fallible<ExitCode> {
         "--profile",
         "fuzz",
         "--package",
-        "quoin-tests",
+        "quoin-faults",
         "--bin",
         "faults",
     ]);
@@ -308,7 +308,7 @@ impl Worker {
     pub(crate) fn run(self) -> Fallible<ExitCode> {
         let target = fuzz::named(&self.target).ok_or("no such target")?;
         limits::watch_over();
-        quoin_tests::simulation::process::begin_entropy(self.from);
+        quoin_faults::simulation::process::begin_entropy(self.from);
         if let Some(file) = &self.only {
             let input = std::fs::read(file)?;
             return Ok(match limits::observe(&target, &input) {

@@ -71,7 +71,7 @@ enum Verb {
 }
 
 #[global_allocator]
-static ALLOCATOR: quoin_tests::fuzz::limits::Counted = quoin_tests::fuzz::limits::Counted;
+static ALLOCATOR: quoin_faults::fuzz::limits::Counted = quoin_faults::fuzz::limits::Counted;
 
 #[expect(clippy::print_stderr, reason = "a command says why it could not do it")]
 fn main() -> ExitCode {

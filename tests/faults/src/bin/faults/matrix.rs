@@ -8,9 +8,9 @@ use std::{
 };
 
 use clap::Args;
-use quoin_tests::{
-    Error, KEPT_FOLDER,
-    faults::{
+use quoin_faults::{
+    KEPT_FOLDER,
+    soak::{
         client::PAUSE_MAX,
         fault::Fault,
         live::Live,
@@ -19,6 +19,7 @@ use quoin_tests::{
         workloads::Workload,
     },
 };
+use quoin_tests::Error;
 
 use crate::{
     jobs,
@@ -294,7 +295,7 @@ impl Matrix {
 
 #[cfg(test)]
 mod tests {
-    use quoin_tests::faults::means::Means;
+    use quoin_faults::soak::means::Means;
 
     use super::*;
 

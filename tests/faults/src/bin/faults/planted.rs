@@ -3,11 +3,11 @@
 use std::{env::current_exe, num::NonZero, ops::ControlFlow, process::ExitCode};
 
 use clap::Args;
-use quoin_tests::{
-    Error, Result,
+use quoin_faults::{
     planted::{self, Hunt},
     record::{Catch, Figures, RecordTo, Verb},
 };
+use quoin_tests::{Error, Result};
 
 use crate::{jobs, simulate::Fallible};
 

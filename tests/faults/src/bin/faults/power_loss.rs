@@ -3,7 +3,7 @@
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{Args, ValueEnum};
-use quoin_tests::{
+use quoin_faults::{
     KEPT_FOLDER,
     power_loss::{self, NO_FSYNC, Outcome, Plant, Settings},
     record::{Catch, Figures, RecordTo, Verb},

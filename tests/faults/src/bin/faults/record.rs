@@ -3,10 +3,8 @@
 use std::{env::current_dir, fs, path::PathBuf, process::ExitCode};
 
 use clap::Args;
-use quoin_tests::{
-    Error,
-    record::{self, FOLDER, PAGE},
-};
+use quoin_faults::record::{self, FOLDER, PAGE};
+use quoin_tests::Error;
 
 use crate::simulate::Fallible;
 

@@ -7,8 +7,8 @@ use std::ops::{ControlFlow, Range};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quoin_tests::record::Figures;
-use quoin_tests::simulation::{Outcome, Settings, run_apart};
+use quoin_faults::record::Figures;
+use quoin_faults::simulation::{Outcome, Settings, run_apart};
 
 use crate::simulate::Fallible;
 use crate::{jobs, shown};

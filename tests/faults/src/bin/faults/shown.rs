@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use quoin_tests::faults::live::Live;
+use quoin_faults::soak::live::Live;
 use tokio::{sync::Mutex, task::JoinHandle};
 
 /// Between two lines about progress.

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Args;
-use quoin_tests::record::{RecordTo, Verb};
-use quoin_tests::simulation::{Outcome, Plant, Settings, process, run, run_apart};
+use quoin_faults::record::{RecordTo, Verb};
+use quoin_faults::simulation::{Outcome, Plant, Settings, process, run, run_apart};
 
 use crate::seeds::Many;
 use crate::watchdog;

@@ -6,14 +6,14 @@ use std::{
 };
 
 use clap::Args;
-use quoin_tests::{
-    faults::{
+use quoin_faults::{
+    record::{RecordTo, Verb},
+    soak::{
         fault::Fault,
         means::{Means, Server},
         outside,
         workloads::Workload,
     },
-    record::{RecordTo, Verb},
 };
 
 use crate::{

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use quoin_tests::simulation::process;
+use quoin_faults::simulation::process;
 use rustix::rand::{GetRandomFlags, getrandom as system_getrandom};
 use rustix::time::{ClockId, clock_gettime as system_clock_gettime};
 

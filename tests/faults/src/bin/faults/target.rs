@@ -2,12 +2,12 @@
 
 use std::{fmt, path::PathBuf, process::Command, str::FromStr};
 
-use quoin_tests::binaries;
-use quoin_tests::faults::{
+use quoin_faults::soak::{
     means::{Means, Server},
     outside::Outside,
     round,
 };
+use quoin_tests::binaries;
 
 /// What is broken.
 #[derive(Clone, Debug, PartialEq, Eq)]

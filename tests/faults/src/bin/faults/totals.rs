@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
-use quoin_tests::{
-    faults::{by_fault::ByFault, round::Outcome, workloads::Workload},
+use quoin_faults::{
     record::Figures,
+    soak::{by_fault::ByFault, round::Outcome, workloads::Workload},
 };
 
 /// A kind of fault that was done so often and never had an effect is broken.

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use quoin_tests::simulation::process;
+use quoin_faults::simulation::process;
 
 /// Real seconds for one seed.
 const SECONDS_MAX: u32 = 600;

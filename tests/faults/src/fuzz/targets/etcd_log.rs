@@ -173,7 +173,7 @@ const STORE: &str = r#"{"Root":{"Children":{
 "raftAttributes":{"Value":"{\"peerURLs\":[\"http://m1\"]}"}}}}}}},
 "1":{"Path":"/1","Children":{"k":{"Path":"/1/k","ExpireTime":"2030-01-01T00:00:00Z"}}}}}}"#;
 const RECORDED: &[u8] = include_bytes!(
-    "../../../testdata/etcd_file/killed/member/wal/0000000000000000-0000000000000000.wal"
+    "../../../../testdata/etcd_file/killed/member/wal/0000000000000000-0000000000000000.wal"
 );
 
 #[cfg(test)]

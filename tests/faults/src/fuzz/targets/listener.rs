@@ -17,12 +17,12 @@ use quoin_proto::etcdserverpb::watch_request::RequestUnion;
 use quoin_server::bootstrap;
 use quoin_server::config;
 use quoin_server::telemetry::metrics::Metrics;
+use quoin_tests::ports;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 
 use crate::fuzz::parts::{Parts, put_part};
 use crate::fuzz::{Shape, Target, Verdict};
-use crate::ports;
 
 pub(super) const TARGETS: &[Target] = &[
     Target {

@@ -6,8 +6,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use quoin_tests::{interpose::Felt, wait};
+
 use super::Nemesis;
-use crate::{Result, interpose::Felt, wait};
+use crate::Result;
 
 /// What is expected of a member that has met an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

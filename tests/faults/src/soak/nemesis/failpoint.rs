@@ -7,10 +7,8 @@ use tokio::time::timeout;
 use super::{Begun, Nemesis, Remedy, excused::Due, interposed::END_DEADLINE};
 use crate::{
     Result,
-    faults::{
-        failpoints::{Case, Deed, Scene, all_cases, arm, disarm, scene_of},
-        plan::Planned,
-    },
+    failpoints::{Case, Deed, Scene, all_cases, arm, disarm, scene_of},
+    soak::plan::Planned,
 };
 
 /// How long a member may take to be armed, while other faults go on.

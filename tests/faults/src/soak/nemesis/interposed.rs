@@ -5,12 +5,15 @@
 
 use std::time::Duration;
 
+use quoin_tests::{
+    interpose::{Felt, SyncFailure},
+    wait,
+};
+
 use super::{Begun, Nemesis, Open, Remedy, excused::Due, overload::flood};
 use crate::{
     Result,
-    faults::{fault::Fault, plan::Planned},
-    interpose::{Felt, SyncFailure},
-    wait,
+    soak::{fault::Fault, plan::Planned},
 };
 
 /// How long a member that has felt an error may take until it ends. One that has to end

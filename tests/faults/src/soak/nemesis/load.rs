@@ -9,10 +9,11 @@ use std::{
     time::Duration,
 };
 
+use quoin_tests::cluster::channel;
 use tokio::{task::JoinSet, time::timeout};
 use tonic::transport::Channel;
 
-use crate::{cluster::channel, faults::addresses::Addresses};
+use crate::soak::addresses::Addresses;
 
 /// How long a task may take to notice that it is to end; it is dropped then.
 const END_DEADLINE: Duration = Duration::from_secs(1);

@@ -5,14 +5,14 @@ use std::time::Duration;
 use quoin_proto::etcdserverpb::{
     CompactionRequest, SnapshotRequest, kv_client::KvClient, maintenance_client::MaintenanceClient,
 };
+use quoin_tests::wires::between;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
 use super::{Begun, CALL_DEADLINE, Load, Nemesis, Remedy, network::away};
 use crate::{
     Result,
-    faults::{admin, fault::Fault, plan::Planned, told::Told},
-    wires::between,
+    soak::{admin, fault::Fault, plan::Planned, told::Told},
 };
 
 /// Between two compactions of a storm.

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use quoin_tests::wires::{Trouble, between};
 use tokio::time::{Instant, timeout};
 
 use super::{Begun, CALL_DEADLINE, Nemesis, Open, Remedy, snapshots::NARROW};
 use crate::{
     Result,
-    faults::{fault::Fault, plan::Planned},
-    wires::{Trouble, between},
+    soak::{fault::Fault, plan::Planned},
 };
 
 /// How long an addition may take: etcd takes none before all members have been connected
@@ -212,7 +212,7 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::super::tests::of;
-    use crate::{
+    use quoin_tests::{
         cluster::{Cluster, Options},
         wait,
     };

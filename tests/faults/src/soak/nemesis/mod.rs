@@ -26,6 +26,11 @@ use std::{
     time::Duration,
 };
 
+use quoin_tests::{
+    cluster::{Cluster, Member},
+    interpose::Felt,
+    wires::{End, Laid, Trouble, Way},
+};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::{excused::Excused, holds::Holds, load::Load, recovery::Measuring, rot::Rot};
@@ -36,19 +41,13 @@ pub use self::{
 use super::{
     addresses::Addresses,
     admin,
-    failpoints::Case,
     fault::{Fault, Group},
     means::Means,
     plan::{Moment, Planned, moments},
     recorder::Recorder,
     told::Told,
 };
-use crate::{
-    Error, Result,
-    cluster::{Cluster, Member},
-    interpose::Felt,
-    wires::{End, Laid, Trouble, Way},
-};
+use crate::{Error, Result, failpoints::Case};
 
 /// How long a call about the cluster may take.
 const CALL_DEADLINE: Duration = Duration::from_secs(10);
@@ -409,7 +408,7 @@ fn member(position: usize) -> End {
 mod tests {
     use super::*;
     use super::{excused::Due, rot::Decision};
-    use crate::cluster::Options;
+    use quoin_tests::cluster::Options;
 
     /// One for a cluster without members.
     fn of_nobody() -> Nemesis {

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use quoin_tests::wires::{End, Line, Trouble, Way, between};
+
 use super::{Begun, Nemesis, Open, Remedy, member};
 use crate::{
     Result,
-    faults::{fault::Fault, plan::Planned},
-    wires::{End, Line, Trouble, Way, between},
+    soak::{fault::Fault, plan::Planned},
 };
 
 impl Nemesis {

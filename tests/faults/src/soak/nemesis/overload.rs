@@ -13,7 +13,7 @@ use tokio_stream::StreamExt;
 use tonic::transport::Channel;
 
 use super::{Begun, CALL_DEADLINE, Load, Nemesis, Remedy, snapshots::FILLING};
-use crate::faults::{addresses::Addresses, fault::Fault, plan::Planned};
+use crate::soak::{addresses::Addresses, fault::Fault, plan::Planned};
 
 /// Clients of a flood: ten times those of a round.
 const FLOOD_COUNT: usize = 80;

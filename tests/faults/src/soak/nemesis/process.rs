@@ -2,13 +2,13 @@
 
 use std::{fs, time::Duration};
 
+use quoin_tests::wait;
 use tokio::time::{sleep, timeout};
 
 use super::{Begun, Nemesis, Open, Remedy};
 use crate::{
     Result,
-    faults::{fault::Fault, means::Server, plan::Planned},
-    wait,
+    soak::{fault::Fault, means::Server, plan::Planned},
 };
 
 /// How long a member may take to end when it is asked to, while other faults go on;

@@ -7,13 +7,14 @@
 use std::{fmt, time::Duration};
 
 use quoin_proto::etcdserverpb::{RangeRequest, kv_client::KvClient};
+use quoin_tests::cluster::channel;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout},
 };
 
 use super::Nemesis;
-use crate::{cluster::channel, faults::fault::Fault};
+use crate::soak::fault::Fault;
 
 /// Within so much after a fault, a cluster is to serve again: three election timeouts
 /// of one second.

@@ -15,14 +15,13 @@ use std::{
 use quoin_proto::etcdserverpb::{
     HashKvRequest, RangeRequest, kv_client::KvClient, maintenance_client::MaintenanceClient,
 };
+use quoin_tests::{cluster::files_under, wait};
 use tokio::time::timeout;
 
 use super::{Begun, Nemesis, Remedy};
 use crate::{
     Error, Result,
-    cluster::files_under,
-    faults::{fault::Fault, plan::Planned},
-    wait,
+    soak::{fault::Fault, plan::Planned},
 };
 
 /// How long a member may take to refuse, or to serve.
@@ -251,7 +250,7 @@ mod tests {
     use quoin_proto::etcdserverpb::PutRequest;
 
     use super::{super::tests::of, *};
-    use crate::cluster::{Cluster, Options};
+    use quoin_tests::cluster::{Cluster, Options};
 
     /// Soak seed 91053.
     #[tokio::test]

@@ -3,18 +3,17 @@
 use std::time::Duration;
 
 use quoin_proto::etcdserverpb::{PutRequest, kv_client::KvClient};
+use quoin_tests::{
+    wait,
+    wires::{Line, Trouble, between},
+};
 use tokio::time::timeout;
 
 use super::{
     CALL_DEADLINE, Nemesis, Open, Remedy,
     overload::{FLOOD_BYTES, flood},
 };
-use crate::{
-    Result,
-    faults::fault::Fault,
-    wait,
-    wires::{Line, Trouble, between},
-};
+use crate::{Result, soak::fault::Fault};
 
 /// Keys beside those of the clients, in the way of nobody.
 pub(super) const FILLING: &str = "z/";

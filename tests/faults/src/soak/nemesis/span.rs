@@ -1,6 +1,6 @@
 //! A fault as it happened.
 
-use crate::faults::fault::Fault;
+use crate::soak::fault::Fault;
 
 /// A fault as it happened.
 #[derive(Clone, Debug)]

@@ -18,7 +18,7 @@ use crate::checker::{
     replay::{self, Log},
     watch,
 };
-use crate::process::PANIC_MARKS;
+use crate::logs::saying;
 
 /// How long after its time a lease may be seen: a look every half second, a proposal,
 /// and a machine that has other things to do.
@@ -102,12 +102,6 @@ pub fn judge(seen: &Seen, recorder: &Recorder) -> Verdict {
     verdict
 }
 
-/// Lines in which a member says that it panicked.
-#[must_use]
-pub fn panics(logs: &[(String, String)]) -> Vec<String> {
-    saying(logs, &PANIC_MARKS)
-}
-
 /// Lines in which a member says that states differ, unless files were damaged on purpose:
 /// whoever differed may have been replaced since.
 #[must_use]
@@ -116,16 +110,6 @@ pub fn divergences(logs: &[(String, String)], spans: &[Span]) -> Vec<String> {
         return Vec::new();
     }
     saying(logs, &["differs from the quorum's", "no majority agrees"])
-}
-
-fn saying(logs: &[(String, String)], texts: &[&str]) -> Vec<String> {
-    let lines = logs
-        .iter()
-        .flat_map(|(name, log)| log.lines().map(move |line| (name, line)));
-    let found = lines.filter(|(_, line)| texts.iter().any(|text| line.contains(text)));
-    found
-        .map(|(name, line)| format!("{name}: {line}"))
-        .collect()
 }
 
 fn log_of(seen: &Seen, verdict: &mut Verdict) -> Log {

@@ -8,7 +8,7 @@ use crate::{
         operation::{Answer, Pair},
         watch::{Event, Response},
     },
-    faults::{fault::Fault, watcher::Shape, workloads::contend::Raised},
+    soak::{fault::Fault, watcher::Shape, workloads::contend::Raised},
 };
 
 const SECOND: u64 = 1_000_000_000;
