@@ -1,37 +1,21 @@
-//! The harness behind the suites of this package.
+//! The harness for tests on real processes and sockets; docs/testing.md shows its use.
 //!
-//! Everything runs on real processes over real sockets: [`process`] owns one
-//! child, [`cluster`] starts several members that know each other, [`wait`]
-//! turns conditions into deadlines, [`history`] records what clients were
-//! promised, [`checker`] judges what they saw, [`faults`] breaks clusters while they
-//! look, [`conformance`] replays recorded calls, [`interpose`] makes disks and clocks fail
-//! and records what goes to disk, [`power_loss`] looks at what that leaves, [`fuzz`] makes up
-//! bytes for whatever reads some. [`simulation`] alone runs members without processes or real
-//! time; [`record`] keeps what long runs came to. The library reports through [`Error`] and
-//! never panics; the suites do that.
+//! Each folder imports only from those before it: `system` (binaries, processes, ports,
+//! deadlines), `network` (TLS, DNS, proxies that fail), [`interpose`] (disks and clocks that
+//! fail), [`cluster`] (members that know each other), `clients` (loads and their histories),
+//! [`conformance`] (calls recorded from etcd) and [`upgrade`] (data of older builds).
+//! The library reports through [`Error`] and never panics; the suites do that.
 
-pub mod binaries;
-pub mod certificates;
+mod clients;
 pub mod cluster;
 pub mod conformance;
-pub mod dns;
 pub mod error;
-pub mod golden;
-pub mod history;
-pub mod http;
 pub mod interpose;
-mod key_file;
-pub mod members;
-pub mod mutual_tls;
-pub mod nested;
-pub mod noise;
-mod options;
-pub mod ports;
-pub mod process;
-mod readiness;
+mod network;
+mod system;
 pub mod upgrade;
-pub mod wait;
-pub mod wires;
-pub mod workload;
 
+pub use clients::{history, http, nested, workload};
 pub use error::{Error, Result};
+pub use network::{certificates, dns, mutual_tls, noise, wires};
+pub use system::{binaries, golden, ports, process, wait};

@@ -4,6 +4,11 @@
 //! same. Members are addressed by position. When a test panics while it holds
 //! a cluster, the end of every member's log is printed and the folder kept.
 
+mod key_file;
+mod members;
+mod options;
+mod readiness;
+
 use std::{
     ffi::OsString,
     fs,
@@ -22,11 +27,10 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-pub use crate::options::Options;
+pub use self::options::Options;
 use crate::{
     Error, Result, binaries,
     interpose::{self, Control, Recorder},
-    key_file,
     mutual_tls::{self, TlsFiles},
     ports::{self, Reservation},
     process::Process,
