@@ -20,6 +20,13 @@ pub fn run_apart(binary: &Path, seed: u64, settings: &Settings) -> Result<Outcom
         let name = clap::ValueEnum::to_possible_value(&plant);
         command.args(["--plant", name.as_ref().map_or("", |name| name.get_name())]);
     }
+    if let Some(situation) = settings.situation {
+        let name = clap::ValueEnum::to_possible_value(&situation);
+        command.args([
+            "--situation",
+            name.as_ref().map_or("", |name| name.get_name()),
+        ]);
+    }
     if !settings.armed.is_empty() {
         command.args(["--armed", &settings.armed]);
     }

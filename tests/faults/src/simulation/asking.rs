@@ -109,7 +109,7 @@ impl Asker {
         }
     }
 
-    async fn put(&mut self, host: Host) {
+    pub(super) async fn put(&mut self, host: Host) {
         let (key, value) = (self.key(), self.shared.new_number());
         let with_previous = self.random.chance(300);
         let weight = usize::try_from(self.random.below(self.weight_max)).unwrap_or(0);

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::task::JoinHandle;
+use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 
 use super::Plant;
@@ -137,6 +137,17 @@ impl Clients {
             askers,
             shared,
         })
+    }
+
+    /// Adds a client that the end of the run waits for.
+    pub(super) fn spawn(
+        &mut self,
+        client: impl Future<Output = ()> + Send + 'static,
+    ) -> AbortHandle {
+        let task = self.runtime.handle().spawn(client);
+        let handle = task.abort_handle();
+        self.askers.push(task);
+        handle
     }
 
     /// Lets time pass for the clients.

@@ -33,6 +33,7 @@ pub mod process;
 pub mod random;
 pub mod record;
 mod reverts;
+mod situation;
 #[cfg(test)]
 mod staged;
 mod stepped;
@@ -48,6 +49,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use apart::run_apart;
+pub use situation::Situation;
 
 /// A fault of the simulation itself, to prove that it would be seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, clap::ValueEnum)]
@@ -81,6 +83,8 @@ pub struct Settings {
     /// Failpoints and planted bugs of the product that are armed in all members, as in
     /// `quoin_failpoint::VARIABLE`; for the process of the run.
     pub armed: String,
+    /// A rare situation to force.
+    pub situation: Option<Situation>,
     /// Three members and no faults.
     pub is_calm: bool,
     /// Simulated seconds with faults, at most; at least half of it.
@@ -94,6 +98,7 @@ impl Default for Settings {
         Self {
             plant: None,
             armed: String::new(),
+            situation: None,
             is_calm: false,
             trouble_seconds: 24,
             is_told: false,
@@ -118,7 +123,7 @@ pub struct Outcome {
     pub writes: u64,
     /// Answered reads.
     pub reads: u64,
-    /// Events by kind.
+    /// Events and observed situations, by kind.
     pub by_kind: BTreeMap<String, u64>,
     /// The first promise that was broken.
     pub violation: Option<String>,

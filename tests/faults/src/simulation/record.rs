@@ -75,6 +75,11 @@ impl Record {
         }
     }
 
+    /// Counts an observation among the kinds. It is no event, so the hash stays as it is.
+    pub(super) fn count(&self, kind: &'static str) {
+        *self.0.events.lock().by_kind.entry(kind).or_default() += 1;
+    }
+
     /// A text for who reads the events; no event itself.
     pub fn tell(&self, text: impl FnOnce() -> String) {
         let now = self.now();

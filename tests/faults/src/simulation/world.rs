@@ -24,7 +24,7 @@ use super::oracle::Oracle;
 use super::random::Random;
 use super::record::Record;
 use super::surroundings::Surroundings;
-use super::{Outcome, Settings, process};
+use super::{Outcome, Settings, Situation, process};
 
 /// Everything of a run.
 pub(super) struct World {
@@ -82,6 +82,7 @@ impl World {
         )?;
         if seed % ENCRYPTED_SEEDS < 3 {
             around.cipher = Some(Arc::new(Keyring::new(&KeyFile::ephemeral())));
+            record.count("encrypted");
         }
         let count = random.pick(&[1, 3, 3, 3, 3, 4, 5, 5]).unwrap_or(3);
         let count = if settings.is_calm { 3 } else { count };
@@ -127,6 +128,9 @@ impl World {
 
     /// Runs to the end, or to the first violation.
     pub(super) fn run(mut self, settings: &Settings) -> Outcome {
+        if settings.situation == Some(Situation::Strangers) {
+            self.create_strangers();
+        }
         for member in self.members.values_mut() {
             member.start();
         }
@@ -157,6 +161,9 @@ impl World {
             world.record.now() > ended && world.leader().is_some()
         });
         self.hide_strangers();
+        if settings.situation == Some(Situation::LatePut) {
+            self.begin_late_put();
+        }
         self.run_until(ended + RECOVERY_MAX, Self::is_settled);
         if self.record.violation().is_none() {
             if self.is_settled() {
@@ -347,9 +354,12 @@ impl World {
             return;
         };
         let members = node.membership();
-        for id in self.members.keys() {
+        for (id, simulated) in &self.members {
             if members.iter().all(|member| member.id != *id) {
                 self.around.hosts.leave(*id);
+                if simulated.running().is_some() && simulated.applied_index() == 0 {
+                    self.record.count("stranger");
+                }
             }
         }
     }

@@ -4,14 +4,10 @@
 use std::path::Path;
 use std::time::SystemTime;
 
-use quoin_faults::simulation::{Outcome, Plant, Settings, run_apart};
+use quoin_faults::simulation::{Outcome, Plant, Settings, Situation, run_apart};
 
 /// A seed in which a member is started on a log with a misdirected write.
 const MISDIRECTED: u64 = 176;
-/// A seed in which the last put waits at a member whose disk hangs.
-const LATE_PUT: u64 = 140_040_528;
-/// A seed that ends with two members, and three that were started and never added.
-const STRANGERS: u64 = 200_017_424;
 /// A seed in which authentication is enabled.
 const WITH_USERS: u64 = 1;
 /// A seed with encryption in which a revert meets a change.
@@ -28,6 +24,17 @@ fn short() -> Settings {
         trouble_seconds: 14,
         ..Settings::default()
     }
+}
+
+/// A short run with `situation` and no other fault; any seed will do.
+fn forced(situation: Situation) -> Outcome {
+    let settings = Settings {
+        situation: Some(situation),
+        is_calm: true,
+        trouble_seconds: 6,
+        ..Settings::default()
+    };
+    run(2, &settings)
 }
 
 fn keeps_its_promises(seed: u64) {
@@ -75,12 +82,18 @@ fn a_cluster_goes_on_without_a_member_that_refuses_a_misdirected_write() {
 
 #[test]
 fn a_put_that_is_under_way_when_clients_end_is_in_the_history() {
-    assert_eq!(run(LATE_PUT, &Settings::default()).violation, None);
+    let outcome = forced(Situation::LatePut);
+    assert_eq!(outcome.violation, None);
+    for kind in ["late-put", "late-put-in-history"] {
+        assert_eq!(outcome.by_kind.get(kind), Some(&1), "{kind}: {outcome:?}");
+    }
 }
 
 #[test]
 fn watches_come_to_their_end_among_members_that_were_never_added() {
-    assert_eq!(run(STRANGERS, &Settings::default()).violation, None);
+    let outcome = forced(Situation::Strangers);
+    assert_eq!(outcome.violation, None);
+    assert_eq!(outcome.by_kind.get("stranger"), Some(&3), "{outcome:?}");
 }
 
 #[test]
@@ -117,7 +130,9 @@ fn a_follower_that_stalls_after_lost_frames_is_seen() {
         violation.is_some_and(|text| text.contains("did not settle"))
     };
     let seed = (STALLS..STALLS + 100).find(stalls).unwrap();
-    assert_eq!(run(seed, &fixed).violation, None);
+    let outcome = run(seed, &fixed);
+    assert_eq!(outcome.violation, None);
+    assert!(outcome.by_kind.contains_key("discard"), "{outcome:?}");
 }
 
 #[test]
@@ -157,6 +172,7 @@ fn reverts_are_made_and_refused_and_one_over_a_change_is_seen() {
     assert_eq!(outcome.violation, None);
     let has = |kind| outcome.by_kind.contains_key(kind);
     assert!(has("revert") && has("revert-conflict"), "{outcome:?}");
+    assert!(has("encrypted"), "{outcome:?}");
     calm.armed = "apply-revert-over-change=on".into();
     let violation = run(WITH_REVERTS, &calm).violation.unwrap_or_default();
     assert!(violation.contains("a revert contradicts"), "{violation}");

@@ -90,7 +90,7 @@ impl Totals {
 }
 
 /// Kinds of events that are no faults.
-const ORDINARY: [&str; 27] = [
+const ORDINARY: [&str; 31] = [
     "apply",
     "arrive",
     "calm",
@@ -98,10 +98,13 @@ const ORDINARY: [&str; 27] = [
     "connect",
     "delete",
     "disk",
+    "encrypted",
     "grant",
     "heal",
     "install",
     "keep_alive",
+    "late-put",
+    "late-put-in-history",
     "lead",
     "lost",
     "put",
@@ -113,6 +116,7 @@ const ORDINARY: [&str; 27] = [
     "revoke",
     "start",
     "stopped",
+    "stranger",
     "told",
     "txn",
     "unstarted",

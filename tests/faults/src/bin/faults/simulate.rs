@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use quoin_faults::record::{RecordTo, Verb};
-use quoin_faults::simulation::{Outcome, Plant, Settings, process, run, run_apart};
+use quoin_faults::simulation::{Outcome, Plant, Settings, Situation, process, run, run_apart};
 
 use crate::seeds::Many;
 use crate::watchdog;
@@ -51,6 +51,9 @@ struct Options {
     /// Failpoints and planted bugs of the product, `NAME=ACTIONS;...`; `NAME=on` for a bug
     #[arg(long, default_value = "")]
     armed: String,
+    /// A rare situation to force
+    #[arg(long)]
+    situation: Option<Situation>,
     /// Three members, no faults
     #[arg(long)]
     calm: bool,
@@ -67,6 +70,7 @@ impl From<Options> for Settings {
         Self {
             plant: options.plant,
             armed: options.armed,
+            situation: options.situation,
             is_calm: options.calm,
             trouble_seconds: options.trouble_seconds,
             is_told: options.told,

@@ -1,0 +1,67 @@
+//! Situations that too few seeds reach by chance, forced by a setting.
+//!
+//! A run counts what it observes of them in `Outcome::by_kind`, so that a test can tell a
+//! situation that was survived from one that did not occur.
+
+use std::sync::Arc;
+
+use super::asking::Asker;
+use super::member::SimulatedMember;
+use super::nemesis::{Fault, Victim};
+use super::world::World;
+
+/// A rare situation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Situation {
+    /// The last put waits for a hung disk when the run could first be checked.
+    LatePut,
+    /// Three members run and are never added to the cluster.
+    Strangers,
+}
+
+impl World {
+    /// Creates members that the cluster does not know. They start with the founders.
+    pub(super) fn create_strangers(&mut self) {
+        for _ in 0..STRANGERS_COUNT {
+            let (id, random) = (self.next_id, self.random.fork());
+            let member = SimulatedMember::new(id, Vec::new(), self.around.clone(), random);
+            self.members.insert(id, member);
+            self.next_id += 1;
+        }
+    }
+
+    /// Hangs all disks and begins a put. Counts `late-put` if the put still waits on return, and
+    /// `late-put-in-history` once its client has recorded it.
+    pub(super) fn begin_late_put(&mut self) {
+        let Some(host) = self.around.hosts.pick(&mut self.random) else {
+            return;
+        };
+        self.strike(Fault::DiskHangs {
+            victim: Victim::All,
+            time: HANG_MS,
+        });
+        let shared = Arc::clone(&self.clients.shared);
+        let mut asker = Asker::new(LATE_CLIENT, Arc::clone(&shared), self.random.fork(), 1, 1);
+        let put = self.clients.spawn(async move {
+            asker.put(host).await;
+            if shared
+                .history
+                .lock()
+                .iter()
+                .any(|operation| operation.client == LATE_CLIENT)
+            {
+                shared.record.count("late-put-in-history");
+            }
+        });
+        self.run_until(self.record.now() + HANG_MS / 2, |_| false);
+        if !put.is_finished() {
+            self.record.count("late-put");
+        }
+    }
+}
+
+const STRANGERS_COUNT: u64 = 3;
+/// Half of it is longer than a put on working disks; all of it causes no election.
+const HANG_MS: u64 = 400;
+/// An id that no other client has.
+const LATE_CLIENT: u32 = u32::MAX;
