@@ -2,14 +2,13 @@
 //!
 //! Every verb of `faults` that runs for long takes `--record FILE` ([`RecordTo`]) and
 //! appends one line of JSON to it, a [`Run`]. The lines are committed below
-//! `tests/testdata/record`, one file per verb; [`page`] makes docs/faults.md from them
-//! and from `bugs.jsonl`, which people write. Figures do not depend on the machine: how
+//! `tests/testdata/record`, one file per verb; [`page`] makes docs/faults.md from them.
+//! `bugs.jsonl` lists what they found. Figures do not depend on the machine: how
 //! long a run took is told, how fast is not.
 
 mod bugs;
 mod page;
 mod run;
-mod served;
 #[cfg(test)]
 mod tests;
 mod to;

@@ -1,253 +1,171 @@
-//! docs/faults.md: a summary of the record. Single runs and bugs stay in its files.
+//! docs/faults.md: the recorded runs on the newest version of the server, one row each.
+//!
+//! Runs on other versions and on etcd are left out, and no figure is added up over runs.
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use super::{BUGS, Bug, Catch, FOLDER, Figures, Record, Run, Verb, served};
+use super::{BUGS, FOLDER, Record, Run, Verb};
+use crate::{
+    planted::hunts,
+    soak::{
+        by_fault::{late_count, percentile},
+        nemesis::RECOVERY_GOAL,
+    },
+};
 
 /// Makes the page.
 #[must_use]
 pub fn page(record: &Record) -> String {
     let mut page = format!(
         "# Results of fault testing\n\n\
-         What the long runs of `faults` have covered and found. [TESTING.md](TESTING.md#faults) \
-         describes the\nfaults and the checkers. `faults record` generates this page from \
-         [{FOLDER}](../{FOLDER}),\nwhich has one line per run with its command, commit and build. \
-         To run a command below:\n`cargo run --profile faults --bin faults -- VERB`.\n\n"
+         One set of runs on one version of the server; later commits are not covered.\n\
+         [fault-tools.md](fault-tools.md) describes the faults and the checkers. `faults record` \
+         generates this page from\n[{FOLDER}](../{FOLDER}). [{BUGS}](../{FOLDER}/{BUGS}) there \
+         lists fixed bugs,\neach with its cause and its regression test.\n"
     );
-    let ours: Vec<&Run> = record
-        .runs
-        .iter()
-        .filter(|run| run.target == "quoin")
-        .collect();
-    totals(&mut page, &ours, &record.bugs);
-    simulated(&mut page, &ours);
-    served::serving_again(&mut page, &ours);
-    served::beside_etcd(&mut page, &record.runs);
-    faults(&mut page, &record.runs);
-    planted(&mut page, &ours);
-    page.truncate(page.trim_end().len());
-    page + "\n"
+    let runs = of_newest_version(record);
+    results(&mut page, &runs);
+    violations(&mut page, &runs);
+    planted(&mut page, &runs);
+    recovery(&mut page, &runs);
+    page
 }
 
-/// A figure of the totals, the verb that it comes from, and how many make one.
-type Total = (&'static str, Verb, fn(&Figures) -> u64, u64);
-
-const TOTALS: [Total; 14] = [
-    ("simulated seeds", Verb::Simulate, |it| it.seeds, 1),
-    (
-        "simulated hours",
-        Verb::Simulate,
-        |it| it.simulated_seconds,
-        3600,
-    ),
-    (
-        "seeds with violations",
-        Verb::Simulate,
-        |it| it.violations,
-        1,
-    ),
-    ("rounds on real processes", Verb::Soak, |it| it.rounds, 1),
-    (
-        "minutes of those rounds, summed over clusters",
-        Verb::Soak,
-        |it| it.cluster_seconds,
-        60,
-    ),
-    ("histories checked", Verb::Soak, |it| it.histories, 1),
-    ("operations in them", Verb::Soak, |it| it.operations, 1),
-    ("rounds with violations", Verb::Soak, |it| it.violations, 1),
-    (
-        "images after a power loss",
-        Verb::PowerLoss,
-        |it| it.images,
-        1,
-    ),
-    (
-        "images with violations",
-        Verb::PowerLoss,
-        |it| it.violations,
-        1,
-    ),
-    (
-        "failpoint cases",
-        Verb::Failpoints,
-        |it| it.failpoints.values().sum::<u64>() + it.violations,
-        1,
-    ),
-    (
-        "failpoint cases that failed",
-        Verb::Failpoints,
-        |it| it.violations,
-        1,
-    ),
-    ("fuzz inputs", Verb::Fuzz, |it| it.inputs, 1),
-    (
-        "fuzz inputs with violations",
-        Verb::Fuzz,
-        |it| it.violations,
-        1,
-    ),
-];
-
-/// What all runs came to, and those of the newest server among them.
-fn totals(page: &mut String, runs: &[&Run], bugs: &[Bug]) {
-    let newest = runs.iter().rfind(|run| !run.product.is_empty());
-    let (newest, date) = newest.map_or(("none", "none"), |run| (&run.product, &run.date));
-    let _ = writeln!(
-        page,
-        "## Totals\n\n\
-         *Latest* counts only the runs on the last version of the server that has any (the last \
-         of them on\n{date:.DAY_CHARS$}). Later changes of the server are not covered. A violation \
-         is anything that a run\nreported, mistakes of the checkers and the harness included; the \
-         `remark` in the run's line says what\nis known about it. [{BUGS}](../{FOLDER}/{BUGS}) \
-         lists the bugs of the product,\nfound by these runs or by reading the code, each with its \
-         cause and its regression test.\n\n\
-         | figure | all versions | latest | runs | command |\n|---|---:|---:|---:|---|"
-    );
-    for (name, verb, figure, unit) in TOTALS {
-        let of_verb: Vec<&&Run> = runs.iter().filter(|run| run.verb == verb).collect();
-        if of_verb.is_empty() {
-            continue;
-        }
-        let sum = |runs: &mut dyn Iterator<Item = &&&Run>| -> u64 {
-            runs.map(|run| figure(&run.figures)).sum::<u64>() / unit
-        };
-        let total = sum(&mut of_verb.iter());
-        let mut of_newest = of_verb
-            .iter()
-            .filter(|run| run.product == newest)
-            .peekable();
-        let of_newest = match of_newest.peek() {
-            Some(_) => grouped(sum(&mut of_newest)),
-            None => String::new(),
-        };
-        line(
-            page,
-            &[
-                name,
-                &grouped(total),
-                &of_newest,
-                &of_verb.len().to_string(),
-                &format!("`faults {verb}`"),
-            ],
-        );
-    }
-    let points = runs.iter().flat_map(|run| run.figures.failpoints.keys());
-    let points: std::collections::BTreeSet<_> = points.collect();
-    if !points.is_empty() {
-        line(
-            page,
-            &[
-                "failpoints reached",
-                &points.len().to_string(),
-                "",
-                "",
-                "`faults failpoints`",
-            ],
-        );
-    }
-    let newest = newest_planted(runs);
-    if !newest.is_empty() {
-        let caught = newest.values().filter(|catch| catch.caught > 0).count();
-        let shown = format!("{caught} of {}", newest.len());
-        line(
-            page,
-            &["planted bugs caught", &shown, "", "", "`faults planted`"],
-        );
-    }
-    let count = bugs.len().to_string();
-    line(page, &["bugs found and fixed", &count, "", "", ""]);
-    page.push('\n');
+/// A run on uncommitted changes of the server has no version, and is never shown.
+fn of_newest_version(record: &Record) -> Vec<&Run> {
+    let mut runs: Vec<&Run> = record.runs.iter().collect();
+    runs.retain(|run| run.target == "quoin" && !run.product.is_empty());
+    let newest = runs.last().map(|run| &run.product);
+    runs.retain(|run| Some(&run.product) == newest);
+    runs.sort_by_key(|run| run.verb);
+    runs
 }
 
-/// How much time was simulated, and how fast.
-fn simulated(page: &mut String, runs: &[&Run]) {
-    let simulations = || runs.iter().filter(|run| run.verb == Verb::Simulate);
-    let seconds: u64 = simulations().map(|it| it.figures.simulated_seconds).sum();
-    let cpu_seconds: u64 = simulations().map(|it| it.figures.cpu_seconds).sum();
-    if let Some(speed) = seconds.checked_div(cpu_seconds) {
-        let years = seconds as f64 / YEAR_SECONDS;
+fn results(page: &mut String, runs: &[&Run]) {
+    page.push_str(
+        "\n## Runs\n\n`faults` stands for `cargo run --profile faults --bin faults --`.\n\n\
+         | command | covered | violations | duration | commit | profile |\n\
+         |---|---|---:|---:|---|---|\n",
+    );
+    for run in runs {
+        let Run {
+            command,
+            commit,
+            build,
+            figures,
+            ..
+        } = run;
+        let (minutes, seconds) = (figures.real_seconds / 60, figures.real_seconds % 60);
+        let violations = match run.verb {
+            Verb::Planted => "[intended](#planted-bugs)".to_owned(),
+            _ => grouped(figures.violations),
+        };
         let _ = writeln!(
             page,
-            "That is {years:.2} simulated years, at {speed} simulated hours per CPU hour.\n"
+            "| `{command}` | {} | {violations} | {minutes} min {seconds} s | {commit} | {build} |",
+            covered(run)
         );
     }
 }
 
-const YEAR_SECONDS: f64 = 365.25 * 86_400.0;
-
-/// Faults by kind: simulated, on real processes, on etcd.
-fn faults(page: &mut String, runs: &[Run]) {
-    let columns: [(&str, Verb, &str); 3] = [
-        ("simulated", Verb::Simulate, "quoin"),
-        ("real processes", Verb::Soak, "quoin"),
-        ("etcd", Verb::Soak, "etcd"),
+/// The counts that a run has, in words.
+fn covered(run: &Run) -> String {
+    let figures = &run.figures;
+    // Only a soak checks that each fault had its effect.
+    let faults = match run.verb {
+        Verb::Soak => figures.faults.values().sum(),
+        _ => 0,
+    };
+    let counts = [
+        (figures.seeds, "seeds"),
+        (figures.simulated_seconds / 60, "simulated minutes"),
+        (figures.rounds, "rounds"),
+        (faults, "faults"),
+        (figures.images, "disk images"),
+        (figures.failpoints.len() as u64, "failpoints"),
+        (figures.inputs, "inputs"),
+        (figures.operations, "operations"),
     ];
-    let mut counts: BTreeMap<&str, [u64; 3]> = BTreeMap::new();
-    for (column, (_, verb, target)) in columns.iter().enumerate() {
-        let of_column = runs
-            .iter()
-            .filter(|run| run.verb == *verb && run.target == *target);
-        for (kind, count) in of_column.flat_map(|run| &run.figures.faults) {
-            if let Some(cell) = counts.entry(kind).or_default().get_mut(column) {
-                *cell += count;
-            }
+    let counts = counts.into_iter().filter(|(count, _)| *count > 0);
+    let counts = counts.map(|(count, what)| format!("{} {what}", grouped(count)));
+    counts.collect::<Vec<_>>().join(", ")
+}
+
+fn violations(page: &mut String, runs: &[&Run]) {
+    let mut heading = "\n## Violations\n\n";
+    for run in runs.iter().filter(|run| run.figures.violations > 0) {
+        let remark = match run.remark.as_str() {
+            "" => "not explained",
+            remark => remark,
+        };
+        let _ = writeln!(page, "{heading}- `{}`: {remark}", run.command);
+        heading = "";
+    }
+}
+
+/// The total comes from the catalogue, so a bug that no run has tried shows as a gap.
+fn planted(page: &mut String, runs: &[&Run]) {
+    let mut newest = BTreeMap::new();
+    newest.extend(runs.iter().flat_map(|run| &run.figures.planted));
+    let hunts = hunts();
+    let gaps = hunts
+        .iter()
+        .filter_map(|hunt| match newest.get(&hunt.name) {
+            Some(catch) if catch.caught > 0 => None,
+            Some(catch) => Some(format!(
+                "- `{}`: not caught in {} runs",
+                hunt.name, catch.tried
+            )),
+            None => Some(format!("- `{}`: not run", hunt.name)),
+        });
+    let gaps: Vec<_> = gaps.collect();
+    let _ = writeln!(
+        page,
+        "\n## Planted bugs\n\n`faults planted` switches on one deliberate bug at a time. The \
+         checkers caught {} of {}.",
+        hunts.len() - gaps.len(),
+        hunts.len()
+    );
+    if !gaps.is_empty() {
+        let _ = writeln!(page, "\n{}", gaps.join("\n"));
+    }
+}
+
+fn recovery(page: &mut String, runs: &[&Run]) {
+    let mut heading = format!(
+        "\n## Time to recover\n\nMilliseconds from the end of any fault until a majority of the \
+         members, and until all of them, answer a\nlinearizable read. The times include the \
+         machine's other load. Late is more than three election\ntimeouts ({RECOVERY_GOAL:?}). A \
+         measurement that the next fault cuts short counts only if it is late by then.\n\n\
+         | command | members | measured | median | longest | late |\n\
+         |---|---|---:|---:|---:|---:|\n"
+    );
+    for run in runs {
+        let (mut majority, mut all) = (Vec::new(), Vec::new());
+        for served in run.figures.served_ms.values() {
+            majority.extend_from_slice(&served.majority);
+            all.extend_from_slice(&served.all);
+        }
+        for (members, times) in [("majority", majority), ("all", all)] {
+            let Some((median, longest)) = percentile(&times, 50).zip(percentile(&times, 100))
+            else {
+                continue;
+            };
+            let cells = [
+                times.len() as u64,
+                median,
+                longest,
+                late_count(&times) as u64,
+            ];
+            let cells = cells.map(grouped).join(" | ");
+            let _ = writeln!(page, "{heading}| `{}` | {members} | {cells} |", run.command);
+            heading.clear();
         }
     }
-    if counts.is_empty() {
-        return;
-    }
-    page.push_str(
-        "## Faults by kind\n\nHow often each was injected, over all versions.\n\n\
-         | kind | simulated | real processes | etcd |\n|---|---:|---:|---:|\n",
-    );
-    for (kind, cells) in counts {
-        let cells = cells.map(|count| {
-            if count == 0 {
-                String::new()
-            } else {
-                grouped(count)
-            }
-        });
-        let [simulated, real, etcd] = &cells;
-        line(page, &[kind, simulated, real, etcd]);
-    }
-    page.push('\n');
-}
-
-/// The newest result for each planted bug.
-fn newest_planted<'a>(runs: &[&'a Run]) -> BTreeMap<&'a str, &'a Catch> {
-    let planted = runs.iter().flat_map(|run| &run.figures.planted);
-    planted
-        .map(|(name, catch)| (name.as_str(), catch))
-        .collect()
-}
-
-fn planted(page: &mut String, runs: &[&Run]) {
-    let newest = newest_planted(runs);
-    if newest.is_empty() {
-        return;
-    }
-    page.push_str(
-        "## Planted bugs\n\nEach run switches on one deliberate bug, to test the checkers.\n\n\
-         | bug | runs that caught it | runs |\n|---|---:|---:|\n",
-    );
-    for (name, Catch { tried, caught, .. }) in newest {
-        line(page, &[name, &grouped(*caught), &grouped(*tried)]);
-    }
-    page.push('\n');
-}
-
-/// Characters of a date without its time.
-const DAY_CHARS: usize = 10;
-
-pub(super) fn line<S: AsRef<str>>(page: &mut String, cells: &[S]) {
-    let cells: Vec<_> = cells.iter().map(AsRef::as_ref).collect();
-    let _ = writeln!(page, "| {} |", cells.join(" | "));
 }
 
 /// A number with a space between thousands.
-pub(super) fn grouped(number: u64) -> String {
+fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
     for (place, digit) in digits.chars().enumerate() {

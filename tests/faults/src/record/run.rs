@@ -51,8 +51,8 @@ impl fmt::Display for Verb {
 pub struct Run {
     /// What was run.
     pub verb: Verb,
-    /// What it was run on: `quoin`, or `etcd` for the comparison, which counts in no
-    /// total.
+    /// What it was run on: `quoin`, or `etcd` for the comparison, which the page
+    /// leaves out.
     pub target: String,
     /// Short id of the commit, with `+` behind it if the tree had changes.
     pub commit: String,

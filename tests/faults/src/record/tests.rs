@@ -8,7 +8,7 @@ fn run(verb: Verb, target: &str, figures: Figures) -> Run {
         verb,
         target: target.to_owned(),
         commit: "abcdef0".to_owned(),
-        product: String::new(),
+        product: "new".to_owned(),
         date: "2026-11-27".to_owned(),
         command: format!("faults {verb}"),
         build: "release".to_owned(),
@@ -17,111 +17,109 @@ fn run(verb: Verb, target: &str, figures: Figures) -> Run {
     }
 }
 
+/// Checks which texts the page of `runs` has.
+fn check(runs: Vec<Run>, present: &[&str], absent: &[&str]) {
+    let bugs = Vec::new();
+    let page = page(&Record { runs, bugs });
+    for text in present {
+        assert!(page.contains(text), "{text} is not in {page}");
+    }
+    for text in absent {
+        assert!(!page.contains(text), "{text} is in {page}");
+    }
+}
+
 #[test]
-fn totals_add_runs_of_quoin_up_and_leave_etcd_out() {
+fn each_run_of_quoin_has_a_row_and_etcd_is_left_out() {
     let rounds = |rounds| Figures {
         rounds,
-        faults: [("kill".to_owned(), rounds)].into(),
+        real_seconds: 125,
+        faults: [("kill".to_owned(), 7)].into(),
         ..Figures::default()
     };
-    let record = Record {
-        runs: vec![
-            run(Verb::Soak, "quoin", rounds(1200)),
-            run(Verb::Soak, "quoin", rounds(34)),
-            run(Verb::Soak, "etcd", rounds(5)),
-        ],
-        bugs: Vec::new(),
-    };
-    let page = page(&record);
-    assert!(
-        page.contains("| rounds on real processes | 1 234 |  | 2 | `faults soak` |"),
-        "{page}"
+    let runs = vec![
+        run(Verb::Soak, "quoin", rounds(1200)),
+        run(Verb::Soak, "quoin", rounds(34)),
+        run(Verb::Soak, "etcd", rounds(5)),
+    ];
+    let row = "| `faults soak` | 1 200 rounds, 7 faults | 0 | 2 min 5 s | abcdef0 | release |";
+    check(
+        runs,
+        &[row, "| 34 rounds"],
+        &["1 234", "5 rounds", "inputs", "## Violations", "## Time"],
     );
-    assert!(page.contains("| kill |  | 1 234 | 5 |"), "{page}");
-    assert!(!page.contains("fuzz inputs"), "nothing was fuzzed: {page}");
 }
 
 #[test]
 fn runs_of_the_newest_server_are_counted_apart() {
-    let seeds = |product: &str, seeds| {
+    let seeds = |product: &str, seeds, remark: &str| {
         let figures = Figures {
             seeds,
-            simulated_seconds: seeds * 1800,
-            ..Figures::default()
-        };
-        let mut run = run(Verb::Simulate, "quoin", figures);
-        run.product = product.to_owned();
-        run
-    };
-    let mut runs = vec![seeds("old", 5), seeds("new", 3), seeds("new", 4)];
-    "a | mistake".clone_into(&mut runs[1].remark);
-    let bugs = Vec::new();
-    let page = page(&Record { runs, bugs });
-    assert!(page.contains("| simulated seeds | 12 | 7 | 3 |"), "{page}");
-    assert!(page.contains("2026-11-27)"), "{page}");
-    for detail in ["abcdef0", "`new`", "a | mistake"] {
-        assert!(!page.contains(detail), "{detail} is in {page}");
-    }
-    // Added up before it is rounded.
-    assert!(page.contains("| simulated hours | 6 | 3 | 3 |"), "{page}");
-}
-
-#[test]
-fn times_of_one_server_are_taken_together_and_compared_where_plans_were_the_same() {
-    let measured = |verb: &str, target, product: &str, took: u64| {
-        let (majority, all) = (vec![took], vec![took * 10]);
-        let figures = Figures {
-            rounds: took,
-            served_ms: [("kill".to_owned(), Served { majority, all })].into(),
+            violations: 1,
             ..Figures::default()
         };
         Run {
             product: product.to_owned(),
-            command: format!("faults {verb}"),
-            ..run(Verb::Soak, target, figures)
+            remark: remark.to_owned(),
+            ..run(Verb::Simulate, "quoin", figures)
         }
     };
     let runs = vec![
-        measured("compare", "quoin", "old", 9000),
-        measured("soak", "quoin", "new", 400),
-        measured("compare", "quoin", "new", 20),
-        measured("compare", "etcd", "new", 30),
+        seeds("old", 5, "long ago"),
+        seeds("new", 3, "a mistake"),
+        seeds("new", 4, ""),
+        seeds("", 6, ""),
     ];
-    let bugs = Vec::new();
-    let page = page(&Record { runs, bugs });
-    for row in [
-        "| kill | 2 | 20 | 400 | 0 | 2 | 200 | 4 000 | 1 |",
-        "| rounds | 20 | 30 |",
-        "| kill | 20 / 20 (1) | 30 / 30 (1) | 200 / 200 (1) | 300 / 300 (1) |",
-    ] {
-        assert!(page.contains(row), "{row} is not in {page}");
-    }
+    let remarks = "- `faults simulate`: a mistake\n- `faults simulate`: not explained\n";
+    check(
+        runs,
+        &["| 3 seeds | 1 |", "| 4 seeds | 1 |", remarks],
+        &["5 seeds", "6 seeds", "long ago"],
+    );
+}
+
+#[test]
+fn recovery_times_of_a_run_are_taken_together_over_all_faults() {
+    let served = [("kill", 400), ("pause", 20)].map(|(kind, took)| {
+        let (majority, all) = (vec![took], vec![took * 10]);
+        (kind.to_owned(), Served { majority, all })
+    });
+    let figures = Figures {
+        served_ms: served.into(),
+        ..Figures::default()
+    };
+    let rows = [
+        "| majority | 2 | 20 | 400 | 0 |",
+        "| all | 2 | 200 | 4 000 | 1 |",
+    ];
+    check(vec![run(Verb::Soak, "quoin", figures)], &rows, &["kill"]);
 }
 
 #[test]
 fn the_newest_run_of_a_planted_bug_counts() {
-    let planted = |caught| Figures {
-        planted: [(
-            "stale read".to_owned(),
-            Catch {
-                tried: 9,
-                caught,
-                sees: "a | b".to_owned(),
-            },
-        )]
-        .into(),
-        ..Figures::default()
+    let hunts = crate::planted::hunts();
+    let planted = |name: &str, caught| {
+        let catch = Catch {
+            tried: 9,
+            caught,
+            ..Catch::default()
+        };
+        let figures = Figures {
+            planted: [(name.to_owned(), catch)].into(),
+            ..Figures::default()
+        };
+        run(Verb::Planted, "quoin", figures)
     };
+    let [caught, missed, untried] = [0, 1, 2].map(|at| hunts[at].name.as_str());
     let runs = vec![
-        run(Verb::Planted, "quoin", planted(0)),
-        run(Verb::Planted, "quoin", planted(7)),
+        planted(caught, 0),
+        planted(caught, 7),
+        planted(missed, 0),
+        planted("not in the catalogue", 1),
     ];
-    let page = page(&Record {
-        runs,
-        bugs: Vec::new(),
-    });
-    assert!(page.contains("| planted bugs caught | 1 of 1 |"), "{page}");
-    assert!(page.contains("| stale read | 7 | 9 |"), "{page}");
+    let total = format!("caught 1 of {}.", hunts.len());
+    let gaps = format!("- `{missed}`: not caught in 9 runs\n- `{untried}`: not run\n");
+    check(runs, &[&total, &gaps], &[caught]);
 }
 
 #[test]
