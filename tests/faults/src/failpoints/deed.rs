@@ -110,12 +110,7 @@ impl fmt::Display for Case {
 ///
 /// # Errors
 /// It does not answer, or refuses.
-pub(in crate::soak) async fn arm(
-    cluster: &Cluster,
-    member: usize,
-    name: &str,
-    actions: &str,
-) -> Result<()> {
+pub(crate) async fn arm(cluster: &Cluster, member: usize, name: &str, actions: &str) -> Result<()> {
     let path = format!("/debug/failpoints/{name}");
     match http::send_to(cluster.member(member)?, "PUT", &path, actions).await? {
         (204, _) => Ok(()),
@@ -128,7 +123,7 @@ pub(in crate::soak) async fn arm(
 }
 
 /// Disarms a place of a member, if it runs and is armed.
-pub(in crate::soak) async fn disarm(cluster: &Cluster, member: usize, name: &str) {
+pub(crate) async fn disarm(cluster: &Cluster, member: usize, name: &str) {
     let path = format!("/debug/failpoints/{name}");
     if let Ok(member) = cluster.member(member) {
         // One that does not run any more has nothing armed.
