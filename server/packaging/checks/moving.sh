@@ -164,6 +164,7 @@ nodes_agree() {
   for n in 1 2 3; do
     eventually kube $n get --raw=/readyz
     eventually kube $n get namespace default kube-{system,public,node-lease}
+    # shellcheck disable=SC2016
     same "store of node $n" "/images/$1/etcd" "$(on $n sh -c 'readlink /proc/$(pgrep -x etcd)/exe')"
     [ -z "$2" ] || eventually prints "$2" objects $n
   done
@@ -174,6 +175,7 @@ nodes_agree() {
 }
 
 move_kubeadm() {
+  # shellcheck disable=SC2034 # start_host and on use init.
   local init=() n cluster="" objects heading="kubeadm with three nodes"
   add_bridge
   for n in 1 2 3; do
