@@ -1,4 +1,4 @@
-# docker build -t quoin:0.1.0 .
+# docker build -t "quoin:$(server/packaging/version)" .
 
 FROM rust:1.95-bookworm AS build
 RUN apt-get update \

@@ -30,10 +30,22 @@ need_packing_tools() {
     fail "packages are dated by the last commit; use a git clone or set SOURCE_DATE_EPOCH"
 }
 
-# version_of BINARIES
+# workspace_value KEY: a string of [workspace.package] in Cargo.toml. It needs no Rust.
+workspace_value() {
+  sed -n '/^\[workspace\.package\]/,/^\[/s/^'"$1"' *= *"\([^"]*\)".*/\1/p' "$root/Cargo.toml" |
+    grep . || fail "Cargo.toml has no $1 in [workspace.package]"
+}
+
+# version_of BINARIES: the workspace's version, which both programs must report.
 version_of() {
+  local program version
   [[ -x $1/quoin && -x $1/quoinctl ]] || fail "$1 must have quoin and quoinctl"
-  "$1/quoinctl" --version | sed -n 's/^quoinctl version: //p'
+  version=$(workspace_value version) || exit
+  for program in "$1"/{quoin,quoinctl}; do
+    grep -qwF -- "$version" <<<"$("$program" --version)" ||
+      fail "$program does not report version $version of Cargo.toml; build it again"
+  done
+  echo "$version"
 }
 
 # Makes the folder $scratch, which is removed at the end of the script.

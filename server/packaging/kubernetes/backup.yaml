@@ -40,7 +40,7 @@ spec:
           # Always the same name, so that interrupted runs leave one partial file at most.
           initContainers:
             - name: save
-              image: quoin:0.1.0
+              image: quoin # kustomization.yaml sets the registry and the tag.
               command: [quoinctl, --endpoints=quoin:2379, snapshot, save, /backup/new.db]
               resources: &resources
                 requests: {cpu: 100m, memory: 128Mi}

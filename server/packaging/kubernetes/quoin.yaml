@@ -79,7 +79,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: quoin
-          image: quoin:0.1.0
+          image: quoin # kustomization.yaml sets the registry and the tag.
           # More settings, as ETCD_* variables. A member reads them at its next start.
           envFrom:
             - configMapRef: {name: quoin, optional: true}
