@@ -1,0 +1,132 @@
+# For a tag vX.Y.Z: a draft release with the archive, the Debian package and the image (for
+# `docker load`) of x86-64 and ARM64, and SHA256SUMS. Nothing is pushed to a registry.
+# Checked with actionlint; this workflow has not run on a forge.
+name: Release
+
+on:
+  push:
+    tags: ["v[0-9]+.[0-9]+.[0-9]+"]
+
+permissions:
+  contents: read
+
+concurrency:
+  group: release-${{ github.ref }}
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  version:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: server/packaging/version --check "$GITHUB_REF_NAME"
+
+  ci:
+    needs: version
+    uses: ./.github/workflows/ci.yml
+
+  advisories:
+    needs: version
+    uses: ./.github/workflows/advisories.yml
+
+  packages:
+    needs: version
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/rust
+      - name: Install the tools
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes --no-install-recommends help2man musl-tools
+          rustup target add "$(uname -m)-unknown-linux-musl"
+      - run: server/packaging/build
+      # As root, because Ubuntu restricts the namespaces of other users.
+      - name: Three members of the archive serve
+        run: sudo server/packaging/check archive
+      - name: The Debian package installs and serves
+        timeout-minutes: 5
+        run: |
+          sudo apt-get install --yes ./target/packages/*.deb
+          sudo systemctl start quoin
+          quoinctl put greeting hello
+      - uses: actions/upload-artifact@v7
+        with:
+          name: release-packages-${{ runner.arch }}
+          path: target/packages/quoin*
+          if-no-files-found: error
+          overwrite: true
+          retention-days: 7
+
+  image:
+    needs: version
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - name: Build the image
+        run: |
+          version=$(server/packaging/version)
+          docker build --tag "quoin:$version" .
+          docker save "quoin:$version" |
+            gzip --no-name >"quoin-image-$version-$(dpkg --print-architecture).tar.gz"
+      - name: The image serves
+        timeout-minutes: 5
+        run: |
+          docker run --detach --name quoin --user 65532 "quoin:$(server/packaging/version)"
+          trap 'docker logs quoin' EXIT
+          for _ in {1..20}; do
+            docker exec quoin quoinctl endpoint health && break
+            sleep 1
+          done
+          docker exec quoin quoinctl put greeting hello
+      - uses: actions/upload-artifact@v7
+        with:
+          name: release-image-${{ runner.arch }}
+          path: quoin-image-*.tar.gz
+          if-no-files-found: error
+          overwrite: true
+          retention-days: 7
+
+  # The only job that may write. It runs none of the code that was built.
+  draft:
+    needs: [ci, advisories, packages, image]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v8
+        with:
+          pattern: release-*
+          merge-multiple: true
+      - run: sha256sum quoin* | tee SHA256SUMS
+      - name: Draft the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: |
+          tag=$GITHUB_REF_NAME
+          tree=$GITHUB_SERVER_URL/$GH_REPO/blob/$tag
+          gh release create "$tag" --draft --verify-tag --title "Quoin ${tag#v}" \
+            --notes "[What changed]($tree/CHANGELOG.md), [how to install]($tree/docs/install.md)." \
+            quoin* SHA256SUMS
