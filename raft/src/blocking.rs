@@ -11,7 +11,7 @@ use std::time::Duration;
 use openraft::type_config::TypeConfigExt;
 use tokio::task::{JoinError, JoinHandle};
 
-use crate::types::TypeConfig;
+use crate::protocol::types::TypeConfig;
 
 /// Where work that may block is done.
 #[derive(Clone, Default)]

@@ -6,8 +6,7 @@
 
 use bytes::Bytes;
 
-use crate::log_store::entry_codec;
-use crate::rpc;
+use crate::protocol::{entry_codec, rpc};
 use crate::transport;
 
 /// The payload of a peer frame of `kind`, decoded and encoded again; `None` if it is

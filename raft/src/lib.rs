@@ -8,45 +8,29 @@
 //!
 //! Absences: no key, no protobuf, no gRPC. Payloads are bytes.
 
-mod acknowledged;
-mod announce;
-mod answers;
-mod applier;
 mod blocking;
 mod cipher;
 mod config;
-mod contact;
-mod conversions;
 mod core;
-mod disk_watch;
 mod error;
-mod failover;
-mod followers;
-mod forward;
 #[doc(hidden)]
 pub mod fuzzing;
-mod heartbeats;
-mod incoming;
 mod leader_handler;
+mod leadership;
 mod log_store;
 mod member;
-mod membership;
 mod metrics;
-mod network;
 mod node;
 mod origin;
-mod probes;
-mod read_index;
-mod repair;
-mod rpc;
+mod protocol;
+mod replication;
+mod requests;
 mod run;
 mod shared;
 mod snapshot;
 mod stages;
-mod standing;
 mod state_machine;
 pub mod transport;
-mod types;
 
 #[cfg(test)]
 mod tests;
@@ -59,12 +43,12 @@ pub use error::{
     StateMachineError, StopReason, TransferError,
 };
 pub use leader_handler::LeaderHandler;
-pub use log_store::entry_pool::{EntryBuffer, EntryPool};
 pub use log_store::{Durable, Entries, LogExamination, LogStore, Quorums};
 pub use member::{Member, MembershipChange};
 pub use metrics::{Counter, Metrics, PeerMetrics};
 pub use node::{Node, Status};
 pub use origin::Origin;
+pub use protocol::entry_pool::{EntryBuffer, EntryPool};
 /// Version of the log's format that this build writes and reads.
 pub use quoin_wal::FORMAT_VERSION as LOG_FORMAT_VERSION;
 /// Durations by bucket, and the upper bounds of the buckets in microseconds.

@@ -17,18 +17,18 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::config::{Config, Placement};
-use crate::conversions::members_of;
 use crate::core::{DataMetrics, ReadRequest};
 use crate::error::{
     Error, ForwardError, MembershipError, ProposeError, ReadIndexError, ReplaceError, StopReason,
     TransferError,
 };
-use crate::forward::{Command, Proposal};
 use crate::leader_handler::LeaderHandler;
 use crate::log_store::LogStore;
-use crate::log_store::entry_pool::EntryPool;
 use crate::member::{Member, MembershipChange};
 use crate::metrics::Metrics;
+use crate::protocol::conversions::members_of;
+use crate::protocol::entry_pool::EntryPool;
+use crate::requests::forward::{Command, Proposal};
 use crate::run::{Handles, Queues, Start, run};
 use crate::shared::{Leadership, Shared};
 use crate::stages::Trace;
@@ -275,7 +275,7 @@ impl Node {
             let data = data.borrow_watched();
             (data.last_log, data.local_committed)
         };
-        let shown = |id: Option<crate::types::LogId>| id.map_or(0, |id| id.index + 1);
+        let shown = |id: Option<crate::protocol::types::LogId>| id.map_or(0, |id| id.index + 1);
         let applied_index = shared.applied.load(Ordering::Acquire);
         Status {
             member_id: shared.member_id,

@@ -18,25 +18,26 @@ use openraft::type_config::TypeConfigExt;
 use openraft::{Raft, SnapshotPolicy};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::applier::{Applier, ApplierControl, CheckpointPace};
 use crate::config::Config;
-use crate::contact::Contact;
-use crate::conversions::is_learner;
-use crate::core::{Core, DataMetrics, ReadRequest};
+use crate::core::applier::{Applier, ApplierControl, CheckpointPace};
+use crate::core::contact::Contact;
+use crate::core::purge::purge_loop;
+use crate::core::repair::Repair;
+use crate::core::{Core, DataMetrics, ReadRequest, membership};
 use crate::error::{Error, StopReason};
-use crate::followers::Followers;
-use crate::forward::{Command, Proposal};
-use crate::incoming::Incoming;
 use crate::leader_handler::LeaderHandler;
+use crate::leadership::{announce, disk_watch, failover, heartbeats, probes, standing};
 use crate::log_store::LogStore;
-use crate::network::Network;
-use crate::repair::Repair;
+use crate::protocol::conversions::is_learner;
+use crate::protocol::types::{LogId, PeerNode, TypeConfig, hidden};
+use crate::replication::followers::Followers;
+use crate::replication::network::Network;
+use crate::requests::forward::{Command, Proposal};
+use crate::requests::incoming::Incoming;
 use crate::shared::{Leadership, Shared};
-use crate::snapshot::{Pins, Stages, Transfers, purge_loop};
+use crate::snapshot::{Pins, Stages, Transfers};
 use crate::state_machine::StateMachine;
 use crate::transport::{self, Identity, Peers, Transport};
-use crate::types::{LogId, PeerNode, TypeConfig, hidden};
-use crate::{announce, disk_watch, failover, heartbeats, membership, probes, standing};
 
 /// Everything the thread starts from.
 pub(crate) struct Start<S> {

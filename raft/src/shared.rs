@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use crate::conversions::{members_of, removed_between};
 use crate::error::StopReason;
 use crate::metrics::Metrics;
+use crate::protocol::conversions::{members_of, removed_between};
+use crate::protocol::types::Membership;
 use crate::transport::{Identity, Roster};
-use crate::types::Membership;
 
 /// State of a member that its handles read.
 #[derive(Debug)]

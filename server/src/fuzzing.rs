@@ -10,27 +10,28 @@ use std::{
 };
 
 use bytes::Bytes;
+use quoin_base::{error_chain::error_chain, telemetry::metrics::Metrics};
+use quoin_offline::identity::Ids;
 use quoin_raft::{Committed, EntryPool, LogId, Payload, Stages, StateMachine as _};
-use tempfile::TempDir;
-
-use crate::{
+use quoin_state::{
     agreement::{Quarantine, Ring},
     apply::{self, Applier, Parts},
     auth::{AuthStore, Jwt},
-    backend::{Backend, Config, EngineKind, Identity, Table, Unlogged},
-    base::error_chain::error_chain,
     cluster::Cluster,
-    etcd_file::{Description, EtcdWal, History},
     lease,
-    mvcc::Store,
-    offline::identity::Ids,
     proposal::{
         Registry,
         frame::{BatchId, FrameBuilder},
     },
-    service::LeaderCall,
-    telemetry::metrics::Metrics,
 };
+use quoin_store::{
+    backend::{Backend, Config, EngineKind, Identity, Table, Unlogged},
+    etcd_file::{Description, EtcdWal, History},
+    mvcc::Store,
+};
+use tempfile::TempDir;
+
+use crate::service::LeaderCall;
 
 pub use crate::gateway::fuzzing as gateway;
 
@@ -297,6 +298,6 @@ const CHUNK_BYTES: usize = 997;
 ///
 /// # Errors
 /// The text of the refusal.
-pub fn check_first_boot(config: &crate::config::ServerConfig) -> Result<(), String> {
-    config.check_initial_cluster(&mut crate::base::hosts::Hosts::offline())
+pub fn check_first_boot(config: &quoin_base::config::ServerConfig) -> Result<(), String> {
+    config.check_initial_cluster(&mut quoin_base::hosts::Hosts::offline())
 }

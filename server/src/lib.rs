@@ -1,38 +1,23 @@
-//! The quoin server.
+//! The quoin server: sockets, services, background tasks, and the start and stop of a member.
+//!
+//! The crates `quoin-base`, `quoin-store`, `quoin-state` and `quoin-offline` hold the layers below.
 
-pub mod backend;
-pub mod base;
-pub mod bbolt;
-pub mod config;
-pub mod encryption;
-pub mod etcd_file;
+pub mod bootstrap;
 #[doc(hidden)]
 pub mod fuzzing;
-pub mod lease;
 pub mod listener;
 pub mod local;
-pub mod mvcc;
-pub mod offline;
 pub mod ops;
 pub mod process;
 pub mod proxy;
 pub mod service;
-pub mod telemetry;
-#[doc(hidden)]
-pub mod top;
-pub mod watch;
 
-mod agreement;
-mod alarm;
-mod apply;
-mod auth;
-pub mod bootstrap;
-mod cluster;
 mod console;
 mod duties;
+mod exports;
 mod gateway;
 mod peer;
-mod proposal;
 
+pub use exports::*;
 #[doc(hidden)]
-pub use proposal::Coalescing;
+pub use quoin_state::proposal::Coalescing;

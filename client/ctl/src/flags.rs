@@ -109,7 +109,7 @@ impl<'a> Flags<'a> {
 }
 
 fn parse_bool(name: &str, text: &str) -> Result<bool, Failure> {
-    quoin_server::config::parse_bool(text)
+    quoin_base::config::parse_bool(text)
         .ok_or_else(|| invalid(name, text, "strconv.ParseBool", "invalid syntax"))
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     {
         return None;
     }
-    quoin_server::config::parse_unsigned_duration(text)
+    quoin_base::config::parse_unsigned_duration(text)
 }
 
 fn invalid(name: &str, text: &str, parser: &str, reason: &str) -> Failure {

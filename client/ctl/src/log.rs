@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use quoin_server::telemetry::logs::utc;
+use quoin_base::telemetry::logs::utc;
 use serde_json::{Map, Value};
 
 /// Fields of a line, in order.

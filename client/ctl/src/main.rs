@@ -55,7 +55,7 @@ fn run() -> Result<(), Failure> {
     };
     environment::warn_of_ignored();
     if command::writes_files(&matches) {
-        let caught = quoin_server::offline::discard_unfinished_on_signal(progress::erase);
+        let caught = quoin_offline::discard_unfinished_on_signal(progress::erase);
         let failed = |error| Failure::new(STATUS_ERROR, format!("cannot catch signals: {error}"));
         caught.map_err(failed)?;
     }

@@ -26,21 +26,21 @@ use parking_lot::Mutex;
 use quoin_failpoint::failpoint;
 use tokio::sync::Notify;
 
+use super::repair;
 use crate::blocking::Blocking;
-use crate::conversions::committed;
 use crate::core::Core;
 use crate::error::{ReplaceError, StateMachineError, StopReason};
-use crate::log_store::entry_codec;
-use crate::repair;
+use crate::protocol::conversions::committed;
+use crate::protocol::entry_codec;
+use crate::protocol::types::{
+    Entry, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig, hidden, shown,
+};
 use crate::shared::Shared;
 use crate::snapshot::{
     Pinned, Pins, SnapshotData, sink_closed_off_thread, source_closed_off_thread,
 };
 use crate::state_machine::{
     Applied, Committed, Payload, SnapshotSink, SnapshotSource, StateMachine,
-};
-use crate::types::{
-    Entry, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig, hidden, shown,
 };
 
 /// openraft's state machine around the server's.

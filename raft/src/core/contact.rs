@@ -7,7 +7,7 @@
 //! if it was heard of within an election timeout, and this member itself only
 //! if a quorum answered it within that time.
 //!
-//! A follower also loses contact when the leader's process is gone: see [`crate::failover`].
+//! A follower also loses contact when the leader's process is gone: see [`crate::leadership::failover`].
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use openraft::type_config::TypeConfigExt;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use crate::types::TypeConfig;
+use crate::protocol::types::TypeConfig;
 
 /// Looks per election timeout at whether contact was lost.
 const LOOKS_PER_TIMEOUT: u32 = 4;

@@ -19,13 +19,13 @@ use openraft::Snapshot;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::StreamAppendError;
 
-use super::SnapshotData;
-use crate::applier::Applier;
+use super::applier::Applier;
 use crate::core::Core;
 use crate::error::StopReason;
-use crate::rpc::AppendRequest;
+use crate::protocol::rpc::AppendRequest;
+use crate::protocol::types::{SnapshotMeta, Vote};
+use crate::snapshot::SnapshotData;
 use crate::state_machine::{SnapshotSink, StateMachine};
-use crate::types::{SnapshotMeta, Vote};
 
 /// The vote to answer `sender` with if its snapshot is not needed: the log has the snapshot's
 /// last entry durably, or `sender` no longer leads.
@@ -46,7 +46,7 @@ pub(crate) async fn answer_if_unneeded<S: StateMachine>(
 }
 
 /// Installs a complete snapshot of `sender`; returns the vote to answer with. The caller holds
-/// the attempt of [`super::Stages`] and does not cancel this.
+/// the attempt of [`crate::snapshot::Stages`] and does not cancel this.
 ///
 /// # Errors
 /// As [`answer_if_unneeded`]. A failed install stops the member.

@@ -19,10 +19,10 @@ use quoin_failpoint::failpoint;
 use crate::core::Core;
 use crate::error::{MembershipError, StopReason, TransferError};
 use crate::member::{Member, MembershipChange};
+use crate::protocol::types::{Membership, PeerNode, TypeConfig};
 use crate::state_machine::StateMachine;
 use crate::transport::frame::Kind;
 use crate::transport::{Class, ask_roster};
-use crate::types::{Membership, PeerNode, TypeConfig};
 
 type Change = ChangeMembers<u64, PeerNode>;
 

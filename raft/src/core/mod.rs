@@ -1,25 +1,32 @@
 //! The state that all tasks of a member share, and the operations on it: apply, changes of the
 //! membership, and installing, replacing and purging state.
 
+pub(crate) mod applier;
+pub(crate) mod contact;
+pub(crate) mod install;
+pub(crate) mod membership;
+pub(crate) mod purge;
+pub(crate) mod repair;
+
 use std::sync::Arc;
 
 use openraft::Raft;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::applier::Applier;
 use crate::config::Config;
-use crate::contact::Contact;
+use crate::core::applier::Applier;
+use crate::core::contact::Contact;
+use crate::core::repair::Repair;
 use crate::error::{ReadIndexError, StopReason};
-use crate::followers::Followers;
 use crate::leader_handler::LeaderHandler;
 use crate::log_store::LogStore;
 use crate::metrics::Metrics;
-use crate::repair::Repair;
+use crate::protocol::types::TypeConfig;
+use crate::replication::followers::Followers;
 use crate::shared::{Leadership, Shared};
 use crate::snapshot::{Pins, Stages, Transfers};
 use crate::state_machine::{SnapshotSink, StateMachine};
 use crate::transport::{Class, Link, Peers};
-use crate::types::TypeConfig;
 
 /// What the tasks of a member share.
 pub(crate) struct Core<S: StateMachine> {

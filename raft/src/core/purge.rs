@@ -1,15 +1,15 @@
 //! Purges the log after each checkpoint.
 //!
 //! The log kept below a checkpoint is bounded by entries and by bytes. Entries after a snapshot
-//! that is being sent are exempt from the first bound, and [`super::retention`] raises the
+//! that is being sent are exempt from the first bound, and [`crate::snapshot::retention`] raises the
 //! second for receivers that make progress.
 
 use std::sync::Arc;
 
 use openraft::async_runtime::watch::WatchReceiver;
 
-use super::retention::Review;
 use crate::core::{Core, DataMetrics};
+use crate::snapshot::retention::Review;
 use crate::state_machine::StateMachine;
 
 /// Runs as long as the member.

@@ -22,15 +22,15 @@ use parking_lot::Mutex;
 use quoin_failpoint::failpoint;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::applier::Applier;
+use super::applier::Applier;
 use crate::core::Core;
 use crate::error::ReplaceError;
-use crate::rpc::{Forwarded, SnapshotReply};
+use crate::protocol::rpc::{Forwarded, SnapshotReply};
+use crate::protocol::types::{LogId, SnapshotMeta, TypeConfig, shown};
 use crate::snapshot::Receiver;
 use crate::state_machine::{SnapshotSink, StateMachine};
 use crate::transport::frame::{Frame, Kind};
 use crate::transport::{self, Class, Outbox};
-use crate::types::{LogId, SnapshotMeta, TypeConfig, shown};
 
 /// A snapshot that arrived completely.
 pub(crate) type Arrived = (SnapshotMeta, Box<dyn SnapshotSink>);

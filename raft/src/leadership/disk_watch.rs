@@ -18,10 +18,9 @@ use std::sync::Arc;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 
-use crate::core::Core;
-use crate::membership;
+use crate::core::{Core, membership};
+use crate::protocol::types::{TypeConfig, shown};
 use crate::state_machine::StateMachine;
-use crate::types::{TypeConfig, shown};
 
 /// Looks per election timeout at what the disk is doing.
 const LOOKS_PER_TIMEOUT: u32 = 4;

@@ -22,9 +22,9 @@ use openraft::raft::TransferLeaderRequest;
 use openraft::type_config::TypeConfigExt;
 
 use crate::core::Core;
+use crate::protocol::types::{TypeConfig, Vote};
 use crate::state_machine::StateMachine;
 use crate::transport::{Class, LinkError};
-use crate::types::{TypeConfig, Vote};
 
 /// A follower's view of its leader.
 struct Following {

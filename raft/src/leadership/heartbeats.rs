@@ -13,8 +13,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 
 use crate::core::Core;
+use crate::protocol::types::TypeConfig;
 use crate::state_machine::StateMachine;
-use crate::types::TypeConfig;
 
 /// How long the answer to a heartbeat may take, given the interval and the shortest election
 /// timeout, all in milliseconds. openraft wants it to be less than the latter.

@@ -17,9 +17,9 @@ use tokio::task::JoinHandle;
 
 use crate::core::Core;
 use crate::metrics::Metrics;
+use crate::protocol::types::TypeConfig;
 use crate::state_machine::StateMachine;
 use crate::transport::{Class, Link, LinkError};
-use crate::types::TypeConfig;
 
 /// Keeps one probe per peer of the newest membership. Runs as long as the member.
 pub(crate) async fn run<S: StateMachine>(core: Arc<Core<S>>) {

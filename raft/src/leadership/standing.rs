@@ -4,15 +4,15 @@
 //! that it has, nobody is elected: it refuses its vote to a shorter log. Then it
 //! stands after a while, leads until another one has its log, and hands over; what was
 //! acknowledged survives. It gives its state to nobody meanwhile: see
-//! [`crate::network`] and [`crate::repair`].
+//! [`crate::replication::network`] and [`crate::core::repair`].
 
 use std::sync::Arc;
 
 use openraft::type_config::TypeConfigExt;
 
 use crate::core::Core;
+use crate::protocol::types::TypeConfig;
 use crate::state_machine::StateMachine;
-use crate::types::TypeConfig;
 
 /// Election timeouts without a leader after which there is no hope for another one.
 const TIMEOUTS_WITHOUT_LEADER: u32 = 10;

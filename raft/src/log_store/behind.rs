@@ -11,12 +11,13 @@ use bytes::Bytes;
 use openraft::impls::leader_id_std::LeaderId;
 use quoin_failpoint::failpoint;
 
-use super::{LogStore, entry_codec};
+use super::LogStore;
 use crate::config::Config;
 use crate::error::Error;
 use crate::member::Member;
+use crate::protocol::entry_codec;
+use crate::protocol::types::{Membership, PeerNode, StoredMembership, Vote, hidden};
 use crate::state_machine::{Applied, LogId};
-use crate::types::{Membership, PeerNode, StoredMembership, Vote, hidden};
 
 impl LogStore {
     /// Creates the log of a state that ends at `position`; durable when it

@@ -11,7 +11,7 @@ use quoin_wal::Entry;
 use super::LogStore;
 use crate::cipher::Cipher;
 use crate::error::Error;
-use crate::types::Tag;
+use crate::protocol::types::Tag;
 
 const SEALED: u8 = 0x80;
 

@@ -14,11 +14,11 @@ use quoin_wal::storage::MemoryStorage;
 use tempfile::TempDir;
 
 use super::LogStore;
-use crate::applier::{Applier, ApplierControl, CheckpointPace};
+use crate::core::applier::{Applier, ApplierControl, CheckpointPace};
+use crate::protocol::types::{Entry, EntryBody, LogId, SnapshotMeta, Tag, TypeConfig, log_id};
 use crate::shared::Shared;
 use crate::snapshot::Pins;
 use crate::tests::register::{Disk, Register};
-use crate::types::{Entry, EntryBody, LogId, SnapshotMeta, Tag, TypeConfig, log_id};
 use crate::{Blocking, Config, WalConfig};
 
 struct Builder {
@@ -101,7 +101,7 @@ fn entry(term: u64, index: u64, length: usize) -> Entry {
 async fn everything_survives_a_restart() {
     let directory = TempDir::new().unwrap();
     let config = alone(&directory);
-    let vote = crate::types::Vote::new_committed(3, 9);
+    let vote = crate::protocol::types::Vote::new_committed(3, 9);
     {
         let mut store = LogStore::open(&config).unwrap();
         assert!(store.is_new());

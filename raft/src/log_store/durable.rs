@@ -12,7 +12,7 @@ use openraft::type_config::TypeConfigExt;
 use super::LogStore;
 use crate::blocking::Blocking;
 use crate::error::Error;
-use crate::types::TypeConfig;
+use crate::protocol::types::TypeConfig;
 
 /// A watch on the durable index. Clones share it.
 #[derive(Clone, Debug)]

@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::types::Entry;
+use crate::protocol::types::Entry;
 
 /// A contiguous run of the newest entries.
 #[derive(Debug, Default)]
@@ -147,7 +147,7 @@ mod tests {
     use openraft::entry::RaftEntry;
 
     use super::*;
-    use crate::types::{EntryBody, Tag, log_id};
+    use crate::protocol::types::{EntryBody, Tag, log_id};
 
     fn entry(index: u64, length: usize) -> Entry {
         let bytes = Bytes::from(vec![0; length]);

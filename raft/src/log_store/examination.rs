@@ -8,13 +8,14 @@ use std::sync::Arc;
 
 use quoin_wal::Position;
 
-use super::{cipher, entry_codec, rewrite, stored};
+use super::{cipher, rewrite, stored};
 use crate::cipher::Cipher;
-use crate::conversions::{committed, members_of};
 use crate::error::Error;
 use crate::member::Member;
+use crate::protocol::conversions::{committed, members_of};
+use crate::protocol::entry_codec;
+use crate::protocol::types::{Membership, log_id, shown};
 use crate::state_machine::{Applied, Committed, LogId};
-use crate::types::{Membership, log_id, shown};
 
 /// A log as far as it can be read. While it lives no member can open it.
 #[derive(Debug)]

@@ -16,10 +16,11 @@ use std::sync::mpsc;
 use openraft::impls::leader_id_std::LeaderId;
 use quoin_failpoint::failpoint;
 
-use super::{LogStore, entry_codec};
+use super::LogStore;
 use crate::error::Error;
+use crate::protocol::entry_codec;
+use crate::protocol::types::{Entry, EntryBody, Membership, PeerNode, Tag, Vote, hidden, log_id};
 use crate::state_machine::Applied;
-use crate::types::{Entry, EntryBody, Membership, PeerNode, Tag, Vote, hidden, log_id};
 
 impl LogStore {
     /// Makes `own` the only member of what the log and the state at `applied` say

@@ -16,9 +16,10 @@ use futures_util::Stream;
 use futures_util::stream;
 use openraft::RaftLogReader;
 
-use super::{LogStore, Shared, cipher, entry_codec};
+use super::{LogStore, Shared, cipher};
 use crate::error::Error;
-use crate::types::{Entry, TypeConfig, Vote};
+use crate::protocol::entry_codec;
+use crate::protocol::types::{Entry, TypeConfig, Vote};
 
 impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>

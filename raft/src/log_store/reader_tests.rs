@@ -13,7 +13,7 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use quoin_wal::storage::MemoryStorage;
 
 use super::LogStore;
-use crate::types::{Entry, EntryBody, Tag, log_id};
+use crate::protocol::types::{Entry, EntryBody, Tag, log_id};
 use crate::{Blocking, Config, WalConfig};
 
 /// Entries 0..100, none of them cached. On the paused clock a read stops after it has clamped

@@ -93,7 +93,10 @@ impl LogStore {
         let (copy, _) = Log::open(Arc::new(FileStorage), settings)?;
         let state = self.shared.state.lock();
         if let Some(vote) = &state.vote {
-            copy.save_vote(super::entry_codec::encode_vote(vote), Box::new(drop));
+            copy.save_vote(
+                crate::protocol::entry_codec::encode_vote(vote),
+                Box::new(drop),
+            );
         }
         if let Some(purged) = state.purged {
             let (index, term) = (purged.index, purged.leader_id.term);
@@ -109,7 +112,9 @@ impl LogStore {
             // `close` reports a failed write.
             copy.append(&entries, Box::new(drop));
         }
-        copy.save_committed(super::entry_codec::encode_committed(committed.as_ref()));
+        copy.save_committed(crate::protocol::entry_codec::encode_committed(
+            committed.as_ref(),
+        ));
         Ok(copy.close()?)
     }
 }
@@ -146,7 +151,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::{Cipher, LogExamination, WalConfig, types::Tag};
+    use crate::protocol::types::Tag;
+    use crate::{Cipher, LogExamination, WalConfig};
 
     #[derive(Debug)]
     struct Inverter;

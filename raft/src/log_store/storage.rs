@@ -12,9 +12,10 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use quoin_failpoint::{failpoint, planted};
 use quoin_wal::Position;
 
-use super::{LogStore, cipher, entry_codec};
+use super::{LogStore, cipher};
 use crate::error::Error;
-use crate::types::{Entry, LogId, TypeConfig};
+use crate::protocol::entry_codec;
+use crate::protocol::types::{Entry, LogId, TypeConfig};
 
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;

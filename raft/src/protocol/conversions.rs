@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use openraft::entry::RaftEntry;
 
-use crate::log_store::entry_codec;
+use super::entry_codec;
+use super::types::{Entry, Membership, StoredMembership, Tag, shown};
 use crate::member::Member;
 use crate::state_machine::{Committed, Payload};
-use crate::types::{Entry, Membership, StoredMembership, Tag, shown};
 
 /// `before` is the membership in force so far; an entry that sets another one
 /// replaces it.
@@ -37,7 +37,7 @@ pub(crate) fn committed(entry: &Entry, before: &mut Arc<Membership>) -> Committe
 
 /// The members of a membership as the server sees them.
 pub(crate) fn members_of(membership: &Membership) -> Vec<Member> {
-    let member = |(id, node): (&u64, &crate::types::PeerNode)| Member {
+    let member = |(id, node): (&u64, &super::types::PeerNode)| Member {
         id: *id,
         name: node.name.as_ref().to_owned(),
         peer_urls: node.peer_urls.to_vec(),

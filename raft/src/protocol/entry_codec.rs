@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::impls::leader_id_std::LeaderId;
 
-use crate::member::Member;
-use crate::types::{
+use super::types::{
     Entry, EntryBody, LogId, Membership, PeerNode, StoredMembership, Tag, Vote, log_id,
 };
+use crate::member::Member;
 
 /// Why bytes could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

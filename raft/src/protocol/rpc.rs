@@ -12,11 +12,11 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
-use crate::log_store::entry_codec::{
+use super::entry_codec::{
     CodecError, Reader, checked_body, decode_stored_membership, encode_stored_membership,
     put_log_id_option, put_text, put_vote,
 };
-use crate::types::{Entry, LogId, SnapshotMeta, TypeConfig, Vote, log_id};
+use super::types::{Entry, LogId, SnapshotMeta, TypeConfig, Vote, log_id};
 
 pub(crate) type AppendRequest = AppendEntriesRequest<TypeConfig>;
 pub(crate) type AppendResult = StreamAppendResult<TypeConfig>;

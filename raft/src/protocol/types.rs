@@ -18,7 +18,7 @@ use openraft::impls::InlineBatch;
 use openraft::raft::responder::Responder;
 use openraft::{AnyError, Membership as RaftMembership, RaftTypeConfig};
 
-use crate::log_store::{entry_codec, entry_pool};
+use super::{entry_codec, entry_pool};
 use crate::member::Member;
 use crate::stages::Trace;
 use crate::state_machine::LogId as ShownLogId;

@@ -12,7 +12,7 @@ use openraft::raft::StreamAppendError;
 use parking_lot::Mutex;
 
 use crate::metrics::Metrics;
-use crate::rpc::AppendResult;
+use crate::protocol::rpc::AppendResult;
 
 /// The newest entry that each peer acknowledged, and the term of who asked.
 #[derive(Debug, Default)]
@@ -71,7 +71,7 @@ impl Acknowledged {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::log_id;
+    use crate::protocol::types::log_id;
 
     #[test]
     fn only_what_was_acknowledged_in_this_term_can_be_taken_back() {

@@ -4,8 +4,8 @@
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::raft::StreamAppendError;
 
-use crate::rpc::{AppendRequest, AppendResult};
-use crate::types::{LogId, Vote};
+use crate::protocol::rpc::{AppendRequest, AppendResult};
+use crate::protocol::types::{LogId, Vote};
 
 /// An append request that waits for its answer.
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +83,7 @@ pub(crate) fn learnt((own, peer): (u64, u64), asked: &Vote, vote: Vote) -> Vote 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::log_id;
+    use crate::protocol::types::log_id;
 
     const OWN: u64 = 1;
     const PEER: u64 = 2;

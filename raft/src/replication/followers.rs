@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use openraft::raft::StreamAppendError;
 use tokio::sync::watch;
 
-use crate::rpc::AppendResult;
+use crate::protocol::rpc::AppendResult;
 
 /// When the leader of a term asked something of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,7 +110,7 @@ mod tests {
     use openraft::impls::leader_id_std::LeaderId;
 
     use super::*;
-    use crate::types::{Vote, log_id};
+    use crate::protocol::types::{Vote, log_id};
 
     const OWN: u64 = 1;
 

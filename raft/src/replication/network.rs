@@ -25,15 +25,15 @@ use openraft::raft::{
 use openraft::type_config::TypeConfigExt;
 use tokio::sync::{mpsc, watch};
 
-use crate::acknowledged::Acknowledged;
-use crate::answers::{Asked, learnt};
-use crate::followers::{Followers, Question};
-use crate::rpc::{self, AppendRequest, AppendResult};
+use super::acknowledged::Acknowledged;
+use super::answers::{Asked, learnt};
+use super::followers::{Followers, Question};
+use crate::protocol::rpc::{self, AppendRequest, AppendResult};
+use crate::protocol::types::{PeerNode, TypeConfig, Vote};
 use crate::shared::Shared;
 use crate::snapshot::{SnapshotData, Transfers};
 use crate::transport::frame::{Frame, Kind};
 use crate::transport::{Class, Link, LinkError, Peers, Stream};
-use crate::types::{PeerNode, TypeConfig, Vote};
 
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 

@@ -15,15 +15,14 @@ use openraft::type_config::TypeConfigExt;
 use quoin_failpoint::{failpoint, planted};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-use crate::core::Core;
+use crate::core::{Core, membership, repair};
 use crate::error::{ForwardError, ProposeError};
-use crate::rpc::Forwarded;
+use crate::protocol::rpc::Forwarded;
+use crate::protocol::types::{Callback, Data, TypeConfig};
 use crate::stages::Trace;
 use crate::state_machine::StateMachine;
 use crate::transport::frame::{Frame, Kind};
 use crate::transport::{Class, LinkError};
-use crate::types::{Callback, Data, TypeConfig};
-use crate::{membership, repair};
 
 /// A proposal on its way.
 pub(crate) struct Proposal {

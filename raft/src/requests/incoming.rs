@@ -16,15 +16,14 @@ use openraft::type_config::TypeConfigExt;
 use quoin_failpoint::failpoint;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::core::Core;
-use crate::repair;
-use crate::rpc::{self, AppendRequest, Forwarded, SnapshotBegin, SnapshotReply};
+use crate::core::{Core, install, repair};
+use crate::protocol::rpc::{self, AppendRequest, Forwarded, SnapshotBegin, SnapshotReply};
+use crate::protocol::types::{TypeConfig, Vote};
 use crate::shared::Leadership;
-use crate::snapshot::{Receiver, WINDOW_CHUNKS_MAX, install};
+use crate::snapshot::{Receiver, WINDOW_CHUNKS_MAX};
 use crate::state_machine::StateMachine;
 use crate::transport::frame::{Frame, Kind};
 use crate::transport::{Outbox, Service, Session, send};
-use crate::types::{TypeConfig, Vote};
 
 /// Makes sessions.
 pub(crate) struct Incoming<S: StateMachine> {

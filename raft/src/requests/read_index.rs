@@ -17,15 +17,13 @@ use openraft::{ReadPolicy, async_runtime::watch::WatchReceiver, type_config::Typ
 use quoin_failpoint::{failpoint, planted};
 use tokio::sync::{mpsc, oneshot};
 
+use super::forward::RETRY_MIN;
 use crate::{
     core::{Core, ReadRequest},
     error::ReadIndexError,
-    forward::RETRY_MIN,
-    log_store::entry_codec::Reader,
-    rpc::Forwarded,
+    protocol::{entry_codec::Reader, rpc::Forwarded, types::TypeConfig},
     state_machine::StateMachine,
     transport::{Class, frame::Kind},
-    types::TypeConfig,
 };
 
 impl<S: StateMachine> Core<S> {
@@ -114,7 +112,7 @@ impl<S: StateMachine> Core<S> {
     }
 
     /// Waits until a quorum has answered the leader of `term` what it asked after the round
-    /// began. openraft asks, but may take older answers for those: see [`crate::followers`].
+    /// began. openraft asks, but may take older answers for those: see [`crate::replication::followers`].
     async fn confirmed(&self, term: u64, round: u64) -> Result<(), String> {
         let server = self.raft.server_metrics();
         let membership = Arc::clone(&server.borrow_watched().membership_config);

@@ -15,7 +15,7 @@ use super::CHUNK_BYTES_MAX;
 use super::pinned::Pinned;
 use super::sender::SendError;
 use crate::blocking::Blocking;
-use crate::rpc::{SnapshotChunk, SnapshotEnd};
+use crate::protocol::rpc::{SnapshotChunk, SnapshotEnd};
 use crate::state_machine::SnapshotSource;
 
 /// A place in a pinned state.
@@ -182,8 +182,8 @@ mod tests {
 
     use super::*;
     use crate::error::StateMachineError;
+    use crate::protocol::types::SnapshotMeta;
     use crate::state_machine::Applied;
-    use crate::types::SnapshotMeta;
 
     /// Says when it is read, and answers when it is told to; fails if told nothing.
     struct Disk {

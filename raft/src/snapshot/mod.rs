@@ -15,19 +15,16 @@
 //! process held of a transfer does not outlive it.
 
 mod cursor;
-pub(crate) mod install;
 mod off_thread;
 mod pinned;
-mod purge;
 mod receiver;
-mod retention;
+pub(crate) mod retention;
 mod sender;
 mod stages;
 mod transfers;
 
 pub(crate) use off_thread::{sink_closed_off_thread, source_closed_off_thread};
 pub(crate) use pinned::{Pinned, Pins, SnapshotData};
-pub(crate) use purge::purge_loop;
 pub(crate) use receiver::Receiver;
 pub(crate) use stages::Stages;
 pub(crate) use transfers::Transfers;

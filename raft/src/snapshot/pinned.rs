@@ -12,8 +12,8 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use crate::log_store::LogStore;
+use crate::protocol::types::SnapshotMeta;
 use crate::state_machine::SnapshotSource;
-use crate::types::SnapshotMeta;
 
 /// A state that can be read any number of times.
 pub(crate) struct Pinned {

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use quoin_failpoint::failpoint;
 
 use crate::blocking::Blocking;
-use crate::rpc::{SnapshotChunk, SnapshotEnd};
+use crate::protocol::rpc::{SnapshotChunk, SnapshotEnd};
+use crate::protocol::types::{SnapshotMeta, Vote};
 use crate::state_machine::SnapshotSink;
-use crate::types::{SnapshotMeta, Vote};
 
 /// A transfer in progress or broken off. Dropping it discards the sink.
 pub(crate) struct Receiver {

@@ -19,27 +19,27 @@ use parking_lot::Mutex;
 
 use super::pinned::Pinned;
 use crate::log_store::LogStore;
-use crate::types::{LogId, TypeConfig};
+use crate::protocol::types::{LogId, TypeConfig};
 
 type Instant = openraft::alias::InstantOf<TypeConfig>;
 
 /// The reservations of all receivers, by member id.
 #[derive(Default)]
-pub(super) struct Retention(Mutex<BTreeMap<u64, Reservation>>);
+pub(crate) struct Retention(Mutex<BTreeMap<u64, Reservation>>);
 
 /// What a purge is decided from.
-pub(super) struct Review<'a> {
-    pub(super) log: &'a LogStore,
+pub(crate) struct Review<'a> {
+    pub(crate) log: &'a LogStore,
     /// The last entry that would be purged without any snapshot under way.
-    pub(super) ordinary: u64,
+    pub(crate) ordinary: u64,
     /// The last entry that each follower has acknowledged; empty unless this member leads.
-    pub(super) matched: BTreeMap<u64, Option<LogId>>,
+    pub(crate) matched: BTreeMap<u64, Option<LogId>>,
     /// Bytes of entries that may be kept without a reservation.
-    pub(super) kept_bytes_max: u64,
+    pub(crate) kept_bytes_max: u64,
     /// Free space on the log's volume.
-    pub(super) available_bytes: u64,
+    pub(crate) available_bytes: u64,
     /// How long a receiver may make no progress once its transfer has ended.
-    pub(super) timeout: Duration,
+    pub(crate) timeout: Duration,
 }
 
 struct Reservation {
@@ -74,7 +74,7 @@ impl Retention {
 
     /// Ends the reservations of receivers that have all that is applied here. A purge could not
     /// tell one that caught up and then failed from one that is still catching up.
-    pub(super) fn release_caught_up(
+    pub(crate) fn release_caught_up(
         &self,
         matched: &BTreeMap<u64, Option<LogId>>,
         applied: Option<LogId>,
@@ -83,12 +83,12 @@ impl Retention {
         self.0.lock().retain(|receiver, _| is_behind(receiver));
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
     }
 
     /// The last entry that the reservations allow to purge; ends those that are over.
-    pub(super) fn purge_limit(&self, review: &Review<'_>) -> u64 {
+    pub(crate) fn purge_limit(&self, review: &Review<'_>) -> u64 {
         let mut all = self.0.lock();
         all.retain(|receiver, reservation| reservation.renew(*receiver, review));
         // All snapshots are of one store, so a transfer that has just begun borrows the size.
@@ -157,8 +157,8 @@ mod tests {
     use quoin_wal::storage::MemoryStorage;
 
     use super::*;
+    use crate::protocol::types::{Entry, EntryBody, SnapshotMeta, Tag, log_id};
     use crate::tests::register::{Disk, Register};
-    use crate::types::{Entry, EntryBody, SnapshotMeta, Tag, log_id};
     use crate::{Config, StateMachine, WalConfig};
 
     const RECEIVER: u64 = 2;

@@ -7,10 +7,10 @@ use tokio::sync::mpsc;
 use super::cursor::Cursor;
 use super::{CHUNK_DEADLINE, INSTALL_DEADLINE, WINDOW_CHUNKS_MAX};
 use crate::metrics::Metrics;
-use crate::rpc::{SnapshotBegin, SnapshotChunk, SnapshotReply, decode_text};
+use crate::protocol::rpc::{SnapshotBegin, SnapshotChunk, SnapshotReply, decode_text};
+use crate::protocol::types::{TypeConfig, Vote};
 use crate::transport::frame::{Frame, Kind};
 use crate::transport::{Link, LinkError, Stream};
-use crate::types::{TypeConfig, Vote};
 
 /// Sends what the receiver does not have yet; resolves with its vote. Calls
 /// `on_written` for each chunk that the receiver has written.

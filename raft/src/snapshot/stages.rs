@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, MutexGuard, watch};
 
 use super::receiver::Receiver;
 use crate::blocking::Blocking;
-use crate::types::TypeConfig;
+use crate::protocol::types::TypeConfig;
 
 type Instant = openraft::alias::InstantOf<TypeConfig>;
 
@@ -23,7 +23,7 @@ pub(crate) struct Stages {
     left: Mutex<Option<Stage>>,
     /// Number of the newest attempt.
     attempts: watch::Sender<u64>,
-    /// True while a snapshot is installed; see [`super::install`].
+    /// True while a snapshot is installed; see [`crate::core::install`].
     are_appends_paused: watch::Sender<bool>,
     kept: Duration,
     blocking: Blocking,
@@ -45,7 +45,7 @@ pub(crate) struct Attempt<'a> {
 }
 
 /// Keeps append streams waiting until it is dropped.
-pub(super) struct Pause<'a>(&'a watch::Sender<bool>);
+pub(crate) struct Pause<'a>(&'a watch::Sender<bool>);
 
 impl Drop for Pause<'_> {
     fn drop(&mut self) {
@@ -80,7 +80,7 @@ impl Stages {
     }
 
     /// Only the holder of the attempt calls this, so pauses do not overlap.
-    pub(super) fn pause_appends(&self) -> Pause<'_> {
+    pub(crate) fn pause_appends(&self) -> Pause<'_> {
         self.are_appends_paused.send_replace(true);
         Pause(&self.are_appends_paused)
     }

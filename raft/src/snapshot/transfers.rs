@@ -20,14 +20,14 @@ use super::retention::Retention;
 use super::sender::{SendError, send};
 use crate::blocking::Blocking;
 use crate::metrics::{Counter, Metrics};
+use crate::protocol::types::{TypeConfig, Vote};
 use crate::transport::Link;
-use crate::types::{TypeConfig, Vote};
 
 type Instant = openraft::alias::InstantOf<TypeConfig>;
 
 /// Everything that is sent or waits to be.
 pub(crate) struct Transfers {
-    pub(super) retention: Retention,
+    pub(crate) retention: Retention,
     slots: Semaphore,
     kept: Duration,
     metrics: Arc<Metrics>,

@@ -13,13 +13,13 @@ use tokio::sync::mpsc;
 use super::faults::quick;
 use super::harness::{Cluster, Net, TestMember, Upper, until, within};
 use super::register::{Disk, Register};
-use crate::log_store::entry_codec::decode_stored_membership;
-use crate::rpc::{self, AppendRequest, SnapshotBegin, SnapshotEnd, SnapshotReply};
+use crate::protocol::entry_codec::decode_stored_membership;
+use crate::protocol::rpc::{self, AppendRequest, SnapshotBegin, SnapshotEnd, SnapshotReply};
+use crate::protocol::types::{Entry, EntryBody, LogId, SnapshotMeta, Tag, Vote, log_id, shown};
 use crate::transport::contract::patient_peers;
 use crate::transport::frame::{Frame, Kind};
 use crate::transport::memory::MemoryNetwork;
 use crate::transport::{Class, LinkError, Peers, Stream};
-use crate::types::{Entry, EntryBody, LogId, SnapshotMeta, Tag, Vote, log_id, shown};
 use crate::{Applied, Blocking, LogStore, Node, Placement};
 
 const TERM: u64 = 5;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use crate::log_store::entry_pool::EntryPool;
 use crate::metrics::Metrics;
+use crate::protocol::entry_pool::EntryPool;
 use crate::transport::frame::{ALL_KINDS, Frame, FrameError, FrameReader, Kind, OutFrame};
 use crate::transport::vectored::FrameWriter;
 

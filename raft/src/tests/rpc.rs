@@ -8,13 +8,13 @@ use openraft::raft::{
 };
 use proptest::prelude::*;
 
-use crate::rpc::{
+use crate::protocol::rpc::{
     AppendRequest, Forwarded, SnapshotBegin, SnapshotChunk, SnapshotEnd, SnapshotReply,
     decode_append, decode_append_result, decode_text, decode_transfer, decode_transfer_response,
     decode_vote_request, decode_vote_response, encode_append, encode_append_result,
     encode_transfer, encode_transfer_response, encode_vote_request, encode_vote_response, is_whole,
 };
-use crate::types::{Entry, EntryBody, SnapshotMeta, Tag, Vote, log_id};
+use crate::protocol::types::{Entry, EntryBody, SnapshotMeta, Tag, Vote, log_id};
 
 fn vote() -> Vote {
     Vote {

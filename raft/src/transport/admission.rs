@@ -14,7 +14,7 @@ use openraft::type_config::TypeConfigExt;
 use tokio::task::AbortHandle;
 
 use super::{Accepted, Transport};
-use crate::types::TypeConfig;
+use crate::protocol::types::TypeConfig;
 
 /// Counts a connection as unfinished. Its task drops the ticket after a valid hello.
 pub(super) struct Ticket(#[expect(dead_code, reason = "held for its reference count")] Arc<()>);

@@ -13,8 +13,8 @@ use super::handshake::welcome;
 use super::memory::MemoryNetwork;
 use super::vectored::FrameWriter;
 use super::*;
-use crate::log_store::entry_pool::EntryPool;
 use crate::metrics::Metrics;
+use crate::protocol::entry_pool::EntryPool;
 use crate::tests::harness::within;
 
 /// Two ends of a network and the address of the second.

@@ -19,9 +19,9 @@ use super::handshake::Identity;
 use super::roster::{Roster, check_question};
 use super::vectored::FrameWriter;
 use super::{Connection, Transport};
-use crate::log_store::entry_pool::EntryPool;
 use crate::metrics::Metrics;
-use crate::types::TypeConfig;
+use crate::protocol::entry_pool::EntryPool;
+use crate::protocol::types::TypeConfig;
 
 /// Answers questions for the roster on `transport` until `work` is done.
 pub async fn answer_during<T>(

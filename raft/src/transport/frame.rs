@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::{BufMut, Bytes};
 use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
 
-use crate::log_store::entry_pool::EntryPool;
+use crate::protocol::entry_pool::EntryPool;
 
 /// What a frame means. Answers carry the id of their request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

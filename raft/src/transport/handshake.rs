@@ -15,10 +15,10 @@ use super::frame::{Frame, FrameReader, Kind, OutFrame};
 use super::roster::{Roster, check_question};
 use super::vectored::FrameWriter;
 use super::{Class, Connection};
-use crate::log_store::entry_codec::{CodecError, Reader, put_text};
-use crate::log_store::entry_pool::EntryPool;
 use crate::metrics::Metrics;
 use crate::origin::Origin;
+use crate::protocol::entry_codec::{CodecError, Reader, put_text};
+use crate::protocol::entry_pool::EntryPool;
 
 /// Who a member is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

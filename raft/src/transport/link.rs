@@ -32,7 +32,7 @@ use super::pending::{Outgoing, Pending, Waiter};
 use super::silence::{Silence, Verdict};
 use super::vectored::FrameWriter;
 use super::{Class, Connection};
-use crate::types::TypeConfig;
+use crate::protocol::types::TypeConfig;
 
 /// Why a request has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

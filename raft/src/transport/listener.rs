@@ -26,7 +26,7 @@ use super::meter::Meter;
 use super::peers::{Shared, Timing, transfer_time};
 use super::vectored::FrameWriter;
 use super::{Accepted, Connection};
-use crate::types::TypeConfig;
+use crate::protocol::types::TypeConfig;
 
 /// Where a session puts its answers; waits when full.
 pub(crate) type Outbox = mpsc::Sender<OutFrame>;

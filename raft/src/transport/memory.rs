@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::{mpsc, watch};
 
 use super::{Accepted, Connection, Transport, address_of};
-use crate::types::TypeConfig;
+use crate::protocol::types::TypeConfig;
 
 /// The network; clones share it.
 #[derive(Clone)]

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{Class, Identity, Link, Roster, Transport};
-use crate::log_store::entry_pool::EntryPool;
 use crate::metrics::Metrics;
+use crate::protocol::entry_pool::EntryPool;
 
 /// When a silent connection is asked and when it is given up.
 #[derive(Clone, Copy, Debug)]

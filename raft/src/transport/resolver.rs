@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::net::lookup_host;
 use tokio::sync::oneshot;
 
-use crate::types::TypeConfig;
+use crate::protocol::types::TypeConfig;
 
 /// The hosts that were dialled by name; clones share them.
 #[derive(Clone, Default)]

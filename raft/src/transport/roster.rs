@@ -15,11 +15,11 @@ use super::Transport;
 use super::frame::{FrameReader, Kind, OutFrame};
 use super::handshake::{Identity, MAGIC, Refusal, VERSION};
 use super::vectored::FrameWriter;
-use crate::log_store::entry_codec::{CodecError, Reader, put_member, take_member};
-use crate::log_store::entry_pool::EntryPool;
 use crate::member::Member;
 use crate::metrics::Metrics;
-use crate::types::TypeConfig;
+use crate::protocol::entry_codec::{CodecError, Reader, put_member, take_member};
+use crate::protocol::entry_pool::EntryPool;
+use crate::protocol::types::TypeConfig;
 
 /// The members of a cluster as one of them knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::budget::Client;
+use crate::budget::Client;
 
 /// Bytes that one HTTP/2 stream may send before the server reads them, and so the most that a
 /// request holds while it waits for a budget. A larger request costs a round trip for each window.
@@ -122,7 +122,7 @@ impl Connections {
     }
 
     /// The token that is cancelled when the connection `id` is to be closed, if it is open.
-    pub(crate) fn eviction(&self, id: u64) -> Option<CancellationToken> {
+    pub fn eviction(&self, id: u64) -> Option<CancellationToken> {
         Some(self.0.lock().rows.get(&id)?.evicted.clone())
     }
 
@@ -172,7 +172,7 @@ impl Connections {
         name(client.connection, row.and_then(|row| row.remote))
     }
 
-    pub(super) fn note_held_back(&self, client: Client, budget: &'static str) {
+    pub(crate) fn note_held_back(&self, client: Client, budget: &'static str) {
         if let Some(row) = self.0.lock().rows.get_mut(&client.connection) {
             *row.held_back.entry(budget).or_default() += 1;
         }

@@ -13,7 +13,7 @@ thread_local! {
 ///
 /// # Errors
 /// The message of its panic.
-pub(crate) fn run<T>(read: impl FnOnce() -> T) -> Result<T, String> {
+pub fn run<T>(read: impl FnOnce() -> T) -> Result<T, String> {
     let was_active = IS_ACTIVE.replace(true);
     let result = catch_unwind(AssertUnwindSafe(read));
     IS_ACTIVE.set(was_active);

@@ -10,7 +10,8 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 /// Resolves hosts, each once per attempt.
-pub(crate) struct Hosts {
+#[expect(missing_debug_implementations, reason = "it holds a closure")]
+pub struct Hosts {
     lookup: Lookup,
     /// Answers of the current attempt; empty for a name that did not resolve.
     answers: BTreeMap<String, Vec<IpAddr>>,
@@ -23,7 +24,7 @@ type Lookup = Box<dyn FnMut(&str) -> Vec<IpAddr> + Send>;
 
 impl Hosts {
     /// Uses the system's resolver.
-    pub(crate) fn system() -> Self {
+    pub fn system() -> Self {
         Self::new(Box::new(|host| {
             let addresses = (host, 0).to_socket_addrs().into_iter().flatten();
             addresses.map(|address| address.ip()).collect()
@@ -31,7 +32,7 @@ impl Hosts {
     }
 
     /// Resolves no name and never retries: a fuzzer's hosts must not reach DNS.
-    pub(crate) fn offline() -> Self {
+    pub fn offline() -> Self {
         Self {
             deadline: Instant::now(),
             ..Self::new(Box::new(|_| Vec::new()))
@@ -49,7 +50,7 @@ impl Hosts {
 
     /// After a failed attempt: the pause before the next one, if a name did not resolve and
     /// there is time left.
-    pub(crate) fn retry_after(&mut self) -> Option<Duration> {
+    pub fn retry_after(&mut self) -> Option<Duration> {
         let mut answers = std::mem::take(&mut self.answers);
         answers.retain(|_, addresses| addresses.is_empty());
         let is_worth_it = !answers.is_empty() && Instant::now() < self.deadline;
@@ -94,10 +95,10 @@ impl Hosts {
 const WAIT_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-#[cfg(test)]
+// Not `cfg(test)`: the tests of the server use it too.
 impl Hosts {
     /// Names that end in `.test` are 127.0.0.1, `late.test` only from its second lookup on.
-    pub(crate) fn of_tests() -> Self {
+    pub fn of_tests() -> Self {
         let mut is_known = false;
         Self::new(Box::new(move |host| {
             let resolves = match host {

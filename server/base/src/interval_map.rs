@@ -12,7 +12,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use super::key_range::{KeyRange, RangeEnd};
+use crate::key_range::{KeyRange, RangeEnd};
 
 /// A map from ranges to values.
 #[derive(Debug)]

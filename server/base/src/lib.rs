@@ -1,17 +1,21 @@
-//! Parts without domain knowledge that two or more layers use.
+//! The lowest layer of the server: settings ([`config`]), logs, metrics and traces
+//! ([`telemetry`]), and small types without domain knowledge that two or more layers use.
 
 pub mod atomic_file;
 pub mod blocking;
 pub mod budget;
+pub mod config;
 pub mod connection;
-pub(crate) mod contained;
+pub mod contained;
 pub mod error_chain;
-pub(crate) mod hosts;
+pub mod hosts;
 pub mod interval_map;
 pub mod key_range;
-pub(crate) mod markers;
+pub mod markers;
 pub mod revision;
 pub mod sharded_map;
+pub mod signals;
 pub mod task_set;
+pub mod telemetry;
 pub mod version;
-pub(crate) mod volume;
+pub mod volume;

@@ -1,9 +1,9 @@
 //! Names that mark an unfinished restore, import, recovery or adoption in a data directory.
 
 /// The data directory of the new member while an adoption builds it.
-pub(crate) const STAGING: &str = "quoin.adopting";
+pub const STAGING: &str = "quoin.adopting";
 
 /// Name of a member directory in the making.
-pub(crate) const PARTIAL_MEMBER: &str = "member.partial";
+pub const PARTIAL_MEMBER: &str = "member.partial";
 /// File beside a log outside of its data directory that names the one it is made for.
-pub(crate) const LOG_MARK: &str = "PARTIAL";
+pub const LOG_MARK: &str = "PARTIAL";

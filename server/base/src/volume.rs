@@ -5,7 +5,7 @@
 use std::{ffi::OsString, fs, io, path::Path};
 
 /// The names in a directory, without `lost+found`.
-pub(crate) fn names_in(directory: &Path) -> io::Result<Vec<OsString>> {
+pub fn names_in(directory: &Path) -> io::Result<Vec<OsString>> {
     let names = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name()));
     let mut names = names.collect::<io::Result<Vec<_>>>()?;
     names.retain(|name| name != "lost+found");

@@ -12,13 +12,20 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use quoin_base::{
+    atomic_file, config::ServerConfig, error_chain::error_chain, markers::STAGING, volume::names_in,
+};
 use quoin_failpoint::failpoint;
+use quoin_store::{
+    backend::Applied,
+    etcd_file::{Changes, EtcdFile, EtcdLog, EtcdWal, FENCE, KEPT_MEMBER, etcd_file_in},
+};
 use rustix::{
     fs::{FlockOperation, flock},
     io::Errno,
 };
 
-use super::{
+use crate::{
     EtcdError, Founder, HashCheck, KeyFile, OfflineError,
     etcd::PLACE,
     etcd_member::EtcdMember,
@@ -26,12 +33,6 @@ use super::{
     founder::{engine, separate_log},
     identity::Ids,
     place::{make_directory, sync, sync_tree},
-};
-use crate::{
-    backend::Applied,
-    base::{atomic_file, error_chain::error_chain, markers::STAGING, volume::names_in},
-    config::ServerConfig,
-    etcd_file::{Changes, EtcdFile, EtcdLog, EtcdWal, FENCE, KEPT_MEMBER, etcd_file_in},
 };
 
 /// Converts the data directory if `etcdutl snapshot restore` made it, or if it is a single
@@ -46,7 +47,7 @@ pub fn adopt_etcd_data(config: &ServerConfig) -> Result<(), EtcdError> {
 
 /// One durable, repeatable change of the directory.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// Copies a separate log of etcd into etcd's `member`, which is kept.
     KeepLog,
     Fence,
@@ -58,7 +59,7 @@ pub(super) enum Step {
     CleanUp,
 }
 
-pub(super) const STEPS: [Step; 6] = [
+pub(crate) const STEPS: [Step; 6] = [
     Step::KeepLog,
     Step::Fence,
     Step::MoveEtcdAside,
@@ -70,7 +71,7 @@ pub(super) const STEPS: [Step; 6] = [
 const COMMITTED_STEPS_COUNT: usize = 3;
 
 /// Runs a conversion as far as `steps` go; tests pass a prefix of [`STEPS`].
-pub(super) fn adopt(config: &ServerConfig, steps: &[Step]) -> Result<(), EtcdError> {
+pub(crate) fn adopt(config: &ServerConfig, steps: &[Step]) -> Result<(), EtcdError> {
     let (data, member) = (&config.data_directory, config.member_directory());
     let staging = data.join(STAGING);
     let is_etcds = || etcd_file_in(&member, &config.wal_directory).is_some();

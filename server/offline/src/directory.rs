@@ -14,17 +14,17 @@ use std::{
 
 use bytes::Bytes;
 use quoin_failpoint::failpoint;
+use quoin_state::cluster::origin;
+use quoin_store::{
+    backend::{self, Applied, Backend, Recovered, Snapshot, Staging},
+    encryption::Keyring,
+};
 
-use super::{
+use crate::{
     error::OfflineError,
     founder::Founder,
     identity::Ids,
     place::{LogPlace, MemberPlace, make_directory},
-};
-use crate::{
-    backend::{self, Applied, Backend, Recovered, Snapshot, Staging},
-    cluster::origin,
-    encryption::Keyring,
 };
 
 /// A data directory in the making. Dropping it removes what was written.
@@ -76,7 +76,7 @@ impl NewDirectory {
     }
 
     /// Records the file or directory that the stream is read from.
-    pub(super) fn name_source(&mut self, path: &Path) {
+    pub(crate) fn name_source(&mut self, path: &Path) {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         self.source = path.display().to_string();
     }
@@ -85,13 +85,13 @@ impl NewDirectory {
     /// the source's cluster id, and clients such as Patroni shun a member whose term is lower
     /// than one that they have seen under that id. Only the vote is raised, not the position of
     /// the state, so founders that are given different terms still have one origin.
-    pub(super) fn resume_term(&mut self, term: u64) {
+    pub(crate) fn resume_term(&mut self, term: u64) {
         self.term = self.term.max(term.min(TERM_MAX));
     }
 
     /// The parent for a `Scratch` on the same volume, which the caller drops before
     /// [`Self::finish`].
-    pub(super) fn scratch(&self) -> PathBuf {
+    pub(crate) fn scratch(&self) -> PathBuf {
         self.member.path().to_owned()
     }
 

@@ -5,8 +5,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::identity_error::IdentityError;
-use crate::backend;
+use quoin_store::backend;
+
+use crate::identity_error::IdentityError;
 
 /// Why work on a data directory did not succeed. Nothing was changed then.
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +45,7 @@ pub enum OfflineError {
     },
     /// The key for encryption at rest is missing, wrong or unreadable.
     #[error(transparent)]
-    Encryption(#[from] crate::encryption::Error),
+    Encryption(#[from] quoin_store::encryption::Error),
     /// There is no member's data.
     #[error("{} holds no data of a quoin member (no directory `member`)", path.display())]
     NoMember {
@@ -126,7 +127,7 @@ pub enum OfflineError {
 
 impl OfflineError {
     /// Says that the state in `path` cannot be rebuilt.
-    pub(super) fn state<E>(path: impl Into<PathBuf>) -> impl FnOnce(E) -> Self
+    pub(crate) fn state<E>(path: impl Into<PathBuf>) -> impl FnOnce(E) -> Self
     where
         E: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
@@ -138,7 +139,7 @@ impl OfflineError {
     }
 
     /// Whether the cause lies with this machine or build, so that the state may be sound.
-    pub(super) fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         matches!(
             self,
             Self::NoRoom { .. } | Self::Backend(backend::Error::EngineMissing(_))
@@ -146,7 +147,7 @@ impl OfflineError {
     }
 
     /// Tells a full `work_directory` from damage of the state that was copied there.
-    pub(super) fn of_copy(self, work_directory: &Path) -> Self {
+    pub(crate) fn of_copy(self, work_directory: &Path) -> Self {
         let is_full = match &self {
             Self::Io { source, .. } => backend::is_full(source.kind()),
             Self::Backend(error) => matches!(
@@ -164,12 +165,12 @@ impl OfflineError {
 
     /// The error that an armed failpoint returns.
     #[cfg(debug_assertions)]
-    pub(super) fn failpoint(text: String) -> Self {
+    pub(crate) fn failpoint(text: String) -> Self {
         Self::io("pass", "failpoint")(io::Error::other(text))
     }
 
     /// Wraps what the system said about `path`.
-    pub(super) fn io(
+    pub(crate) fn io(
         operation: &'static str,
         path: impl Into<PathBuf>,
     ) -> impl FnOnce(io::Error) -> Self {

@@ -7,13 +7,16 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{Founder, NewDirectory, OfflineError};
-use crate::backend::{Applied, Recovered};
-use crate::encryption::KeyFile;
-use crate::etcd_file::{Changes, EtcdFile, EtcdWal, FileStatus, Import, ImportError, WalCheck};
+use quoin_store::backend::{Applied, Recovered};
+use quoin_store::encryption::KeyFile;
+use quoin_store::etcd_file::{
+    Changes, EtcdFile, EtcdWal, FileStatus, Import, ImportError, WalCheck,
+};
+
+use crate::{Founder, NewDirectory, OfflineError};
 
 /// Where the members of a cluster made from a file begin. Source: etcdutl, term.
-pub(super) const PLACE: Applied = Applied { index: 1, term: 1 };
+pub(crate) const PLACE: Applied = Applied { index: 1, term: 1 };
 
 /// What is asked of the SHA-256 behind the image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +50,7 @@ pub enum EtcdError {
 }
 
 impl EtcdError {
-    pub(super) fn refused(path: &Path, reason: impl Into<String>) -> Self {
+    pub(crate) fn refused(path: &Path, reason: impl Into<String>) -> Self {
         Self::Refused {
             path: path.to_owned(),
             reason: reason.into(),
@@ -58,7 +61,7 @@ impl EtcdError {
 /// A file to make members from.
 #[derive(Debug)]
 pub struct EtcdSource {
-    pub(super) file: EtcdFile,
+    pub(crate) file: EtcdFile,
     import: Import,
 }
 
@@ -118,7 +121,7 @@ impl EtcdSource {
         Ok(Some(wal.check(self.file.consistent_index()?)))
     }
 
-    pub(super) fn wal_beside(&self) -> Option<PathBuf> {
+    pub(crate) fn wal_beside(&self) -> Option<PathBuf> {
         let given = self.file.path();
         // Either the file or its directory may be a link to another volume.
         let paths = [std::path::absolute(given), given.canonicalize()];
@@ -147,7 +150,7 @@ impl EtcdSource {
     }
 
     /// Streams the whole state into `directory`.
-    pub(super) fn write_to(
+    pub(crate) fn write_to(
         &self,
         directory: &mut NewDirectory,
         changes: Changes,

@@ -5,43 +5,43 @@
 use std::path::{Path, PathBuf};
 
 use quoin_proto::etcdserverpb::Member;
-
-use super::{
-    EtcdError, EtcdSource, Founder, HashCheck, NewDirectory, OfflineError, etcd_replay::replay,
-};
-use crate::{
+use quoin_store::{
     backend::Applied,
     etcd_file::{
         Changes, Description, EtcdLog, EtcdWal, History, Import, Membership, is_left_by_adoption,
     },
 };
 
+use crate::{
+    EtcdError, EtcdSource, Founder, HashCheck, NewDirectory, OfflineError, etcd_replay::replay,
+};
+
 /// An opened data directory or file of etcd.
 #[derive(Debug)]
-pub(super) struct EtcdMember {
+pub(crate) struct EtcdMember {
     /// As the user named it.
-    pub(super) path: PathBuf,
-    pub(super) source: EtcdSource,
+    pub(crate) path: PathBuf,
+    pub(crate) source: EtcdSource,
     /// The last entry that the database holds.
-    pub(super) database: Applied,
+    pub(crate) database: Applied,
     /// `None` for a snapshot, and for a database whose log was not found.
-    pub(super) log: Option<EtcdLog>,
+    pub(crate) log: Option<EtcdLog>,
     /// Raft's membership at the end of `log`, or why that is unknown.
-    pub(super) membership: Result<Membership, String>,
+    pub(crate) membership: Result<Membership, String>,
     /// The members that the database lists, which may be out of date.
     listed: Vec<Member>,
     /// What to tell the operator about keys of the v2 API, if there are any.
-    pub(super) v2_warning: Option<String>,
+    pub(crate) v2_warning: Option<String>,
 }
 
 impl EtcdMember {
     /// Opens a data directory, a `member` directory or a file. The log is in `wal_directory`,
     /// by default beside the database.
-    pub(super) fn open(
+    pub(crate) fn open(
         path: &Path,
         wal_directory: Option<&Path>,
         check: HashCheck,
-        key: Option<&super::KeyFile>,
+        key: Option<&crate::KeyFile>,
     ) -> Result<Self, EtcdError> {
         let source = EtcdSource::open_with(&database_in(path)?, check, key)?;
         let description = Description::of(&source.file)?;
@@ -79,18 +79,18 @@ impl EtcdMember {
     }
 
     /// Raft's members if they are known, otherwise the database's. No proof may rest on these.
-    pub(super) fn members(&self) -> &[Member] {
+    pub(crate) fn members(&self) -> &[Member] {
         let known = self.membership.as_ref();
         known.map_or(&self.listed, |membership| &membership.members)
     }
 
     /// The last entry that a member made from this holds.
-    pub(super) fn end(&self) -> Applied {
+    pub(crate) fn end(&self) -> Applied {
         self.log.as_ref().map_or(self.database, EtcdLog::end)
     }
 
     /// The log, if it shows every entry that this member ever confirmed; otherwise why not.
-    pub(super) fn whole_log(&self) -> Result<&EtcdLog, String> {
+    pub(crate) fn whole_log(&self) -> Result<&EtcdLog, String> {
         let log = self.log.as_ref().ok_or(NO_LOG)?;
         if let Some(damage) = &log.damage {
             return Err(format!("etcd's log cannot be read to its end ({damage})"));
@@ -105,14 +105,14 @@ impl EtcdMember {
     }
 
     /// Whether these are the files that an adoption moved aside.
-    pub(super) fn was_adopted(&self) -> bool {
+    pub(crate) fn was_adopted(&self) -> bool {
         let database = self.source.file.path().canonicalize().unwrap_or_default();
         let member = database.ancestors().nth(2).and_then(Path::file_name);
         member.is_some_and(is_left_by_adoption)
     }
 
     /// Makes the directory of `founder`, at `position` of its log; returns what it holds.
-    pub(super) fn make(
+    pub(crate) fn make(
         self,
         founder: &Founder,
         changes: Changes,

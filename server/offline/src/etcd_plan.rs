@@ -7,15 +7,14 @@
 
 use std::{cmp::Reverse, path::PathBuf};
 
-use super::{
+use quoin_base::error_chain::error_chain;
+use quoin_store::etcd_file::{Changes, Import, ImportError};
+
+use crate::{
     EtcdError, Founder, HashCheck, OfflineError,
     etcd::PLACE,
     etcd_member::EtcdMember,
     verdict::{Electorate, Gap, Witnesses},
-};
-use crate::{
-    base::error_chain::error_chain,
-    etcd_file::{Changes, Import, ImportError},
 };
 
 /// Data directories and files of one etcd cluster, examined without changing them.
@@ -36,7 +35,7 @@ impl EtcdPlan {
     pub fn examine(
         sources: &[(PathBuf, Option<PathBuf>)],
         check: HashCheck,
-        key: Option<&super::KeyFile>,
+        key: Option<&crate::KeyFile>,
     ) -> Result<Self, EtcdError> {
         let (mut others, mut unusable) = (Vec::new(), Vec::new());
         for (path, wal_directory) in sources {
@@ -156,7 +155,7 @@ impl EtcdPlan {
 }
 
 /// Why `chosen` holds every acknowledged write, or why that cannot be proven.
-pub(super) fn prove(chosen: &EtcdMember, others: &[EtcdMember]) -> Result<String, String> {
+pub(crate) fn prove(chosen: &EtcdMember, others: &[EtcdMember]) -> Result<String, String> {
     let path = chosen.path.display();
     if chosen.was_adopted() {
         return Err(format!(
@@ -294,7 +293,8 @@ mod tests {
 
     #[test]
     fn a_log_of_a_term_that_a_quorum_never_reached_is_not_proven() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/testdata/etcd_file/moved");
+        let root =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/testdata/etcd_file/moved");
         let sources = ["m1", "m2", "m3"].map(|name| (root.join(name), None));
         let mut plan = EtcdPlan::examine(&sources, HashCheck::IfPresent, None).unwrap();
         plan.others[0].log.as_mut().unwrap().term = 1;

@@ -8,30 +8,32 @@ use std::{error::Error, path::Path, time::Instant};
 
 use futures_util::FutureExt as _;
 use prost::Message as _;
+use quoin_base::error_chain::error_chain;
 use quoin_raft::{Committed, EntryPool, LogId, Payload, StateMachine as _};
+use quoin_state::{
+    apply::Applier,
+    proposal::{Registry, frame::FrameBuilder},
+};
+use quoin_store::{
+    backend::Backend,
+    etcd_file::{EtcdLog, Export, TailEntry, release_of},
+    mvcc::Store,
+};
 use tokio::{sync::oneshot, task::unconstrained};
 
-use super::{
+use crate::{
     EtcdError, EtcdSource, Founder, OfflineError,
     etcd::PLACE,
     etcd_request::{check_refusal, translate},
     scratch::Scratch,
     state::{applier, make_room},
 };
-use crate::{
-    apply::Applier,
-    backend::Backend,
-    base::error_chain::error_chain,
-    etcd_file::{EtcdLog, Export, TailEntry, release_of},
-    mvcc::Store,
-    proposal::{Registry, frame::FrameBuilder},
-};
 
 /// The newest release of etcd whose requests `etcd_request` knows.
 const RELEASE_MAX: (u32, u32) = (3, 7);
 
 /// Returns `source` with the tail of `log` applied. Works below `work_directory`.
-pub(super) fn replay(
+pub(crate) fn replay(
     source: &EtcdSource,
     log: &EtcdLog,
     founder: &Founder,

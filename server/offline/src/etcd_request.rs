@@ -19,17 +19,16 @@ use quoin_proto::{
     },
     quoinpb::{LeaseCheckpoints, command::Request},
 };
-use sha2::{Digest as _, Sha256};
-
-use crate::{
+use quoin_state::{
     auth::{self, Action, Identity},
-    etcd_file::FIELDS_WITHOUT_EFFECT,
     proposal::{ApplyError, Envelope, nesting::DeepTxn},
 };
+use quoin_store::etcd_file::FIELDS_WITHOUT_EFFECT;
+use sha2::{Digest as _, Sha256};
 
 /// Why a request cannot be replayed with the effect that it had in etcd.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Unfaithful {
+pub(crate) enum Unfaithful {
     #[error("it cannot be decoded")]
     Malformed(#[from] DecodeError),
     #[error("its kind of request (field {0}) is unknown")]
@@ -41,7 +40,7 @@ pub(super) enum Unfaithful {
 }
 
 /// The command for an encoded request in an entry of `term`; `None` if it changes nothing.
-pub(super) fn translate(mut encoded: Bytes, term: u64) -> Result<Option<Envelope>, Unfaithful> {
+pub(crate) fn translate(mut encoded: Bytes, term: u64) -> Result<Option<Envelope>, Unfaithful> {
     let (mut header, mut found) = (Header::default(), None);
     while encoded.has_remaining() {
         let (field, wire_type) = encoding::decode_key(&mut encoded)?;
@@ -156,7 +155,7 @@ fn password_hash(plain: &str, hashed: &str, request_id: u64) -> Result<Bytes, Un
 }
 
 /// Accepts the applier's refusal of `command` only if every release of etcd refuses it too.
-pub(super) fn check_refusal(command: &Envelope, error: ApplyError) -> Result<(), Unfaithful> {
+pub(crate) fn check_refusal(command: &Envelope, error: ApplyError) -> Result<(), Unfaithful> {
     let is_shared = match (&error, &command.request) {
         (ApplyError::Auth(auth::Error::Limit { .. }) | ApplyError::Unknown, _) => false,
         (ApplyError::Auth(auth::Error::PermissionDenied), Some(Request::Txn(txn))) => {

@@ -7,25 +7,25 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use quoin_base::config::{self, ServerConfig};
+use quoin_store::{
+    bbolt::{Database, ReadError},
+    etcd_file::EtcdWal,
+};
 use rustix::fs::{FlockOperation, flock};
 use tempfile::TempDir;
 
-use super::{
+use super::*;
+use crate::{
     adopt::{STEPS, adopt},
     identity::Ids,
-    *,
-};
-use crate::{
-    bbolt::{Database, ReadError},
-    config::{self, ServerConfig},
-    etcd_file::EtcdWal,
 };
 
 const SEGMENT: &str = "member/wal/0000000000000000-0000000000000000.wal";
 const ADOPT: &str = "--adopt-etcd-data";
 
 fn recorded(name: &str) -> PathBuf {
-    let testdata = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/testdata/etcd_file");
+    let testdata = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/testdata/etcd_file");
     testdata.join(name)
 }
 

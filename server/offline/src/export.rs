@@ -5,8 +5,14 @@
 
 use std::{io, path::Path};
 
-use super::{error::OfflineError, plan::Plan, plan::Source, progress::Told, state::State};
-use crate::etcd_file::{Export, ExportError};
+use quoin_store::etcd_file::{Export, ExportError};
+
+use crate::{
+    error::OfflineError,
+    plan::{Plan, Source},
+    progress::Told,
+    state::State,
+};
 
 /// A state that can be written to a file.
 #[derive(Debug)]

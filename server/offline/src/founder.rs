@@ -7,13 +7,13 @@
 
 use std::path::{Path, PathBuf, absolute};
 
-use super::{error::OfflineError, identity::Ids};
-use crate::{
-    backend::EngineKind,
-    base::hosts::Hosts,
+use quoin_base::{
     config::{self, LoadError, ServerConfig},
-    encryption::KeyFile,
+    hosts::Hosts,
 };
+use quoin_store::{backend::EngineKind, encryption::KeyFile};
+
+use crate::{error::OfflineError, identity::Ids};
 
 const DEFAULT_CLUSTER_FLAG: &str = "--initial-cluster=default=http://localhost:2380";
 
@@ -21,17 +21,17 @@ const DEFAULT_CLUSTER_FLAG: &str = "--initial-cluster=default=http://localhost:2
 #[derive(Debug, Clone)]
 pub struct Founder {
     /// Where it is to live.
-    pub(super) data_directory: PathBuf,
+    pub(crate) data_directory: PathBuf,
     /// Directory of the log, if it is not below `data_directory`.
-    pub(super) wal_directory: Option<PathBuf>,
-    pub(super) engine: EngineKind,
+    pub(crate) wal_directory: Option<PathBuf>,
+    pub(crate) engine: EngineKind,
     /// Encrypts the directory, if there is one.
-    pub(super) key: Option<KeyFile>,
-    pub(super) ids: Ids,
+    pub(crate) key: Option<KeyFile>,
+    pub(crate) ids: Ids,
     /// What the ids were made with.
-    pub(super) token: String,
+    pub(crate) token: String,
     /// All first members of the cluster.
-    pub(super) members: Vec<quoin_raft::Member>,
+    pub(crate) members: Vec<quoin_raft::Member>,
 }
 
 impl Founder {
@@ -100,8 +100,8 @@ impl Founder {
     }
 
     /// The owner that its backend records.
-    pub(super) fn owner(&self) -> crate::backend::Identity {
-        crate::backend::Identity {
+    pub(crate) fn owner(&self) -> quoin_store::backend::Identity {
+        quoin_store::backend::Identity {
             cluster_id: self.ids.cluster_id,
             member_id: self.ids.member_id,
         }
@@ -115,7 +115,7 @@ impl Founder {
 }
 
 /// The engine that `--backend-engine` names, which must keep its data on disk.
-pub(super) fn engine(config: &ServerConfig) -> Result<EngineKind, OfflineError> {
+pub(crate) fn engine(config: &ServerConfig) -> Result<EngineKind, OfflineError> {
     match config.backend.engine.map(Into::into).unwrap_or_default() {
         EngineKind::Memory => {
             let text = "--backend-engine=memory keeps nothing on disk; choose redb or sled";
@@ -127,7 +127,7 @@ pub(super) fn engine(config: &ServerConfig) -> Result<EngineKind, OfflineError> 
 
 /// The directory of the log, if it is not made with the rest of the member: where it would
 /// be without the flag it is, for the member directory gets its name when all is in it.
-pub(super) fn separate_log(config: &ServerConfig) -> Result<Option<PathBuf>, OfflineError> {
+pub(crate) fn separate_log(config: &ServerConfig) -> Result<Option<PathBuf>, OfflineError> {
     let whole = |path: &Path| absolute(path).map_err(OfflineError::io("find", path));
     let wal = whole(&config.wal_directory)?;
     match wal.strip_prefix(whole(&config.member_directory())?) {

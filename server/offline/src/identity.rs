@@ -2,43 +2,41 @@
 
 use std::{fs, io, path::Path};
 
+use quoin_base::atomic_file;
 use quoin_raft::Origin;
 use serde::{Deserialize, Serialize};
 
-use super::identity_error::IdentityError;
-use crate::base::atomic_file;
+use crate::identity_error::IdentityError;
 
 /// Name of the file below the member directory.
-pub(crate) const FILE_NAME: &str = "identity.json";
+pub const FILE_NAME: &str = "identity.json";
 /// Format of the file; another one is refused.
 pub(crate) const FORMAT: u32 = 1;
 /// What the file says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Ids {
-    pub(crate) cluster_id: u64,
-    pub(crate) member_id: u64,
+pub struct Ids {
+    /// The id of the cluster.
+    pub cluster_id: u64,
+    /// The id of this member.
+    pub member_id: u64,
     /// It joined a running cluster.
-    pub(crate) joined: bool,
+    pub joined: bool,
 }
 
 impl Ids {
     /// Reads the file in a member directory, if there is one.
-    pub(crate) fn read(member_directory: &Path) -> Result<Option<Self>, IdentityError> {
+    pub fn read(member_directory: &Path) -> Result<Option<Self>, IdentityError> {
         Ok(read(&member_directory.join(FILE_NAME))?.map(|(ids, _)| ids))
     }
 
     /// Reads the origin from the same file; unknown if there is none.
-    pub(crate) fn read_origin(member_directory: &Path) -> Result<Origin, IdentityError> {
+    pub fn read_origin(member_directory: &Path) -> Result<Origin, IdentityError> {
         let stored = read(&member_directory.join(FILE_NAME))?;
         Ok(stored.map(|(_, origin)| origin).unwrap_or_default())
     }
 
     /// Writes the file of a new member directory.
-    pub(crate) fn write(
-        self,
-        member_directory: &Path,
-        origin: &Origin,
-    ) -> Result<(), IdentityError> {
+    pub fn write(self, member_directory: &Path, origin: &Origin) -> Result<(), IdentityError> {
         write(&member_directory.join(FILE_NAME), self, origin)
     }
 }
@@ -63,7 +61,8 @@ struct StoredOrigin {
     source: String,
 }
 
-pub(crate) fn read(path: &Path) -> Result<Option<(Ids, Origin)>, IdentityError> {
+/// Reads the file at `path`; `None` if there is none.
+pub fn read(path: &Path) -> Result<Option<(Ids, Origin)>, IdentityError> {
     let text = match fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -100,7 +99,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<(Ids, Origin)>, IdentityError> 
 }
 
 /// Writes the file, whole or not at all.
-pub(crate) fn write(path: &Path, ids: Ids, origin: &Origin) -> Result<(), IdentityError> {
+pub fn write(path: &Path, ids: Ids, origin: &Origin) -> Result<(), IdentityError> {
     let stored = Stored {
         format: FORMAT,
         cluster_id: format!("{:x}", ids.cluster_id),
@@ -116,7 +115,8 @@ pub(crate) fn write(path: &Path, ids: Ids, origin: &Origin) -> Result<(), Identi
     written().map_err(|source| failed(path, source))
 }
 
-pub(crate) fn failed(path: &Path, source: io::Error) -> IdentityError {
+/// Adds the file's path to an I/O error.
+pub fn failed(path: &Path, source: io::Error) -> IdentityError {
     IdentityError::Io {
         path: path.display().to_string(),
         source,
@@ -126,7 +126,7 @@ pub(crate) fn failed(path: &Path, source: io::Error) -> IdentityError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::origin;
+    use quoin_state::cluster::origin;
 
     #[test]
     fn what_was_written_is_read_back() {

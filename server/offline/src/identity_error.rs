@@ -1,11 +1,11 @@
 //! Errors of finding a member's identity: in its file, by discovery, or by joining.
 //!
 //! The server's `bootstrap` raises most of them. They are defined here because
-//! [`crate::offline::OfflineError`] carries the same public type.
+//! [`crate::OfflineError`] carries the same public type.
 
 use std::io;
 
-use super::identity::FORMAT;
+use crate::identity::FORMAT;
 
 /// Why it is not known who this member is.
 #[derive(Debug, thiserror::Error)]
@@ -207,9 +207,9 @@ pub enum RegistryError {
 }
 
 /// Why an etcd cannot be a peer, and what to do instead.
-pub(crate) const MIGRATION_ADVICE: &str = "etcd and quoin members cannot form one cluster. To \
+pub const MIGRATION_ADVICE: &str = "etcd and quoin members cannot form one cluster. To \
     migrate, stop the writers, run `etcdctl snapshot save`, make every member of a new cluster \
     from that file with `quoinctl import --from-etcd`, and move the clients there";
 
 /// More members than a cluster can have.
-pub(crate) const REGISTRY_SIZE_MAX: usize = 128;
+pub const REGISTRY_SIZE_MAX: usize = 128;

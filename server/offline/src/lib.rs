@@ -18,8 +18,8 @@ mod etcd_replay;
 mod etcd_request;
 mod export;
 mod founder;
-pub(crate) mod identity;
-pub(crate) mod identity_error;
+pub mod identity;
+pub mod identity_error;
 mod place;
 mod plan;
 mod progress;
@@ -48,11 +48,11 @@ pub use unfinished::{Unfinished, discard_unfinished_on_signal};
 pub use upkeep::{defragment_directory, etcd_file_hash};
 pub use verdict::{Electorate, Verdict};
 
-pub use crate::encryption::{BackupWriter, KeyFile, create_key_file, rotate_key_file};
-pub use crate::etcd_file::{
+pub use quoin_store::encryption::{BackupWriter, KeyFile, create_key_file, rotate_key_file};
+pub use quoin_store::etcd_file::{
     Changes, EtcdFile, ExportError, FileStatus, Import, ImportError, WalCheck,
 };
-pub use crate::mvcc::HashKv;
+pub use quoin_store::mvcc::HashKv;
 
 #[cfg(test)]
 mod etcd_tests;

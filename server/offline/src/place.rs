@@ -15,22 +15,20 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use quoin_base::{
+    markers::{LOG_MARK, PARTIAL_MEMBER},
+    volume::names_in,
+};
 use quoin_failpoint::failpoint;
 use quoin_raft::storage::create_directory;
+use quoin_store::etcd_file::etcd_file_in;
 use rustix::fs::{FlockOperation, flock};
 
-use super::{error::OfflineError, unfinished::Unfinished};
-use crate::{
-    base::{
-        markers::{LOG_MARK, PARTIAL_MEMBER},
-        volume::names_in,
-    },
-    etcd_file::etcd_file_in,
-};
+use crate::{error::OfflineError, unfinished::Unfinished};
 
 /// The member directory under its temporary name.
 #[derive(Debug)]
-pub(super) struct MemberPlace {
+pub(crate) struct MemberPlace {
     data: PathBuf,
     path: PathBuf,
     /// Whether the data directory was made here.
@@ -43,7 +41,7 @@ pub(super) struct MemberPlace {
 
 impl MemberPlace {
     /// Claims a data directory that is empty or absent.
-    pub(super) fn claim(data: &Path) -> Result<Self, OfflineError> {
+    pub(crate) fn claim(data: &Path) -> Result<Self, OfflineError> {
         let taken = || not_empty("data-dir", data);
         let found = names(data).map_err(|_| taken())?;
         if found.iter().flatten().any(|name| name != PARTIAL_MEMBER) {
@@ -67,12 +65,12 @@ impl MemberPlace {
     }
 
     /// Where to write for now.
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Makes everything durable, then gives it its name.
-    pub(super) fn publish(mut self) -> Result<(), OfflineError> {
+    pub(crate) fn publish(mut self) -> Result<(), OfflineError> {
         failpoint!("offline-place-before-sync", |text| Err(OfflineError::io(
             "sync", &self.path
         )(
@@ -106,7 +104,7 @@ impl Drop for MemberPlace {
 
 /// A directory of the log outside the data directory.
 #[derive(Debug)]
-pub(super) struct LogPlace {
+pub(crate) struct LogPlace {
     path: PathBuf,
     /// Whether it goes when this is dropped.
     is_given_up: bool,
@@ -115,7 +113,7 @@ pub(super) struct LogPlace {
 impl LogPlace {
     /// Claims a log directory for the member in `data`: one that is empty or absent, or
     /// that an interrupted run has left.
-    pub(super) fn claim(path: &Path, data: &Path) -> Result<Self, OfflineError> {
+    pub(crate) fn claim(path: &Path, data: &Path) -> Result<Self, OfflineError> {
         let taken = || not_empty("wal-dir", path);
         let mark = path.join(LOG_MARK);
         let found = names(path).map_err(|_| taken())?.unwrap_or_default();
@@ -139,12 +137,12 @@ impl LogPlace {
     }
 
     /// Where to write.
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Makes everything durable. From now on the mark tells whether it belongs to a member.
-    pub(super) fn complete(&mut self) -> Result<(), OfflineError> {
+    pub(crate) fn complete(&mut self) -> Result<(), OfflineError> {
         sync_tree(&self.path).map_err(OfflineError::io("sync", &self.path))?;
         sync_name(&self.path)?;
         self.is_given_up = false;
@@ -152,7 +150,7 @@ impl LogPlace {
     }
 
     /// Takes the mark away, once the member is there.
-    pub(super) fn unmark(self) -> Result<(), OfflineError> {
+    pub(crate) fn unmark(self) -> Result<(), OfflineError> {
         let mark = self.path.join(LOG_MARK);
         fs::remove_file(&mark).map_err(OfflineError::io("remove", mark))?;
         sync(&self.path)
@@ -201,7 +199,7 @@ fn remove_marked(log: &Path) -> io::Result<()> {
 
 /// As the server makes its own: for its user alone, and to stay. A member that starts on it
 /// does not sync the names of the directories above its own.
-pub(super) fn make_directory(path: &Path) -> Result<(), OfflineError> {
+pub(crate) fn make_directory(path: &Path) -> Result<(), OfflineError> {
     create_directory(path, 0o700).map_err(OfflineError::io("create", path))
 }
 
@@ -233,13 +231,13 @@ fn empty(directory: &Path) -> io::Result<()> {
 }
 
 /// Makes the names in a directory durable.
-pub(super) fn sync(directory: &Path) -> Result<(), OfflineError> {
+pub(crate) fn sync(directory: &Path) -> Result<(), OfflineError> {
     let synced = File::open(directory).and_then(|directory| directory.sync_all());
     synced.map_err(OfflineError::io("sync", directory))
 }
 
 /// Syncs every file and directory below and including `path`.
-pub(super) fn sync_tree(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_tree(path: &Path) -> io::Result<()> {
     for name in names_in(path)? {
         let entry = path.join(name);
         if entry.symlink_metadata()?.is_dir() {

@@ -2,14 +2,17 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{
+use quoin_base::error_chain::error_chain;
+use quoin_state::agreement::Quarantine;
+use quoin_store::backend;
+
+use crate::{
     error::OfflineError,
     progress::{Progress, Told},
     state::{Memberships, State},
     survivor::{Position, Report, Survivor},
     verdict::{Electorate, Evidence, Verdict, Witnesses},
 };
-use crate::{agreement::Quarantine, backend, base::error_chain::error_chain};
 
 /// A surviving directory.
 #[derive(Debug, Clone)]
@@ -19,7 +22,7 @@ pub struct Source {
     /// Directory of the log, if it is not below it.
     pub wal_directory: Option<PathBuf>,
     /// Opens the directory if it is encrypted.
-    pub key: Option<super::KeyFile>,
+    pub key: Option<crate::KeyFile>,
 }
 
 impl Source {
@@ -160,12 +163,12 @@ impl Plan {
     }
 
     /// What the freshest log has and no usable state leads up to, if anything.
-    pub(super) fn unreached(&self) -> Option<&str> {
+    pub(crate) fn unreached(&self) -> Option<&str> {
         self.unreached.as_deref()
     }
 
     /// Why the chosen state may be the wrong one of two, if most do not agree with it.
-    pub(super) fn disputed(&self) -> Option<String> {
+    pub(crate) fn disputed(&self) -> Option<String> {
         let chosen = self.chosen()?;
         let other = self.reports().find(|other| contradict(chosen, other))?;
         let agree = |report: &Report| {
@@ -209,12 +212,12 @@ impl Plan {
 
     /// Where the state ends that a new cluster would be made from: not always where the
     /// log of its directory does. It may be cut, or go on with the log of another one.
-    pub(super) fn end(&self) -> Option<Position> {
+    pub(crate) fn end(&self) -> Option<Position> {
         self.chosen.as_ref().map(|(_, state)| state.last)
     }
 
     /// Digest of that state; 0 if it is not known.
-    pub(super) fn digest(&self) -> Option<u128> {
+    pub(crate) fn digest(&self) -> Option<u128> {
         let (_, state) = self.chosen.as_ref()?;
         Some(state.backend.read().digest().value)
     }
@@ -233,7 +236,7 @@ impl Plan {
     ///
     /// # Errors
     /// There is none.
-    pub(super) fn into_state(self) -> Result<(Report, State), OfflineError> {
+    pub(crate) fn into_state(self) -> Result<(Report, State), OfflineError> {
         let reports = self.survivors.iter().map(|survivor| &survivor.report);
         let damage = reports.flat_map(|report| &report.damage);
         let damage = damage.cloned().collect::<Vec<_>>().join("; ");
@@ -452,7 +455,7 @@ fn quarantine(member_directory: &Path) -> Option<String> {
 
 /// Whether two states stand at one place of one log and are not the same: one of them went
 /// wrong. A state stands before the end of its log if not all of that could be applied.
-pub(super) fn contradict(one: &Report, other: &Report) -> bool {
+pub(crate) fn contradict(one: &Report, other: &Report) -> bool {
     let base = |report: &Report| report.digest.split('@').nth(1).map(str::to_owned);
     let end = |report: &Report| report.applied_index.saturating_add(report.replayed_count);
     let are_known = !one.digest.is_empty() && !other.digest.is_empty();

@@ -14,11 +14,11 @@ pub struct Progress {
 }
 
 /// Where progress goes.
-pub(super) type Told<'a> = &'a mut dyn FnMut(&Progress);
+pub(crate) type Told<'a> = &'a mut dyn FnMut(&Progress);
 
 impl Progress {
     /// The beginning of a step.
-    pub(super) fn new(step: String, total: u64, unit: &'static str) -> Self {
+    pub(crate) fn new(step: String, total: u64, unit: &'static str) -> Self {
         Self {
             step,
             done: 0,
@@ -28,7 +28,7 @@ impl Progress {
     }
 
     /// Adds to what is done and tells.
-    pub(super) fn advance(&mut self, amount: u64, told: Told<'_>) {
+    pub(crate) fn advance(&mut self, amount: u64, told: Told<'_>) {
         self.done += amount;
         // Totals of bytes are estimates, which leave out framing, small tables or holes.
         if self.total > 0 {

@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
-use super::{
+use quoin_store::backend::Applied;
+
+use crate::{
     directory::NewDirectory, error::OfflineError, founder::Founder, identity::Ids, plan::Plan,
     progress::Progress, survivor::Report, verdict::Verdict,
 };
-use crate::backend::Applied;
 
 /// What was made of a lost cluster.
 #[derive(Debug, Clone)]

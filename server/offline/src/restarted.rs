@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quoin_raft::{LogExamination, LogStore, WalConfig};
+use quoin_store::{backend, encryption::KeyFile, mvcc::ReadTransaction};
 
-use super::{
+use crate::{
     error::OfflineError,
     identity::Ids,
     state::State,
     survivor::{Position, cipher_in},
 };
-use crate::{backend, encryption::KeyFile, mvcc::ReadTransaction};
 
 /// A member's state as after a start, with everything in its log applied, committed
 /// or not. No member can start on the directory meanwhile.

@@ -14,15 +14,16 @@ use std::{
     sync::Arc,
 };
 
-use super::{
-    EtcdError, EtcdSource, Founder, HashCheck, OfflineError, Unfinished,
-    progress::{Progress, Told},
-    survivor::cipher_in,
-};
-use crate::{
+use quoin_store::{
     backend::{self, Backend, SealedCopy},
     encryption::{BackupWriter, KeyFile, Keyring},
     etcd_file::{Changes, Export},
+};
+
+use crate::{
+    EtcdError, EtcdSource, Founder, HashCheck, OfflineError, Unfinished,
+    progress::{Progress, Told},
+    survivor::cipher_in,
 };
 
 const PREFIX: &str = "quoin-scratch-";
@@ -33,7 +34,7 @@ const COPY_BYTES: u64 = 1 << 20;
 
 /// A working directory. Drop it after every backend that was opened in it.
 #[derive(Debug)]
-pub(super) struct Scratch {
+pub(crate) struct Scratch {
     directory: Unfinished,
     key: KeyFile,
     copy: SealedCopy,
@@ -42,7 +43,7 @@ pub(super) struct Scratch {
 
 impl Scratch {
     /// Creates the directory in `parent`, and removes those that killed runs left there.
-    pub(super) fn create(parent: &Path) -> Result<Self, OfflineError> {
+    pub(crate) fn create(parent: &Path) -> Result<Self, OfflineError> {
         remove_abandoned(parent);
         let create = || {
             let mut builder = tempfile::Builder::new();
@@ -67,7 +68,7 @@ impl Scratch {
     }
 
     /// Makes a store of an etcd's file, and opens it as the member `founder`.
-    pub(super) fn unpack(
+    pub(crate) fn unpack(
         &self,
         source: &EtcdSource,
         founder: &Founder,
@@ -88,7 +89,7 @@ impl Scratch {
     }
 
     /// Writes `export` as a sealed file and opens that. The result may outlive this directory.
-    pub(super) fn pack(&self, export: &Export) -> Result<EtcdSource, EtcdError> {
+    pub(crate) fn pack(&self, export: &Export) -> Result<EtcdSource, EtcdError> {
         let path = self.directory.path().join("packed.db");
         let file = File::create(&path).map_err(OfflineError::io("create", &path))?;
         let out = BackupWriter::new(BufWriter::new(file), Some(&self.key));
@@ -101,7 +102,7 @@ impl Scratch {
 
     /// Copies the backend in `from`, which is empty if it is absent. Returns the directory of the
     /// copy, for [`Self::open_copy`].
-    pub(super) fn copy_backend(
+    pub(crate) fn copy_backend(
         &self,
         from: &Path,
         told: Told<'_>,
@@ -129,7 +130,7 @@ impl Scratch {
     }
 
     /// Opens the result of [`Self::copy_backend`].
-    pub(super) fn open_copy(&self, config: backend::Config) -> Result<Backend, backend::Error> {
+    pub(crate) fn open_copy(&self, config: backend::Config) -> Result<Backend, backend::Error> {
         self.copy.open(config)
     }
 

@@ -7,67 +7,68 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
+use quoin_base::{error_chain::error_chain, telemetry::metrics::Metrics};
 use quoin_raft::{Cipher, LogExamination, Payload, Quorums, StateMachine as _};
+use quoin_state::{
+    apply::{self, Applier, Parts},
+    auth::AuthStore,
+    cluster::Cluster,
+    lease,
+    proposal::Registry,
+};
+use quoin_store::{
+    backend::{self, Backend, EngineKind},
+    mvcc::Store,
+};
 
-use super::{
+use crate::{
     error::OfflineError,
     progress::{Progress, Told},
     scratch::Scratch,
     survivor::Position,
 };
-use crate::{
-    apply::{self, Applier, Parts},
-    auth::AuthStore,
-    backend::{self, Backend, EngineKind},
-    base::error_chain::error_chain,
-    cluster::Cluster,
-    lease,
-    mvcc::Store,
-    proposal::Registry,
-    telemetry::metrics::Metrics,
-};
 
 /// A state in a directory of its own, which goes with it.
 #[derive(Debug)]
-pub(super) struct State {
-    pub(super) backend: Backend,
-    pub(super) store: Store,
+pub(crate) struct State {
+    pub(crate) backend: Backend,
+    pub(crate) store: Store,
     cluster: Cluster,
-    pub(super) engine: Option<EngineKind>,
+    pub(crate) engine: Option<EngineKind>,
     /// Last entry that the checkpoint holds.
-    pub(super) checkpoint: Position,
+    pub(crate) checkpoint: Position,
     /// Last entry applied.
-    pub(super) last: Position,
-    pub(super) replayed_count: u64,
+    pub(crate) last: Position,
+    pub(crate) replayed_count: u64,
     /// The newest membership, and the one before it with its successor's index.
-    pub(super) memberships: Memberships,
+    pub(crate) memberships: Memberships,
     /// Why it does not go to the end of the log.
-    pub(super) cut: Option<String>,
+    pub(crate) cut: Option<String>,
     /// The log went another way than the checkpoint, and does not count.
-    pub(super) is_log_overruled: bool,
+    pub(crate) is_log_overruled: bool,
     /// After everything that has files in it; `None` where it was opened in place.
     _scratch: Option<Scratch>,
 }
 
 /// The memberships that may have been in force at the end of a log.
 #[derive(Debug, Default, Clone)]
-pub(super) struct Memberships {
-    pub(super) newest: Option<Quorums>,
+pub(crate) struct Memberships {
+    pub(crate) newest: Option<Quorums>,
     /// Where `newest` was written; 0 if the checkpoint holds it.
-    pub(super) newest_index: u64,
+    pub(crate) newest_index: u64,
     /// What was in force before.
-    pub(super) before: Option<Quorums>,
+    pub(crate) before: Option<Quorums>,
 }
 
 impl Memberships {
     /// Notes the membership that the entry `index` holds.
-    pub(super) fn note(&mut self, index: u64, quorums: Quorums) {
+    pub(crate) fn note(&mut self, index: u64, quorums: Quorums) {
         self.before = self.newest.replace(quorums);
         self.newest_index = index;
     }
 
     /// Notes what an entry sets, if it does.
-    pub(super) fn note_entry(&mut self, entry: &quoin_raft::Committed) {
+    pub(crate) fn note_entry(&mut self, entry: &quoin_raft::Committed) {
         if let Payload::Membership { encoded, .. } = &entry.payload
             && let Ok(quorums) = Quorums::decode(encoded)
         {
@@ -79,7 +80,7 @@ impl Memberships {
 impl State {
     /// Copies the backend in `from` below `work_directory`, opens the copy and
     /// applies `log` to it.
-    pub(super) fn read(
+    pub(crate) fn read(
         from: &Path,
         owner: backend::Identity,
         cipher: Option<Arc<dyn Cipher>>,
@@ -98,7 +99,7 @@ impl State {
 
     /// Opens the backend in `directory` itself, a copy of what is in `from`, and
     /// applies `log` to it.
-    pub(super) fn open(
+    pub(crate) fn open(
         directory: &Path,
         from: &Path,
         owner: backend::Identity,
@@ -141,14 +142,14 @@ impl State {
     }
 
     /// The members, as clients saw them.
-    pub(super) fn members(&self) -> Vec<quoin_proto::etcdserverpb::Member> {
+    pub(crate) fn members(&self) -> Vec<quoin_proto::etcdserverpb::Member> {
         let newest = self.memberships.newest.as_ref();
         let members = newest.map(|quorums| quorums.members.clone());
         self.cluster.members(members.unwrap_or_default())
     }
 
     /// The name that a member published.
-    pub(super) fn name_of(&self, member_id: u64) -> Option<String> {
+    pub(crate) fn name_of(&self, member_id: u64) -> Option<String> {
         self.cluster.published_name(member_id)
     }
 
@@ -190,7 +191,7 @@ impl State {
 }
 
 /// Waits for the engine when too much is in memory.
-pub(super) fn make_room(backend: &Backend) -> Result<(), OfflineError> {
+pub(crate) fn make_room(backend: &Backend) -> Result<(), OfflineError> {
     if !backend.over_hot_limit() {
         return Ok(());
     }
@@ -213,7 +214,7 @@ fn verify(backend: &Backend, from: &Path, told: Told<'_>) -> Result<(), OfflineE
 
 /// The applier of members, without clients or watchers, the cluster state that it changes, and
 /// the registry to which it reports outcomes.
-pub(super) fn applier(
+pub(crate) fn applier(
     backend: &Backend,
     store: &Store,
     owner: backend::Identity,

@@ -8,17 +8,17 @@ use std::{
 };
 
 use quoin_raft::{Cipher, LogExamination, Origin};
-use serde::Serialize;
-
-use super::{
-    error::OfflineError,
-    identity::{FORMAT as IDENTITY_FORMAT, Ids},
-    plan::Source,
-};
-use crate::{
+use quoin_store::{
     backend::{self, disk_bytes},
     encryption::{self, KeyFile, Keyring},
     etcd_file::etcd_file_in,
+};
+use serde::Serialize;
+
+use crate::{
+    error::OfflineError,
+    identity::{FORMAT as IDENTITY_FORMAT, Ids},
+    plan::Source,
 };
 
 /// A place in a log.
@@ -86,19 +86,19 @@ pub struct Report {
 
 /// A directory under examination. No member can start on it meanwhile.
 #[derive(Debug)]
-pub(super) struct Survivor {
-    pub(super) report: Report,
-    pub(super) backend_directory: PathBuf,
+pub(crate) struct Survivor {
+    pub(crate) report: Report,
+    pub(crate) backend_directory: PathBuf,
     /// Opens log and state, if they are encrypted.
-    pub(super) cipher: Option<Arc<dyn Cipher>>,
-    pub(super) origin: Origin,
+    pub(crate) cipher: Option<Arc<dyn Cipher>>,
+    pub(crate) origin: Origin,
     /// `None` if it cannot even be listed.
-    pub(super) log: Option<LogExamination>,
+    pub(crate) log: Option<LogExamination>,
 }
 
 impl Survivor {
     /// Reads identity and log.
-    pub(super) fn open(source: &Source) -> Result<Self, OfflineError> {
+    pub(crate) fn open(source: &Source) -> Result<Self, OfflineError> {
         let member = source.data_directory.join("member");
         match member.metadata() {
             Ok(found) if found.is_dir() => {}
@@ -177,14 +177,14 @@ impl Survivor {
     }
 
     /// Term of an entry, if the log holds it.
-    pub(super) fn term_at(&self, index: u64) -> Option<u64> {
+    pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
         self.log.as_ref()?.term_at(index)
     }
 
     /// Whether its log goes on where the checkpoint of another member ends. One that has the
     /// last entry of a checkpoint has what led to it too. Source: Raft paper, 5.3. One that
     /// begins right behind it had the same there: what is purged was committed.
-    pub(super) fn goes_on_from(&self, checkpoint: Position) -> bool {
+    pub(crate) fn goes_on_from(&self, checkpoint: Position) -> bool {
         let Some(log) = &self.log else {
             return false;
         };
@@ -196,7 +196,7 @@ impl Survivor {
 }
 
 /// The cipher of the member in `directory`; `None` if it is not encrypted.
-pub(super) fn cipher_in(
+pub(crate) fn cipher_in(
     directory: &Path,
     key: Option<&KeyFile>,
 ) -> Result<Option<Arc<dyn Cipher>>, encryption::Error> {

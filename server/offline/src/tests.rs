@@ -6,11 +6,14 @@ use std::{
     sync::Arc,
 };
 
-use super::{plan::contradict, survivor::Survivor};
-use crate::{
+use quoin_store::{
     backend::{self, Applied, Backend, EngineKind, Table, Unlogged},
     mvcc::{Store, WriteTransaction},
-    offline::{Founder, NewDirectory, OfflineError, Plan, Position, Source},
+};
+
+use crate::{
+    Founder, NewDirectory, OfflineError, Plan, Position, Source, plan::contradict,
+    survivor::Survivor,
 };
 
 /// A state in memory with two keys and rows of another cluster's members.
@@ -27,8 +30,13 @@ fn state_of(keys: &[&'static str], more: impl FnOnce(&mut WriteTransaction)) -> 
     let store = Store::open(backend.clone()).unwrap();
     let mut tx = store.write();
     for key in keys {
-        tx.put((*key).into(), b"value", 0, crate::mvcc::Previous::Skip)
-            .unwrap();
+        tx.put(
+            (*key).into(),
+            b"value",
+            0,
+            quoin_store::mvcc::Previous::Skip,
+        )
+        .unwrap();
         tx.end();
     }
     more(&mut tx);
@@ -321,7 +329,7 @@ fn the_default_initial_cluster_follows_the_name() {
         "--name=a",
         "--initial-cluster=default=http://localhost:2380",
     ];
-    let config = crate::config::load(&flags.map(str::to_owned), &[])
+    let config = quoin_base::config::load(&flags.map(str::to_owned), &[])
         .unwrap()
         .config;
     assert_eq!(config.initial_cluster_text(), "a=http://localhost:2380");

@@ -9,8 +9,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-
-use crate::process::Signals;
+use quoin_base::signals::Signals;
 
 /// Another thread may create files in a directory while it is removed.
 const REMOVAL_ATTEMPTS: usize = 8;

@@ -4,14 +4,14 @@
 use std::{os::unix::fs::MetadataExt as _, path::Path, sync::Arc};
 
 use quoin_raft::Cipher;
-
-use super::{
-    EtcdError, EtcdSource, Founder, HashCheck, KeyFile, OfflineError, Source, scratch::Scratch,
-    survivor::Survivor,
-};
-use crate::{
+use quoin_store::{
     backend::{self, Backend, disk_bytes},
     mvcc::{HashKv, Store},
+};
+
+use crate::{
+    EtcdError, EtcdSource, Founder, HashCheck, KeyFile, OfflineError, Source, scratch::Scratch,
+    survivor::Survivor,
 };
 
 /// What HashKV answers for `revision` (0: the newest) on a member restored from the file at

@@ -67,11 +67,11 @@ impl Electorate {
 
 /// The members whose logs are whole, each with the highest term that it has reached.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Witnesses(BTreeMap<u64, u64>);
+pub(crate) struct Witnesses(BTreeMap<u64, u64>);
 
 impl Witnesses {
     /// From pairs of member id and term; a member may come twice.
-    pub(super) fn new(logs: impl IntoIterator<Item = (u64, u64)>) -> Self {
+    pub(crate) fn new(logs: impl IntoIterator<Item = (u64, u64)>) -> Self {
         let mut terms = BTreeMap::new();
         for (id, term) in logs {
             let held = terms.entry(id).or_insert(term);
@@ -81,14 +81,14 @@ impl Witnesses {
     }
 
     /// `voters`, and which of them are witnesses.
-    pub(super) fn among(&self, voters: &[u64]) -> Electorate {
+    pub(crate) fn among(&self, voters: &[u64]) -> Electorate {
         Electorate::new(voters, &self.0.keys().copied().collect())
     }
 }
 
 /// Why the freshest log may lack an acknowledged write.
 #[derive(Debug)]
-pub(super) enum Gap<'a> {
+pub(crate) enum Gap<'a> {
     /// It is unknown who voted.
     NoVoters,
     /// These voters have a quorum without any witness.
@@ -101,7 +101,7 @@ pub(super) enum Gap<'a> {
 impl<'a> Gap<'a> {
     /// `None` proves that the freshest log, which ends in `last_term`, has every acknowledged
     /// write. `electorates` are all sets of voters that may have been in force at its end.
-    pub(super) fn find(
+    pub(crate) fn find(
         electorates: &'a [Electorate],
         witnesses: &Witnesses,
         last_term: u64,
@@ -140,23 +140,23 @@ pub enum Verdict {
 
 /// What the verdict rests on.
 #[derive(Debug, Clone)]
-pub(super) struct Evidence {
-    pub(super) electorates: Vec<Electorate>,
-    pub(super) witnesses: Witnesses,
+pub(crate) struct Evidence {
+    pub(crate) electorates: Vec<Electorate>,
+    pub(crate) witnesses: Witnesses,
     /// Term of the last entry of the freshest log.
-    pub(super) last_term: u64,
+    pub(crate) last_term: u64,
     /// Last entry that any survivor knew to be committed.
-    pub(super) committed_index: u64,
+    pub(crate) committed_index: u64,
     /// Last entry of the directory that is used.
-    pub(super) last_index: u64,
+    pub(crate) last_index: u64,
     /// Up to here its log agrees with the freshest one.
-    pub(super) common_index: u64,
+    pub(crate) common_index: u64,
     /// The freshest has more, or other entries, than the one that is used.
-    pub(super) is_behind: bool,
+    pub(crate) is_behind: bool,
 }
 
 impl Verdict {
-    pub(super) fn of(evidence: &Evidence) -> Self {
+    pub(crate) fn of(evidence: &Evidence) -> Self {
         let electorates = &evidence.electorates;
         let gap = Gap::find(electorates, &evidence.witnesses, evidence.last_term);
         let is_met = gap.is_none();

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use quoin_base::config::{FeatureGate, ServerConfig};
+
 use crate::{
-    config::{FeatureGate, ServerConfig},
     duties::{AgreementDuty, HashChecks, InitialCheck},
     service::Context,
 };

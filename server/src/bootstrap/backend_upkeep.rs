@@ -3,10 +3,8 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::{
-    backend::{self, Backend},
-    telemetry::metrics::{Metrics, SourceKind},
-};
+use quoin_base::telemetry::metrics::{Metrics, SourceKind};
+use quoin_store::backend::{self, Backend};
 
 /// Defragments if at least `threshold_bytes` are allocated and not in use; 0 disables it.
 ///

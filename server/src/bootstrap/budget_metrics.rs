@@ -1,7 +1,7 @@
 //! Exports the budgets: how full each is, and whom it holds back.
 
-use crate::{
-    base::budget::{Budgets, Usage},
+use quoin_base::{
+    budget::{Budgets, Usage},
     telemetry::metrics::{Metrics, SourceKind},
 };
 

@@ -9,23 +9,29 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use quoin_base::{
+    budget::Budgets,
+    config::{Quota, ServerConfig},
+    error_chain::error_chain,
+    task_set::TaskSet,
+    telemetry::metrics::Metrics,
+};
 use quoin_raft::{Node, ProposeError, ReadIndexError};
+use quoin_state::{
+    apply::{Applier, Pace, Parts, PinLimit, run_compactions},
+    cluster::Rules,
+    proposal::{LeaderView, Limits, Proposer, ReadError, ReadGate, Refusal, Registry},
+    watch::Hub,
+};
 use tokio::sync::{Semaphore, watch};
 
 use super::{agreement, identity::Identity, leadership, stores::Stores};
 use crate::{
-    apply::{Applier, Pace, Parts, PinLimit, run_compactions},
-    base::{budget::Budgets, error_chain::error_chain, task_set::TaskSet},
-    cluster::Rules,
-    config::{Quota, ServerConfig},
     duties::{self, InitialCheck},
-    proposal::{LeaderView, Limits, Proposer, ReadError, ReadGate, Refusal, Registry},
     service::{
         Context, HeaderSource, LeaderCalls, LeaseIds, Meter, Observers, PeerCalls, Reconfigurer,
         RequestLimits, SNAPSHOTS_MAX, SlowLog, Top,
     },
-    telemetry::metrics::Metrics,
-    watch::Hub,
 };
 
 /// A running member without sockets.
@@ -60,7 +66,7 @@ impl Plan {
         metrics: Arc<Metrics>,
         observers: Observers,
     ) -> Self {
-        let owner = crate::backend::Identity {
+        let owner = quoin_store::backend::Identity {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
         };
@@ -68,7 +74,7 @@ impl Plan {
         let parts = Parts {
             hub: Hub::new(
                 Arc::new(stores.store.clone()),
-                crate::watch::Config::new(config.max_request_bytes)
+                quoin_state::watch::Config::new(config.max_request_bytes)
                     .within(&config.memory, &budgets),
             ),
             registry: Registry::new(
@@ -168,7 +174,7 @@ impl Plan {
         let (proposer, coalescer) = Proposer::new(
             self.parts.registry.clone(),
             node.entry_pool().clone(),
-            crate::proposal::failing_lost_entries(
+            quoin_state::proposal::failing_lost_entries(
                 propose_fn(node.clone(), stores.backend.clone()),
                 self.parts.registry.clone(),
                 self.parts.applied.clone(),
@@ -231,7 +237,10 @@ impl Plan {
 const LIGHT_ENTRY_BYTES_MAX: usize = 16 << 10;
 
 /// Offers an entry once the hot tier has room: past its bound, proposals wait before apply does.
-fn propose_fn(node: Node, backend: crate::backend::Backend) -> crate::proposal::ProposeFn {
+fn propose_fn(
+    node: Node,
+    backend: quoin_store::backend::Backend,
+) -> quoin_state::proposal::ProposeFn {
     Arc::new(move |frame| {
         let (node, backend) = (node.clone(), backend.clone());
         Box::pin(async move {
@@ -264,7 +273,7 @@ fn read_index_fn(
     node: Node,
     metrics: Arc<Metrics>,
     request_timeout: Duration,
-) -> crate::proposal::ReadIndexFn {
+) -> quoin_state::proposal::ReadIndexFn {
     Arc::new(move |readers_count| {
         let (node, metrics) = (node.clone(), Arc::clone(&metrics));
         Box::pin(async move {

@@ -10,13 +10,11 @@ use std::{
     net::{SocketAddr, ToSocketAddrs},
 };
 
+use quoin_base::config::{InitialMember, ServerConfig, Url};
 use quoin_discovery::{LookupError, Resolver, Service, service_name, with_suffix};
+use quoin_offline::identity_error::DiscoveryError;
 
 use super::registry;
-use crate::{
-    config::{InitialMember, ServerConfig, Url},
-    offline::identity_error::DiscoveryError,
-};
 
 /// The configuration with the initial cluster that DNS or the registry lists.
 ///

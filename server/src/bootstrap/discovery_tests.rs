@@ -1,7 +1,8 @@
 //! Who is who among the records. Lookups are tested with real processes.
 
+use quoin_base::config::load;
+
 use super::*;
-use crate::config::load;
 
 fn config(name: &str) -> ServerConfig {
     let arguments = [

@@ -7,17 +7,16 @@ use std::{
     time::Duration,
 };
 
+use quoin_base::{blocking, config::ServerConfig, error_chain::error_chain};
 use quoin_failpoint::failpoint;
 use quoin_raft::{Cipher, LogStore};
-
-use super::{identity::Identity, start_error::StartError, stores};
-use crate::{
+use quoin_store::{
     backend::{self, Backend, Unlogged},
-    base::{blocking, error_chain::error_chain},
-    config::ServerConfig,
     encryption::{self, KeyFile, Keyring},
     etcd_file::KEPT_MEMBER,
 };
+
+use super::{identity::Identity, start_error::StartError, stores};
 
 /// How often a running member reads its key file.
 const KEY_FILE_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,13 +5,10 @@
 
 use std::time::Duration;
 
+use quoin_base::blocking;
 use quoin_raft::LogStore;
+use quoin_store::backend::{Backend, FileCheck};
 use tokio::sync::watch;
-
-use crate::{
-    backend::{Backend, FileCheck},
-    base::blocking,
-};
 
 const INTERVAL: Duration = Duration::from_millis(250);
 

@@ -20,7 +20,7 @@ pub(super) fn leave_alone(
         let reason = reason.to_owned();
         return Err(StartError::NotForced { reason });
     }
-    let applied = crate::apply::applied(&stores.backend);
+    let applied = quoin_state::apply::applied(&stores.backend);
     let forced = log_store.force_alone(&applied, identity.member_id);
     let others = forced.map_err(|error| StartError::NotForced {
         reason: error.to_string(),

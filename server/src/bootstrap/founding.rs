@@ -9,9 +9,10 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quoin_base::config::ServerConfig;
 use quoin_raft::Roster;
 
-use crate::{config::ServerConfig, peer::PeerNetwork};
+use crate::peer::PeerNetwork;
 
 /// How long a peer may take to answer. Source: etcd 3.7.
 const ASK_MAX: Duration = Duration::from_secs(1);

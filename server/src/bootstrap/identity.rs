@@ -8,24 +8,24 @@
 
 use std::{fs, io, path::Path};
 
+use quoin_base::{
+    config::{ClusterState, ServerConfig},
+    hosts::Hosts,
+};
 use quoin_failpoint::failpoint;
+use quoin_offline::{
+    identity::{FILE_NAME, Ids, failed, read, write},
+    identity_error::IdentityError,
+};
 use quoin_raft::{LogId, Origin};
+use quoin_state::cluster::origin;
+use quoin_store::backend::Recovered;
 
 use super::{
     discovery, founding,
     join::{self, Joined},
 };
-use crate::{
-    backend::Recovered,
-    base::hosts::Hosts,
-    cluster::origin,
-    config::{ClusterState, ServerConfig},
-    offline::{
-        identity::{FILE_NAME, Ids, failed, read, write},
-        identity_error::IdentityError,
-    },
-    peer::PeerNetwork,
-};
+use crate::peer::PeerNetwork;
 
 /// Ids of the cluster and its first members.
 #[derive(Debug, Clone)]

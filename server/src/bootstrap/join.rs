@@ -9,15 +9,15 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::future::join_all;
+use quoin_base::{
+    config::{InitialMember, ServerConfig, Url},
+    hosts::Hosts,
+};
+use quoin_offline::identity_error::JoinError;
 use quoin_raft::transport::Transport;
 use quoin_raft::{Roster, RosterError};
 
-use crate::{
-    base::hosts::Hosts,
-    config::{InitialMember, ServerConfig, Url},
-    offline::identity_error::JoinError,
-    peer::is_etcd,
-};
+use crate::peer::is_etcd;
 
 /// How long one peer may take to answer. Source: etcd 3.7.
 const ASK_MAX: Duration = Duration::from_secs(10);

@@ -10,7 +10,7 @@ fn config(initial_cluster: &str) -> ServerConfig {
         format!("--initial-cluster={initial_cluster}"),
         "--initial-cluster-state=existing".to_owned(),
     ];
-    crate::config::load(&arguments, &[]).unwrap().config
+    quoin_base::config::load(&arguments, &[]).unwrap().config
 }
 
 fn decide(config: &ServerConfig, answers: &[Answer<'_>]) -> Option<Result<Joined, JoinError>> {

@@ -3,9 +3,8 @@
 use std::time::Instant;
 
 use quoin_raft::{Leadership, Node};
+use quoin_state::{agreement::Quarantine, proposal::LeaderView};
 use tokio::sync::watch;
-
-use crate::{agreement::Quarantine, proposal::LeaderView};
 
 /// Follows `node` on its own task until the node is gone. A leader in quarantine
 /// is none to whoever acts on leadership here: it is about to hand over, and its

@@ -2,11 +2,12 @@
 
 use std::{fs, path::Path};
 
-use super::start_error::StartError;
-use crate::{
-    base::markers::{LOG_MARK, PARTIAL_MEMBER},
+use quoin_base::{
     config::ServerConfig,
+    markers::{LOG_MARK, PARTIAL_MEMBER},
 };
+
+use super::start_error::StartError;
 
 /// Refuses what was not made to its end. A member would found an empty cluster beside it,
 /// or take over a log that begins behind a state which is not there, and serve without it.
@@ -46,7 +47,7 @@ mod tests {
             format!("--data-dir={}", data.display()),
             format!("--wal-dir={}", wal.display()),
         ];
-        let config = crate::config::load(&flags, &[]).unwrap().config;
+        let config = quoin_base::config::load(&flags, &[]).unwrap().config;
         check_finished(&config).unwrap();
         for sign in [data.join(PARTIAL_MEMBER), wal.join(LOG_MARK)] {
             fs::create_dir_all(&sign).unwrap();

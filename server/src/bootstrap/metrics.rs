@@ -7,16 +7,18 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec};
+use quoin_base::{
+    telemetry::metrics::{HistogramReading, Metrics, SourceKind},
+    version,
+};
 use quoin_proto::etcdserverpb::AlarmType;
 use quoin_raft::{Counter, Histogram, Metrics as RaftMetrics, Node};
-
-use crate::{
-    base::version,
+use quoin_state::{
     proposal::{Registry, stages::StageMetrics},
-    service::Context,
-    telemetry::metrics::{HistogramReading, Metrics, SourceKind},
     watch::Hub,
 };
+
+use crate::service::Context;
 
 /// The parts of a member that a scrape reads. They hold the metrics, so the server owns this and
 /// the metrics refer to it weakly.

@@ -5,11 +5,13 @@
 //! URLs, those of another member of the same cluster are no change: somebody has
 //! mixed up directories, or copied one. Then there may be two processes with one id.
 
+use quoin_base::{
+    config::{ServerConfig, Url},
+    hosts::Hosts,
+};
 use quoin_raft::{Member, Quorums};
 
 use super::{identity::Identity, start_error::StartError, stores::Stores};
-use crate::base::hosts::Hosts;
-use crate::config::{ServerConfig, Url};
 
 /// Refuses the directory of another member.
 pub(super) fn check(

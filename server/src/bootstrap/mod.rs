@@ -29,7 +29,7 @@ mod start_error;
 mod stores;
 mod tls;
 
-pub use crate::offline::identity_error::IdentityError;
+pub use quoin_offline::identity_error::IdentityError;
 #[doc(hidden)]
 pub use server::{Embedding, start_embedded};
 pub use server::{MemberEnd, Server, start};

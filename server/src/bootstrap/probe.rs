@@ -5,14 +5,14 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use crate::{
-    base::{task_set::TaskSet, version},
-    ops::{Activity, Alarm, Probe, ProbeFuture, Versions},
-    proposal::Registry,
-    service::Context,
-    watch::Hub,
-};
+use quoin_base::{task_set::TaskSet, version};
 use quoin_proto::etcdserverpb::AlarmType;
+use quoin_state::{proposal::Registry, watch::Hub};
+
+use crate::{
+    ops::{Activity, Alarm, Probe, ProbeFuture, Versions},
+    service::Context,
+};
 
 /// Answers from the services' context.
 #[derive(Debug)]

@@ -10,10 +10,20 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
+use quoin_base::{
+    blocking,
+    config::ServerConfig,
+    task_set::TaskSet,
+    telemetry::{
+        audit::AuditLog,
+        metrics::{Metrics, SourceKind},
+    },
+};
 use quoin_proto::quoinpb::MemberAttributes;
 use quoin_raft::storage::create_directory;
 use quoin_raft::transport::Transport;
 use quoin_raft::{Leadership, LogStore, Node, Placement};
+use quoin_state::watch::Hub;
 use tokio::{sync::watch, time::timeout};
 
 use super::{
@@ -29,8 +39,6 @@ use super::{
     tls::Tls,
 };
 use crate::{
-    base::{blocking, task_set::TaskSet},
-    config::ServerConfig,
     console::Console,
     duties::{self, InitialCheck},
     gateway::Gateway,
@@ -38,11 +46,6 @@ use crate::{
     ops::{self, Endpoints, HttpHandler},
     peer::{self, PeerNetwork},
     service::{Context, Observers, Router},
-    telemetry::{
-        audit::AuditLog,
-        metrics::{Metrics, SourceKind},
-    },
-    watch::Hub,
 };
 
 /// How long a stopping member waits for its last audit lines and spans to be written.

@@ -8,10 +8,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quoin_base::{config::ServerConfig, telemetry::metrics::Metrics};
 use quoin_proto::quoinpb::MemberAttributes;
 use quoin_raft::{
     Committed, LogId, LogStore, Node, Payload, SnapshotSink, SnapshotSource, StateMachine,
     StateMachineError, transport::Transport,
+};
+use quoin_state::apply::Applier;
+use quoin_store::{
+    backend::{self, Backend, Digest, Pump},
+    mvcc::Store,
 };
 
 use super::{
@@ -21,13 +27,8 @@ use super::{
     stores::{self, Stores},
 };
 use crate::{
-    apply::Applier,
-    backend::{self, Backend, Digest, Pump},
-    config::ServerConfig,
     duties,
-    mvcc::Store,
     service::{Call, Loopback, Observers, Router},
-    telemetry::metrics::Metrics,
 };
 
 /// What a simulation gives a member to stand on.

@@ -2,10 +2,11 @@
 
 use std::io;
 
-use crate::{
-    agreement::QuarantineError, apply::SmallStateError, listener, mvcc,
-    offline::identity_error::IdentityError,
-};
+use quoin_offline::identity_error::IdentityError;
+use quoin_state::{agreement::QuarantineError, apply::SmallStateError};
+use quoin_store::mvcc;
+
+use crate::listener;
 
 /// Why a member could not start.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +34,7 @@ pub enum StartError {
     Raft(#[from] quoin_raft::Error),
     /// The backend cannot be opened.
     #[error(transparent)]
-    Backend(#[from] crate::backend::Error),
+    Backend(#[from] quoin_store::backend::Error),
     /// The store cannot be rebuilt.
     #[error(transparent)]
     Store(#[from] mvcc::Error),
@@ -87,7 +88,7 @@ pub enum StartError {
     },
     /// The key for encryption at rest is missing, wrong or unreadable.
     #[error(transparent)]
-    Encryption(#[from] crate::encryption::Error),
+    Encryption(#[from] quoin_store::encryption::Error),
     /// The audit log or the tracer cannot be opened.
     #[error("{0}")]
     Observers(String),
@@ -102,7 +103,7 @@ pub enum StartError {
     },
     /// The keys of `--auth-token=jwt` cannot be used.
     #[error(transparent)]
-    AuthToken(#[from] crate::auth::KeyError),
+    AuthToken(#[from] quoin_state::auth::KeyError),
     /// The cluster has removed this member, as its own data says.
     #[error("the member has been permanently removed from the cluster")]
     Removed,

@@ -2,17 +2,17 @@
 
 use std::{ops::Deref, path::PathBuf, sync::Arc};
 
-use super::{identity::Identity, start_error::StartError};
-use crate::{
-    agreement::Quarantine,
-    apply::State,
-    auth::AuthStore,
-    backend::{self, Backend, Durability},
+use quoin_base::{
     config::{FeatureGate, ServerConfig},
-    lease,
-    mvcc::Store,
     telemetry::metrics::DiskMetrics,
 };
+use quoin_state::{agreement::Quarantine, apply::State, auth::AuthStore, lease};
+use quoin_store::{
+    backend::{self, Backend, Durability},
+    mvcc::Store,
+};
+
+use super::{identity::Identity, start_error::StartError};
 
 /// Everything that is rebuilt from the backend.
 #[derive(Debug, Clone)]

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use quoin_base::{
+    config::{ServerConfig, TlsEndpoint, Url},
+    task_set::TaskSet,
+    telemetry::metrics::{Metrics, SourceKind},
+};
 use quoin_raft::storage::create_directory;
 use quoin_tls::{Acceptor, Connector, Credentials, Expiry};
 
 use super::start_error::StartError;
-use crate::{
-    base::task_set::TaskSet,
-    config::{ServerConfig, TlsEndpoint, Url},
-    telemetry::metrics::{Metrics, SourceKind},
-};
 
 const DAY_SECONDS: i64 = 86_400;
 /// A certificate with fewer days left gets a warning each day.

@@ -8,10 +8,10 @@ mod origins;
 use std::{future::Future, pin::Pin, sync::Arc};
 
 use http::{HeaderName, HeaderValue, Method, StatusCode, header};
+use quoin_base::config::ServerConfig;
 
 use self::origins::Origins;
 use crate::{
-    config::ServerConfig,
     gateway::Gateway,
     ops::{HttpHandler, HttpRequest, HttpResponse, full_body, text_as_is},
 };

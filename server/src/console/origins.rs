@@ -8,12 +8,12 @@
 use std::{net::IpAddr, sync::Arc};
 
 use http::header::ORIGIN;
-
-use crate::{
-    base::connection::ConnectionInfo,
+use quoin_base::{
     config::{CorsOrigins, ServerConfig},
-    ops::{HttpRequest, authority, host_name},
+    connection::ConnectionInfo,
 };
+
+use crate::ops::{HttpRequest, authority, host_name};
 
 #[derive(Debug)]
 pub(super) struct Origins {

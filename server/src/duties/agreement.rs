@@ -3,7 +3,7 @@
 //! The leader puts its digest into the log at intervals; every member does once
 //! after its start, so that one that parted while it was down, or whose state was
 //! changed meanwhile, is not found only with the next write. What members find is
-//! worked out in [`crate::agreement`].
+//! worked out in [`quoin_state::agreement`].
 //!
 //! A member that has diverged takes itself out, step by step, each tried again
 //! until it is done: it refuses clients and notes that on disk, no longer stands
@@ -14,21 +14,21 @@
 use std::{io, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
+use quoin_base::blocking;
 use quoin_proto::{
     etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction},
     quoinpb::{DigestBegin, Quarantine as QuarantineCommand, StateHashBegin, command::Request},
 };
 use quoin_raft::Node;
+use quoin_state::{
+    agreement::{Agreement, Divergence, Finding, Parting, Quarantine, Ring, Subject, Vote},
+    alarm::Alarms,
+    proposal::{Proposer, ReadGate},
+};
+use quoin_store::mvcc::{self, Store};
 use tokio::time::MissedTickBehavior;
 
 use super::hashing::{HashChecks, Hashing};
-use crate::{
-    agreement::{Agreement, Divergence, Finding, Parting, Quarantine, Ring, Subject, Vote},
-    alarm::Alarms,
-    base::blocking,
-    mvcc::{self, Store},
-    proposal::{Proposer, ReadGate},
-};
 
 /// Asks the leader for its recent digests.
 pub(crate) type LeadersRing =

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::auth::AuthStore;
+use quoin_state::auth::AuthStore;
 
 /// Time between two warnings.
 const INTERVAL: Duration = Duration::from_secs(3600);

@@ -13,17 +13,16 @@
 
 use std::{collections::VecDeque, time::Duration};
 
+use quoin_base::config::AutoCompaction;
 use quoin_proto::{etcdserverpb::CompactionRequest, quoinpb::command::Request};
+use quoin_state::{
+    cluster::{Cluster, unix_milliseconds},
+    proposal::{ApplyError, LeaderView, ProposalError, Proposer, ReadError, ReadGate},
+};
+use quoin_store::mvcc::Store;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout_at},
-};
-
-use crate::{
-    cluster::{Cluster, unix_milliseconds},
-    config::AutoCompaction,
-    mvcc::Store,
-    proposal::{ApplyError, LeaderView, ProposalError, Proposer, ReadError, ReadGate},
 };
 
 /// How often mode `revision` looks.
@@ -231,10 +230,10 @@ mod tests {
     async fn an_election_during_the_start_does_not_end_the_task() {
         for last in [Ok(1), Err(ReadError::Stopped)] {
             let answers = parking_lot::Mutex::new(vec![last, Err(ReadError::LeaderChanged)]);
-            let read_index: crate::proposal::ReadIndexFn = std::sync::Arc::new(move |_| {
+            let read_index: quoin_state::proposal::ReadIndexFn = std::sync::Arc::new(move |_| {
                 Box::pin(std::future::ready(answers.lock().pop().unwrap()))
             });
-            let gate = ReadGate::new(read_index, crate::proposal::Applied::new(1, 1));
+            let gate = ReadGate::new(read_index, quoin_state::proposal::Applied::new(1, 1));
             assert_eq!(catch_up(&gate).await, last.map(drop));
         }
     }

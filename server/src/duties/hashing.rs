@@ -6,12 +6,9 @@
 
 use std::time::Duration;
 
+use quoin_base::blocking;
+use quoin_state::agreement::{Agreement, value_of};
 use tokio::{sync::oneshot, time::Instant};
-
-use crate::{
-    agreement::{Agreement, value_of},
-    base::blocking,
-};
 
 /// What a member that leads compares unasked.
 #[derive(Debug, Clone, Copy, Default)]

@@ -11,8 +11,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::BoxFuture;
 use quoin_proto::quoinpb::{StateHashBegin, command::Request};
 use quoin_raft::Node;
-
-use crate::{
+use quoin_state::{
     agreement::{Agreement, HashPair, Quarantine, Subject, Vote},
     proposal::Proposer,
 };

@@ -7,8 +7,7 @@
 use std::time::Duration;
 
 use quoin_raft::Node;
-
-use crate::backend::Backend;
+use quoin_store::backend::Backend;
 
 /// Election timeouts between two hand-overs at most. The pause doubles up to this, in case the
 /// other members lag too.

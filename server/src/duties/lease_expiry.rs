@@ -10,17 +10,16 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
+use quoin_base::telemetry::metrics::Metrics;
 use quoin_proto::{
     etcdserverpb::LeaseCheckpoint,
     quoinpb::{LeaseCheckpoints, LeaseExpiry, command::Request},
 };
-use tokio::sync::{Notify, watch};
-
-use crate::{
+use quoin_state::{
     lease::Lessor,
     proposal::{ApplyError, LeaderView, ProposalError, Proposer, ReadGate},
-    telemetry::metrics::Metrics,
 };
+use tokio::sync::{Notify, watch};
 
 /// Longest pause between two looks for expired leases. Source: etcd 3.7.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -227,7 +226,7 @@ mod tests {
     use quoin_raft::EntryPool;
 
     use super::*;
-    use crate::{
+    use quoin_state::{
         lease::Config,
         proposal::{Applied, Limits, Outcome, Passage, Registry, frame::FrameReader},
     };
@@ -256,7 +255,7 @@ mod tests {
         let registry = Registry::new(OWN, 1, Duration::MAX);
         tokio::spawn(registry.clone().fan_out());
         let completing = registry.clone();
-        let propose: crate::proposal::ProposeFn = Arc::new(move |frame| {
+        let propose: quoin_state::proposal::ProposeFn = Arc::new(move |frame| {
             let reader = FrameReader::open(frame).unwrap();
             let (id, mut replies) = (reader.id(), Vec::new());
             for command in reader {

@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
+use quoin_base::version;
 use quoin_proto::quoinpb::{ClusterVersion, MemberAttributes, command::Request};
-use tokio::sync::watch;
-
-use crate::{
-    base::version,
+use quoin_state::{
     cluster::{Cluster, announcement},
     proposal::{LeaderView, Proposer},
 };
+use tokio::sync::watch;
 
 /// Pause after a proposal that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

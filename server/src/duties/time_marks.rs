@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quoin_proto::quoinpb::command::Request;
-use tokio::sync::watch;
-
-use crate::{
+use quoin_state::{
     cluster::{Cluster, TimeMark, unix_milliseconds},
-    mvcc::Store,
     proposal::{LeaderView, Proposer, ReadGate},
 };
+use quoin_store::mvcc::Store;
+use tokio::sync::watch;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Milliseconds after which a linearizable read is too old to be marked.

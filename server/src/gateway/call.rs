@@ -14,6 +14,7 @@ use http::{HeaderMap, HeaderValue, Method, Request};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use prost_reflect::MethodDescriptor;
+use quoin_base::{blocking, budget::Charge, connection::ConnectionInfo};
 use tokio::{
     sync::{Semaphore, mpsc},
     task::{coop::consume_budget, yield_now},
@@ -21,10 +22,7 @@ use tokio::{
 use tonic::{Code, Status, body::Body};
 
 use super::{error, json, metadata, splitter::Splitter};
-use crate::{
-    base::{blocking, budget::Charge, connection::ConnectionInfo},
-    service::{Buffered, Meter, Router},
-};
+use crate::service::{Buffered, Meter, Router};
 
 /// Compression flag and length in front of a gRPC message.
 const PREFIX_BYTES: usize = 5;

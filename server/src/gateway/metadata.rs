@@ -9,7 +9,7 @@ use http::{
 use tonic::Status;
 
 use super::error;
-use crate::service::deadline;
+use crate::service::grpc::deadline;
 
 /// Marks a call as the gateway's: a client certificate does not identify its user.
 const GATEWAY_MARK: HeaderName = HeaderName::from_static("grpcgateway-accept");

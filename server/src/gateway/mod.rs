@@ -21,12 +21,11 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::Method;
 use http_body_util::BodyExt as _;
 use prost_reflect::MethodDescriptor;
+use quoin_base::{config::ServerConfig, connection::ConnectionInfo, task_set::TaskSet};
+use quoin_state::auth::AuthStore;
 
 use self::call::{Caller, Input};
 use crate::{
-    auth::AuthStore,
-    base::{connection::ConnectionInfo, task_set::TaskSet},
-    config::ServerConfig,
     ops::{HttpHandler, HttpRequest, HttpResponse},
     service::{Context, Router},
 };

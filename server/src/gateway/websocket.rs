@@ -14,6 +14,7 @@ use http::{
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use prost_reflect::MethodDescriptor;
+use quoin_base::{connection::ConnectionInfo, task_set::TaskSet};
 use tokio::{
     io::{ReadHalf, WriteHalf},
     sync::{Mutex, mpsc},
@@ -32,10 +33,7 @@ use super::{
     frames::{Reader, Received, Writer},
     response,
 };
-use crate::{
-    base::{connection::ConnectionInfo, task_set::TaskSet},
-    ops::{HttpRequest, HttpResponse, full_body},
-};
+use crate::ops::{HttpRequest, HttpResponse, full_body};
 
 /// Replies and pongs take turns at the socket.
 type Outgoing = Mutex<Writer<WriteHalf<TokioIo<Upgraded>>>>;

@@ -16,20 +16,22 @@ use http_body_util::{BodyExt as _, Either, combinators::UnsyncBoxBody};
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-
-use super::bind::Traffic;
-use super::cork::cork;
-use super::frames::FRAME_BYTES_MAX;
-use super::intake::{Intake, Pace};
-use super::linger::{Linger, RequestBody};
-use super::opening::{Opened, Stream};
-use super::rewind::Protocol;
-use super::schedule::BulkGate;
-use super::serving::Options;
-use super::streams::{StreamQueue, WithStreams};
-use crate::base::{
+use quoin_base::{
     connection::{ConnectionInfo, Priority, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES},
     task_set::TaskSet,
+};
+
+use super::{
+    bind::Traffic,
+    cork::cork,
+    frames::FRAME_BYTES_MAX,
+    intake::{Intake, Pace},
+    linger::{Linger, RequestBody},
+    opening::{Opened, Stream},
+    rewind::Protocol,
+    schedule::BulkGate,
+    serving::Options,
+    streams::{StreamQueue, WithStreams},
 };
 use crate::ops::{HttpHandler, HttpRequest, is_gateway_path};
 

@@ -5,16 +5,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use quoin_base::{connection::ConnectionInfo, task_set::TaskSet};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::time::{Instant, timeout};
 
-use super::authority::put_string;
-use super::connection::{self, Handlers};
-use super::intake::{BLOCKED_FRAMES_MAX, TURN_FRAMES_MAX};
-use super::opening::{Io, Opened};
-use super::rewind::Rewind;
-use super::{Options, RequestBody, Traffic, filter_frames, tests::EchoHttp};
-use crate::base::{connection::ConnectionInfo, task_set::TaskSet};
+use super::{
+    Options, RequestBody, Traffic,
+    authority::put_string,
+    connection::{self, Handlers},
+    filter_frames,
+    intake::{BLOCKED_FRAMES_MAX, TURN_FRAMES_MAX},
+    opening::{Io, Opened},
+    rewind::Rewind,
+    tests::EchoHttp,
+};
 use crate::ops::{HttpResponse, full_body};
 
 const DATA: u8 = 0;

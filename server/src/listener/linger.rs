@@ -17,10 +17,10 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use hyper::{body::Incoming, rt::Executor as _};
+use quoin_base::task_set::TaskSet;
 use tokio::sync::Semaphore;
 
 use super::streams::StreamQueue;
-use crate::base::task_set::TaskSet;
 
 /// Time for the frames that were sent before the client saw the reply.
 const TIME_MAX: Duration = Duration::from_secs(1);

@@ -4,13 +4,15 @@
 use std::{io, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
+use quoin_base::connection::ConnectionInfo;
 use quoin_tls::{Acceptor, Cause, Credentials, HandshakeError, RefusalLog, Slot};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
-use super::bind::{Bound, Traffic};
-use super::rewind::{Protocol, Rewind};
-use super::schedule::BulkGate;
-use crate::base::connection::ConnectionInfo;
+use super::{
+    bind::{Bound, Traffic},
+    rewind::{Protocol, Rewind},
+    schedule::BulkGate,
+};
 
 /// A connection that says nothing for this long is closed: balancers open
 /// connections ahead of use, but not minutes ahead.

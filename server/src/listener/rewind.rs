@@ -10,10 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
+use quoin_base::connection::OpenConnection;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
-
-use crate::base::connection::OpenConnection;
 
 /// The protocol a connection opens with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,12 +20,11 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
+use quoin_base::connection::Priority;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::Instant,
 };
-
-use crate::base::connection::Priority;
 
 /// Bulk turns in the run queue of one thread, from each queue. They share one poll of sockets
 /// and timers.
@@ -175,7 +174,7 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::base::{budget::Client, connection::Connections};
+    use quoin_base::{budget::Client, connection::Connections};
 
     #[tokio::test]
     async fn a_light_task_waits_for_a_few_bulk_turns_however_many_are_ready() {

@@ -11,20 +11,22 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quoin_base::{
+    config::ServerConfig,
+    connection::{ConnectionInfo, Connections},
+    task_set::TaskSet,
+};
 use quoin_tls::{Credentials, PendingHandshakes, RefusalLog, Slot};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::bind::{Bound, Socket, SocketFile, Traffic};
-use super::connection::{self, GrpcService, Handlers};
-use super::opening::{Io, Opener};
-use super::schedule::BulkGate;
-use crate::base::{
-    connection::{ConnectionInfo, Connections},
-    task_set::TaskSet,
+use super::{
+    bind::{Bound, Socket, SocketFile, Traffic},
+    connection::{self, GrpcService, Handlers},
+    opening::{Io, Opener},
+    schedule::BulkGate,
 };
-use crate::config::ServerConfig;
 use crate::ops::HttpHandler;
 
 /// Limits of the connections of one process.

@@ -9,12 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Empty};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use quoin_base::config::Url;
+use quoin_base::connection::ConnectionInfo;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::{Bound, Options, RequestBody, Serving, Traffic};
-use crate::base::connection::ConnectionInfo;
-use crate::config::Url;
 use crate::ops::{HttpHandler, HttpRequest, HttpResponse, full_body};
 
 /// Answers HTTP/2 requests with their path; `/wait` never.
@@ -229,7 +229,7 @@ fn the_socket_options_apply_to_peer_client_and_metrics_ports() {
             "--listen-metrics-urls=http://0.0.0.0:0",
             &format!("--socket-reuse-port={reuse_port}"),
         ];
-        let loaded = crate::config::load(&arguments.map(str::to_owned), &[]).unwrap();
+        let loaded = quoin_base::config::load(&arguments.map(str::to_owned), &[]).unwrap();
         let all = super::bind_all(&loaded.config).unwrap();
         let all: Vec<_> = [all.peer, all.client, all.metrics]
             .into_iter()

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
+use quoin_base::config::Url;
 use quoin_proto::etcdserverpb::kv_client::KvClient;
 use quoin_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quoin_proto::etcdserverpb::watch_client::WatchClient;
@@ -10,16 +11,18 @@ use quoin_proto::etcdserverpb::watch_request::RequestUnion;
 use quoin_proto::etcdserverpb::{
     PutRequest, RangeRequest, StatusRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
+use quoin_state::auth;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, Streaming};
 
-use crate::{auth, config::Url, peer::GrpcConnector, service::status};
-
-use super::LocalError;
-use super::arguments::Arguments;
-use super::paint::Paint;
-use super::settings::{BASE_PORT, CLIENT_NAME, MemberPlan, Plan, client_credentials};
+use super::{
+    LocalError,
+    arguments::Arguments,
+    paint::Paint,
+    settings::{BASE_PORT, CLIENT_NAME, MemberPlan, Plan, client_credentials},
+};
+use crate::{peer::GrpcConnector, service::status};
 
 /// Clients of one member over one connection.
 #[derive(Clone, Debug)]

@@ -22,15 +22,16 @@ use std::process::ExitCode;
 
 use clap::Parser as _;
 use futures_util::future::OptionFuture;
+use quoin_base::signals::Signals;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-
-pub use member::prepare_member;
 
 use self::arguments::Arguments;
 use self::cluster::Cluster;
 use self::console_relay::ConsoleRelay;
 use self::paint::Paint;
-use crate::process::{Signals, TerminationSignal};
+use crate::process::TerminationSignal;
+
+pub use member::prepare_member;
 
 /// The word on the command line.
 pub const COMMAND: &str = "local";

@@ -8,12 +8,12 @@ use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
+use quoin_base::atomic_file;
 use quoin_tls::{Credentials, Identity, Settings};
 use serde::{Deserialize, Serialize};
 
 use super::LocalError;
 use super::arguments::Arguments;
-use crate::base::atomic_file;
 
 /// One member of the plan.
 #[derive(Clone, Debug, PartialEq, Eq)]

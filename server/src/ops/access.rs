@@ -11,11 +11,11 @@ use http::header::{
 };
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, StatusCode};
+use quoin_base::config::{CorsOrigins, ServerConfig};
+use quoin_base::connection::ConnectionInfo;
 
 use super::http::{HttpRequest, HttpResponse};
 use super::respond::{set, text_as_is};
-use crate::base::connection::ConnectionInfo;
-use crate::config::{CorsOrigins, ServerConfig};
 
 /// The rules of one client port.
 #[derive(Clone, Debug)]

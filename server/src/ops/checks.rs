@@ -6,11 +6,11 @@
 use std::fmt::Write as _;
 
 use http::StatusCode;
+use quoin_base::telemetry::metrics::Metrics;
 
 use super::http::HttpResponse;
 use super::probe::{Alarm, Probe};
 use super::respond;
-use crate::telemetry::metrics::Metrics;
 
 /// One of the two endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

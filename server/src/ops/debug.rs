@@ -1,10 +1,10 @@
 //! `/debug/vars`: the process in a few words of JSON.
 
+use quoin_base::telemetry::metrics::process;
 use serde_json::json;
 
 use super::http::HttpResponse;
 use super::respond;
-use crate::telemetry::metrics::process;
 
 /// Answers `/debug/vars`.
 pub(super) fn answer() -> HttpResponse {

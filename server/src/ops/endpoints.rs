@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use http::Method;
 use http::request::Parts;
+use quoin_base::config::ServerConfig;
+use quoin_base::telemetry::metrics::Metrics;
 
 use super::access::{self, Access};
 use super::http::{HttpHandler, HttpRequest, HttpResponse, full_body};
 use super::probe::Probe;
 use super::{checks, debug, health, metrics, pprof, respond, version};
-use crate::config::ServerConfig;
-use crate::telemetry::metrics::Metrics;
 
 /// The endpoints of client ports without a JSON gateway.
 pub fn endpoints(

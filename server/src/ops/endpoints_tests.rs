@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quoin_base::config::{Url, load};
+use quoin_base::telemetry::metrics::Metrics;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::Endpoints;
-use crate::config::{Url, load};
 use crate::listener::{Bound, Options, Serving, Traffic};
 use crate::ops::{Activity, Alarm, Probe, ProbeFuture, Versions};
-use crate::telemetry::metrics::Metrics;
 
 #[derive(Default)]
 struct FakeServer {

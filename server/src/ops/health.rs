@@ -4,11 +4,11 @@
 //! Source: observed etcd 3.7.3, the missing newline of the good answer included.
 
 use http::StatusCode;
+use quoin_base::telemetry::metrics::Metrics;
 
 use super::http::HttpResponse;
 use super::probe::{Alarm, Probe};
 use super::respond;
-use crate::telemetry::metrics::Metrics;
 
 /// Answers `/health`.
 pub(super) async fn answer(

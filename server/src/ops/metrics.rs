@@ -1,10 +1,10 @@
 //! `/metrics`: the Prometheus text format.
 
 use http::StatusCode;
+use quoin_base::telemetry::metrics::Metrics;
 
 use super::http::HttpResponse;
 use super::respond;
-use crate::telemetry::metrics::Metrics;
 
 /// Answers `/metrics`.
 pub(super) fn answer(metrics: &Metrics) -> HttpResponse {

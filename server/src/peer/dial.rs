@@ -11,13 +11,13 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quoin_base::config::Url;
 use quoin_raft::transport::{Connection, TcpDialer};
 use quoin_tls::{Cause, Connector, HandshakeError, LogLimiter};
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::schemes::PLAIN_PEER_ADVICE;
 use super::stream;
-use crate::config::Url;
 
 /// Opens connections to peers. Clones share the log's rate limit.
 #[derive(Clone)]

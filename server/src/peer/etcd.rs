@@ -13,11 +13,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use quoin_offline::identity_error::MIGRATION_ADVICE;
 use quoin_raft::transport::{Accepted, Connection, Transport, address_of};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, timeout};
-
-use crate::offline::identity_error::MIGRATION_ADVICE;
 
 /// Whether the server at a peer URL says that it is an etcd.
 pub(crate) async fn is_etcd(transport: &dyn Transport, url: &str) -> bool {

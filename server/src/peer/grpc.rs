@@ -5,13 +5,13 @@ use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
+use quoin_base::config::Url;
 use quoin_raft::transport::TcpDialer;
 use quoin_tls::{Connector, TlsStream};
 use tokio_util::either::Either;
 use tonic::transport::Uri;
 
 use super::stream::{Socket, connect, server_name};
-use crate::config::Url;
 
 /// Dials `url`, whatever URI tonic passes.
 pub(crate) struct GrpcConnector {

@@ -2,9 +2,8 @@
 //!
 //! Releases without TLS ignored the scheme of a peer URL, so such clusters exist.
 
+use quoin_base::config::{ServerConfig, Url};
 use quoin_raft::Member;
-
-use crate::config::{ServerConfig, Url};
 
 /// Added to the log lines of handshakes that meet a plain-text port.
 pub(super) const PLAIN_PEER_ADVICE: &str = "Quoin releases without TLS spoke plain text to \

@@ -5,13 +5,12 @@
 
 use std::io::{self, Cursor};
 
+use quoin_base::config::Url;
 use quoin_raft::transport::{Connection, TcpDialer};
 use quoin_tls::TlsStream;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, BufReader};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_util::either::Either;
-
-use crate::config::Url;
 
 /// A connected socket of either kind.
 pub(crate) type Socket = Either<TcpStream, UnixStream>;

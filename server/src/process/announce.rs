@@ -4,10 +4,10 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use crate::base::volume::names_in;
-use crate::config::{ServerConfig, Url, start_line};
-use crate::etcd_file::is_left_by_adoption;
-use crate::telemetry::logs::json;
+use quoin_base::config::{ServerConfig, Url, start_line};
+use quoin_base::telemetry::logs::json;
+use quoin_base::volume::names_in;
+use quoin_store::etcd_file::is_left_by_adoption;
 
 /// Writes the lines that come before anything is opened.
 ///

@@ -3,8 +3,8 @@
 //! None of its files has a name that a member here looks at, so that it would found an
 //! empty cluster beside them, and clients would find everything gone.
 
-use crate::config::ServerConfig;
-use crate::etcd_file::etcd_file_in;
+use quoin_base::config::ServerConfig;
+use quoin_store::etcd_file::etcd_file_in;
 
 /// The data directory is an etcd's.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +41,7 @@ mod tests {
     fn the_data_of_an_etcd_is_refused_unless_a_member_is_there_too() {
         let root = tempfile::tempdir().unwrap();
         let flags = [format!("--data-dir={}", root.path().display())];
-        let config = crate::config::load(&flags, &[]).unwrap().config;
+        let config = quoin_base::config::load(&flags, &[]).unwrap().config;
         refuse_etcd_data(&config).unwrap();
         let member = root.path().join("member");
         for file in ["snap/db", "wal/0000000000000000-0000000000000000.wal"] {

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-
-use crate::config::parse_duration;
+use quoin_base::config::parse_duration;
 
 /// Forward TCP connections from one address to the members of a cluster.
 ///

@@ -14,12 +14,13 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{CommandFactory as _, Parser as _};
+use quoin_base::signals::Signals;
+use quoin_base::telemetry::logs;
 use tokio::net::TcpListener;
 
 use self::arguments::Arguments;
 use self::balancer::Balancer;
-use crate::process::{self, Signals, TerminationSignal};
-use crate::telemetry::logs;
+use crate::process::{self, TerminationSignal};
 
 /// The gateway's word on the command line.
 pub const GATEWAY_COMMAND: &str = "gateway";

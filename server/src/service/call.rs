@@ -8,14 +8,12 @@ use std::{fmt, sync::Arc};
 
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
+use quoin_base::{budget::Client, connection::ConnectionInfo};
+use quoin_state::auth::{self, AuthStore, Identity};
 use tokio::time::Instant;
 use tonic::{Request, Status};
 
-use super::{deadline, notes::Notes, status};
-use crate::{
-    auth::{self, AuthStore, Identity},
-    base::{budget::Client, connection::ConnectionInfo},
-};
+use super::{grpc::deadline, notes::Notes, status};
 
 /// Context of one call. Cheap to clone. The default is an anonymous call without a deadline.
 #[derive(Debug, Clone, Default)]

@@ -10,11 +10,16 @@ use http::{HeaderValue, Request, Response};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use prost::Message;
+use quoin_base::task_set::TaskSet;
 use tonic::{Status, Streaming, body::Body, codec::Codec};
 use tonic_prost::ProstCodec;
 
-use super::{Call, Context, call::Credential, reply::ReplyBody, status, unary};
-use crate::base::task_set::TaskSet;
+use super::{
+    Call, Context,
+    call::Credential,
+    grpc::{reply::ReplyBody, unary},
+    status,
+};
 
 /// The router, as the handlers that call back into it see it.
 pub(crate) trait Dispatch: Debug + Send + Sync {

@@ -4,7 +4,7 @@
 //! [`super::Router`], which enforces these rows. A method without a row cannot be called.
 //! Source: etcd 3.7 for learners, permissions and gateway paths.
 
-use crate::telemetry::metrics::CallType;
+use quoin_base::telemetry::metrics::CallType;
 
 /// One RPC.
 #[derive(Debug)]

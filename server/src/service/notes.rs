@@ -2,14 +2,13 @@
 
 use std::time::Instant;
 
+use quoin_base::telemetry::traces::Stage;
 use quoin_proto::raw::response_op::Response;
-
-use crate::proposal::Outcome;
-use crate::telemetry::traces::Stage;
+use quoin_state::proposal::Outcome;
 
 /// What handlers learn about a call that is audited or traced.
 #[derive(Debug, Default)]
-pub(super) struct Notes {
+pub(crate) struct Notes {
     pub(super) effect: Effect,
     /// The stages, and when the first began.
     pub(super) stages: Option<(Instant, Vec<Stage>)>,

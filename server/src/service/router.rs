@@ -12,6 +12,10 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body::Body as HttpBody;
 use http_body_util::{BodyExt as _, Full};
 use prost::Message;
+use quoin_base::{
+    budget::Client, config::ServerConfig, connection::ConnectionInfo, task_set::TaskSet,
+    telemetry::metrics::MethodMetrics,
+};
 use quoin_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest,
 };
@@ -26,42 +30,37 @@ use quoin_proto::server::{
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
 };
+use quoin_state::{auth::Identity, proposal::REVERT_MESSAGE_BYTES_MAX, watch::Hub};
 use tonic::{Status, body::Body};
 use tower_service::Service;
 
 use super::{
     Call, Context, Meter,
-    accounting::CallGuard,
-    audit,
-    auth::AuthService,
-    cluster::ClusterService,
-    compression,
-    concurrency::ConcurrencyService,
-    health::{DefragCalls, HealthService},
-    kv::KvService,
-    lease::LeaseService,
-    lease_lists,
+    grpc::{
+        accounting::CallGuard,
+        compression,
+        meter::Admission,
+        reply::ReplyBody,
+        request_body::{Messages, Timed},
+        streaming, unary,
+    },
+    handlers::{
+        auth::AuthService,
+        cluster::ClusterService,
+        concurrency::ConcurrencyService,
+        health::{DefragCalls, HealthService},
+        kv::KvService,
+        lease::LeaseService,
+        lease_lists,
+        maintenance::MaintenanceService,
+        quoin::{QuoinService, Top},
+        repair::RepairService,
+        watch::WatchService,
+    },
     loopback::{Answer, Dispatch},
-    maintenance::MaintenanceService,
-    meter::Admission,
     methods::{Handler, METHODS, Method, Permission, ServiceName},
-    observation::Observation,
-    quoin::{QuoinService, Top},
-    repair::RepairService,
-    reply::ReplyBody,
-    request_body::{Messages, Timed},
-    status, streaming,
-    subject::Subject,
-    unary,
-    watch::WatchService,
-};
-use crate::{
-    auth::Identity,
-    base::{budget::Client, connection::ConnectionInfo, task_set::TaskSet},
-    config::ServerConfig,
-    proposal::REVERT_MESSAGE_BYTES_MAX,
-    telemetry::metrics::MethodMetrics,
-    watch::Hub,
+    observers::{audit, observation::Observation, subject::Subject},
+    status,
 };
 
 /// Room on top of `--max-request-bytes` that a message may take on the wire.
@@ -181,7 +180,7 @@ impl Router {
                     false => Either::Left(self.serve(method, call, request)),
                     true => Either::Right(Box::pin(self.serve_gzip(method, call, request))),
                 });
-                super::deadline::enforce(deadline, served).await
+                super::grpc::deadline::enforce(deadline, served).await
             }
             (Err(status), _) | (_, Err(status)) => Err(status),
         };

@@ -7,16 +7,16 @@
 //! into one here.
 
 use quoin_raft::ReplaceError;
-use tonic::{Code, Status};
-
-use super::methods::METHODS;
-use crate::{
+use quoin_state::{
     agreement::Divergence,
     auth,
     cluster::ReconfigurationError,
-    mvcc,
     proposal::{ApplyError, Outcome, ProposalError, REVERT_BYTES_MAX, REVERT_KEYS_MAX, ReadError},
 };
+use quoin_store::mvcc;
+use tonic::{Code, Status};
+
+use super::methods::METHODS;
 
 macro_rules! statuses {
     ($($(#[$meta:meta])* $name:ident = $code:ident $text:literal;)*) => {
@@ -370,7 +370,7 @@ pub(crate) fn apply(error: &ApplyError) -> Status {
         ApplyError::Changed { key, revision } => Status::failed_precondition(format!(
             "quoin: key {} changed at revision {revision}, after it was looked at; nothing was \
              reverted, look again",
-            crate::apply::Key(key)
+            quoin_state::apply::Key(key)
         )),
         ApplyError::RevertTooLarge => revert_too_large(),
         ApplyError::Unknown | ApplyError::NotInMemory | ApplyError::Store { .. } => internal(error),
@@ -409,7 +409,7 @@ pub(crate) fn auth(error: &auth::Error) -> Status {
 
 /// The request would stop these members, which run a release without `feature`.
 pub(crate) fn members_outdated(
-    feature: crate::cluster::Feature,
+    feature: quoin_state::cluster::Feature,
     members: &[quoin_proto::etcdserverpb::Member],
 ) -> Status {
     let names = members
@@ -515,7 +515,7 @@ pub(crate) fn unmarked_time(oldest: Option<i64>) -> Status {
 
 fn utc(milliseconds: i64) -> String {
     let since = std::time::Duration::from_millis(milliseconds.unsigned_abs());
-    crate::telemetry::logs::utc(std::time::UNIX_EPOCH + since)
+    quoin_base::telemetry::logs::utc(std::time::UNIX_EPOCH + since)
 }
 
 /// Whether a call was refused for its caller's identity or permissions.

@@ -4,11 +4,11 @@ use std::collections::HashSet;
 use std::path::Path;
 
 use bytes::Bytes;
+use quoin_base::error_chain::error_chain;
 use quoin_client::proto::etcdserverpb::{LeaseLeasesRequest, RangeRequest};
 use quoin_client::proto::quoinapipb::{Change, DiffRequest};
 use quoin_client::{Client, Get, KeyValue};
-use quoin_server::base::error_chain::error_chain;
-use quoin_server::offline::EtcdFile;
+use quoin_offline::EtcdFile;
 use serde_json::json;
 
 use super::moment::Moment;

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use quoin_base::error_chain::error_chain;
 use quoin_client::proto::quoinapipb::TopRequest;
-use quoin_server::base::error_chain::error_chain;
-use quoin_server::offline::{KeyFile, create_key_file, rotate_key_file};
+use quoin_offline::{KeyFile, create_key_file, rotate_key_file};
 use serde_json::json;
 
 use crate::connect::{self, Patience};

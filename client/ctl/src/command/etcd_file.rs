@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quoin_server::offline::{
+use quoin_offline::{
     Changes, EtcdPlan, EtcdSource, Founder, HashCheck, Import, KeyFile, WalCheck, etcd_file_status,
 };
 use serde_json::{Value, json};
@@ -353,6 +353,6 @@ const FLAGS_OF_THE_SERVER: [&str; 7] = [
 
 /// An error with its causes.
 pub(super) fn failure(error: &(dyn std::error::Error + 'static)) -> Failure {
-    let text = quoin_server::base::error_chain::error_chain(error);
+    let text = quoin_base::error_chain::error_chain(error);
     Failure::new(STATUS_ERROR, text)
 }

@@ -5,7 +5,7 @@
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use quoin_server::offline::{EtcdFile, ExportError, Source, StateExport, Unfinished};
+use quoin_offline::{EtcdFile, ExportError, Source, StateExport, Unfinished};
 
 use super::etcd_file::failure;
 use super::recover::{aside, reporter};

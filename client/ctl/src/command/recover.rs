@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use quoin_server::base::error_chain::error_chain;
-use quoin_server::config::Url;
-use quoin_server::offline::{Founder, OfflineError, Plan, Progress, Recovery, Source};
+use quoin_base::config::Url;
+use quoin_base::error_chain::error_chain;
+use quoin_offline::{Founder, OfflineError, Plan, Progress, Recovery, Source};
 
 use super::snapshot;
 use crate::connect;

@@ -11,7 +11,7 @@ use std::time::Instant;
 use futures_util::future::join_all;
 use quoin_client::proto::etcdserverpb::StatusRequest;
 use quoin_client::{Client, Error};
-use quoin_server::offline::{BackupWriter, KeyFile, Unfinished};
+use quoin_offline::{BackupWriter, KeyFile, Unfinished};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 

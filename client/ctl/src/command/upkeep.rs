@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use quoin_server::base::error_chain::error_chain;
-use quoin_server::offline::{Source, defragment_directory, etcd_file_hash};
+use quoin_base::error_chain::error_chain;
+use quoin_offline::{Source, defragment_directory, etcd_file_hash};
 
 use super::recover::aside;
 use crate::connect;

@@ -20,7 +20,7 @@ mod tests;
 
 use std::io::{ErrorKind, Write};
 
-use quoin_server::offline::Plan;
+use quoin_offline::Plan;
 
 use crate::failure::{Failure, STATUS_ERROR, STATUS_FEATURE, STATUS_PIPE};
 

@@ -2,7 +2,7 @@
 
 use quoin_client::proto::etcdserverpb as pb;
 use quoin_client::proto::mvccpb::Event;
-use quoin_server::offline::{FileStatus, HashKv};
+use quoin_offline::{FileStatus, HashKv};
 
 /// A reply of the cluster, with what the command knows beyond it.
 #[derive(Clone, Debug)]

@@ -1,6 +1,6 @@
 //! What survived of a lost cluster, for people and for programs.
 
-use quoin_server::offline::{Plan, Report};
+use quoin_offline::{Plan, Report};
 use serde_json::json;
 
 use super::table::draw;

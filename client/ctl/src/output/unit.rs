@@ -1,6 +1,6 @@
 //! Sizes and durations as etcdctl writes them.
 
-pub(crate) use quoin_server::config::format_duration as duration;
+pub(crate) use quoin_base::config::format_duration as duration;
 
 /// Decimal units with two significant digits: `20 kB`, `2.1 GB`.
 pub(crate) fn size(bytes: u64) -> String {

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use self::lane::Lane;
-use super::connection::Connections;
+use crate::connection::Connections;
 
 /// Largest charge of the small lane. Every connection may hold this much, even in a full lane.
 pub const SMALL_BYTES_MAX: usize = 32 << 10;

@@ -23,10 +23,7 @@ pub fn start_line(config: &ServerConfig, initialized: bool, threads_count: usize
         fields.insert(name.to_owned(), value);
     };
     add("etcd-version", json!(API_VERSION));
-    add(
-        "git-sha",
-        json!(format!("quoin {}", crate::base::version::QUOIN)),
-    );
+    add("git-sha", json!(format!("quoin {}", crate::version::QUOIN)));
     add("go-version", json!("none"));
     add("go-os", json!(std::env::consts::OS));
     add("go-arch", json!(go_arch()));

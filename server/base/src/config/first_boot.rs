@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use super::identity::{cluster_id, member_id};
 use super::resolved::{ClusterState, ServerConfig};
 use super::url::Url;
-use crate::base::hosts::Hosts;
+use crate::hosts::Hosts;
 
 /// A member of the initial cluster with its computed id.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl ServerConfig {
     }
 
     /// The same check, repeated while it fails on a name that does not resolve yet. Blocks.
-    pub(crate) fn await_first_boot(&self, hosts: &mut Hosts) -> Result<(), String> {
+    pub fn await_first_boot(&self, hosts: &mut Hosts) -> Result<(), String> {
         loop {
             let Err(refusal) = self.check_initial_cluster(hosts) else {
                 return Ok(());
@@ -65,7 +65,8 @@ impl ServerConfig {
         }
     }
 
-    pub(crate) fn check_initial_cluster(&self, hosts: &mut Hosts) -> Result<(), String> {
+    /// Checks once that the initial cluster has this member with its peer URLs.
+    pub fn check_initial_cluster(&self, hosts: &mut Hosts) -> Result<(), String> {
         let Some(own) = self
             .initial_cluster
             .iter()

@@ -57,7 +57,7 @@ pub(crate) fn parse_signed(text: &str) -> Result<i64, IntegerError> {
 
 /// Parses a Go duration. Negative ones are accepted and clamped to zero by the
 /// caller's choice, hence the sign is returned.
-pub(crate) fn parse_duration(text: &str) -> Option<(bool, Duration)> {
+pub fn parse_duration(text: &str) -> Option<(bool, Duration)> {
     let (negative, rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
         None => (false, text.strip_prefix('+').unwrap_or(text)),

@@ -7,7 +7,7 @@
 use std::{fs, num::NonZero, path::Path, time::Duration};
 
 use super::flags::Values;
-use crate::base::{
+use crate::{
     budget::{Budget, Budgets},
     connection::Connections,
 };
@@ -19,7 +19,7 @@ const LIMIT_BYTES_MIN: u64 = 128 * MIB;
 const UNKNOWN_LIMIT_BYTES: u64 = 4096 * MIB;
 
 /// Bytes that an offloaded read encodes before another client's has its turn: a few milliseconds.
-pub(crate) const SCAN_STEP_BYTES: usize = 2 << 20;
+pub const SCAN_STEP_BYTES: usize = 2 << 20;
 /// Room for 32,768 writes that wait, less than a second's worth.
 const PROPOSALS_BYTES: usize = 32 << 20;
 

@@ -36,13 +36,13 @@ pub use auth_token::{AuthToken, JwtOptions};
 pub use describe::start_line;
 pub use feature_gates::{FeatureGate, FeatureGates, Stage};
 pub use first_boot::BootstrapMember;
-pub(crate) use go_values::parse_duration;
+pub use go_values::parse_duration;
 pub use go_values::{format_duration, parse_bool, parse_unsigned_duration};
 pub use help::{help_text, usage_text, version_text};
 pub use identity::{cluster_id, member_id};
 pub use load::{LoadError, Loaded, Notice, NoticeLevel, load};
 pub use memory::MemoryConfig;
-pub(crate) use memory::SCAN_STEP_BYTES;
+pub use memory::SCAN_STEP_BYTES;
 pub use no_effect::note_no_effect;
 pub use registry::{RegistryConfig, RegistryLogin, shown_arguments};
 pub use resolved::{
@@ -55,4 +55,4 @@ pub use url::{Scheme, Url, UrlError};
 pub use verify::ADVERTISE_CLIENT_URLS_UNSET;
 
 /// The etcd release whose API, flags and texts are spoken.
-pub const API_VERSION: &str = crate::base::version::ETCD;
+pub const API_VERSION: &str = crate::version::ETCD;

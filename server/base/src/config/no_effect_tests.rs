@@ -121,7 +121,11 @@ fn consumers(path: &Path) -> String {
 }
 
 fn server_code() -> String {
-    consumers(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"))
+    let server = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let crates = [".", "base", "store", "state", "offline"];
+    crates
+        .map(|name| consumers(&server.join(name).join("src")))
+        .concat()
 }
 
 #[test]

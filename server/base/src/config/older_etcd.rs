@@ -11,7 +11,7 @@ use super::load::Notice;
 use super::no_effect::note_no_effect;
 use super::resolve::directories;
 use super::table::{self, RENAMED, Renamed, Successor};
-use crate::base::markers::STAGING;
+use crate::markers::STAGING;
 
 /// Returns `values` with the successors of all renamed flags set.
 pub(super) fn translate(mut values: Values, notices: &mut Vec<Notice>) -> Result<Values, String> {

@@ -8,7 +8,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
-use crate::base::hosts::Hosts;
+use crate::hosts::Hosts;
 
 /// How a listener or member is spoken to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -174,7 +174,7 @@ impl Url {
     }
 
     /// Whether every URL of each list has the address of one in the other.
-    pub(crate) fn same_lists(one: &[Self], other: &[String], hosts: &mut Hosts) -> bool {
+    pub fn same_lists(one: &[Self], other: &[String], hosts: &mut Hosts) -> bool {
         let other: Result<Vec<Self>, _> = other.iter().map(|url| Self::parse(url)).collect();
         other.is_ok_and(|other| {
             one.iter().all(|url| url.is_among(&other, hosts))

@@ -30,7 +30,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An open audit log.
 #[derive(Debug)]
-pub(crate) struct AuditLog {
+pub struct AuditLog {
     shared: Arc<Shared>,
 }
 
@@ -59,7 +59,7 @@ struct Queue {
 
 impl AuditLog {
     /// Opens or creates the file, for its owner alone, and starts the thread.
-    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+    pub fn open(path: &Path) -> io::Result<Self> {
         let shared = Arc::<Shared>::default();
         let file = append_to(path)?;
         // A full disk may have left the last line unfinished.
@@ -78,7 +78,7 @@ impl AuditLog {
     }
 
     /// Queues one line, which has no line feed.
-    pub(crate) fn write(&self, line: &[u8]) {
+    pub fn write(&self, line: &[u8]) {
         let mut queue = self.shared.queue.lock();
         let is_late = |since: Instant| since.elapsed() > BLOCKED_TIMEOUT;
         if !queue.has_failed && queue.writing_since.is_some_and(is_late) {
@@ -100,12 +100,12 @@ impl AuditLog {
     }
 
     /// Lines that were dropped since the start.
-    pub(crate) fn lost_total(&self) -> u64 {
+    pub fn lost_total(&self) -> u64 {
         self.shared.queue.lock().lost_total
     }
 
     /// Writes and syncs what is queued, and ends the thread. Blocks for up to [`CLOSE_TIMEOUT`].
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         let mut queue = self.shared.queue.lock();
         if std::mem::replace(&mut queue.is_closed, true) {
             return;

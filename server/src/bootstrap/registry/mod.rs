@@ -9,13 +9,15 @@ mod session;
 
 use std::time::Duration;
 
+use quoin_base::config::{
+    ClusterState, InitialMember, RegistryConfig, ServerConfig, Url, member_id,
+};
+use quoin_base::error_chain::error_chain;
+use quoin_offline::identity_error::{REGISTRY_SIZE_MAX, RegistryError};
 use quoin_proto::mvccpb::KeyValue;
 use tonic::Status;
 
 use self::session::{Dialer, Session};
-use crate::base::error_chain::error_chain;
-use crate::config::{ClusterState, InitialMember, RegistryConfig, ServerConfig, Url, member_id};
-use crate::offline::identity_error::{REGISTRY_SIZE_MAX, RegistryError};
 
 /// Why one attempt at one endpoint ended.
 enum Failure {

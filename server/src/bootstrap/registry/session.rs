@@ -5,6 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
+use quoin_base::{
+    config::{RegistryConfig, RegistryLogin, Url},
+    error_chain::error_chain,
+};
+use quoin_offline::identity_error::RegistryError;
 use quoin_proto::etcdserverpb::{
     AuthenticateRequest, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest,
     auth_client::AuthClient, kv_client::KvClient, watch_client::WatchClient,
@@ -17,12 +22,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
 use super::Failure;
-use crate::{
-    base::error_chain::error_chain,
-    config::{RegistryConfig, RegistryLogin, Url},
-    offline::identity_error::RegistryError,
-    peer::GrpcConnector,
-};
+use crate::peer::GrpcConnector;
 
 /// Opens sessions with the settings of the `--discovery-*` flags.
 pub(super) struct Dialer<'a> {

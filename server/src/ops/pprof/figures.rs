@@ -4,12 +4,12 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use http::StatusCode;
+use quoin_base::telemetry::profile;
 use tokio::runtime::{Handle, RuntimeMetrics};
 
 use crate::ops::http::HttpResponse;
 use crate::ops::probe::Activity;
 use crate::ops::respond;
-use crate::telemetry::profile;
 
 /// Answers `/debug/pprof/heap?debug=1`.
 pub(super) fn heap() -> HttpResponse {

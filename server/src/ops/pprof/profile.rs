@@ -10,10 +10,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, StatusCode};
+use quoin_base::telemetry::profile::{CpuProfile, CpuSampling, SamplingError};
 
 use crate::ops::http::{HttpResponse, full_body};
 use crate::ops::respond;
-use crate::telemetry::profile::{CpuProfile, CpuSampling, SamplingError};
 
 /// Answers `/debug/pprof/profile`, as folded stacks if `as_text`.
 pub(super) async fn answer(seconds: Option<u64>, as_text: bool) -> HttpResponse {

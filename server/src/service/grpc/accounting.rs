@@ -15,11 +15,12 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Request, Response};
 use http_body::{Body, Frame};
 use http_body_util::BodyExt;
+use quoin_base::{budget::Charge, telemetry::metrics::MethodMetrics};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tonic::{Code, Status};
 
-use super::{reply::ReplyBody, status, streaming::trailers_of, unary::PREFIX_BYTES};
-use crate::{base::budget::Charge, telemetry::metrics::MethodMetrics};
+use super::{reply::ReplyBody, streaming::trailers_of, unary::PREFIX_BYTES};
+use crate::service::status;
 
 /// A client starts its timer before the request reaches the server, so its reset can arrive just
 /// ahead of the server's deadline. A reset this close to the deadline counts as a timeout.
@@ -30,7 +31,7 @@ static API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 
 /// A call in progress; dropping it counts the call as handled.
 #[derive(Debug)]
-pub(super) struct CallGuard {
+pub(crate) struct CallGuard {
     counters: Arc<MethodMetrics>,
     /// `None` where handling time is not exported.
     started: Option<Instant>,
@@ -38,12 +39,12 @@ pub(super) struct CallGuard {
     /// The status that was sent; `None` if the client left before one was.
     code: Option<Code>,
     /// The call's share of the `calls` budget.
-    pub(super) charge: Option<Charge>,
+    pub(crate) charge: Option<Charge>,
 }
 
 impl CallGuard {
     /// Counts the call with these request headers as started.
-    pub(super) fn new(
+    pub(crate) fn new(
         counters: &Arc<MethodMetrics>,
         headers: &HeaderMap,
         deadline: Option<Instant>,
@@ -59,7 +60,7 @@ impl CallGuard {
     }
 
     /// Counts the messages of the request as they are read.
-    pub(super) fn metered<B: Body<Data = Bytes>>(
+    pub(crate) fn metered<B: Body<Data = Bytes>>(
         &self,
         request: Request<B>,
     ) -> Request<impl Body<Data = Bytes, Error = B::Error> + use<B>> {
@@ -68,7 +69,7 @@ impl CallGuard {
 
     /// Ends the call with a refusal or a reply that is at hand; a stream takes the guard along
     /// until it ends.
-    pub(super) fn finish(
+    pub(crate) fn finish(
         mut self,
         response: Response<ReplyBody>,
         is_streaming: bool,

@@ -24,13 +24,11 @@ use http_body_util::{BodyExt as _, StreamBody};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, body::Body};
 
-use super::{
+use super::{reply::ReplyBody, request_body::Messages, unary::PREFIX_BYTES};
+use crate::service::{
     Meter,
-    beside::{self, Lane},
-    reply::ReplyBody,
-    request_body::Messages,
+    offload::beside::{self, Lane},
     status,
-    unary::PREFIX_BYTES,
 };
 
 /// The header that names the compression of a call's messages.
@@ -40,7 +38,7 @@ const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 ///
 /// # Errors
 /// It names another compression.
-pub(super) fn take_gzip(headers: &mut HeaderMap) -> Result<bool, Status> {
+pub(crate) fn take_gzip(headers: &mut HeaderMap) -> Result<bool, Status> {
     let encoding = headers.remove(ENCODING);
     match encoding.as_ref().map(HeaderValue::as_bytes) {
         None | Some(b"" | b"identity") => Ok(false),
@@ -50,7 +48,7 @@ pub(super) fn take_gzip(headers: &mut HeaderMap) -> Result<bool, Status> {
 }
 
 /// Decompresses the messages of `request`. `bytes_max` applies before and after decompression.
-pub(super) fn decompress<B>(request: Request<B>, bytes_max: usize, meter: &Meter) -> Request<Body>
+pub(crate) fn decompress<B>(request: Request<B>, bytes_max: usize, meter: &Meter) -> Request<Body>
 where
     B: HttpBody<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
@@ -70,7 +68,7 @@ where
 }
 
 /// Compresses the messages of `response`.
-pub(super) fn compress(mut response: Response<ReplyBody>, meter: Meter) -> Response<ReplyBody> {
+pub(crate) fn compress(mut response: Response<ReplyBody>, meter: Meter) -> Response<ReplyBody> {
     // A refusal consists of headers alone.
     if response.body().is_end_stream() {
         return response;

@@ -6,7 +6,7 @@ use http::HeaderValue;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::status;
+use crate::service::status;
 
 /// Digits that the protocol allows in a timeout.
 const DIGITS_MAX: usize = 8;
@@ -15,7 +15,7 @@ const DIGITS_MAX: usize = 8;
 ///
 /// # Errors
 /// The header is not up to eight digits followed by a unit.
-pub(super) fn from_header(header: &HeaderValue) -> Result<Option<Instant>, Status> {
+pub(crate) fn from_header(header: &HeaderValue) -> Result<Option<Instant>, Status> {
     let text = header.as_bytes();
     let timeout = parse_strict(text).ok_or_else(|| status::malformed_timeout(text))?;
     // A timeout beyond the clock's range never fires.
@@ -26,7 +26,7 @@ pub(super) fn from_header(header: &HeaderValue) -> Result<Option<Instant>, Statu
 ///
 /// # Errors
 /// The call's own, or the deadline passed. A call that arrives too late is not started.
-pub(super) async fn enforce<T>(
+pub(crate) async fn enforce<T>(
     deadline: Option<Instant>,
     call: Pin<&mut impl Future<Output = Result<T, Status>>>,
 ) -> Result<T, Status> {

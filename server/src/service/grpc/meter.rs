@@ -10,18 +10,16 @@ use std::{
 };
 
 use bytes::Bytes;
+use quoin_base::{
+    budget::{Budget, Budgets, Charge, Client, SMALL_BYTES_MAX},
+    config::MemoryConfig,
+    connection::{Boost, STREAM_WINDOW_BYTES},
+};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
-use super::status;
-use crate::{
-    base::{
-        budget::{Budget, Budgets, Charge, Client, SMALL_BYTES_MAX},
-        connection::{Boost, STREAM_WINDOW_BYTES},
-    },
-    config::MemoryConfig,
-};
+use crate::service::status;
 
 /// What an open call costs: its future, h2's stream, and a message of [`FREE_MESSAGE_BYTES`].
 const CALL_BYTES: usize = 4 << 10;
@@ -67,7 +65,7 @@ struct Stall {
 
 /// What an admitted request holds until it is answered.
 #[derive(Debug)]
-pub(super) struct Admission {
+pub(crate) struct Admission {
     _charge: Charge,
     _boost: Option<Boost>,
 }
@@ -149,13 +147,13 @@ impl Meter {
     ///
     /// # Errors
     /// The wait was too long.
-    pub(super) async fn reply(&self, bytes: usize) -> Result<Charge, Status> {
+    pub(crate) async fn reply(&self, bytes: usize) -> Result<Charge, Status> {
         self.wait(&self.budgets.replies, bytes).await
     }
 
     /// Charges an encoded reply, once there is room. For a reply that is small, or that its handler
     /// has made under a charge. The call may have had its effect, so it is not refused.
-    pub(super) async fn whole(&self, message: Bytes) -> Bytes {
+    pub(crate) async fn whole(&self, message: Bytes) -> Bytes {
         let (replies, bytes) = (&self.budgets.replies, Self::reply_bytes(message.len()));
         let charge = match bytes <= SMALL_BYTES_MAX {
             true => replies.acquire(self.client, bytes).await,
@@ -221,7 +219,7 @@ impl Meter {
 
     /// Closes the connections that leave replies in h2's buffers while others need the room.
     /// Nothing less frees those buffers. Never returns.
-    pub(super) async fn evict_stalled(self) {
+    pub(crate) async fn evict_stalled(self) {
         loop {
             sleep(self.contended_timeout()).await;
             let budgets = self.budgets.all().into_iter();
@@ -238,7 +236,7 @@ impl Meter {
     }
 
     /// `--client-stall-timeout`.
-    pub(super) fn stall_timeout(&self) -> Duration {
+    pub(crate) fn stall_timeout(&self) -> Duration {
         self.stall_timeout
     }
 
@@ -246,7 +244,7 @@ impl Meter {
         (self.stall_timeout / CONTENDED_DIVISOR).max(Duration::from_millis(10))
     }
 
-    pub(super) async fn wait(&self, budget: &Budget, bytes: usize) -> Result<Charge, Status> {
+    pub(crate) async fn wait(&self, budget: &Budget, bytes: usize) -> Result<Charge, Status> {
         // Most charges are granted at once, and need no timer.
         let mut acquire = pin!(budget.acquire(self.client, bytes));
         if let std::task::Poll::Ready(charge) = futures_util::poll!(&mut acquire) {

@@ -11,7 +11,8 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
-use super::{status, streaming::trailers_of, unary};
+use super::{streaming::trailers_of, unary};
+use crate::service::status;
 
 /// The body of a reply that a task produces.
 #[derive(Debug)]

@@ -48,7 +48,7 @@ impl ReplyBody {
     }
 
     /// A reply of one framed message.
-    pub(super) fn whole(message: Bytes) -> Self {
+    pub(crate) fn whole(message: Bytes) -> Self {
         Self::Whole {
             message: Some(message),
             trailers: Some(unary::trailers()),
@@ -56,7 +56,7 @@ impl ReplyBody {
     }
 
     /// The length of the message of a reply that has its one message at hand, before it is sent.
-    pub(super) fn message_bytes(&self) -> Option<usize> {
+    pub(crate) fn message_bytes(&self) -> Option<usize> {
         let start: &[u8] = match self {
             Self::Whole { message, .. } => message.as_ref()?,
             Self::Pieces(pieces) => return Some(pieces.message_bytes),

@@ -17,15 +17,13 @@ use prost::Message;
 use tokio::time::{Sleep, sleep};
 use tonic::{Code, Status};
 
-use super::{
-    Buffered, status,
-    unary::{self, PREFIX_BYTES},
-};
+use super::unary::{self, PREFIX_BYTES};
+use crate::service::{Buffered, status};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The messages of a request body, each behind its prefix.
-pub(super) struct Messages {
+pub(crate) struct Messages {
     source: Pin<Box<dyn Body<Data = Bytes, Error = Status> + Send>>,
     /// The rest of the last frame.
     unread: Bytes,
@@ -35,7 +33,7 @@ pub(super) struct Messages {
 }
 
 /// A body that fails once its client has sent nothing for `timeout`.
-pub(super) struct Timed<B> {
+pub(crate) struct Timed<B> {
     body: B,
     /// `None` for a stream of requests, which may be idle.
     timeout: Option<Duration>,
@@ -45,7 +43,7 @@ pub(super) struct Timed<B> {
 
 impl Messages {
     /// Reads messages of at most `bytes_max` bytes.
-    pub(super) fn new<B>(body: B, bytes_max: usize, buffered: Buffered) -> Self
+    pub(crate) fn new<B>(body: B, bytes_max: usize, buffered: Buffered) -> Self
     where
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
@@ -98,7 +96,7 @@ impl Messages {
     }
 
     /// The decoded messages, up to the first error. A client that leaves ends the stream.
-    pub(super) fn decoded<M: Message + Default>(
+    pub(crate) fn decoded<M: Message + Default>(
         self,
     ) -> impl Stream<Item = Result<M, Status>> + Send + Unpin {
         let requests = stream::try_unfold(self, |mut messages| async move {
@@ -128,7 +126,7 @@ impl Messages {
 }
 
 impl<B> Timed<B> {
-    pub(super) fn new(body: B, timeout: Option<Duration>) -> Self {
+    pub(crate) fn new(body: B, timeout: Option<Duration>) -> Self {
         Self {
             body,
             timeout,

@@ -33,10 +33,10 @@ pub(crate) struct Messages {
 
 /// The next bytes of a reply whose service frames its messages itself.
 #[derive(Debug)]
-pub(crate) struct Encoded(pub(super) Bytes);
+pub(crate) struct Encoded(pub(crate) Bytes);
 
 /// An item of a streamed reply.
-pub(super) trait IntoFrame {
+pub(crate) trait IntoFrame {
     /// Its bytes on the wire.
     fn into_frame(self) -> Bytes;
 }
@@ -54,7 +54,7 @@ impl IntoFrame for Encoded {
 }
 
 /// A reply of as many messages as there will be.
-pub(super) fn reply<M, S>(messages: S) -> Response<ReplyBody>
+pub(crate) fn reply<M, S>(messages: S) -> Response<ReplyBody>
 where
     M: IntoFrame,
     S: Stream<Item = Result<M, Status>> + Send + 'static,

@@ -22,11 +22,12 @@ use tonic::Status;
 use super::{
     meter::{Admission, FREE_MESSAGE_BYTES, Meter, PROGRESS_BYTES},
     reply::ReplyBody,
-    request_body, status,
+    request_body,
 };
+use crate::service::status;
 
 /// Compression flag and length in front of a message.
-pub(super) const PREFIX_BYTES: usize = 5;
+pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// Headers of a reply that succeeds.
 static HEADERS: LazyLock<HeaderMap> = LazyLock::new(|| {
@@ -44,7 +45,7 @@ static TRAILERS: LazyLock<HeaderMap> = LazyLock::new(|| {
 ///
 /// # Errors
 /// It is malformed.
-pub(super) fn decode<M: Message + Default>(mut framed: Bytes) -> Result<M, Status> {
+pub(crate) fn decode<M: Message + Default>(mut framed: Bytes) -> Result<M, Status> {
     framed.advance(PREFIX_BYTES);
     M::decode(framed).map_err(|_error| status::message_malformed())
 }
@@ -55,7 +56,7 @@ pub(super) fn decode<M: Message + Default>(mut framed: Bytes) -> Result<M, Statu
 /// # Errors
 /// There is no message, it is too large or compressed, there is no room for it, or the
 /// client stalled or went away.
-pub(super) async fn receive<B>(
+pub(crate) async fn receive<B>(
     body: B,
     bytes_max: usize,
     meter: impl FnOnce() -> Meter,
@@ -92,7 +93,7 @@ where
 }
 
 /// A message behind its prefix.
-pub(super) fn framed(message: &impl Message) -> Bytes {
+pub(crate) fn framed(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
     let mut framed = prefix(length);
     message
@@ -116,14 +117,14 @@ fn prefix(length: usize) -> BytesMut {
 }
 
 /// The headers of a reply that succeeds, and its body.
-pub(super) fn succeeded(body: ReplyBody) -> Response<ReplyBody> {
+pub(crate) fn succeeded(body: ReplyBody) -> Response<ReplyBody> {
     let mut response = Response::new(body);
     response.headers_mut().clone_from(&HEADERS);
     response
 }
 
 /// A refusal: headers alone.
-pub(super) fn refusal(status: Status) -> Response<ReplyBody> {
+pub(crate) fn refusal(status: Status) -> Response<ReplyBody> {
     status.into_http::<()>().map(|()| ReplyBody::empty())
 }
 

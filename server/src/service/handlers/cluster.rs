@@ -5,6 +5,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use quoin_base::config::member_id;
 use quoin_proto::{
     etcdserverpb::{
         Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
@@ -14,15 +15,18 @@ use quoin_proto::{
     server::etcdserverpb::cluster_server::Cluster,
 };
 use quoin_raft::StopReason;
+use quoin_state::cluster::Reconfiguration;
 use tonic::{Request, Response, Status};
 
-use super::{
+use super::validate;
+use crate::service::{
     Context,
-    leader_calls::LeaderCall,
-    reconfigure_call::{ReconfigureCall, decode_answer},
-    status, validate,
+    leader::{
+        calls::LeaderCall,
+        reconfigure_call::{ReconfigureCall, decode_answer},
+    },
+    status,
 };
-use crate::{cluster::Reconfiguration, config::member_id};
 
 /// How long a change waits for a leader before the cluster counts as unhealthy:
 /// longer than an election, shorter than etcdctl waits.

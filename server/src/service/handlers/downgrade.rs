@@ -8,7 +8,7 @@
 use quoin_proto::etcdserverpb::{DowngradeRequest, downgrade_request::DowngradeAction};
 use tonic::Status;
 
-use super::status;
+use crate::service::status;
 
 /// The feature level "major.minor" that the cluster has, for the reply.
 ///

@@ -5,6 +5,7 @@
 use std::{collections::HashMap, pin::Pin};
 
 use futures_util::{Stream, StreamExt, stream};
+use quoin_base::config::{FeatureGate, FeatureGates};
 use quoin_proto::{
     grpc::health::v1::{
         HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
@@ -12,15 +13,12 @@ use quoin_proto::{
     },
     server::health::health_server::Health,
 };
+use quoin_state::agreement::Quarantine;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::status;
-use crate::{
-    agreement::Quarantine,
-    config::{FeatureGate, FeatureGates},
-};
+use crate::service::status;
 
 /// Counts the running Defragment calls for the health service, if the gate is on.
 #[derive(Debug, Clone)]

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
+use quoin_base::telemetry::metrics::{OutcomeDurations, RequestDurations};
 use quoin_proto::{
     etcdserverpb::{
         CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest,
@@ -12,27 +13,32 @@ use quoin_proto::{
     raw::{self, response_op},
     server::etcdserverpb::kv_server::Kv,
 };
-use tonic::{Request, Response, Status};
-
-use super::{
-    Buffered, Call, Context, Meter,
-    beside::{self, Lane},
-    keys_reply::{self, Sent},
-    quota,
-    range_stream::{self, RangeStream},
-    reply::ReplyBody,
-    slow::{self, ReadTimes},
-    status, unary, validate,
-};
-use crate::{
+use quoin_state::{
     apply::{self, Tally},
     cluster::Feature,
-    mvcc::ReadTransaction,
     proposal::{
         ApplyError, KeysReply, Outcome, PairsField, ReadList,
         nesting::{self, DeepTxn},
     },
-    telemetry::metrics::{OutcomeDurations, RequestDurations},
+};
+use quoin_store::mvcc::ReadTransaction;
+use tonic::{Request, Response, Status};
+
+use super::{
+    quota,
+    range_stream::{self, RangeStream},
+    validate,
+};
+use crate::service::{
+    Buffered, Call, Context, Meter,
+    grpc::{
+        keys_reply::{self, Sent},
+        reply::ReplyBody,
+        unary,
+    },
+    observers::slow::{self, ReadTimes},
+    offload::beside::{self, Lane},
+    status,
 };
 
 /// A transaction with more comparisons and operations is decoded and validated off the thread.
@@ -40,8 +46,8 @@ const INLINE_PARTS_MAX: usize = 1024;
 
 /// A decoded transaction.
 #[derive(Debug)]
-pub(super) struct Txn {
-    pub(super) request: TxnRequest,
+pub(crate) struct Txn {
+    pub(crate) request: TxnRequest,
     /// Reported after the caller is authorized.
     validity: Result<(), Status>,
     /// For the decoded form, if it has many parts.
@@ -177,14 +183,14 @@ impl KvService {
     }
 }
 
-/// The calls themselves; [`super::Router`] brings the frequent ones here past
+/// The calls themselves; [`crate::service::Router`] brings the frequent ones here past
 /// the generated service.
 impl KvService {
     /// KV.Range.
     ///
     /// # Errors
     /// The request is malformed, its revision is not there, or no quorum is.
-    pub(super) async fn range(
+    pub(crate) async fn range(
         &self,
         call: &Call,
         request: RangeRequest,
@@ -201,7 +207,7 @@ impl KvService {
     ///
     /// # Errors
     /// The request is malformed or refused, or no quorum took it in time.
-    pub(super) async fn put(
+    pub(crate) async fn put(
         &self,
         call: &mut Call,
         request: PutRequest,
@@ -217,7 +223,7 @@ impl KvService {
     ///
     /// # Errors
     /// As [`Self::put`].
-    pub(super) async fn delete_range(
+    pub(crate) async fn delete_range(
         &self,
         call: &mut Call,
         request: DeleteRangeRequest,
@@ -233,7 +239,7 @@ impl KvService {
     ///
     /// # Errors
     /// It is malformed, or there is no room for its decoded form.
-    pub(super) async fn decode_txn(&self, call: &Call, framed: Bytes) -> Result<Txn, Status> {
+    pub(crate) async fn decode_txn(&self, call: &Call, framed: Bytes) -> Result<Txn, Status> {
         let operations_max = self.context.limits.txn_operations_max;
         // A part takes two bytes or more.
         let parts_count = match framed.len() > 2 * INLINE_PARTS_MAX {
@@ -260,7 +266,7 @@ impl KvService {
     ///
     /// # Errors
     /// As [`Self::put`]; one that only reads, as [`Self::range`].
-    pub(super) async fn txn(&self, call: &mut Call, txn: Txn) -> Result<ReplyBody, Status> {
+    pub(crate) async fn txn(&self, call: &mut Call, txn: Txn) -> Result<ReplyBody, Status> {
         let Txn {
             request,
             validity,

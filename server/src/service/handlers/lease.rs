@@ -13,13 +13,17 @@ use quoin_proto::{
     quoinpb::command::Request as CommandRequest,
     server::etcdserverpb::lease_server::Lease,
 };
+use quoin_state::{auth::Mode, lease, proposal::Outcome};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{
-    Call, Context, audit, leader_calls::LeaderCall, lease_lists, quota, status, subject::Subject,
+use super::{lease_lists, quota};
+use crate::service::{
+    Call, Context,
+    leader::calls::LeaderCall,
+    observers::{audit, subject::Subject},
+    status,
 };
-use crate::{auth::Mode, lease, proposal::Outcome};
 
 /// Renewals of one stream that are under way at once: hundreds per second, even if each takes
 /// a tenth of one.
@@ -41,7 +45,7 @@ impl LeaseService {
     ///
     /// # Errors
     /// The time to live is too large, the id is taken, or no quorum took the grant in time.
-    pub(super) async fn grant(
+    pub(crate) async fn grant(
         &self,
         call: &Call,
         mut request: LeaseGrantRequest,

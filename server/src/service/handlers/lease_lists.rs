@@ -8,15 +8,15 @@ use prost::Message;
 use quoin_proto::etcdserverpb::{
     LeaseLeasesResponse, LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
+use quoin_state::auth::{Access, Identity, Mode};
 use tonic::Status;
 
-use super::{
+use crate::service::{
     Call, Context,
-    beside::{self, Lane},
-    leader_calls::LeaderCall,
+    leader::calls::LeaderCall,
+    offload::beside::{self, Lane},
     status,
 };
-use crate::auth::{Access, Identity, Mode};
 
 /// Items from which a list queues with the long reads.
 const LONG_COUNT: usize = 4096;
@@ -29,7 +29,7 @@ const KEY_OVERHEAD_BYTES: usize = size_of::<Bytes>() + 16 + 4;
 ///
 /// # Errors
 /// The caller may not read some key of some lease, or the reply budget had no room in time.
-pub(super) async fn leases<T: Send + 'static>(
+pub(crate) async fn leases<T: Send + 'static>(
     context: &Context,
     call: &Call,
     finish: fn(LeaseLeasesResponse) -> T,
@@ -55,7 +55,7 @@ pub(super) async fn leases<T: Send + 'static>(
 /// # Errors
 /// No leader answered, the caller may not read one of the keys that it asks for, or the reply
 /// budget had no room in time.
-pub(super) async fn time_to_live<T: Send + 'static>(
+pub(crate) async fn time_to_live<T: Send + 'static>(
     context: &Context,
     call: &Call,
     LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,

@@ -1,6 +1,7 @@
 //! `etcdserverpb.Maintenance`: the state of one member, alarms, hashes,
 //! snapshots.
 
+use quoin_base::version;
 use quoin_proto::{
     etcdserverpb::{
         AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, DowngradeInfo,
@@ -11,16 +12,18 @@ use quoin_proto::{
     quoinpb::command::Request as CommandRequest,
     server::etcdserverpb::maintenance_server::Maintenance,
 };
+use quoin_state::proposal::Outcome;
 use tonic::{Request, Response, Status};
 
 use super::{
-    Call, Context,
-    beside::{self, Lane},
     downgrade,
     snapshot::{self, SnapshotStream},
+};
+use crate::service::{
+    Call, Context,
+    offload::beside::{self, Lane},
     status,
 };
-use crate::{base::version, proposal::Outcome};
 
 /// Quota that etcd reports where none was set, bytes.
 const QUOTA_DEFAULT_BYTES: i64 = 2 * 1024 * 1024 * 1024;

@@ -10,13 +10,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{Stream, stream};
 use prost::Message;
 use quoin_proto::{etcdserverpb::RangeRequest, raw};
+use quoin_state::apply::{is_long_range, range_query};
+use quoin_store::mvcc::{self, RangeQuery, RangeResult, ReadTransaction, record};
 use tonic::Status;
 
-use super::{Call, Context, beside::read, status};
-use crate::{
-    apply::{is_long_range, range_query},
-    mvcc::{self, RangeQuery, RangeResult, ReadTransaction, record},
-};
+use crate::service::{Call, Context, offload::beside::read, status};
 
 /// What the service returns.
 pub(crate) type RangeStream =

@@ -14,11 +14,11 @@ use quoin_proto::{
     server::quoinrepairpb::repair_server::Repair,
 };
 use quoin_raft::ReplaceError;
+use quoin_state::agreement::{Parting, Subject};
 use tokio::{sync::Mutex, time::Instant};
 use tonic::{Request, Response, Status};
 
-use super::{Context, status};
-use crate::agreement::{Parting, Subject};
+use crate::service::{Context, status};
 
 /// Pause between two looks at whether the new state can be compared yet.
 const VERIFY_PAUSE: Duration = Duration::from_millis(50);

@@ -15,6 +15,9 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, stream};
 use quoin_proto::etcdserverpb::SnapshotResponse;
+use quoin_state::agreement::Divergence;
+use quoin_store::bbolt::WriteError;
+use quoin_store::etcd_file::{Export, ExportError};
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::error::SendTimeoutError;
@@ -22,10 +25,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::{Context, status};
-use crate::agreement::Divergence;
-use crate::bbolt::WriteError;
-use crate::etcd_file::{Export, ExportError};
+use crate::service::{Context, status};
 
 /// What the service returns.
 pub(super) type SnapshotStream =

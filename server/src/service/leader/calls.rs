@@ -14,6 +14,7 @@ use std::{
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use prost::Message;
+use quoin_base::telemetry::metrics::Metrics;
 use quoin_proto::{
     etcdserverpb::{
         LeaseCheckpoint, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest,
@@ -22,25 +23,24 @@ use quoin_proto::{
     quoinpb::{LeaseCheckpoints, command::Request},
 };
 use quoin_raft::Leadership;
+use quoin_state::{
+    agreement::{Agreement, Quarantine},
+    alarm::Alarms,
+    cluster::{Cluster, Reconfiguration},
+    lease::{Lessor, RenewError},
+    proposal::{Proposer, ReadError, ReadGate},
+};
 use tokio::{
     runtime::Handle,
     sync::{oneshot, watch},
     time::{error::Elapsed, timeout},
 };
 
-use super::{
+use super::reconfigure_call::{ReconfigureCall, Reconfigured, encode_answer};
+use crate::service::{
     Reconfigurer,
-    beside::{self, Lane},
-    reconfigure_call::{ReconfigureCall, Reconfigured, encode_answer},
+    offload::beside::{self, Lane},
     status,
-};
-use crate::{
-    agreement::{Agreement, Quarantine},
-    alarm::Alarms,
-    cluster::{Cluster, Reconfiguration},
-    lease::{Lessor, RenewError},
-    proposal::{Proposer, ReadError, ReadGate},
-    telemetry::metrics::Metrics,
 };
 
 /// Kind byte of a renewal.
@@ -430,14 +430,14 @@ mod tests {
     use quoin_raft::EntryPool;
 
     use super::*;
-    use crate::{
-        backend::Digest,
+    use quoin_state::{
         lease::Config,
         proposal::{
             Applied, Envelope, LeaderView, Limits, Outcome, Passage, Registry,
             frame::{FrameError, FrameReader},
         },
     };
+    use quoin_store::backend::Digest;
 
     const LED: Leadership = Leadership {
         leader: Some(1),

@@ -8,8 +8,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 use quoin_proto::etcdserverpb::{Member, MemberListResponse};
-
-use crate::cluster::{Reconfiguration, ReconfigurationError};
+use quoin_state::cluster::{Reconfiguration, ReconfigurationError};
 
 const ADD: u8 = 1;
 const REMOVE: u8 = 2;
@@ -117,7 +116,7 @@ pub(super) fn encode_answer(answer: Reconfigured) -> Bytes {
 
 /// # Errors
 /// What is wrong with the bytes.
-pub(super) fn decode_answer(mut payload: Bytes) -> Result<Reconfigured, String> {
+pub(crate) fn decode_answer(mut payload: Bytes) -> Result<Reconfigured, String> {
     let number = payload.try_get_u8();
     let number = number.map_err(|_error| "answer of the leader is empty".to_owned())?;
     if number == 0 {

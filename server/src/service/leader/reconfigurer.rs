@@ -8,13 +8,15 @@
 use std::{sync::Arc, time::Duration};
 
 use quoin_raft::{MembershipChange, MembershipError, Node};
+use quoin_state::cluster::{
+    Candidate, Cluster, Reconfiguration, ReconfigurationError, Rules, View,
+};
 use tokio::{
     sync::{Mutex, MutexGuard},
     time::Instant,
 };
 
 use super::reconfigure_call::{ReconfigureCall, Reconfigured};
-use crate::cluster::{Candidate, Cluster, Reconfiguration, ReconfigurationError, Rules, View};
 
 /// Makes changes. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use quoin_state::auth::{self, Accesses, Identity, Mode};
 use tonic::Status;
 
-use super::{Call, Context, status};
-use crate::auth::{self, Accesses, Identity, Mode};
+use crate::service::{Call, Context, status};
 
 /// Longest wait for the read barrier before a refusal stands.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ impl Context {
     ///
     /// # Errors
     /// The credential is invalid, or `check` refuses.
-    pub(super) fn authorize(
+    pub(crate) fn authorize(
         &self,
         call: &Call,
         check: impl Fn(Option<&Identity>) -> Result<(), auth::Error>,
@@ -55,7 +55,7 @@ impl Context {
     ///
     /// # Errors
     /// As [`Self::authorize`]; as [`Self::linearize`] if the token is ahead of this member.
-    pub(super) async fn authorize_settled(
+    pub(crate) async fn authorize_settled(
         &self,
         call: &Call,
         check: impl Fn(Option<&Identity>) -> Result<(), auth::Error>,
@@ -89,7 +89,7 @@ impl Context {
     }
 
     /// Passes the read barrier after a refusal. Returns whether a second check is worth while.
-    pub(super) async fn catch_up_for_auth(&self) -> bool {
+    pub(crate) async fn catch_up_for_auth(&self) -> bool {
         if !self.has_leader() {
             return false;
         }
@@ -105,7 +105,7 @@ impl Context {
     ///
     /// # Errors
     /// Authentication is enforced and the caller is anonymous.
-    pub(super) async fn require_user(&self, call: &Call) -> Result<Option<Identity>, Status> {
+    pub(crate) async fn require_user(&self, call: &Call) -> Result<Option<Identity>, Status> {
         let is_user = |identity: Option<&Identity>| self.auth.check_authenticated(identity);
         self.authorize_settled(call, is_user).await
     }
@@ -115,7 +115,7 @@ impl Context {
     ///
     /// # Errors
     /// As [`Self::linearize`] and [`Self::authorize`].
-    pub(super) async fn begin_read(
+    pub(crate) async fn begin_read(
         &self,
         call: &Call,
         request: &impl Accesses,
@@ -131,7 +131,7 @@ impl Context {
     ///
     /// # Errors
     /// As [`Self::authorize`].
-    pub(super) fn authorize_read(
+    pub(crate) fn authorize_read(
         &self,
         call: &Call,
         request: &impl Accesses,
@@ -150,7 +150,7 @@ impl Context {
     ///
     /// # Errors
     /// As [`Self::authorize`].
-    pub(super) fn authorize_leases(
+    pub(crate) fn authorize_leases(
         &self,
         call: &Call,
         leases: &[i64],

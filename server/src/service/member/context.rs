@@ -3,30 +3,29 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use quoin_base::telemetry::metrics::{Metrics, OutcomeDurations};
 use quoin_proto::{
     etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, Member, alarm_request::AlarmAction},
     quoinpb::command::Request as CommandRequest,
 };
 use quoin_raft::{Node, Quorums};
-use tokio::{sync::watch, time::Instant};
-use tokio_util::sync::CancellationToken;
-use tonic::{Code, Status};
-
-use super::{
-    Call, HeaderSource, LeaseIds, Meter, Observers, SlowLog, leader_calls::LeaderCall,
-    notes::Effect, sinks::Observed, status,
-};
-use crate::{
+use quoin_state::{
     agreement::{Agreement, Quarantine, Ring},
     alarm::Alarms,
     apply::{Brief, CompactionWatch},
     auth::AuthStore,
-    backend::Backend,
     cluster::Cluster,
     lease::Lessor,
-    mvcc::Store,
     proposal::{LeaderView, Outcome, ProposalError, Proposer, ReadGate, RequestStages},
-    telemetry::metrics::{Metrics, OutcomeDurations},
+};
+use quoin_store::{backend::Backend, mvcc::Store};
+use tokio::{sync::watch, time::Instant};
+use tokio_util::sync::CancellationToken;
+use tonic::{Code, Status};
+
+use crate::service::{
+    Call, HeaderSource, LeaseIds, Meter, Observers, SlowLog, leader::calls::LeaderCall,
+    notes::Effect, observers::sinks::Observed, status,
 };
 
 /// Pause before a member looks for the leader again. Source: etcd 3.7.
@@ -78,7 +77,7 @@ pub(crate) struct Context {
 
 impl Context {
     /// This member as its observers need it.
-    pub(super) fn observed(&self) -> Observed<'_> {
+    pub(crate) fn observed(&self) -> Observed<'_> {
         Observed {
             observers: &self.observers,
             auth: &self.auth,
@@ -112,7 +111,7 @@ impl Context {
     /// Sends a command of this member's own through the log and waits for its outcome here.
     ///
     /// # Errors
-    /// See [`crate::proposal::ProposalError`].
+    /// See [`quoin_state::proposal::ProposalError`].
     pub(crate) async fn propose(&self, request: CommandRequest) -> Result<Outcome, Status> {
         let result = self.proposer.propose(request).await;
         result.map_err(|error| status::proposal(&error))
@@ -272,7 +271,7 @@ impl Context {
     /// Active alarms in words.
     pub(crate) fn alarm_texts(&self) -> Vec<String> {
         let alarms: Vec<AlarmMember> = self.alarms.list(AlarmType::None as i32);
-        alarms.iter().map(crate::alarm::describe).collect()
+        alarms.iter().map(quoin_state::alarm::describe).collect()
     }
 
     /// An id for a lease whose client left the choice to us.
@@ -295,7 +294,8 @@ fn unanswered(call: &LeaderCall, has_leader: bool) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{cluster::Reconfiguration, service::reconfigure_call::ReconfigureCall};
+    use crate::service::leader::reconfigure_call::ReconfigureCall;
+    use quoin_state::cluster::Reconfiguration;
 
     #[test]
     fn a_change_that_a_lost_leader_may_have_made_is_not_called_undone() {

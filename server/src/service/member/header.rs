@@ -1,8 +1,7 @@
 //! The header of replies.
 
 use quoin_proto::etcdserverpb::ResponseHeader;
-
-use crate::proposal::Applied;
+use quoin_state::proposal::Applied;
 
 /// Builds reply headers of the answering member. Cheap to clone.
 #[derive(Debug, Clone)]

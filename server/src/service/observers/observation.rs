@@ -8,28 +8,24 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::Response;
 use parking_lot::Mutex;
+use quoin_base::telemetry::traces::CallSpan;
 use quoin_proto::etcdserverpb::TxnRequest;
+use quoin_state::top::{Caller, Pending};
 use tonic::{Code, Status};
 
 use super::{
-    Call,
     audit::{self, Line},
-    call::Credential,
-    methods::Method,
-    notes::Notes,
-    reply::ReplyBody,
     sinks::Observed,
     subject::Subject,
 };
-use crate::{
-    telemetry::traces::CallSpan,
-    top::{Caller, Pending},
+use crate::service::{
+    Call, call::Credential, grpc::reply::ReplyBody, methods::Method, notes::Notes,
 };
 
 /// A call in progress.
-pub(super) struct Observation<'a> {
-    pub(super) call: Call,
-    pub(super) method: &'static Method,
+pub(crate) struct Observation<'a> {
+    pub(crate) call: Call,
+    pub(crate) method: &'static Method,
     member: Observed<'a>,
     top: Pending,
     /// Of the request and the reply.
@@ -41,7 +37,7 @@ pub(super) struct Observation<'a> {
 }
 
 impl<'a> Observation<'a> {
-    pub(super) fn begin(member: Observed<'a>, method: &'static Method, mut call: Call) -> Self {
+    pub(crate) fn begin(member: Observed<'a>, method: &'static Method, mut call: Call) -> Self {
         let observers = &member.observers;
         let span = observers.tracer.as_ref().and_then(|tracer| {
             let traceparent = call.traceparent.as_ref().and_then(|it| it.to_str().ok());
@@ -62,7 +58,7 @@ impl<'a> Observation<'a> {
     }
 
     /// Notes the request, which took `bytes`.
-    pub(super) fn request(&mut self, subject: Subject<'_>, bytes: usize) {
+    pub(crate) fn request(&mut self, subject: Subject<'_>, bytes: usize) {
         self.bytes = bytes;
         subject.for_each_key(&mut |used| self.top.add_key(used.key));
         if self.member.observers.audit.is_some() {
@@ -71,14 +67,14 @@ impl<'a> Observation<'a> {
     }
 
     /// Notes a transaction, which was decoded from `framed`.
-    pub(super) fn txn(&mut self, request: &TxnRequest, framed: Bytes) {
+    pub(crate) fn txn(&mut self, request: &TxnRequest, framed: Bytes) {
         self.request(Subject::Txn(request), framed.len());
         if let Some(line) = &mut self.line {
             line.keep_txn(framed);
         }
     }
 
-    pub(super) fn end(mut self, result: &Result<Response<ReplyBody>, Status>) {
+    pub(crate) fn end(mut self, result: &Result<Response<ReplyBody>, Status>) {
         let reply = result.as_ref().ok();
         self.bytes += reply.and_then(|it| it.body().message_bytes()).unwrap_or(0);
         if self.call.notes.is_some() {
@@ -143,7 +139,7 @@ impl Call {
     }
 
     /// Runs `note` if the call is audited or traced.
-    pub(super) fn note(&self, note: impl FnOnce(&mut Notes)) {
+    pub(crate) fn note(&self, note: impl FnOnce(&mut Notes)) {
         if let Some(notes) = &self.notes {
             note(&mut notes.lock());
         }

@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::{
-    auth::AuthStore,
+use quoin_base::{
     config::ServerConfig,
-    encryption::Keyring,
     telemetry::{audit::AuditLog, traces::Tracer},
-    top::Recorder,
 };
+use quoin_state::{auth::AuthStore, top::Recorder};
+use quoin_store::encryption::Keyring;
 
 /// Where calls are reported. The default keeps statistics alone.
 #[derive(Debug, Default)]
@@ -51,8 +50,8 @@ impl Observers {
 
 /// The parts of a member that are needed to report its calls.
 #[derive(Clone, Copy)]
-pub(super) struct Observed<'a> {
-    pub(super) observers: &'a Observers,
-    pub(super) auth: &'a AuthStore,
-    pub(super) member_id: u64,
+pub(crate) struct Observed<'a> {
+    pub(crate) observers: &'a Observers,
+    pub(crate) auth: &'a AuthStore,
+    pub(crate) member_id: u64,
 }

@@ -13,21 +13,27 @@ use std::{
 };
 
 use prost::Message;
+use quoin_base::{
+    config::ServerConfig,
+    telemetry::{
+        logs::{self, LineBudget},
+        metrics::Metrics,
+        traces::Stage,
+    },
+};
 use quoin_proto::{
     etcdserverpb::{RangeRequest, TxnRequest},
     quoinapipb::{self, SlowCall},
     raw::response_op::Response,
 };
-use tonic::Status;
-
-use super::{Observers, keys_reply::Sent};
-use crate::{
+use quoin_state::{
     apply::{Brief, Key},
     cluster::unix_milliseconds,
-    config::ServerConfig,
     proposal::{KeysReply, Outcome, RequestStages, Times},
-    telemetry::{logs, logs::LineBudget, metrics::Metrics, traces::Stage},
 };
+use tonic::Status;
+
+use crate::service::{Observers, grpc::keys_reply::Sent};
 
 /// Writes the lines. One for all services.
 #[derive(Debug)]
@@ -54,7 +60,7 @@ pub(crate) struct ReadTimes {
 /// One call as `request stats` shows it; -1 stands for what etcd does not
 /// count.
 struct Call<'a> {
-    context: &'a super::Call,
+    context: &'a crate::service::Call,
     method: &'static str,
     took: Duration,
     request_count: i64,
@@ -114,7 +120,7 @@ impl SlowLog {
     /// Notes a command that went through the log, or failed to.
     pub(crate) fn command(
         &self,
-        context: &super::Call,
+        context: &crate::service::Call,
         brief: &Brief,
         started: Instant,
         result: Result<&Outcome, &Status>,
@@ -147,9 +153,9 @@ impl SlowLog {
     }
 
     /// Notes a range that was read, or could not be.
-    pub(super) fn range(
+    pub(crate) fn range(
         &self,
-        context: &super::Call,
+        context: &crate::service::Call,
         request: &RangeRequest,
         result: Option<&Sent>,
         times: ReadTimes,
@@ -187,9 +193,9 @@ impl SlowLog {
     }
 
     /// Notes a transaction that only read, with its [`branch_of`] and the size of its reply.
-    pub(super) fn read_only_txn(
+    pub(crate) fn read_only_txn(
         &self,
-        context: &super::Call,
+        context: &crate::service::Call,
         request: &TxnRequest,
         (succeeded, count): (bool, usize),
         size: usize,
@@ -293,7 +299,7 @@ impl ReadTimes {
     }
 
     /// Gives the stages to the trace of `call`, if it has one.
-    pub(super) fn note(&self, call: &super::Call) {
+    pub(crate) fn note(&self, call: &crate::service::Call) {
         call.note(|notes| notes.stages = Some((self.started, self.list())));
     }
 
@@ -338,7 +344,7 @@ fn measure(outcome: &Outcome) -> (i64, i64) {
 }
 
 /// Whether a transaction succeeded, and the number of its responses.
-pub(super) fn branch_of(reply: &KeysReply) -> (bool, usize) {
+pub(crate) fn branch_of(reply: &KeysReply) -> (bool, usize) {
     match &reply.response {
         Response::ResponseTxn(response) => (response.succeeded, response.responses.len()),
         _ => (true, 0),

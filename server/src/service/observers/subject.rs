@@ -11,7 +11,7 @@ use quoin_proto::{
 
 /// A request, as its handler will see it.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Subject<'a> {
+pub(crate) enum Subject<'a> {
     Range(&'a RangeRequest),
     Put(&'a PutRequest),
     Delete(&'a DeleteRangeRequest),

@@ -4,19 +4,18 @@
 //! share a thread with Raft, so nothing there may run for long or wait for a
 //! disk.
 
+use quoin_base::blocking;
+use quoin_store::mvcc::{ReadTransaction, Store};
 use tokio::sync::Semaphore;
 use tonic::Status;
 
-use super::{inline_time, status};
-use crate::{
-    base::blocking,
-    mvcc::{ReadTransaction, Store},
-};
+use super::inline_time;
+use crate::service::status;
 
 /// What goes on beside, each kind in places of its own: more at once would take
 /// processors from each other, and threads from those that wait for disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lane {
+pub(crate) enum Lane {
     /// A walk over very many keys.
     Walk,
     /// Any other read of what is in memory, where its thread has no time left: it must not
@@ -44,7 +43,7 @@ static GZIPS: Semaphore = Semaphore::const_new(4);
 ///
 /// # Errors
 /// The work panicked, or the member is stopping.
-pub(super) async fn read<T, E>(
+pub(crate) async fn read<T, E>(
     store: &Store,
     is_long: bool,
     needs_disk: fn(&E) -> bool,
@@ -83,7 +82,7 @@ where
 ///
 /// # Cancel safety
 /// Work that has begun goes on, for nobody, and keeps its place until its end.
-pub(super) async fn run<T: Send + 'static>(
+pub(crate) async fn run<T: Send + 'static>(
     lane: Lane,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
@@ -118,7 +117,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::backend::{Backend, Config, EngineKind, Identity, Unlogged};
+    use quoin_store::backend::{Backend, Config, EngineKind, Identity, Unlogged};
 
     #[tokio::test(start_paused = true)]
     async fn a_short_read_does_not_wait_behind_long_ones() {

@@ -22,12 +22,12 @@ thread_local! {
 }
 
 /// Whether this thread has time for another read.
-pub(super) fn is_left() -> bool {
+pub(crate) fn is_left() -> bool {
     is_within(SHARE)
 }
 
 /// Whether this thread has time for another read of one key.
-pub(super) fn is_left_for_point_read() -> bool {
+pub(crate) fn is_left_for_point_read() -> bool {
     is_within(POINT_READ_SHARE)
 }
 
@@ -37,7 +37,7 @@ fn is_within(share: Duration) -> bool {
 }
 
 /// Does a read here, and counts its time.
-pub(super) fn counted<T>(read: impl FnOnce() -> T) -> T {
+pub(crate) fn counted<T>(read: impl FnOnce() -> T) -> T {
     let before = Instant::now();
     let result = read();
     let took = before.elapsed();

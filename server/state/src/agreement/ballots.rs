@@ -18,11 +18,11 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// What one member says it has after an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Vote {
+pub struct Vote {
     /// The member.
     pub(crate) member_id: u64,
     /// The entry.
-    pub(crate) index: u64,
+    pub index: u64,
     /// Where its digest began.
     pub(crate) base: u64,
     /// Its digest.
@@ -31,7 +31,7 @@ pub(crate) struct Vote {
 
 /// What follows from the votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Finding {
+pub enum Finding {
     /// This member is to say what it has.
     Say(Vote),
     /// This member has something else than the majority.

@@ -7,24 +7,24 @@
 
 use std::collections::BTreeMap;
 
-use crate::mvcc::{HashKv, ReadTransaction};
+use quoin_store::mvcc::{HashKv, ReadTransaction};
 
 /// Hashes kept for members that ask or object late.
 const KNOWN_MAX: usize = 4;
 
 /// A view to be hashed.
 #[derive(Debug)]
-pub(crate) struct PinnedView {
+pub struct PinnedView {
     /// The entry that it is as of.
-    pub(crate) index: u64,
-    pub(crate) view: ReadTransaction,
+    pub index: u64,
+    pub view: ReadTransaction,
     /// Of which state it is a view: how many took each other's place before.
     pub(super) generation: u64,
 }
 
 impl PinnedView {
     /// To be told with its hash.
-    pub(crate) fn generation(&self) -> u64 {
+    pub fn generation(&self) -> u64 {
         self.generation
     }
 }
@@ -80,7 +80,7 @@ impl Hashes {
 }
 
 /// All of a hash in one number, to be compared.
-pub(crate) fn value_of(hash: &HashKv) -> u128 {
+pub fn value_of(hash: &HashKv) -> u128 {
     let (revision, compacted) = (hash.hash_revision as u64, hash.compact_revision as u64);
     // Of the compact revision as much as there is room for: -1 is none.
     let compacted = u128::from(compacted as u32);

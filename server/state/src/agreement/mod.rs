@@ -16,23 +16,21 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quoin_proto::quoinpb::{StateDigest, StateHash, command::Request};
+use quoin_store::{backend::Digest, mvcc::ReadTransaction};
 use tokio::sync::{Notify, watch};
 
-pub(crate) use ballots::{Finding, Vote};
-pub(crate) use hashes::{PinnedView, value_of};
-#[expect(
-    unreachable_pub,
-    reason = "a source of the public `bootstrap::StartError`"
-)]
-pub use quarantine::QuarantineError;
-pub(crate) use quarantine::{Divergence, Quarantine};
-pub(crate) use ring::{Parting, Ring};
+use self::{
+    ballots::{Ballots, PATIENCE},
+    hashes::Hashes,
+    ring::RING_ENTRIES_MAX,
+};
 
-use self::ballots::{Ballots, PATIENCE};
-use self::hashes::Hashes;
-use self::ring::RING_ENTRIES_MAX;
-use crate::backend::Digest;
-use crate::mvcc::ReadTransaction;
+pub use ballots::{Finding, Vote};
+pub(crate) use hashes::PinnedView;
+pub use hashes::value_of;
+pub use quarantine::QuarantineError;
+pub use quarantine::{Divergence, Quarantine};
+pub use ring::{Parting, Ring};
 
 /// Entries between two comparisons at most, if they come faster than time passes.
 /// Few enough to find a difference soon under load, and far fewer than the ring
@@ -47,7 +45,7 @@ const HASH_PATIENCE: Duration = PATIENCE.saturating_add(Duration::from_secs(600)
 
 /// Recent digests and what members say about them. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Agreement {
+pub struct Agreement {
     inner: Arc<Inner>,
 }
 
@@ -79,7 +77,7 @@ struct State {
 
 /// What is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Subject {
+pub enum Subject {
     /// The digest of what was applied.
     Digest,
     /// The hash of what is stored.
@@ -88,26 +86,27 @@ pub(crate) enum Subject {
 
 /// What this member has stored beside what the leader has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct HashPair {
+pub struct HashPair {
     /// The entry after which both hashed.
-    pub(crate) index: u64,
-    pub(crate) own: u128,
+    pub index: u64,
+    /// The hash of this member.
+    pub own: u128,
     /// The leader's hash is the same.
-    pub(crate) is_equal: bool,
+    pub is_equal: bool,
 }
 
 /// What is to be told of the state to operators.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally {
+pub struct Tally {
     /// Newest index at which another member's digest was equal.
-    pub(crate) equal_index: u64,
+    pub equal_index: u64,
     /// Digests of other members that differed.
-    pub(crate) differences_count: u64,
+    pub differences_count: u64,
 }
 
 impl Agreement {
     /// Begins with the digest of the state that was recovered after `index`.
-    pub(crate) fn new(index: u64, digest: Digest) -> Self {
+    pub fn new(index: u64, digest: Digest) -> Self {
         let agreement = Self {
             inner: Arc::new(Inner {
                 state: Mutex::default(),
@@ -169,12 +168,12 @@ impl Agreement {
     }
 
     /// A view that is to be hashed.
-    pub(crate) fn take_pinned(&self) -> Option<PinnedView> {
+    pub fn take_pinned(&self) -> Option<PinnedView> {
         self.inner.state.lock().hashes.take()
     }
 
     /// The view of `index` has this hash; false if the state was replaced since.
-    pub(crate) fn hashed(&self, index: u64, generation: u64, value: u128) -> bool {
+    pub fn hashed(&self, index: u64, generation: u64, value: u128) -> bool {
         let mut state = self.inner.state.lock();
         if !state.hashes.note(index, generation, value) {
             return false;
@@ -203,7 +202,7 @@ impl Agreement {
     ///
     /// # Errors
     /// Those of `begin`.
-    pub(crate) async fn hash_now<T, E>(
+    pub async fn hash_now<T, E>(
         &self,
         begin: impl Future<Output = Result<T, E>>,
     ) -> Result<(u64, u128), E> {
@@ -216,10 +215,7 @@ impl Agreement {
     ///
     /// # Errors
     /// Those of `ask`.
-    pub(crate) async fn compare_with_leader<F, E>(
-        &self,
-        ask: impl Fn(u64) -> F,
-    ) -> Result<HashPair, E>
+    pub async fn compare_with_leader<F, E>(&self, ask: impl Fn(u64) -> F) -> Result<HashPair, E>
     where
         F: Future<Output = Result<Option<u128>, E>>,
     {
@@ -239,7 +235,7 @@ impl Agreement {
     }
 
     /// The hash of the view of `index`, once it is known.
-    pub(crate) fn hash_of(&self, index: u64) -> Option<u128> {
+    pub fn hash_of(&self, index: u64) -> Option<u128> {
         self.inner.state.lock().hashes.get(index)
     }
 
@@ -257,12 +253,12 @@ impl Agreement {
     }
 
     /// Resolves when something is to be looked at before its time. Cancel safe.
-    pub(crate) async fn attention(&self) {
+    pub async fn attention(&self) {
         self.inner.attention.notified().await;
     }
 
     /// What is to be done, each thing once; see [`Finding`].
-    pub(crate) fn review(
+    pub fn review(
         &self,
         own_id: u64,
         voters: &BTreeSet<u64>,
@@ -280,7 +276,7 @@ impl Agreement {
     }
 
     /// What this member would say now.
-    pub(crate) fn own(&self, member_id: u64) -> Option<Vote> {
+    pub fn own(&self, member_id: u64) -> Option<Vote> {
         let (index, digest) = self.inner.state.lock().ring.newest()?;
         Some(Vote {
             member_id,
@@ -291,31 +287,31 @@ impl Agreement {
     }
 
     /// Something was applied since digests were last compared.
-    pub(crate) fn has_news(&self) -> bool {
+    pub fn has_news(&self) -> bool {
         let state = self.inner.state.lock();
         let newest = state.ring.newest();
         newest.is_some_and(|(index, _)| index > state.compared)
     }
 
     /// More was applied since than should go by without a comparison.
-    pub(crate) fn is_overdue(&self) -> bool {
+    pub fn is_overdue(&self) -> bool {
         let state = self.inner.state.lock();
         let newest = state.ring.newest();
         newest.is_some_and(|(index, _)| index >= state.compared + ENTRIES_BETWEEN_MAX)
     }
 
     /// Members have digests that cannot be compared, since this was last asked.
-    pub(crate) fn take_base_unlike(&self) -> bool {
+    pub fn take_base_unlike(&self) -> bool {
         std::mem::take(&mut self.inner.state.lock().is_base_unlike)
     }
 
     /// A copy of the recent digests.
-    pub(crate) fn ring(&self) -> Ring {
+    pub fn ring(&self) -> Ring {
         self.inner.state.lock().ring.clone()
     }
 
     /// For metrics.
-    pub(crate) fn tally(&self) -> Tally {
+    pub fn tally(&self) -> Tally {
         let state = self.inner.state.lock();
         Tally {
             equal_index: state.equal.unwrap_or(0),
@@ -336,7 +332,7 @@ impl Vote {
     }
 
     /// The command that says it.
-    pub(crate) fn to_request(self, subject: Subject) -> Request {
+    pub fn to_request(self, subject: Subject) -> Request {
         match subject {
             Subject::Digest => Request::StateDigest(self.to_command()),
             Subject::Hash => Request::StateHash(StateHash {
@@ -355,7 +351,7 @@ impl Vote {
     }
 
     /// About what is stored: a hash is of everything, and so has no beginning.
-    pub(crate) fn of_hash(member_id: u64, index: u64, value: u128) -> Self {
+    pub fn of_hash(member_id: u64, index: u64, value: u128) -> Self {
         Self {
             member_id,
             index,

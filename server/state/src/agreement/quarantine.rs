@@ -10,11 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use quoin_base::atomic_file;
 use quoin_failpoint::failpoint;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-
-use crate::base::atomic_file;
 
 /// Name of the file in the member's directory.
 pub(crate) const FILE_NAME: &str = "quarantine.json";
@@ -22,20 +21,20 @@ const FORMAT: u32 = 1;
 
 /// What is known about the difference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Divergence {
+pub struct Divergence {
     /// Entry after which the digests were compared.
-    pub(crate) found_index: u64,
+    pub found_index: u64,
     /// First entry after which the states differed, or the oldest known to.
-    pub(crate) differed_index: u64,
+    pub differed_index: u64,
     /// `differed_index` was looked up, and need not be again.
-    pub(crate) is_located: bool,
+    pub is_located: bool,
     /// What is stored differs, which the digest does not tell.
-    pub(crate) is_of_hash: bool,
+    pub is_of_hash: bool,
 }
 
 /// Whether this member is in quarantine. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Quarantine {
+pub struct Quarantine {
     inner: Arc<Inner>,
 }
 
@@ -90,7 +89,7 @@ impl Quarantine {
     ///
     /// # Errors
     /// There is a file, and it cannot be read.
-    pub(crate) fn open(directory: &Path) -> Result<Self, QuarantineError> {
+    pub fn open(directory: &Path) -> Result<Self, QuarantineError> {
         let path = directory.join(FILE_NAME);
         let divergence = read(&path)?;
         Ok(Self {
@@ -104,22 +103,22 @@ impl Quarantine {
     }
 
     /// Whether the member must not serve; costs a load.
-    pub(crate) fn is_active(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         self.inner.is_active.load(Ordering::Acquire)
     }
 
     /// What is known, if the member is in quarantine.
-    pub(crate) fn divergence(&self) -> Option<Divergence> {
+    pub fn divergence(&self) -> Option<Divergence> {
         *self.inner.divergence.borrow()
     }
 
     /// Follows beginnings and ends.
-    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Divergence>> {
+    pub fn subscribe(&self) -> watch::Receiver<Option<Divergence>> {
         self.inner.divergence.subscribe()
     }
 
     /// Resolves while the member is in quarantine. Cancel safe.
-    pub(crate) async fn active(&self) {
+    pub async fn active(&self) {
         let mut divergence = self.subscribe();
         // The sender lives in `self`, so the channel cannot close meanwhile.
         let _ = divergence.wait_for(Option::is_some).await;
@@ -130,7 +129,7 @@ impl Quarantine {
     ///
     /// # Errors
     /// The file cannot be written: the quarantine ends with the process.
-    pub(crate) fn enter(&self, divergence: Divergence) -> io::Result<()> {
+    pub fn enter(&self, divergence: Divergence) -> io::Result<()> {
         let _turn = self.inner.turn.lock();
         self.set(divergence)
     }
@@ -140,7 +139,7 @@ impl Quarantine {
     ///
     /// # Errors
     /// As [`Self::enter`].
-    pub(crate) fn refine(&self, known: Divergence, refined: Divergence) -> io::Result<()> {
+    pub fn refine(&self, known: Divergence, refined: Divergence) -> io::Result<()> {
         let _turn = self.inner.turn.lock();
         if self.divergence() != Some(known) {
             return Ok(());
@@ -168,7 +167,7 @@ impl Quarantine {
     ///
     /// # Errors
     /// The file cannot be removed: the quarantine goes on.
-    pub(crate) fn leave(&self) -> io::Result<()> {
+    pub fn leave(&self) -> io::Result<()> {
         let _turn = self.inner.turn.lock();
         failpoint!("agreement-quarantine-before-remove", |text| Err(
             io::Error::other(text)

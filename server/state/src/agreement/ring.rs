@@ -6,8 +6,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-
-use crate::backend::Digest;
+use quoin_store::backend::Digest;
 
 /// Entries whose digests are kept: 256 KiB. Many times what passes between two
 /// comparisons, so that the last equal one is still there when two differ.
@@ -15,7 +14,7 @@ pub(crate) const RING_ENTRIES_MAX: usize = 16_384;
 
 /// Recent digests of one base.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Ring {
+pub struct Ring {
     base: u64,
     /// Index of the first value.
     first: u64,
@@ -24,7 +23,7 @@ pub(crate) struct Ring {
 
 /// Where two members parted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Parting {
+pub enum Parting {
     /// At this entry: after the one before, both were equal.
     At(u64),
     /// At this entry or an earlier one, which neither remembers.
@@ -75,7 +74,7 @@ impl Ring {
 
     /// Where the other member's digests stop being equal; `None` if nothing can
     /// be compared. Digests that differ once differ for ever, so halving finds it.
-    pub(crate) fn parting(&self, other: &Self) -> Option<Parting> {
+    pub fn parting(&self, other: &Self) -> Option<Parting> {
         if self.base != other.base {
             return None;
         }
@@ -100,7 +99,7 @@ impl Ring {
     }
 
     /// The byte form: base, first index, then the values; little-endian.
-    pub(crate) fn encode(&self) -> Bytes {
+    pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(HEADER_BYTES + VALUE_BYTES * self.values.len());
         out.put_u64_le(self.base);
         out.put_u64_le(self.first);
@@ -112,7 +111,7 @@ impl Ring {
     ///
     /// # Errors
     /// What is wrong with the bytes.
-    pub(crate) fn decode(mut bytes: Bytes) -> Result<Self, &'static str> {
+    pub fn decode(mut bytes: Bytes) -> Result<Self, &'static str> {
         if bytes.len() < HEADER_BYTES || !(bytes.len() - HEADER_BYTES).is_multiple_of(VALUE_BYTES) {
             return Err("digests of a wrong length");
         }

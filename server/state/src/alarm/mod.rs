@@ -18,7 +18,7 @@ use quoin_proto::{
 
 /// The set of active alarms. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Alarms {
+pub struct Alarms {
     /// By member id and alarm type; whom it concerns. Held for a look-up or a
     /// change.
     active: Arc<RwLock<BTreeMap<(u64, i32), Concern>>>,
@@ -77,14 +77,14 @@ impl Alarms {
     }
 
     /// CORRUPT is active for this member, alone or with the whole cluster.
-    pub(crate) fn is_corrupt(&self, member_id: u64) -> bool {
+    pub fn is_corrupt(&self, member_id: u64) -> bool {
         let key = (member_id, AlarmType::Corrupt as i32);
         self.active.read().contains_key(&key)
     }
 
     /// Since which entry this member's state differs, if CORRUPT is active for it and
     /// concerns it alone.
-    pub(crate) fn quarantined_since(&self, member_id: u64) -> Option<u64> {
+    pub fn quarantined_since(&self, member_id: u64) -> Option<u64> {
         let key = (member_id, AlarmType::Corrupt as i32);
         match self.active.read().get(&key) {
             Some(Concern::Member(index)) => Some(*index),
@@ -99,7 +99,7 @@ impl Alarms {
     }
 
     /// Active alarms of one type, or all for type NONE.
-    pub(crate) fn list(&self, alarm_type: i32) -> Vec<AlarmMember> {
+    pub fn list(&self, alarm_type: i32) -> Vec<AlarmMember> {
         let wanted = |alarm: i32| alarm_type == AlarmType::None as i32 || alarm == alarm_type;
         let active = self.active.read();
         let matching = active.keys().filter(|(_, alarm)| wanted(*alarm));
@@ -119,7 +119,7 @@ impl Alarms {
     }
 
     /// Types of the alarms that concern the whole cluster, each once.
-    pub(crate) fn of_cluster(&self) -> Vec<i32> {
+    pub fn of_cluster(&self) -> Vec<i32> {
         let active = self.active.read();
         let of_cluster = active.iter().filter(|(_, of)| **of == Concern::Cluster);
         let mut types: Vec<i32> = of_cluster.map(|((_, alarm), _)| *alarm).collect();
@@ -143,7 +143,7 @@ pub(crate) fn row_key(alarm: &AlarmMember) -> Bytes {
 }
 
 /// The text etcd shows for an alarm: protobuf text form without zero fields.
-pub(crate) fn describe(alarm: &AlarmMember) -> String {
+pub fn describe(alarm: &AlarmMember) -> String {
     let name = match AlarmType::try_from(alarm.alarm) {
         Ok(AlarmType::None) => String::new(),
         Ok(known) => format!("alarm:{}", known.as_str_name()),

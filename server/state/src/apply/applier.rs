@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quoin_base::telemetry::metrics::Metrics;
 use quoin_failpoint::{failpoint, planted};
 use quoin_proto::{
     etcdserverpb::{
@@ -16,6 +17,10 @@ use quoin_proto::{
     },
 };
 use quoin_raft::{Committed, LogId, Payload, StateMachineError};
+use quoin_store::{
+    backend::{self, Table},
+    mvcc::WriteTransaction,
+};
 
 use super::{
     CompactionWatch, State, authorize, kv, long, revert, snapshot,
@@ -24,38 +29,41 @@ use super::{
 };
 use crate::{
     agreement::Vote,
-    alarm,
-    backend::{self, Table},
-    cluster,
+    alarm, cluster,
     lease::{GrantError, LeaseRow, Lessor},
-    mvcc::WriteTransaction,
     proposal::{
         Applied, ApplyError, Envelope, Outcome, Passage, Registry, Reply,
         frame::{FrameError, FrameReader, has_auth_command, has_revert},
     },
-    telemetry::metrics::Metrics,
     watch::{self, Hub, Published},
 };
 
 /// The applier's outputs and local settings; the services share them.
 #[derive(Debug, Clone)]
-pub(crate) struct Parts {
-    pub(crate) cluster_id: u64,
-    pub(crate) member_id: u64,
-    pub(crate) hub: Hub,
-    pub(crate) registry: Registry,
-    pub(crate) applied: Applied,
-    pub(crate) compaction: CompactionWatch,
+pub struct Parts {
+    /// The id of the cluster.
+    pub cluster_id: u64,
+    /// The id of this member.
+    pub member_id: u64,
+    /// Receives the events.
+    pub hub: Hub,
+    /// Receives the outcomes of this member's proposals.
+    pub registry: Registry,
+    /// Publishes the applied position.
+    pub applied: Applied,
+    /// Publishes the progress of compactions.
+    pub compaction: CompactionWatch,
     /// `--quota-backend-bytes` resolved; decides answers and alarms only.
-    pub(crate) quota_bytes: Option<u64>,
-    pub(crate) metrics: Arc<Metrics>,
+    pub quota_bytes: Option<u64>,
+    /// The member's metrics.
+    pub metrics: Arc<Metrics>,
     /// `--warning-apply-duration`.
-    pub(crate) warn_apply_above: Duration,
+    pub warn_apply_above: Duration,
 }
 
 impl Parts {
     /// Parts at the position of `state`, with default limits, no quota and no warnings.
-    pub(crate) fn new(state: &State, owner: backend::Identity, metrics: Arc<Metrics>) -> Self {
+    pub fn new(state: &State, owner: backend::Identity, metrics: Arc<Metrics>) -> Self {
         let applied = state.backend.read().applied();
         let (index, term) = applied.map_or((0, 0), |at| (at.index, at.term));
         Self {
@@ -74,7 +82,7 @@ impl Parts {
 
 /// Implements the state machine of this member.
 #[derive(Debug)]
-pub(crate) struct Applier {
+pub struct Applier {
     pub(super) state: State,
     pub(super) parts: Parts,
     slow: SlowApplies,
@@ -119,7 +127,7 @@ impl EntryContext<'_> {
 
 impl Applier {
     /// An applier that changes `state`.
-    pub(crate) fn new(state: State, parts: Parts) -> Self {
+    pub fn new(state: State, parts: Parts) -> Self {
         let slow = SlowApplies::new(parts.warn_apply_above);
         Self { state, parts, slow }
     }

@@ -12,11 +12,11 @@ use quoin_proto::{etcdserverpb::TxnRequest, quoinpb::command::Request};
 
 /// What is kept of a command.
 #[derive(Clone, Debug)]
-pub(crate) struct Brief {
+pub struct Brief {
     /// The gRPC method that brings such a command; empty where none does.
-    pub(crate) method: &'static str,
+    pub method: &'static str,
     /// Encoded size of the request, bytes.
-    pub(crate) size: usize,
+    pub size: usize,
     content: Content,
 }
 
@@ -43,7 +43,7 @@ enum Content {
 
 impl Brief {
     /// What is worth keeping of `request`.
-    pub(crate) fn of(request: &Request) -> Self {
+    pub fn of(request: &Request) -> Self {
         let (method, size) = match request {
             Request::Put(put) => ("/etcdserverpb.KV/Put", put.encoded_len()),
             Request::DeleteRange(delete) => ("/etcdserverpb.KV/DeleteRange", delete.encoded_len()),
@@ -72,7 +72,7 @@ impl Brief {
     }
 
     /// The same of a transaction that need not go through the log.
-    pub(crate) fn of_txn(txn: &TxnRequest) -> Self {
+    pub fn of_txn(txn: &TxnRequest) -> Self {
         Self {
             method: TXN_METHOD,
             size: txn.encoded_len(),
@@ -82,7 +82,7 @@ impl Brief {
 
     /// Operations in the request as etcd counts them in its log; nothing for
     /// what it does not count.
-    pub(crate) fn operations_count(&self, succeeded: bool) -> Option<usize> {
+    pub fn operations_count(&self, succeeded: bool) -> Option<usize> {
         match self.content {
             Content::Put { .. } => Some(1),
             Content::DeleteRange { .. } => Some(0),
@@ -159,7 +159,7 @@ impl fmt::Display for Brief {
 
 /// A key in quotes, escaped, cut where it is long.
 #[derive(Debug)]
-pub(crate) struct Key<'a>(pub(crate) &'a [u8]);
+pub struct Key<'a>(pub &'a [u8]);
 
 impl fmt::Display for Key<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

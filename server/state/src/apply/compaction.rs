@@ -9,20 +9,20 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use quoin_base::{
+    blocking,
+    telemetry::metrics::{Metrics, MvccMetrics},
+};
 use quoin_failpoint::failpoint;
+use quoin_store::mvcc::{CompactionProgress, Store};
 use tokio::sync::watch;
 
 use super::PinLimit;
-use crate::{
-    base::blocking,
-    mvcc::{CompactionProgress, Store},
-    telemetry::metrics::{Metrics, MvccMetrics},
-};
 
 /// Tells the background task what is scheduled and waiters what is done.
 /// Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct CompactionWatch {
+pub struct CompactionWatch {
     scheduled: Arc<watch::Sender<i64>>,
     finished: Arc<watch::Sender<i64>>,
 }
@@ -64,7 +64,7 @@ impl CompactionWatch {
 
     /// Waits until a compaction at `revision` or above was carried out.
     /// Cancel safe.
-    pub(crate) async fn finished(&self, revision: i64) {
+    pub async fn finished(&self, revision: i64) {
         let mut finished = self.finished.subscribe();
         // The sender lives in `self`, so the channel cannot close meanwhile.
         let _ = finished.wait_for(|done| *done >= revision).await;
@@ -73,15 +73,15 @@ impl CompactionWatch {
 
 /// How fast compactions go.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Pace {
+pub struct Pace {
     /// `--compaction-batch-limit`: keys looked at in one step.
-    pub(crate) keys_max: usize,
+    pub keys_max: usize,
     /// `--compaction-sleep-interval`: pause between steps.
-    pub(crate) pause: Duration,
+    pub pause: Duration,
 }
 
 /// Carries compactions out as they are scheduled, until dropped.
-pub(crate) async fn run_compactions(
+pub async fn run_compactions(
     store: Store,
     watch: CompactionWatch,
     pace: Pace,

@@ -1,16 +1,16 @@
 //! Puts and deletions.
 
 use bytes::Bytes;
+use quoin_base::key_range::KeyRange;
 use quoin_proto::{
     etcdserverpb::{DeleteRangeRequest, PutRequest, ResponseHeader},
     raw::{self, response_op::Response},
 };
+use quoin_store::mvcc::{self, Previous, RangeQuery, Scan, record::Record};
 
 use super::applier::EntryContext;
 use crate::{
-    base::key_range::KeyRange,
     lease::Lessor,
-    mvcc::{self, Previous, RangeQuery, Scan, record::Record},
     proposal::{ApplyError, KeysReply, PairsField, ReadList},
 };
 

@@ -12,18 +12,18 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 use prost::Message;
+use quoin_base::key_range::KeyRange;
 use quoin_proto::{
     etcdserverpb::{
         DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest, compare::CompareTarget, request_op,
     },
     quoinpb::command::Request,
 };
+use quoin_store::mvcc::Store;
 
 use super::range_query;
 use crate::{
-    base::key_range::KeyRange,
     lease::Lessor,
-    mvcc::Store,
     proposal::{frame::FrameReader, nesting::decode_command},
 };
 
@@ -42,7 +42,7 @@ pub(super) fn is_long(frame: &Bytes, store: &Store, lessor: &Lessor) -> bool {
 }
 
 /// Whether a range walks over [`LONG_READ_KEYS_COUNT`] keys or more.
-pub(crate) fn is_long_range(request: &RangeRequest, store: &Store) -> bool {
+pub fn is_long_range(request: &RangeRequest, store: &Store) -> bool {
     !request.range_end.is_empty()
         && store.indexed_keys_count() >= LONG_READ_KEYS_COUNT
         && store.range_cost(&range_query(request), LONG_READ_KEYS_COUNT) == LONG_READ_KEYS_COUNT
@@ -50,7 +50,7 @@ pub(crate) fn is_long_range(request: &RangeRequest, store: &Store) -> bool {
 
 /// Whether the parts of a transaction together walk over
 /// [`LONG_READ_KEYS_COUNT`] keys or more.
-pub(crate) fn is_long_txn(request: &TxnRequest, store: &Store, lessor: &Lessor) -> bool {
+pub fn is_long_txn(request: &TxnRequest, store: &Store, lessor: &Lessor) -> bool {
     Judge::new(store, lessor, LONG_READ_KEYS_COUNT).txn(request)
 }
 
@@ -207,7 +207,7 @@ const KEPT_VALUE_RECORDS: usize = 8;
 /// Keys from which a read is long: a millisecond to walk over, some four with
 /// their values. Many such reads may come at once, and each of them holds up the
 /// heartbeats; but a hand-over costs CPU, and most lists are shorter.
-pub(crate) const LONG_READ_KEYS_COUNT: usize = 16 * 1024;
+pub const LONG_READ_KEYS_COUNT: usize = 16 * 1024;
 
 /// First byte of an encoded put.
 const PUT_TAG: u8 = 1 << 3 | 2;

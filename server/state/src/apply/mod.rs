@@ -3,7 +3,7 @@
 //! Everything here runs on every member, in log order, and must come to the
 //! same result on all of them: no clock, no randomness, no local settings
 //! except those that decide what is *answered* rather than what is *done*.
-//! One Raft entry is one [`crate::mvcc::WriteTransaction`]: its changes and
+//! One Raft entry is one [`quoin_store::mvcc::WriteTransaction`]: its changes and
 //! its log id become visible, and later durable, in one step.
 
 mod applier;
@@ -20,21 +20,17 @@ mod state;
 mod tally;
 mod txn;
 
-pub(crate) use applier::{Applier, Parts};
-pub(crate) use brief::{Brief, Key};
-pub(crate) use compaction::{CompactionWatch, Pace, run_compactions};
-pub(crate) use long::{LONG_READ_KEYS_COUNT, is_long_range, is_long_txn};
-pub(crate) use pin_limit::PinLimit;
-pub(crate) use query::range_query;
-#[expect(
-    unreachable_pub,
-    reason = "a source of the public `bootstrap::StartError`"
-)]
+pub use applier::{Applier, Parts};
+pub use brief::{Brief, Key};
+pub use compaction::{CompactionWatch, Pace, run_compactions};
+pub use long::{LONG_READ_KEYS_COUNT, is_long_range, is_long_txn};
+pub use pin_limit::PinLimit;
+pub use query::range_query;
 pub use snapshot::SmallStateError;
-pub(crate) use snapshot::applied;
-pub(crate) use state::State;
-pub(crate) use tally::Tally;
-pub(crate) use txn::read_only_txn;
+pub use snapshot::applied;
+pub use state::State;
+pub use tally::Tally;
+pub use txn::read_only_txn;
 
 #[cfg(test)]
 mod tests;

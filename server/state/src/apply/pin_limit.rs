@@ -7,20 +7,24 @@
 
 use std::time::Duration;
 
+use quoin_base::blocking;
+use quoin_store::{backend::Backend, mvcc::Store};
 use tokio::time::{Instant, timeout};
 
 use super::CompactionWatch;
-use crate::{alarm::Alarms, backend::Backend, base::blocking, mvcc::Store};
+use crate::alarm::Alarms;
 
 /// What the limit is derived from.
 #[derive(Debug, Clone)]
-pub(crate) struct PinLimit {
-    pub(crate) backend: Backend,
-    pub(crate) alarms: Alarms,
+pub struct PinLimit {
+    /// Reports the space that pins keep.
+    pub backend: Backend,
+    /// The active alarms.
+    pub alarms: Alarms,
     /// `None` without a quota.
-    pub(crate) quota_bytes: Option<u64>,
+    pub quota_bytes: Option<u64>,
     /// `--memory-limit`.
-    pub(crate) memory_bytes: u64,
+    pub memory_bytes: u64,
 }
 
 impl PinLimit {

@@ -1,18 +1,15 @@
 //! From a Range request to a query of the store.
 
+use quoin_base::key_range::KeyRange;
 use quoin_proto::etcdserverpb::{
     RangeRequest,
     range_request::{SortOrder as WireOrder, SortTarget as WireTarget},
 };
-
-use crate::{
-    base::key_range::KeyRange,
-    mvcc::{RangeQuery, RevisionFilter, SortOrder, SortTarget},
-};
+use quoin_store::mvcc::{RangeQuery, RevisionFilter, SortOrder, SortTarget};
 
 /// The query of a validated request. Unknown enum numbers, which validation
 /// refuses, read as the default.
-pub(crate) fn range_query(request: &RangeRequest) -> RangeQuery {
+pub fn range_query(request: &RangeRequest) -> RangeQuery {
     RangeQuery {
         range: KeyRange::new(request.key.clone(), request.range_end.clone()),
         revision: request.revision,

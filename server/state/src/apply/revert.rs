@@ -7,14 +7,14 @@
 use std::{collections::BTreeSet, ops::ControlFlow};
 
 use bytes::Bytes;
+use quoin_base::key_range::KeyRange;
 use quoin_failpoint::planted;
 use quoin_proto::{etcdserverpb::PutRequest, mvccpb::KeyValue, quoinapipb::RevertRequest};
+use quoin_store::mvcc::{Previous, ReadTransaction};
 
 use super::{State, applier::EntryContext, kv};
 use crate::{
     auth::{Caller, Mode},
-    base::key_range::KeyRange,
-    mvcc::{Previous, ReadTransaction},
     proposal::{ApplyError, Outcome, REVERT_BYTES_MAX, REVERT_KEYS_MAX, ReadList, Reply},
 };
 

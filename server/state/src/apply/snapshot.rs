@@ -4,12 +4,13 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quoin_failpoint::failpoint;
 use quoin_raft::{LogId, SnapshotSink, SnapshotSource, StateMachineError};
+use quoin_store::{
+    backend::{self, Backend, Recovered, Table},
+    mvcc,
+};
 
 use super::{State, applier::Applier};
-use crate::{
-    backend::{self, Backend, Recovered, Table},
-    cluster, mvcc,
-};
+use crate::cluster;
 
 fn failed(error: impl std::fmt::Display) -> StateMachineError {
     StateMachineError::new(error.to_string())
@@ -26,7 +27,7 @@ fn raft_applied(position: &Recovered) -> quoin_raft::Applied {
 }
 
 /// What is applied now.
-pub(crate) fn applied(backend: &Backend) -> quoin_raft::Applied {
+pub fn applied(backend: &Backend) -> quoin_raft::Applied {
     let read = backend.read();
     quoin_raft::Applied {
         log_id: read.applied().map(|at| LogId {

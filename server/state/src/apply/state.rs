@@ -1,26 +1,33 @@
 //! Assembles the replicated state over a backend: for a member, an offline replay or a test.
 
+use quoin_store::{backend::Backend, mvcc::Store};
+
 use super::snapshot::{SmallStateError, reload_small_state};
 use crate::{
     agreement::Agreement,
     alarm::Alarms,
     auth::AuthStore,
-    backend::Backend,
     cluster::Cluster,
     lease::{self, Lessor},
-    mvcc::Store,
 };
 
 /// Everything that apply changes. Cheap to clone; the services share it.
 #[derive(Debug, Clone)]
-pub(crate) struct State {
-    pub(crate) backend: Backend,
-    pub(crate) store: Store,
-    pub(crate) lessor: Lessor,
-    pub(crate) cluster: Cluster,
-    pub(crate) alarms: Alarms,
-    pub(crate) auth: AuthStore,
-    pub(crate) agreement: Agreement,
+pub struct State {
+    /// Stores all other parts.
+    pub backend: Backend,
+    /// The keys.
+    pub store: Store,
+    /// The leases.
+    pub lessor: Lessor,
+    /// The members' attributes.
+    pub cluster: Cluster,
+    /// The active alarms.
+    pub alarms: Alarms,
+    /// Users and roles.
+    pub auth: AuthStore,
+    /// The corruption checks.
+    pub agreement: Agreement,
 }
 
 impl State {
@@ -28,7 +35,7 @@ impl State {
     ///
     /// # Errors
     /// A stored row is damaged.
-    pub(crate) fn open(
+    pub fn open(
         backend: Backend,
         store: Store,
         leases: lease::Config,

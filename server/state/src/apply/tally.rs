@@ -9,20 +9,18 @@
 
 use std::time::{Duration, Instant};
 
+use quoin_base::telemetry::{
+    logs::LineBudget,
+    metrics::{Metrics, MvccMetrics, OutcomeDurations},
+};
 use quoin_proto::{etcdserverpb::PutRequest, quoinpb::command::Request};
 
 use super::brief::Brief;
-use crate::{
-    proposal::{ApplyError, Passage, Reply},
-    telemetry::{
-        logs::LineBudget,
-        metrics::{Metrics, MvccMetrics, OutcomeDurations},
-    },
-};
+use crate::proposal::{ApplyError, Passage, Reply};
 
 /// Operations on keys.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Tally {
+pub struct Tally {
     pub(super) puts: u64,
     pub(super) put_bytes: u64,
     pub(super) deletes: u64,
@@ -48,7 +46,7 @@ impl Tally {
     }
 
     /// Adds everything to the exported counters.
-    pub(crate) fn add_to(&self, metrics: &MvccMetrics) {
+    pub fn add_to(&self, metrics: &MvccMetrics) {
         metrics.put_total.inc_by(self.puts);
         metrics.delete_total.inc_by(self.deletes);
         metrics.range_total.inc_by(self.ranges);

@@ -7,6 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use prost::Message;
+use quoin_base::{key_range::KeyRange, telemetry::metrics::Metrics};
 use quoin_proto::{
     etcdserverpb::{
         AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, LeaseCheckpoint,
@@ -18,21 +19,21 @@ use quoin_proto::{
     },
 };
 use quoin_raft::{Committed, EntryPool, LogId, Payload, StateMachine};
+use quoin_store::{
+    backend::{Backend, Config, EngineKind, Identity, Unlogged},
+    mvcc::{ChangesQuery, Store},
+};
 use tempfile::TempDir;
 
 use super::*;
 use crate::{
     agreement::{self, Agreement, Finding, Subject, Vote},
     auth::{self, AuthStore},
-    backend::{Backend, Config, EngineKind, Identity, Unlogged},
-    base::key_range::KeyRange,
     lease::{self, Lessor},
-    mvcc::{ChangesQuery, Store},
     proposal::{
         Envelope,
         frame::{BatchId, FrameBuilder},
     },
-    telemetry::metrics::Metrics,
 };
 
 /// A member that applies what the test says.

@@ -8,6 +8,7 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
+use quoin_base::key_range::{KeyRange, KeyRangeUnion};
 use quoin_proto::{
     etcdserverpb::{
         Compare, RangeRequest, RequestOp, TxnRequest,
@@ -15,6 +16,9 @@ use quoin_proto::{
         request_op::Request,
     },
     raw::{self, response_op::Response},
+};
+use quoin_store::mvcc::{
+    self, KeyInfo, RangeQuery, RangeResult, ReadTransaction, Scan, WriteTransaction, record::Record,
 };
 
 use super::{
@@ -24,12 +28,7 @@ use super::{
     tally::Tally,
 };
 use crate::{
-    base::key_range::{KeyRange, KeyRangeUnion},
     lease::Lessor,
-    mvcc::{
-        self, KeyInfo, RangeQuery, RangeResult, ReadTransaction, Scan, WriteTransaction,
-        record::Record,
-    },
     proposal::{ApplyError, KeysReply, PairsField, ReadList},
 };
 
@@ -181,7 +180,7 @@ pub(super) fn apply(
 ///
 /// # Errors
 /// A range asks for a compacted or future revision.
-pub(crate) fn read_only_txn(
+pub fn read_only_txn(
     view: &ReadTransaction,
     request: &TxnRequest,
     tally: &mut Tally,

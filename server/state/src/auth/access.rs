@@ -13,15 +13,17 @@ use super::Error;
 
 /// Reading or writing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mode {
+pub enum Mode {
+    /// Reads keys.
     Read,
+    /// Changes keys.
     Write,
 }
 
 /// Access to a key or a range. `range_end` is as in the API: empty for one key, `\0` for all
 /// keys from `key` on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Access<'a> {
+pub struct Access<'a> {
     pub(crate) mode: Mode,
     pub(crate) key: &'a [u8],
     pub(crate) range_end: &'a [u8],
@@ -29,7 +31,7 @@ pub(crate) struct Access<'a> {
 
 impl<'a> Access<'a> {
     /// Read access.
-    pub(crate) fn read(key: &'a [u8], range_end: &'a [u8]) -> Self {
+    pub fn read(key: &'a [u8], range_end: &'a [u8]) -> Self {
         Self {
             mode: Mode::Read,
             key,
@@ -49,7 +51,7 @@ impl<'a> Access<'a> {
 
 /// One requirement of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Need<'a> {
+pub enum Need<'a> {
     /// Access to keys that the request names.
     Keys(Access<'a>),
     /// Write access to every key attached to this lease.
@@ -60,7 +62,7 @@ pub(crate) enum Need<'a> {
 pub(crate) type Check<'a> = &'a mut dyn FnMut(Need<'_>) -> Result<(), Error>;
 
 /// A request on keys.
-pub(crate) trait Accesses {
+pub trait Accesses {
     /// Passes every requirement to `check`, and stops at the first error.
     fn try_for_each(&self, check: Check<'_>) -> Result<(), Error>;
 }

@@ -7,18 +7,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
+use quoin_base::key_range::KeyRange;
 use quoin_proto::{
     authpb::{Permission, Role, User},
     etcdserverpb::AuthRoleRevokePermissionRequest,
 };
+use quoin_store::backend::{AUTH_ENFORCED_ROW, Table};
 
 use super::{
     Action, Error, State,
     state::{ENABLED_ROW, REVISION_ROW, ROOT, has_password, holds},
-};
-use crate::{
-    backend::{AUTH_ENFORCED_ROW, Table},
-    base::key_range::KeyRange,
 };
 
 /// Bytes of a new user's or role's name.

@@ -25,31 +25,41 @@ pub(crate) struct AuthCommand {
 /// The kinds of [`AuthCommand`].
 #[derive(Clone, PartialEq, prost::Oneof)]
 #[prost(skip_debug)]
-pub(crate) enum Action {
+pub enum Action {
+    /// Enables authentication.
     #[prost(message, tag = "1")]
     Enable(AuthEnableRequest),
+    /// Disables authentication.
     #[prost(message, tag = "2")]
     Disable(AuthDisableRequest),
     /// Name, password hash and options of the new user.
     #[prost(message, tag = "3")]
     UserAdd(User),
+    /// Deletes a user.
     #[prost(message, tag = "4")]
     UserDelete(AuthUserDeleteRequest),
     /// Name and new password hash.
     #[prost(message, tag = "5")]
     UserChangePassword(User),
+    /// Gives a user a role.
     #[prost(message, tag = "6")]
     UserGrantRole(AuthUserGrantRoleRequest),
+    /// Takes a role from a user.
     #[prost(message, tag = "7")]
     UserRevokeRole(AuthUserRevokeRoleRequest),
+    /// Adds a role.
     #[prost(message, tag = "8")]
     RoleAdd(AuthRoleAddRequest),
+    /// Deletes a role.
     #[prost(message, tag = "9")]
     RoleDelete(AuthRoleDeleteRequest),
+    /// Gives a role a permission.
     #[prost(message, tag = "10")]
     RoleGrantPermission(AuthRoleGrantPermissionRequest),
+    /// Takes a permission from a role.
     #[prost(message, tag = "11")]
     RoleRevokePermission(AuthRoleRevokePermissionRequest),
+    /// Assigns a simple token.
     #[prost(message, tag = "12")]
     Login(Login),
 }
@@ -57,15 +67,17 @@ pub(crate) enum Action {
 /// Assigns a simple token on every member, after one member has checked the password.
 #[derive(Clone, PartialEq, prost::Message)]
 #[prost(skip_debug)]
-pub(crate) struct Login {
+#[expect(missing_debug_implementations, reason = "secrets reach no log")]
+pub struct Login {
+    /// The user's name.
     #[prost(string, tag = "1")]
-    pub(crate) user: String,
+    pub user: String,
     /// The auth revision at which the password was correct. The login fails at any other.
     #[prost(uint64, tag = "2")]
-    pub(crate) revision: u64,
+    pub revision: u64,
     /// SHA-256 of the token's random part.
     #[prost(bytes = "bytes", tag = "3")]
-    pub(crate) token_digest: Bytes,
+    pub token_digest: Bytes,
 }
 
 impl Action {

@@ -3,7 +3,7 @@
 /// A refusal by authentication or authorization. The texts are etcd's, and clients match them;
 /// `service/status.rs` adds the prefix and the code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Error {
+pub enum Error {
     /// Authentication cannot be enabled without the user `root`.
     #[error("root user does not exist")]
     RootUserMissing,

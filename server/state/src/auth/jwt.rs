@@ -13,6 +13,7 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use parking_lot::RwLock;
+use quoin_base::config::JwtOptions;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
@@ -21,7 +22,6 @@ use super::{
     jwt_key::{Key, KeyError},
     simple_token::{Digest, digest},
 };
-use crate::config::JwtOptions;
 
 /// Bytes of a token.
 const TOKEN_BYTES_MAX: usize = 16 * 1024;
@@ -29,7 +29,7 @@ const TOKEN_BYTES_MAX: usize = 16 * 1024;
 const CACHED_COUNT_MAX: usize = 32 * 1024;
 
 /// Signs and verifies tokens.
-pub(crate) struct Jwt {
+pub struct Jwt {
     method: String,
     key: Key,
     ttl: Duration,
@@ -77,7 +77,7 @@ impl Jwt {
     }
 
     /// `HS256` with a secret from memory.
-    pub(crate) fn of_secret(secret: &[u8], ttl: Duration) -> Self {
+    pub fn of_secret(secret: &[u8], ttl: Duration) -> Self {
         Self {
             method: "HS256".to_owned(),
             key: Key::of_secret(secret),
@@ -88,7 +88,7 @@ impl Jwt {
     }
 
     /// Makes a token. An RSA signature takes milliseconds.
-    pub(crate) fn sign(&self, identity: &Identity, now: SystemTime) -> Result<String, Error> {
+    pub fn sign(&self, identity: &Identity, now: SystemTime) -> Result<String, Error> {
         let header = json!({ "alg": self.method, "typ": "JWT" });
         let claims = json!({
             "exp": since_1970(now).saturating_add(self.ttl).as_secs(),
@@ -99,7 +99,7 @@ impl Jwt {
     }
 
     /// Makes a token of any header and claims.
-    pub(crate) fn sign_parts(&self, header: &[u8], claims: &[u8]) -> Result<String, Error> {
+    pub fn sign_parts(&self, header: &[u8], claims: &[u8]) -> Result<String, Error> {
         if !self.key.can_sign() {
             return Err(Error::VerifyOnly);
         }
@@ -114,7 +114,7 @@ impl Jwt {
     }
 
     /// The identity in a token that is authentic, and valid at `now`.
-    pub(crate) fn identify(&self, token: &str, now: SystemTime) -> Option<Identity> {
+    pub fn identify(&self, token: &str, now: SystemTime) -> Option<Identity> {
         if token.len() > TOKEN_BYTES_MAX {
             return None;
         }

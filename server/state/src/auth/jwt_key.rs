@@ -19,9 +19,8 @@ use aws_lc_rs::{
         RsaEncoding, RsaKeyPair, VerificationAlgorithm,
     },
 };
+use quoin_base::config::JwtOptions;
 use x509_parser::pem::Pem;
-
-use crate::config::JwtOptions;
 
 /// Bytes of a key file.
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -6,14 +6,14 @@ use std::{
 };
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use quoin_base::config::JwtOptions;
 
 use super::{Error, Jwt};
-use crate::config::JwtOptions;
 
 const TTL: Duration = Duration::from_secs(60);
 
 fn file(name: &str) -> PathBuf {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/testdata/jwt");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/testdata/jwt");
     folder.join(name)
 }
 

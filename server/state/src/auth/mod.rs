@@ -16,19 +16,16 @@ mod simple_token;
 mod state;
 mod store;
 
-pub(crate) use access::{Access, Accesses, Mode};
-pub(crate) use command::{Action, AuthCommand, Login};
-pub(crate) use error::Error;
-pub(crate) use jwt::Jwt;
-#[expect(
-    unreachable_pub,
-    reason = "a source of the public `bootstrap::StartError`"
-)]
+pub use access::{Access, Accesses, Mode};
+pub(crate) use command::AuthCommand;
+pub use command::{Action, Login};
+pub use error::Error;
+pub use jwt::Jwt;
 pub use jwt_key::KeyError;
-pub(crate) use password::Password;
-pub(crate) use simple_token::TokenSecret;
-pub(crate) use state::{Caller, Identity, State};
-pub(crate) use store::{AuthStore, TokenKind};
+pub use password::Password;
+pub use simple_token::TokenSecret;
+pub use state::{Caller, Identity, State};
+pub use store::{AuthStore, TokenKind};
 
 #[cfg(test)]
 mod jwt_tests;

@@ -9,10 +9,10 @@ use std::{num::NonZero, sync::Arc, thread};
 
 use bcrypt::Version;
 use bytes::Bytes;
+use quoin_base::blocking;
 use tokio::sync::Semaphore;
 
 use super::Error;
-use crate::base::blocking;
 
 /// bcrypt reads no more of a password.
 const PASSWORD_BYTES_MAX: usize = 72;
@@ -23,11 +23,12 @@ const LOGIN_THREADS_MAX: usize = 4;
 
 /// The part of a password that bcrypt reads. It has no `Debug`, so that it reaches no log.
 #[derive(Clone)]
-pub(crate) struct Password(Vec<u8>);
+#[expect(missing_debug_implementations, reason = "secrets reach no log")]
+pub struct Password(Vec<u8>);
 
 impl Password {
     /// A password to be stored, which must count in full.
-    pub(crate) fn new(text: String) -> Result<Self, Error> {
+    pub fn new(text: String) -> Result<Self, Error> {
         if text.len() > PASSWORD_BYTES_MAX {
             return Err(Error::PasswordTooLong);
         }
@@ -35,14 +36,14 @@ impl Password {
     }
 
     /// A password given at a login. Older releases of etcd stored longer ones, cut like this.
-    pub(crate) fn truncated(text: String) -> Self {
+    pub fn truncated(text: String) -> Self {
         Self(text.bytes().take(PASSWORD_BYTES_MAX).collect())
     }
 }
 
 /// Hashes and verifies passwords.
 #[derive(Debug)]
-pub(crate) struct Passwords {
+pub struct Passwords {
     cost: u32,
     logins: Queue,
     changes: Queue,
@@ -60,7 +61,7 @@ impl Passwords {
     }
 
     /// Hashes a new password in the `$2a$` format that etcd writes.
-    pub(crate) async fn hash(&self, password: Password) -> Result<Bytes, Error> {
+    pub async fn hash(&self, password: Password) -> Result<Bytes, Error> {
         let cost = self.cost;
         let work = move || bcrypt::hash_with_result(password.0, cost);
         let hash = self.changes.run(work).await?;
@@ -70,11 +71,7 @@ impl Passwords {
 
     /// Whether `password` matches `hash`. A missing or malformed hash costs as much time as a
     /// real one, so that the delay does not tell whether a user exists.
-    pub(crate) async fn verify(
-        &self,
-        password: Password,
-        hash: Option<Bytes>,
-    ) -> Result<bool, Error> {
+    pub async fn verify(&self, password: Password, hash: Option<Bytes>) -> Result<bool, Error> {
         let cost = self.cost;
         let work = move || {
             let hash = hash.as_deref().and_then(|hash| str::from_utf8(hash).ok());

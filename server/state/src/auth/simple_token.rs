@@ -38,11 +38,12 @@ pub(super) fn digest(secret: &str) -> Digest {
 }
 
 /// The random part of a new token.
-pub(crate) struct TokenSecret(String);
+#[expect(missing_debug_implementations, reason = "secrets reach no log")]
+pub struct TokenSecret(String);
 
 impl TokenSecret {
     /// Draws 91 bits from the operating system.
-    pub(crate) fn generate() -> Result<Self, Error> {
+    pub fn generate() -> Result<Self, Error> {
         let mut bytes = [0; 16];
         let filled = SysRng.try_fill_bytes(&mut bytes);
         filled.map_err(|_| Error::Internal("read random bytes"))?;
@@ -57,12 +58,12 @@ impl TokenSecret {
     }
 
     /// The digest that goes into the log.
-    pub(crate) fn digest(&self) -> Bytes {
+    pub fn digest(&self) -> Bytes {
         Bytes::copy_from_slice(&digest(&self.0))
     }
 
     /// The token of the login that was applied at `index`.
-    pub(crate) fn into_token(self, index: u64) -> String {
+    pub fn into_token(self, index: u64) -> String {
         format!("{}.{index}", self.0)
     }
 }

@@ -6,15 +6,13 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use bytes::Bytes;
 use prost::Message;
+use quoin_base::key_range::{KeyRange, KeyRangeUnion, RangeEnd};
 use quoin_proto::authpb::{Permission, Role, User, permission::Type};
+use quoin_store::backend::{AUTH_ENFORCED_ROW, ReadTransaction, Table};
 
 use super::{
     Error,
     access::{Access, Accesses, Mode, Need},
-};
-use crate::{
-    backend::{AUTH_ENFORCED_ROW, ReadTransaction, Table},
-    base::key_range::{KeyRange, KeyRangeUnion, RangeEnd},
 };
 
 /// The name of the administrator, and of the role that allows everything.
@@ -28,15 +26,16 @@ const LARGE_COUNT: usize = 256;
 
 /// An authenticated user.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Identity {
-    pub(crate) user: Arc<str>,
+pub struct Identity {
+    /// The user's name.
+    pub user: Arc<str>,
     /// The auth revision at which the user was identified.
-    pub(crate) revision: u64,
+    pub revision: u64,
 }
 
 /// A borrowed [`Identity`]. The default, with an empty name, is the anonymous caller.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Caller<'a> {
+pub struct Caller<'a> {
     pub(crate) user: &'a [u8],
     pub(crate) revision: u64,
 }
@@ -52,7 +51,7 @@ impl<'a> From<Option<&'a Identity>> for Caller<'a> {
 
 /// Users, roles and switches as of one log position.
 #[derive(Clone)]
-pub(crate) struct State {
+pub struct State {
     /// etcd's switch, which is imported and exported.
     pub(super) is_enabled: bool,
     /// Calls are checked. `None` until the first change: until then the stored state is one
@@ -165,17 +164,17 @@ impl State {
     }
 
     /// Whether calls are checked.
-    pub(crate) fn is_enforced(&self) -> bool {
+    pub fn is_enforced(&self) -> bool {
         self.is_enforced == Some(true)
     }
 
     /// Whether the data came from an etcd with authentication on, and is served without.
-    pub(crate) fn is_suspended(&self) -> bool {
+    pub fn is_suspended(&self) -> bool {
         self.is_enabled && !self.is_enforced()
     }
 
     /// Whether the stored state already excludes releases without authentication.
-    pub(crate) fn is_in_use(&self) -> bool {
+    pub fn is_in_use(&self) -> bool {
         self.is_enforced.is_some()
     }
 
@@ -188,7 +187,7 @@ impl State {
     }
 
     /// The auth revision, which changes of users and roles increase.
-    pub(crate) fn revision(&self) -> u64 {
+    pub fn revision(&self) -> u64 {
         self.revision
     }
 
@@ -272,7 +271,7 @@ impl State {
     }
 
     /// The password hash of a user who may log in; `None` for an unknown user.
-    pub(crate) fn password_hash(&self, name: &str) -> Result<Option<Bytes>, Error> {
+    pub fn password_hash(&self, name: &str) -> Result<Option<Bytes>, Error> {
         if !self.is_enforced() {
             return Err(Error::NotEnabled);
         }
@@ -283,7 +282,7 @@ impl State {
     }
 
     /// The roles of a user, for root and for that user.
-    pub(crate) fn roles_of(&self, caller: Caller<'_>, name: &str) -> Result<Vec<String>, Error> {
+    pub fn roles_of(&self, caller: Caller<'_>, name: &str) -> Result<Vec<String>, Error> {
         if caller.user != name.as_bytes() {
             self.check_root(caller)?;
         }
@@ -291,11 +290,7 @@ impl State {
     }
 
     /// The permissions of a role, for root and for its holders.
-    pub(crate) fn permissions_of(
-        &self,
-        caller: Caller<'_>,
-        name: &str,
-    ) -> Result<Vec<Permission>, Error> {
+    pub fn permissions_of(&self, caller: Caller<'_>, name: &str) -> Result<Vec<Permission>, Error> {
         if !self.user(caller.user).is_ok_and(|user| holds(user, name)) {
             self.check_root(caller)?;
         }
@@ -311,13 +306,13 @@ impl State {
     }
 
     /// All user names in byte order, for root.
-    pub(crate) fn user_names(&self, caller: Caller<'_>) -> Result<Vec<String>, Error> {
+    pub fn user_names(&self, caller: Caller<'_>) -> Result<Vec<String>, Error> {
         self.check_root(caller)?;
         Ok(self.users.keys().map(text).collect())
     }
 
     /// All role names in byte order, for root.
-    pub(crate) fn role_names(&self, caller: Caller<'_>) -> Result<Vec<String>, Error> {
+    pub fn role_names(&self, caller: Caller<'_>) -> Result<Vec<String>, Error> {
         self.check_root(caller)?;
         Ok(self.roles.keys().map(text).collect())
     }

@@ -10,6 +10,8 @@ use std::{
 
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
+use quoin_base::config::{AuthToken, ServerConfig};
+use quoin_store::backend::{ReadTransaction, Table};
 use tokio::sync::watch;
 
 use super::{
@@ -17,10 +19,6 @@ use super::{
     change::{Change, Row},
     password::Passwords,
     simple_token::{self, SimpleTokens},
-};
-use crate::{
-    backend::{ReadTransaction, Table},
-    config::{AuthToken, ServerConfig},
 };
 
 /// Time to live of a simple token unless a flag sets another. Source: etcd 3.7.
@@ -30,7 +28,7 @@ const TOKEN_TTL: Duration = Duration::from_secs(300);
 ///
 /// The checks are those of [`State`], on its newest version. `None` is the anonymous caller.
 #[derive(Debug, Clone)]
-pub(crate) struct AuthStore {
+pub struct AuthStore {
     shared: Arc<Shared>,
 }
 
@@ -47,9 +45,12 @@ struct Shared {
 
 /// The kind of token that this member issues and accepts.
 #[derive(Debug)]
-pub(crate) enum TokenKind {
+pub enum TokenKind {
+    /// Random tokens, assigned through the log.
     Simple,
+    /// Signed tokens.
     Jwt(Arc<Jwt>),
+    /// No tokens are issued.
     Disabled,
 }
 
@@ -65,7 +66,7 @@ impl AuthStore {
     ///
     /// # Errors
     /// A JWT key cannot be read or does not fit its method.
-    pub(crate) fn configured(config: &ServerConfig) -> Result<Self, KeyError> {
+    pub fn configured(config: &ServerConfig) -> Result<Self, KeyError> {
         let kind = match &config.auth_token {
             AuthToken::Simple => TokenKind::Simple,
             AuthToken::Jwt(options) => TokenKind::Jwt(Arc::new(Jwt::load(options)?)),
@@ -95,37 +96,37 @@ impl AuthStore {
     }
 
     /// The kind of token that this member issues.
-    pub(crate) fn token_kind(&self) -> &TokenKind {
+    pub fn token_kind(&self) -> &TokenKind {
         &self.shared.token_kind
     }
 
     /// Hashes and verifies passwords.
-    pub(crate) fn passwords(&self) -> &Passwords {
+    pub fn passwords(&self) -> &Passwords {
         &self.shared.passwords
     }
 
     /// The newest state. Do not hold it across an `await`.
-    pub(crate) fn state(&self) -> Guard<Arc<State>> {
+    pub fn state(&self) -> Guard<Arc<State>> {
         self.shared.state.load()
     }
 
     /// Whether calls are checked.
-    pub(crate) fn is_enforced(&self) -> bool {
+    pub fn is_enforced(&self) -> bool {
         self.shared.is_enforced.load(Ordering::Acquire)
     }
 
     /// The auth revision. Enabling authentication does not change it.
-    pub(crate) fn revision(&self) -> u64 {
+    pub fn revision(&self) -> u64 {
         self.state().revision()
     }
 
     /// Signals every change of the state, before data that was written after it is visible.
-    pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
+    pub fn subscribe(&self) -> watch::Receiver<()> {
         self.shared.changed.subscribe()
     }
 
     /// `user` at the current auth revision: the identity of a certificate's common name.
-    pub(crate) fn identity_of(&self, user: Arc<str>) -> Identity {
+    pub fn identity_of(&self, user: Arc<str>) -> Identity {
         let revision = self.revision();
         Identity { user, revision }
     }
@@ -135,7 +136,7 @@ impl AuthStore {
     /// # Errors
     /// [`Error::InvalidToken`]. If [`Self::token_index`] is not applied yet, the caller should
     /// wait for it and try again.
-    pub(crate) fn resolve(&self, token: &str) -> Result<Identity, Error> {
+    pub fn resolve(&self, token: &str) -> Result<Identity, Error> {
         let identity = match self.token_kind() {
             TokenKind::Simple => {
                 // Read first: a change drops tokens before it publishes its revision.
@@ -150,30 +151,30 @@ impl AuthStore {
     }
 
     /// A store that accepts one simple token without a login. For fuzzing.
-    pub(crate) fn with_token(secret: &str, index: u64) -> Self {
+    pub fn with_token(secret: &str, index: u64) -> Self {
         let (store, digest) = (Self::default(), simple_token::digest(secret));
         store.shared.tokens.insert(digest, "fuzzing", index);
         store
     }
 
     /// The log index that a simple token claims to be assigned at. It is unverified input.
-    pub(crate) fn token_index(&self, token: &str) -> Option<u64> {
+    pub fn token_index(&self, token: &str) -> Option<u64> {
         let (_secret, index) = simple_token::parse(token)?;
         matches!(self.token_kind(), TokenKind::Simple).then_some(index)
     }
 
     /// See [`State::check_authenticated`].
-    pub(crate) fn check_authenticated(&self, identity: Option<&Identity>) -> Result<(), Error> {
+    pub fn check_authenticated(&self, identity: Option<&Identity>) -> Result<(), Error> {
         self.if_enforced(|state| state.check_authenticated(identity.into()))
     }
 
     /// See [`State::check_root`].
-    pub(crate) fn check_root(&self, identity: Option<&Identity>) -> Result<(), Error> {
+    pub fn check_root(&self, identity: Option<&Identity>) -> Result<(), Error> {
         self.if_enforced(|state| state.check_root(identity.into()))
     }
 
     /// See [`State::check`].
-    pub(crate) fn check<'a>(
+    pub fn check<'a>(
         &self,
         identity: Option<&Identity>,
         accesses: impl IntoIterator<Item = Access<'a>>,
@@ -183,7 +184,7 @@ impl AuthStore {
     }
 
     /// See [`State::check_request`]; `next_key` is `Lessor::first_key_from`.
-    pub(crate) fn check_request(
+    pub fn check_request(
         &self,
         identity: Option<&Identity>,
         request: &impl Accesses,
@@ -193,7 +194,7 @@ impl AuthStore {
     }
 
     /// See [`State::check_lease`]; `next_key` is `Lessor::first_key_from`.
-    pub(crate) fn check_lease(
+    pub fn check_lease(
         &self,
         identity: Option<&Identity>,
         lease: i64,

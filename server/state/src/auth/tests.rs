@@ -4,6 +4,7 @@ use std::{cell::Cell, time::Duration};
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quoin_base::key_range::KeyRange;
 use quoin_proto::{
     authpb::{Permission, User},
     etcdserverpb::{
@@ -13,7 +14,6 @@ use quoin_proto::{
 };
 
 use super::{password::Passwords, *};
-use crate::base::key_range::KeyRange;
 
 fn user(name: &str) -> User {
     User {

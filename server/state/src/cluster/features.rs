@@ -12,7 +12,7 @@ use super::Cluster;
 
 /// A kind of command that stops a member of an older release.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Feature {
+pub enum Feature {
     /// Changes of users and roles.
     Auth,
     /// Transactions nested more than 48 deep.
@@ -32,7 +32,7 @@ impl Feature {
     }
 
     /// What a client is told that it cannot use yet.
-    pub(crate) fn description(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::Auth => "users, roles and authentication",
             Self::DeepTxn => "transactions nested more than 48 deep",
@@ -42,7 +42,7 @@ impl Feature {
 }
 
 /// The attributes by which a member announces the features of this release.
-pub(crate) fn announcement(member_id: u64) -> MemberAttributes {
+pub fn announcement(member_id: u64) -> MemberAttributes {
     let names = [Feature::Auth, Feature::DeepTxn, Feature::Revert].map(Feature::name);
     MemberAttributes {
         member_id: !member_id,
@@ -54,7 +54,7 @@ pub(crate) fn announcement(member_id: u64) -> MemberAttributes {
 impl Cluster {
     /// Whether `member` has joined the cluster on a release without `feature`, and has not been
     /// upgraded since. A member that has never started lacks nothing.
-    pub(crate) fn lacks(&self, member: &Member, feature: Feature) -> bool {
+    pub fn lacks(&self, member: &Member, feature: Feature) -> bool {
         let announced = self.published_name(!member.id).unwrap_or_default();
         self.published_name(member.id).is_some() && !lists(&announced, feature)
     }

@@ -6,7 +6,7 @@
 //! apply only.
 
 mod features;
-pub(crate) mod origin;
+pub mod origin;
 mod reconfiguration;
 mod time_marks;
 
@@ -23,16 +23,16 @@ use quoin_proto::{
     quoinpb::{MemberAttributes, MemberRecord},
 };
 
-pub(crate) use features::{Feature, announcement};
-pub(crate) use reconfiguration::{Candidate, Reconfiguration, ReconfigurationError, Rules, View};
-pub(crate) use time_marks::{TimeMark, unix_milliseconds};
+pub use features::{Feature, announcement};
+pub use reconfiguration::{Candidate, Reconfiguration, ReconfigurationError, Rules, View};
+pub use time_marks::{TimeMark, unix_milliseconds};
 
-/// Row of [`crate::backend::Table::Cluster`] that holds the feature level.
+/// Row of [`quoin_store::backend::Table::Cluster`] that holds the feature level.
 pub(crate) const VERSION_ROW: &[u8] = b"clusterVersion";
 
 /// Published attributes and the feature level. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     state: Arc<RwLock<State>>,
 }
 
@@ -92,12 +92,12 @@ impl Cluster {
     }
 
     /// The member was removed.
-    pub(crate) fn is_removed(&self, id: u64) -> bool {
+    pub fn is_removed(&self, id: u64) -> bool {
         self.state.read().removed.contains(&id)
     }
 
     /// All members that were removed, ascending.
-    pub(crate) fn removed(&self) -> Vec<u64> {
+    pub fn removed(&self) -> Vec<u64> {
         self.state.read().removed.iter().copied().collect()
     }
 
@@ -115,24 +115,24 @@ impl Cluster {
     }
 
     /// The feature level, `None` until a leader has decided it.
-    pub(crate) fn version(&self) -> Option<String> {
+    pub fn version(&self) -> Option<String> {
         self.state.read().version.clone()
     }
 
     /// The name that a member has published.
-    pub(crate) fn published_name(&self, id: u64) -> Option<String> {
+    pub fn published_name(&self, id: u64) -> Option<String> {
         let state = self.state.read();
         state.attributes.get(&id).map(|member| member.name.clone())
     }
 
     /// A member has published exactly these attributes.
-    pub(crate) fn has(&self, attributes: &MemberAttributes) -> bool {
+    pub fn has(&self, attributes: &MemberAttributes) -> bool {
         self.state.read().attributes.get(&attributes.member_id) == Some(attributes)
     }
 
     /// The members, ascending by id, as clients see them; a member that never
     /// started has no name and no client URLs.
-    pub(crate) fn members(&self, raft: Vec<quoin_raft::Member>) -> Vec<etcdserverpb::Member> {
+    pub fn members(&self, raft: Vec<quoin_raft::Member>) -> Vec<etcdserverpb::Member> {
         let state = self.state.read();
         let mut members: Vec<_> = raft
             .into_iter()

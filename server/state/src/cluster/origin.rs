@@ -5,17 +5,16 @@
 //! derived from the checkpoint where that still shows it, and stays unknown otherwise.
 
 use quoin_raft::{LogId, Origin};
+use quoin_store::backend::Recovered;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::backend::Recovered;
-
 /// The origin of a cluster that was founded without data.
-pub(crate) fn empty() -> Origin {
+pub fn empty() -> Origin {
     of_state(&Recovered::default(), "an empty data directory")
 }
 
 /// The origin of a cluster whose log begins after `state`.
-pub(crate) fn of_state(state: &Recovered, source: &str) -> Origin {
+pub fn of_state(state: &Recovered, source: &str) -> Origin {
     let (index, term) = state.applied.map_or((0, 0), |at| (at.index, at.term));
     let revision = state.applied.map_or(0, |_| state.revision);
     let parts: [&[u8]; 4] = [
@@ -31,7 +30,7 @@ pub(crate) fn of_state(state: &Recovered, source: &str) -> Origin {
 }
 
 /// The origin of a member that joins a cluster with this fingerprint.
-pub(crate) fn inherited(fingerprint: u64) -> Origin {
+pub fn inherited(fingerprint: u64) -> Origin {
     match fingerprint {
         0 => Origin::default(),
         _ if fingerprint == empty().fingerprint => empty(),
@@ -43,7 +42,7 @@ pub(crate) fn inherited(fingerprint: u64) -> Origin {
 }
 
 /// The origin that a checkpoint and the end of its log prove, if any.
-pub(crate) fn derive(state: &Recovered, log_end: Option<LogId>, joined: bool) -> Option<Origin> {
+pub fn derive(state: &Recovered, log_end: Option<LogId>, joined: bool) -> Option<Origin> {
     // A restored directory always has a checkpoint, and its digest begins after index 0.
     let Some(applied) = state.applied else {
         return (!joined).then(empty);
@@ -62,7 +61,7 @@ pub(crate) fn derive(state: &Recovered, log_end: Option<LogId>, joined: bool) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::{Applied, Digest};
+    use quoin_store::backend::{Applied, Digest};
 
     fn state(index: u64, base: Option<u64>, value: u128) -> Recovered {
         Recovered {

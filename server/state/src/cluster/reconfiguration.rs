@@ -12,42 +12,42 @@ use std::{collections::BTreeSet, fmt};
 
 /// A member as far as these rules need it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Candidate {
+pub struct Candidate {
     /// Its id.
-    pub(crate) id: u64,
+    pub id: u64,
     /// Where its peers dial it.
-    pub(crate) peer_urls: Vec<String>,
+    pub peer_urls: Vec<String>,
     /// It has no vote and is not to get one unasked.
-    pub(crate) is_learner: bool,
+    pub is_learner: bool,
     /// It has published its name.
-    pub(crate) is_started: bool,
+    pub is_started: bool,
 }
 
 /// What the leader knows when it decides.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct View {
+pub struct View {
     /// All members.
-    pub(crate) members: Vec<Candidate>,
+    pub members: Vec<Candidate>,
     /// Who votes already: one that was added has to catch up first.
-    pub(crate) voting: BTreeSet<u64>,
+    pub voting: BTreeSet<u64>,
     /// Members that answer the leader, itself among them.
-    pub(crate) active: BTreeSet<u64>,
+    pub active: BTreeSet<u64>,
     /// Ids of members that were removed.
-    pub(crate) removed: BTreeSet<u64>,
+    pub removed: BTreeSet<u64>,
 }
 
 /// What operators may choose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Rules {
+pub struct Rules {
     /// `--strict-reconfig-check`: refuse what endangers the quorum.
-    pub(crate) is_strict: bool,
+    pub is_strict: bool,
     /// `--max-learners`.
-    pub(crate) learners_count_max: usize,
+    pub learners_count_max: usize,
 }
 
 /// A change that somebody asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Reconfiguration {
+pub enum Reconfiguration {
     /// A new member.
     Add {
         /// Chosen by the member that was asked.
@@ -93,7 +93,7 @@ impl fmt::Display for Reconfiguration {
 /// Why a change is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[repr(u8)]
-pub(crate) enum ReconfigurationError {
+pub enum ReconfigurationError {
     /// Too few voters have started.
     #[error("too few voters have started")]
     NotEnoughStarted = 1,
@@ -122,7 +122,7 @@ pub(crate) enum ReconfigurationError {
 
 impl ReconfigurationError {
     /// The error with this number.
-    pub(crate) fn from_number(number: u8) -> Option<Self> {
+    pub fn from_number(number: u8) -> Option<Self> {
         let all = [
             Self::NotEnoughStarted,
             Self::Unhealthy,
@@ -140,7 +140,7 @@ impl ReconfigurationError {
 impl Reconfiguration {
     /// The change is what `view` shows already: asked again after an answer was
     /// lost, it has succeeded.
-    pub(crate) fn is_done(&self, view: &View) -> bool {
+    pub fn is_done(&self, view: &View) -> bool {
         match self {
             Self::Add {
                 id,
@@ -163,7 +163,7 @@ impl Reconfiguration {
     ///
     /// # Errors
     /// See [`ReconfigurationError`].
-    pub(crate) fn check(&self, view: &View, rules: Rules) -> Result<(), ReconfigurationError> {
+    pub fn check(&self, view: &View, rules: Rules) -> Result<(), ReconfigurationError> {
         match self {
             Self::Add {
                 id,

@@ -8,9 +8,9 @@
 use std::time::{Duration, SystemTime};
 
 use quoin_proto::quoinpb::MemberAttributes;
+use quoin_store::backend::TIME_MARK_ID;
 
 use super::Cluster;
-use crate::backend::TIME_MARK_ID;
 
 /// Milliseconds of a slot, and slots: an hour of seconds, a day of minutes, 90 days of hours.
 const RINGS: [(i64, u64); 3] = [(1000, 3600), (60_000, 1440), (3_600_000, 2160)];
@@ -19,18 +19,20 @@ const SKEW_MAX: i64 = 10_000;
 
 /// The store was at `revision` at `time`, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TimeMark {
-    pub(crate) revision: i64,
-    pub(crate) time: i64,
+pub struct TimeMark {
+    /// The store's revision at `time`.
+    pub revision: i64,
+    /// The leader's wall clock.
+    pub time: i64,
 }
 
 /// The stored marks, in no order. Lookups do not assume that the leaders' clocks ascend.
 #[derive(Debug)]
-pub(crate) struct Timeline(Vec<TimeMark>);
+pub struct Timeline(Vec<TimeMark>);
 
 impl TimeMark {
     /// The attributes that store this mark, one for each ring.
-    pub(crate) fn attributes(self) -> [MemberAttributes; RINGS.len()] {
+    pub fn attributes(self) -> [MemberAttributes; RINGS.len()] {
         let mut next_ring = TIME_MARK_ID;
         RINGS.map(|(slot_length, slots_count)| {
             let member_id = next_ring + (self.time / slot_length).unsigned_abs() % slots_count;
@@ -54,7 +56,7 @@ impl TimeMark {
 
 impl Cluster {
     /// The marks that this member has applied.
-    pub(crate) fn timeline(&self) -> Timeline {
+    pub fn timeline(&self) -> Timeline {
         let state = self.state.read();
         let slots = state.attributes.range(TIME_MARK_ID..=TIME_MARK_ID | 0xffff);
         Timeline(
@@ -67,7 +69,7 @@ impl Cluster {
 
 impl Timeline {
     /// The last mark at or before `time`.
-    pub(crate) fn at(&self, time: i64) -> Option<TimeMark> {
+    pub fn at(&self, time: i64) -> Option<TimeMark> {
         let before = || self.0.iter().filter(|mark| mark.time <= time);
         let latest = before().map(|mark| mark.time).max()?;
         let recent = before().filter(|mark| mark.time > latest - SKEW_MAX);
@@ -77,7 +79,7 @@ impl Timeline {
     }
 
     /// The first mark that includes `revision`.
-    pub(crate) fn first_with(&self, revision: i64) -> Option<TimeMark> {
+    pub fn first_with(&self, revision: i64) -> Option<TimeMark> {
         let later = self.0.iter().filter(|mark| mark.revision >= revision);
         later.min_by_key(|mark| (mark.revision, mark.time)).copied()
     }
@@ -88,7 +90,7 @@ impl Timeline {
     /// the steps between the later marks, where no step counts for more than `step_max` and the
     /// longest does not count at all. One jump, however far, makes no revision look older than
     /// it is; each further one adds `step_max` at most. Steps back in time are subtracted.
-    pub(crate) fn ages(mut self, now: i64, step_max: Duration) -> Vec<(i64, Duration)> {
+    pub fn ages(mut self, now: i64, step_max: Duration) -> Vec<(i64, Duration)> {
         let step_max = i64::try_from(step_max.as_millis()).unwrap_or(i64::MAX);
         self.0.sort_by_key(|mark| (mark.revision, mark.time));
         self.0.dedup();
@@ -109,13 +111,13 @@ impl Timeline {
     }
 
     /// The highest revision that is marked.
-    pub(crate) fn last_revision(&self) -> Option<i64> {
+    pub fn last_revision(&self) -> Option<i64> {
         self.0.iter().map(|mark| mark.revision).max()
     }
 }
 
 /// This member's clock, in milliseconds since 1970.
-pub(crate) fn unix_milliseconds() -> i64 {
+pub fn unix_milliseconds() -> i64 {
     let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or(Duration::ZERO);
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

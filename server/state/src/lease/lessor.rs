@@ -16,9 +16,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
+use quoin_store::mvcc::Event;
 use tokio::sync::RwLock;
-
-use crate::mvcc::Event;
 
 use super::clock::LedClock;
 use super::state::Lease;

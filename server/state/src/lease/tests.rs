@@ -3,9 +3,8 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-
-use crate::base::revision::Revision;
-use crate::mvcc::{Event, EventKind};
+use quoin_base::revision::Revision;
+use quoin_store::mvcc::{Event, EventKind};
 
 use super::*;
 

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 /// Written by the applier after each entry, read by everyone. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Applied {
+pub struct Applied {
     /// Index of the last applied entry; only grows.
     index: Arc<watch::Sender<u64>>,
     /// Term of that entry.
@@ -18,7 +18,7 @@ pub(crate) struct Applied {
 
 impl Applied {
     /// Starts at what the store recovered.
-    pub(crate) fn new(index: u64, term: u64) -> Self {
+    pub fn new(index: u64, term: u64) -> Self {
         Self {
             index: Arc::new(watch::Sender::new(index)),
             term: Arc::new(AtomicU64::new(term)),
@@ -26,7 +26,7 @@ impl Applied {
     }
 
     /// Announces that everything up to `index` is visible to reads.
-    pub(crate) fn publish(&self, index: u64, term: u64) {
+    pub fn publish(&self, index: u64, term: u64) {
         self.term.store(term, Ordering::Release);
         self.index.send_if_modified(|current| {
             debug_assert!(index >= *current, "applied index went back");
@@ -37,12 +37,12 @@ impl Applied {
     }
 
     /// Index of the last applied entry.
-    pub(crate) fn index(&self) -> u64 {
+    pub fn index(&self) -> u64 {
         *self.index.borrow()
     }
 
     /// Term of the last applied entry.
-    pub(crate) fn term(&self) -> u64 {
+    pub fn term(&self) -> u64 {
         self.term.load(Ordering::Acquire)
     }
 

@@ -9,20 +9,21 @@ use quoin_proto::{quoinapipb::RevertRequest, quoinpb::command::Request};
 use crate::auth::{Action, AuthCommand, Caller, Identity};
 
 /// Most keys that one revert changes. Apply enforces this and the next, so every release must.
-pub(crate) const REVERT_KEYS_MAX: usize = 100_000;
+pub const REVERT_KEYS_MAX: usize = 100_000;
 /// Most bytes of their keys and values: one entry's changes stay in memory until a checkpoint.
-pub(crate) const REVERT_BYTES_MAX: usize = 32 << 20;
+pub const REVERT_BYTES_MAX: usize = 32 << 20;
 /// Longest encoded revert: the bytes above with the framing of each pair, well within a peer frame.
-pub(crate) const REVERT_MESSAGE_BYTES_MAX: usize = REVERT_BYTES_MAX + 32 * REVERT_KEYS_MAX;
+pub const REVERT_MESSAGE_BYTES_MAX: usize = REVERT_BYTES_MAX + 32 * REVERT_KEYS_MAX;
 
 /// One command of a batch frame. It holds one of `request`, `auth` and `revert`.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Envelope {
+pub struct Envelope {
     #[prost(
         oneof = "Request",
         tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
     )]
-    pub(crate) request: Option<Request>,
+    /// The operation.
+    pub request: Option<Request>,
     /// The client's user name; empty for an anonymous client.
     #[prost(bytes = "bytes", tag = "100")]
     user: Bytes,
@@ -40,7 +41,7 @@ pub(crate) struct Envelope {
 
 impl Envelope {
     /// A command that a member proposes for itself.
-    pub(crate) fn internal(request: Request) -> Self {
+    pub fn internal(request: Request) -> Self {
         Self {
             // Members have no other command in common with clients.
             is_internal: matches!(request, Request::Compaction(_) | Request::Alarm(_)),
@@ -50,7 +51,7 @@ impl Envelope {
     }
 
     /// A client's command.
-    pub(crate) fn client(identity: Option<&Identity>, request: Request) -> Self {
+    pub fn client(identity: Option<&Identity>, request: Request) -> Self {
         Self {
             request: Some(request),
             ..Self::of(identity)
@@ -58,7 +59,7 @@ impl Envelope {
     }
 
     /// A client's command to the Auth service.
-    pub(crate) fn auth(identity: Option<&Identity>, action: Action) -> Self {
+    pub fn auth(identity: Option<&Identity>, action: Action) -> Self {
         let action = Some(action);
         Self {
             auth: Some(Box::new(AuthCommand { action })),
@@ -67,7 +68,7 @@ impl Envelope {
     }
 
     /// A client's revert.
-    pub(crate) fn revert(identity: Option<&Identity>, request: RevertRequest) -> Self {
+    pub fn revert(identity: Option<&Identity>, request: RevertRequest) -> Self {
         Self {
             revert: Some(Box::new(request)),
             ..Self::of(identity)

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
-use crate::base::budget::Client;
+use quoin_base::budget::Client;
 
 #[derive(Debug)]
 pub(super) struct FairQueue<T> {

@@ -27,17 +27,17 @@ pub(crate) const LENGTH_BYTES: usize = 4;
 
 /// Identifies a batch among all batches ever proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct BatchId {
+pub struct BatchId {
     /// The member whose clients wait for the outcomes.
-    pub(crate) origin: u64,
+    pub origin: u64,
     /// Unique per origin; starts at a random number in every process, so that
     /// a batch replayed after a restart meets no waiter of the new process.
-    pub(crate) number: u64,
+    pub number: u64,
 }
 
 /// Why a frame could not be read.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum FrameError {
+pub enum FrameError {
     /// Written by a newer build, or damaged.
     #[error("batch frame has version {found}, this build reads versions up to {VERSION_REVERT}")]
     Version {
@@ -62,7 +62,7 @@ pub(crate) enum FrameError {
 
 /// Collects encoded commands into one frame.
 #[derive(Debug)]
-pub(crate) struct FrameBuilder {
+pub struct FrameBuilder {
     /// On loan from the pool until the entry has left memory everywhere.
     buffer: EntryBuffer,
     count: u32,
@@ -70,7 +70,7 @@ pub(crate) struct FrameBuilder {
 
 impl FrameBuilder {
     /// An empty frame with room for about `bytes` of commands.
-    pub(crate) fn new(pool: &EntryPool, id: BatchId, bytes: usize) -> Self {
+    pub fn new(pool: &EntryPool, id: BatchId, bytes: usize) -> Self {
         let mut buffer = pool.get(HEADER_BYTES + bytes);
         let header = buffer.bytes_mut();
         header.put_u8(VERSION);
@@ -81,7 +81,7 @@ impl FrameBuilder {
     }
 
     /// Appends one command.
-    pub(crate) fn push(&mut self, command: &Envelope, encoded_bytes: usize) {
+    pub fn push(&mut self, command: &Envelope, encoded_bytes: usize) {
         let frame = self.buffer.bytes_mut();
         match frame.first_mut() {
             Some(version) if command.revert.is_some() => *version = VERSION_REVERT,
@@ -96,7 +96,7 @@ impl FrameBuilder {
     }
 
     /// The finished frame.
-    pub(crate) fn finish(mut self) -> Bytes {
+    pub fn finish(mut self) -> Bytes {
         let count_at = HEADER_BYTES - 4;
         if let Some(slot) = self.buffer.bytes_mut().get_mut(count_at..HEADER_BYTES) {
             slot.copy_from_slice(&self.count.to_le_bytes());
@@ -107,7 +107,7 @@ impl FrameBuilder {
 
 /// Reads a frame: its id at once, its commands one by one.
 #[derive(Debug)]
-pub(crate) struct FrameReader {
+pub struct FrameReader {
     id: BatchId,
     left: u32,
     rest: Bytes,
@@ -118,7 +118,7 @@ impl FrameReader {
     ///
     /// # Errors
     /// The frame is of another version or cut short.
-    pub(crate) fn open(mut frame: Bytes) -> Result<Self, FrameError> {
+    pub fn open(mut frame: Bytes) -> Result<Self, FrameError> {
         need(&frame, HEADER_BYTES)?;
         let version = frame.get_u8();
         if !(VERSION..=VERSION_REVERT).contains(&version) {
@@ -137,7 +137,7 @@ impl FrameReader {
     }
 
     /// Whose batch this is.
-    pub(crate) fn id(&self) -> BatchId {
+    pub fn id(&self) -> BatchId {
         self.id
     }
 

@@ -11,7 +11,7 @@ use super::{Applied, ProposeFn, Refusal, Registry, frame::FrameReader};
 
 /// Wraps `propose`. An entry of unknown outcome is watched for at most `timeout`, after which its
 /// requests have given up.
-pub(crate) fn failing_lost_entries(
+pub fn failing_lost_entries(
     propose: ProposeFn,
     registry: Registry,
     applied: Applied,

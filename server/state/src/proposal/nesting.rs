@@ -17,15 +17,15 @@ use quoin_proto::{
 use super::Envelope;
 
 /// Levels of transactions below the outermost: all that etcd's default `--max-txn-ops` allows.
-pub(crate) const DEPTH_MAX: usize = 128;
+pub const DEPTH_MAX: usize = 128;
 
 /// The depth up to which plain prost decodes a command, and so every release applies it.
-pub(crate) const PORTABLE_DEPTH_MAX: usize = 48;
+pub const PORTABLE_DEPTH_MAX: usize = 48;
 
 /// A Txn request of any depth. A transaction beyond [`DEPTH_MAX`] is decoded as an empty one,
 /// so the caller must refuse a request whose [`depth`] exceeds that limit.
 #[derive(Debug, Default)]
-pub(crate) struct DeepTxn(pub(crate) TxnRequest);
+pub struct DeepTxn(pub TxnRequest);
 
 impl Message for DeepTxn {
     fn encode_raw(&self, buffer: &mut impl BufMut) {
@@ -52,7 +52,7 @@ impl Message for DeepTxn {
 }
 
 /// Levels of transactions below `txn`.
-pub(crate) fn depth(txn: &TxnRequest) -> usize {
+pub fn depth(txn: &TxnRequest) -> usize {
     let operations = txn.success.iter().chain(&txn.failure);
     let depths = operations.map(|operation| match &operation.request {
         Some(request_op::Request::RequestTxn(nested)) => 1 + depth(nested),
@@ -63,7 +63,7 @@ pub(crate) fn depth(txn: &TxnRequest) -> usize {
 
 /// The comparisons and operations of an encoded transaction at all depths, up to its first
 /// malformed field. Nothing is allocated: decoded, a part takes a hundred times its two bytes.
-pub(crate) fn parts_count(encoded: &[u8]) -> usize {
+pub fn parts_count(encoded: &[u8]) -> usize {
     fn count(txn: &[u8], level: usize) -> usize {
         let parts = messages_in(txn).map(|(tag, part)| {
             let is_operation = matches!(tag, TXN_SUCCESS | TXN_FAILURE) && level < DEPTH_MAX;
@@ -76,7 +76,7 @@ pub(crate) fn parts_count(encoded: &[u8]) -> usize {
 }
 
 /// The length-delimited fields of a message.
-pub(crate) fn messages_in(mut encoded: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+pub fn messages_in(mut encoded: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     std::iter::from_fn(move || {
         while !encoded.is_empty() {
             let (tag, wire_type) = encoding::decode_key(&mut encoded).ok()?;
@@ -94,7 +94,7 @@ pub(crate) fn messages_in(mut encoded: &[u8]) -> impl Iterator<Item = (u32, &[u8
 ///
 /// # Errors
 /// The bytes are not a command.
-pub(crate) fn decode_command(mut encoded: Bytes) -> Result<Envelope, DecodeError> {
+pub fn decode_command(mut encoded: Bytes) -> Result<Envelope, DecodeError> {
     let mut command = Envelope::default();
     while encoded.has_remaining() {
         let (tag, wire_type) = encoding::decode_key(&mut encoded)?;

@@ -7,7 +7,7 @@ use super::KeysReply;
 
 /// The outcome of a command, ready to be sent: headers are complete.
 #[derive(Debug, Clone)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     /// A put, a deletion or a transaction.
     Keys(KeysReply),
     /// The compact revision moved; `revision` is the store's revision.
@@ -47,8 +47,11 @@ pub(crate) enum Outcome {
     Revert {
         /// Current revision of the store.
         revision: i64,
+        /// Keys written.
         put: i64,
+        /// Keys deleted.
         deleted: i64,
+        /// Keys whose lease has ended.
         lease_gone: i64,
     },
     /// A command without a reply of its own.
@@ -57,7 +60,7 @@ pub(crate) enum Outcome {
 
 impl Outcome {
     /// Bytes of the reply's message without its pairs, 0 where there is none yet.
-    pub(crate) fn encoded_len(&self) -> usize {
+    pub fn encoded_len(&self) -> usize {
         let Self::Keys(reply) = self else { return 0 };
         match &reply.response {
             Response::ResponseRange(response) => response.encoded_len(),
@@ -70,7 +73,7 @@ impl Outcome {
 
 /// Why a command had no effect. The log position is consumed all the same.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ApplyError {
+pub enum ApplyError {
     /// The revision is below the compact revision.
     #[error("required revision has been compacted")]
     Compacted,
@@ -97,7 +100,12 @@ pub(crate) enum ApplyError {
     Corrupt,
     /// A key of a revert changed after its caller had looked.
     #[error("a key changed at revision {revision}")]
-    Changed { key: bytes::Bytes, revision: i64 },
+    Changed {
+        /// The key.
+        key: bytes::Bytes,
+        /// The revision that changed it.
+        revision: i64,
+    },
     /// A revert is over its limits.
     #[error("the revert is too large")]
     RevertTooLarge,
@@ -119,4 +127,4 @@ pub(crate) enum ApplyError {
 }
 
 /// What a waiting request is told.
-pub(crate) type Reply = Result<Outcome, ApplyError>;
+pub type Reply = Result<Outcome, ApplyError>;

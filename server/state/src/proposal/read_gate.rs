@@ -16,12 +16,12 @@ use super::applied::Applied;
 
 /// Asks the leader, with a quorum behind it, for the index that so many
 /// readers must wait for.
-pub(crate) type ReadIndexFn =
+pub type ReadIndexFn =
     Arc<dyn Fn(u32) -> Pin<Box<dyn Future<Output = Result<u64, ReadError>> + Send>> + Send + Sync>;
 
 /// Why a read could not be made linearizable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ReadError {
+pub enum ReadError {
     /// Leadership moved while the read waited.
     #[error("leader changed")]
     LeaderChanged,
@@ -32,7 +32,7 @@ pub(crate) enum ReadError {
 
 /// Batches readers into rounds. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct ReadGate {
+pub struct ReadGate {
     shared: Arc<Shared>,
 }
 
@@ -75,7 +75,7 @@ impl std::fmt::Debug for ReadGate {
 
 impl ReadGate {
     /// A gate over `read_index`.
-    pub(crate) fn new(read_index: ReadIndexFn, applied: Applied) -> Self {
+    pub fn new(read_index: ReadIndexFn, applied: Applied) -> Self {
         Self {
             shared: Arc::new(Shared {
                 read_index,
@@ -86,7 +86,7 @@ impl ReadGate {
     }
 
     /// One that only proves who leads: it does not wait until anything is applied.
-    pub(crate) fn of_leadership(&self) -> Self {
+    pub fn of_leadership(&self) -> Self {
         let read_index = Arc::clone(&self.shared.read_index);
         Self::new(read_index, Applied::new(u64::MAX, 0))
     }
@@ -98,7 +98,7 @@ impl ReadGate {
     ///
     /// # Cancel safety
     /// Safe: a reader that leaves only drops its place in the round.
-    pub(crate) async fn pass(&self) -> Result<(), ReadError> {
+    pub async fn pass(&self) -> Result<(), ReadError> {
         let (waiter, passed) = oneshot::channel();
         let start = {
             let mut queue = self.shared.queue.lock();
@@ -115,7 +115,7 @@ impl ReadGate {
     }
 
     /// Whether a round waits until entries are applied, and has for this long.
-    pub(crate) fn is_late(&self, patience: Duration) -> bool {
+    pub fn is_late(&self, patience: Duration) -> bool {
         let since = self.shared.queue.lock().applying_since;
         since.is_some_and(|since| since.elapsed() >= patience)
     }

@@ -4,39 +4,40 @@
 //! the reply needs at which point of history, and the request reads them as its client takes them.
 
 use quoin_proto::{etcdserverpb::ResponseHeader, raw::response_op::Response};
-
-use crate::mvcc::{HistoryPin, Scan};
+use quoin_store::mvcc::{HistoryPin, Scan};
 
 /// The reply to a Range, Put, DeleteRange or Txn.
 #[derive(Debug, Clone)]
-pub(crate) struct KeysReply {
+pub struct KeysReply {
     /// Without any pair, and without `more` and `count` of its ranges.
-    pub(crate) response: Response,
+    pub response: Response,
     /// `None` if the response is complete.
-    pub(crate) reads: Option<Box<Reads>>,
+    pub reads: Option<Box<Reads>>,
 }
 
 /// The ranges of one reply, in the order in which they are encoded.
 #[derive(Debug, Clone)]
-pub(crate) struct Reads {
-    pub(crate) pin: HistoryPin,
-    pub(crate) reads: Vec<Read>,
+pub struct Reads {
+    /// Keeps the history that they read.
+    pub pin: HistoryPin,
+    /// One for each list of pairs in the reply.
+    pub reads: Vec<Read>,
     /// The call is a Range, so it has changed nothing.
-    pub(crate) is_range: bool,
+    pub is_range: bool,
 }
 
 /// The pairs of one response.
 #[derive(Debug, Clone)]
-pub(crate) struct Read {
+pub struct Read {
     /// Which response: they are numbered depth first, transactions not counted.
-    pub(crate) place: usize,
-    pub(crate) field: PairsField,
-    pub(crate) scan: Scan,
+    pub place: usize,
+    pub field: PairsField,
+    pub scan: Scan,
 }
 
 /// The number of the field that holds a response's pairs. Source: proto/definitions.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum PairsField {
+pub enum PairsField {
     /// `kvs` of a RangeResponse, and `prev_kv` of a PutResponse.
     Second = 2,
     /// `prev_kvs` of a DeleteRangeResponse.
@@ -45,14 +46,14 @@ pub(crate) enum PairsField {
 
 /// Collects the reads of one request while its responses are made.
 #[derive(Debug, Default)]
-pub(crate) struct ReadList {
+pub struct ReadList {
     reads: Vec<Read>,
     responses_count: usize,
 }
 
 impl KeysReply {
     /// The header of the outermost response.
-    pub(crate) fn header(&mut self) -> &mut Option<ResponseHeader> {
+    pub fn header(&mut self) -> &mut Option<ResponseHeader> {
         match &mut self.response {
             Response::ResponseRange(response) => &mut response.header,
             Response::ResponsePut(response) => &mut response.header,
@@ -64,7 +65,7 @@ impl KeysReply {
 
 impl ReadList {
     /// Notes the next response that is not a transaction, with the scan for its pairs if any.
-    pub(crate) fn push(&mut self, field: PairsField, scan: Option<Scan>) {
+    pub fn push(&mut self, field: PairsField, scan: Option<Scan>) {
         let place = self.responses_count;
         self.reads
             .extend(scan.map(|scan| Read { place, field, scan }));
@@ -72,7 +73,7 @@ impl ReadList {
     }
 
     /// The reply. `pin` is asked for only if there is something to read.
-    pub(crate) fn finish(self, response: Response, pin: impl FnOnce() -> HistoryPin) -> KeysReply {
+    pub fn finish(self, response: Response, pin: impl FnOnce() -> HistoryPin) -> KeysReply {
         let (reads, is_range) = (self.reads, matches!(response, Response::ResponseRange(_)));
         let reads = (!reads.is_empty()).then(|| {
             Box::new(Reads {

@@ -28,9 +28,9 @@ pub(crate) type Waiter = oneshot::Sender<Option<Answer>>;
 
 /// What a waiting request is told.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub struct Answer {
     /// What its command came to.
-    pub(crate) reply: Reply,
+    pub reply: Reply,
     /// Kept for the last request of an entry, and for all of a slow one.
     pub(crate) times: Times,
     /// This request stands for its entry in the `reply` histogram.
@@ -39,7 +39,7 @@ pub(crate) struct Answer {
 
 /// Batches of this member that are on their way. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Registry {
+pub struct Registry {
     shared: Arc<Shared>,
 }
 
@@ -115,7 +115,7 @@ impl Registry {
     /// A registry for the member `origin`. `first` is where batch numbers
     /// start and should be random. Requests whose entry takes `slow_from` or
     /// longer are told where the time went.
-    pub(crate) fn new(origin: u64, first: u64, slow_from: Duration) -> Self {
+    pub fn new(origin: u64, first: u64, slow_from: Duration) -> Self {
         let shared = Shared {
             origin,
             next: AtomicU64::new(first),
@@ -134,7 +134,7 @@ impl Registry {
     }
 
     /// The id for a new batch.
-    pub(crate) fn next_id(&self) -> BatchId {
+    pub fn next_id(&self) -> BatchId {
         let number = self.shared.next.fetch_add(1, Ordering::Relaxed);
         BatchId {
             origin: self.shared.origin,
@@ -143,7 +143,7 @@ impl Registry {
     }
 
     /// How long entries of this member take at each stage.
-    pub(crate) fn stages(&self) -> &StageMetrics {
+    pub fn stages(&self) -> &StageMetrics {
         &self.shared.stages
     }
 
@@ -157,18 +157,18 @@ impl Registry {
     }
 
     /// Requests that wait for their outcome, in a batch or not yet.
-    pub(crate) fn undecided_count(&self) -> u64 {
+    pub fn undecided_count(&self) -> u64 {
         self.shared.undecided.load(Ordering::Relaxed)
     }
 
     /// Requests that stopped waiting without an outcome, since the start.
-    pub(crate) fn failed_count(&self) -> u64 {
+    pub fn failed_count(&self) -> u64 {
         self.shared.failed.load(Ordering::Relaxed)
     }
 
     /// Notes who waits, and since when the first does. Must happen before the
     /// batch is proposed.
-    pub(crate) fn register(&self, id: BatchId, waiters: Vec<Waiter>, started: Instant) {
+    pub fn register(&self, id: BatchId, waiters: Vec<Waiter>, started: Instant) {
         let packed = Instant::now();
         let queued = packed.saturating_duration_since(started);
         self.shared.stages.queue.observe(queued);
@@ -205,7 +205,7 @@ impl Registry {
     }
 
     /// Hands the outcomes of a batch over to the fan-out task. Never blocks.
-    pub(crate) fn complete(&self, id: BatchId, replies: Vec<Reply>, passage: Passage) {
+    pub fn complete(&self, id: BatchId, replies: Vec<Reply>, passage: Passage) {
         let applied = Instant::now();
         let took = applied.saturating_duration_since(passage.committed());
         self.shared.stages.apply.observe(took);
@@ -225,14 +225,14 @@ impl Registry {
     }
 
     /// Requests that wait.
-    pub(crate) fn pending_count(&self) -> usize {
+    pub fn pending_count(&self) -> usize {
         let waiting = self.shared.waiting.lock();
         waiting.values().map(|batch| batch.waiters.len()).sum()
     }
 
     /// Wakes requests as their batches complete. Runs on the RPC runtime
     /// until it is dropped.
-    pub(crate) async fn fan_out(self) {
+    pub async fn fan_out(self) {
         loop {
             self.shared.wake.notified().await;
             self.fan_out_ready();

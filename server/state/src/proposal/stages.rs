@@ -13,25 +13,24 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quoin_base::telemetry::traces::Stage;
 use quoin_raft::{Histogram, Stages};
-
-use crate::telemetry::traces::Stage;
 
 /// Stages of the entries that carry this member's own requests.
 #[derive(Debug, Default)]
-pub(crate) struct StageMetrics {
+pub struct StageMetrics {
     /// The longest wait of a request for its place in an entry.
-    pub(crate) queue: Histogram,
+    pub queue: Histogram,
     /// From the commit, or where that is not known from the begin of its
     /// apply, until the outcomes of an entry exist.
-    pub(crate) apply: Histogram,
+    pub apply: Histogram,
     /// From there until the request that is woken last is awake.
-    pub(crate) reply: Histogram,
+    pub reply: Histogram,
 }
 
 /// An entry on its way through apply.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Passage {
+pub struct Passage {
     /// What Raft knows of its way here.
     pub(crate) log: Stages,
     /// The applier took it up.
@@ -40,7 +39,7 @@ pub(crate) struct Passage {
 
 impl Passage {
     /// Apply of an entry begins now.
-    pub(crate) fn begin(log: Stages) -> Self {
+    pub fn begin(log: Stages) -> Self {
         Self {
             log,
             applying: Instant::now(),
@@ -55,7 +54,7 @@ impl Passage {
 
 /// When an entry of this member passed what.
 #[derive(Debug)]
-pub(crate) struct EntryTimes {
+pub struct EntryTimes {
     /// It was packed.
     pub(crate) packed: Instant,
     /// Its way through log and apply.
@@ -65,32 +64,32 @@ pub(crate) struct EntryTimes {
 }
 
 /// The times of a request's entry, where they were kept.
-pub(crate) type Times = Option<Arc<EntryTimes>>;
+pub type Times = Option<Arc<EntryTimes>>;
 
 /// Where the time of one request went; nothing where that is not known.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct RequestStages {
+pub struct RequestStages {
     /// Its wait for a place in an entry.
-    pub(crate) queue: Option<Duration>,
+    pub queue: Option<Duration>,
     /// On the leader: until the entry was in its log.
-    pub(crate) propose: Option<Duration>,
+    pub propose: Option<Duration>,
     /// On the leader: from there until its disk had it.
-    pub(crate) fsync: Option<Duration>,
+    pub fsync: Option<Duration>,
     /// On the leader: from the append until the commit.
-    pub(crate) replicate: Option<Duration>,
+    pub replicate: Option<Duration>,
     /// From the place in an entry until this member knew of the commit: on the
     /// leader propose and replicate, elsewhere the way to it and back as well.
-    pub(crate) commit: Option<Duration>,
+    pub commit: Option<Duration>,
     /// From there until the outcome existed.
-    pub(crate) apply: Option<Duration>,
+    pub apply: Option<Duration>,
     /// From there until now.
-    pub(crate) reply: Option<Duration>,
+    pub reply: Option<Duration>,
 }
 
 impl RequestStages {
     /// The stages of a request that began at `started` and whose reply is
     /// complete at `now`.
-    pub(crate) fn of(times: &Times, started: Instant, now: Instant) -> Self {
+    pub fn of(times: &Times, started: Instant, now: Instant) -> Self {
         let Some(times) = times else {
             return Self::default();
         };
@@ -108,7 +107,7 @@ impl RequestStages {
     }
 
     /// The known stages in order, for traces and reports. The leader's three are parts of `commit`.
-    pub(crate) fn list(&self) -> Vec<Stage> {
+    pub fn list(&self) -> Vec<Stage> {
         let known = |length: Option<Duration>| length.unwrap_or_default();
         let packed = known(self.queue);
         let committed = packed + known(self.commit);

@@ -11,5 +11,5 @@ mod tests;
 
 #[doc(hidden)]
 pub use recorder::measure_recording;
-pub(crate) use recorder::{Caller, DEPTH_MAX, Pending, Recorder, WINDOW, prefix_of};
-pub(crate) use sketch::{NAME_BYTES_MAX, Sketch, keep_highest};
+pub use recorder::{Caller, DEPTH_MAX, Pending, Recorder, WINDOW, prefix_of};
+pub use sketch::{NAME_BYTES_MAX, Sketch, keep_highest};

@@ -18,9 +18,9 @@ use quoin_proto::quoinapipb::{Load, MemberLoad, SlowCall, TopResponse};
 use super::sketch::{Sketch, Totals, keep_highest};
 
 /// How often the owner of a recorder closes its window.
-pub(crate) const WINDOW: Duration = Duration::from_secs(1);
+pub const WINDOW: Duration = Duration::from_secs(1);
 /// Most segments of a prefix.
-pub(crate) const DEPTH_MAX: usize = 3;
+pub const DEPTH_MAX: usize = 3;
 const WINDOWS_COUNT: usize = 5;
 /// Samples for each doubling of the calls in a window.
 const SAMPLES_PER_DOUBLING: u64 = 256;
@@ -33,7 +33,7 @@ const SLOW_CALLS_MAX: usize = 64;
 
 /// The load of one member. Lock order: `open`, then `closed`.
 #[derive(Debug, Default)]
-pub(crate) struct Recorder {
+pub struct Recorder {
     /// Calls begun in the open window.
     calls: AtomicU64,
     open: Mutex<Window>,
@@ -59,7 +59,7 @@ struct Window {
 
 /// A call in progress.
 #[derive(Debug, Default)]
-pub(crate) struct Pending {
+pub struct Pending {
     /// For a sampled call: the calls that it stands for, and its start.
     sample: Option<(u64, Instant)>,
     /// Kept for every call, since the reply may turn out large.
@@ -69,16 +69,18 @@ pub(crate) struct Pending {
 
 /// Who made a call.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Caller<'a> {
+pub struct Caller<'a> {
     /// `None` on a unix socket.
-    pub(crate) address: Option<IpAddr>,
-    pub(crate) common_name: Option<&'a str>,
-    pub(crate) user: Option<&'a str>,
+    pub address: Option<IpAddr>,
+    /// From the client's certificate.
+    pub common_name: Option<&'a str>,
+    /// The authenticated user.
+    pub user: Option<&'a str>,
 }
 
 impl Pending {
     /// Notes a key of the call. Returns whether more are wanted.
-    pub(crate) fn add_key(&mut self, key: &Bytes) -> bool {
+    pub fn add_key(&mut self, key: &Bytes) -> bool {
         if self.first_key.is_empty() {
             self.first_key = key.clone();
         } else if *key != self.first_key && !self.more_keys.contains(key) {
@@ -89,7 +91,8 @@ impl Pending {
 }
 
 impl Recorder {
-    pub(crate) fn begin(&self) -> Pending {
+    /// Counts a call that begins.
+    pub fn begin(&self) -> Pending {
         let number = self.calls.fetch_add(1, Ordering::Relaxed);
         let stride = 1 << (number / SAMPLES_PER_DOUBLING).max(1).ilog2();
         // A hash and not every n-th call, which would lock onto clients that take turns.
@@ -101,7 +104,7 @@ impl Recorder {
     }
 
     /// Records a call that moved `bytes`. The duration of one that `is_lasting` is no latency.
-    pub(crate) fn end<'a>(
+    pub fn end<'a>(
         &self,
         call: &Pending,
         bytes: usize,
@@ -134,14 +137,15 @@ impl Recorder {
         }
     }
 
-    pub(crate) fn add_slow_call(&self, call: SlowCall) {
+    /// Adds to the list of recent slow calls.
+    pub fn add_slow_call(&self, call: SlowCall) {
         let mut calls = self.slow_calls.lock();
         calls.truncate(SLOW_CALLS_MAX - 1);
         calls.push_front(call);
     }
 
     /// Ends the open window, which has lasted `length`.
-    pub(crate) fn close_window(&self, length: Duration) {
+    pub fn close_window(&self, length: Duration) {
         let mut window = std::mem::take(&mut *self.open.lock());
         window.calls = self.calls.swap(0, Ordering::Relaxed);
         window.length = length;
@@ -154,7 +158,7 @@ impl Recorder {
     }
 
     /// The rates and latencies of the last window.
-    pub(crate) fn member_load(&self) -> MemberLoad {
+    pub fn member_load(&self) -> MemberLoad {
         let closed = self.closed.lock();
         let Some(window) = closed.back() else {
             return MemberLoad::default();
@@ -170,7 +174,7 @@ impl Recorder {
     }
 
     /// The `count` highest rows of each list, with prefixes of `depth` segments.
-    pub(crate) fn report(&self, count: usize, depth: usize) -> TopResponse {
+    pub fn report(&self, count: usize, depth: usize) -> TopResponse {
         let closed = self.closed.lock();
         let length: Duration = closed.iter().map(|window| window.length).sum();
         let list = |sketch: &dyn Fn(&Window) -> &Sketch| {
@@ -215,7 +219,7 @@ impl Window {
 
 impl Caller<'_> {
     /// The client's name in a report. It has no port, so that short connections add up.
-    pub(crate) fn client(&self) -> String {
+    pub fn client(&self) -> String {
         let address = self.address.map(|address| address.to_canonical());
         let address = address.map_or_else(|| "local".to_owned(), |address| address.to_string());
         match self.common_name {
@@ -226,7 +230,7 @@ impl Caller<'_> {
 }
 
 /// `key` up to the `/` that ends its segment number `depth`, or up to its last `/`.
-pub(crate) fn prefix_of(key: &[u8], depth: usize) -> &[u8] {
+pub fn prefix_of(key: &[u8], depth: usize) -> &[u8] {
     let start = &key[..key.len().min(super::NAME_BYTES_MAX)];
     let slashes = start.iter().zip(1..).filter(|(byte, _)| **byte == b'/');
     let leading_count = usize::from(key.first() == Some(&b'/'));

@@ -7,13 +7,14 @@
 use std::collections::HashMap;
 
 /// Longer names count under their beginning.
-pub(crate) const NAME_BYTES_MAX: usize = 256;
+pub const NAME_BYTES_MAX: usize = 256;
 const NAMES_MAX: usize = 256;
 /// Names that survive a purge for each measure.
 const KEPT_COUNT: usize = 64;
 
+/// The heaviest names of a stream, in fixed memory.
 #[derive(Debug, Default)]
-pub(crate) struct Sketch {
+pub struct Sketch {
     rows: HashMap<Box<[u8]>, Row>,
 }
 
@@ -26,15 +27,16 @@ struct Row {
 
 /// What a name has had since it entered the sketch.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Totals {
-    pub(crate) calls: u64,
-    pub(crate) bytes: u64,
+pub struct Totals {
+    pub calls: u64,
+    pub bytes: u64,
     /// Additions that the two sums rest on.
     pub(crate) samples: u64,
 }
 
 impl Sketch {
-    pub(crate) fn add(&mut self, name: &[u8], calls: u64, bytes: u64) {
+    /// Counts calls and bytes for `name`.
+    pub fn add(&mut self, name: &[u8], calls: u64, bytes: u64) {
         let name = name.get(..NAME_BYTES_MAX).unwrap_or(name);
         let row = match self.rows.get_mut(name) {
             Some(row) => row,
@@ -53,7 +55,8 @@ impl Sketch {
         });
     }
 
-    pub(crate) fn rows(&self) -> impl Iterator<Item = (&[u8], Totals)> {
+    /// The tracked names and their totals.
+    pub fn rows(&self) -> impl Iterator<Item = (&[u8], Totals)> {
         self.rows.iter().map(|(name, row)| (&**name, row.seen))
     }
 
@@ -80,7 +83,7 @@ impl Totals {
 
 /// Keeps the `count` highest rows by each of two measures, descending by the first. Equal rows
 /// stay in their order.
-pub(crate) fn keep_highest<T>(rows: &mut Vec<T>, count: usize, measures: fn(&T) -> [f64; 2]) {
+pub fn keep_highest<T>(rows: &mut Vec<T>, count: usize, measures: fn(&T) -> [f64; 2]) {
     rows.sort_by(|one, other| measures(other)[1].total_cmp(&measures(one)[1]));
     let mut kept: Vec<_> = std::mem::take(rows).into_iter().enumerate().collect();
     kept.sort_by(|one, other| measures(&other.1)[0].total_cmp(&measures(&one.1)[0]));

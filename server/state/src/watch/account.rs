@@ -9,8 +9,7 @@ use std::task::{Context, Poll, Waker, ready};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-
-use crate::base::budget::{Budget, Charge, Client};
+use quoin_base::budget::{Budget, Charge, Client};
 
 /// Pays for the responses of one stream.
 pub(super) struct Account {

@@ -12,14 +12,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quoin_base::{key_range::KeyRangeUnion, revision::Revision};
 
-use crate::base::{key_range::KeyRangeUnion, revision::Revision};
-
-use super::event::{PreviousLimit, RevisionEvents};
-use super::fragment::encoded_bytes;
-use super::history::{ChangesLimits, History, HistoryError};
-use super::inbox::Published;
-use super::watcher::Watcher;
+use super::{
+    event::{PreviousLimit, RevisionEvents},
+    fragment::encoded_bytes,
+    history::{ChangesLimits, History, HistoryError},
+    inbox::Published,
+    watcher::Watcher,
+};
 
 /// Memory of portions and previous pairs after which a job serves no further watcher.
 const JOB_BYTES_MAX: usize = 8 << 20;

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use crate::base::budget::{Budget, Budgets};
-use crate::config::MemoryConfig;
+use quoin_base::budget::{Budget, Budgets};
+use quoin_base::config::MemoryConfig;
 
 /// Limits of a [`super::Hub`].
 #[derive(Clone, Debug)]

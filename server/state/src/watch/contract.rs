@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quoin_base::key_range::{KeyRange, KeyRangeUnion};
+use quoin_base::revision::Revision;
+use quoin_store::backend::{Backend, EngineKind, Identity, Unlogged};
+use quoin_store::mvcc::{self, CompactionProgress, Event, Previous};
 use tempfile::TempDir;
-
-use crate::backend::{Backend, EngineKind, Identity, Unlogged};
-use crate::base::key_range::{KeyRange, KeyRangeUnion};
-use crate::base::revision::Revision;
-use crate::mvcc::{self, CompactionProgress, Event, Previous};
 
 use super::history::{ChangesLimits, History, HistoryError};
 use super::testing::{Change, Committed, MemoryHistory};
@@ -50,7 +49,7 @@ impl Stored {
             member_id: 2,
         };
         let path = directory.path().join("state");
-        let config = crate::backend::Config::new(path, EngineKind::Redb, identity);
+        let config = quoin_store::backend::Config::new(path, EngineKind::Redb, identity);
         let backend = Backend::open(config, Arc::new(Unlogged)).unwrap();
         Self {
             store: mvcc::Store::open(backend).unwrap(),

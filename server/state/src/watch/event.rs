@@ -11,10 +11,9 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{encode_varint, encoded_len_varint};
+use quoin_base::key_range::KeyRange;
 use quoin_failpoint::planted;
-
-use crate::base::key_range::KeyRange;
-use crate::mvcc::{Event, EventKind};
+use quoin_store::mvcc::{Event, EventKind};
 
 use super::history::{History, HistoryError};
 use super::inbox::Published;

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::budget::Usage;
+use quoin_base::budget::Usage;
 
 use super::history::HistoryError;
 use super::queue::{Effects, Queued, State, StreamQueue};

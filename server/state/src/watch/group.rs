@@ -13,11 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::RwLock;
-
-use crate::base::interval_map::IntervalMap;
-use crate::base::key_range::KeyRange;
-use crate::base::sharded_map::ShardedMap;
-use crate::mvcc::Event;
+use quoin_base::interval_map::IntervalMap;
+use quoin_base::key_range::KeyRange;
+use quoin_base::sharded_map::ShardedMap;
+use quoin_store::mvcc::Event;
 
 use super::watcher::Watcher;
 

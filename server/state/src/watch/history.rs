@@ -5,9 +5,8 @@
 //! two revisions, which must be plain loads.
 
 use bytes::Bytes;
-
-use crate::base::{key_range::KeyRangeUnion, revision::Revision};
-use crate::mvcc::{self, ChangesQuery};
+use quoin_base::{key_range::KeyRangeUnion, revision::Revision};
+use quoin_store::mvcc::{self, ChangesQuery};
 
 /// Changes by revision. Implementations are shared by all threads.
 pub trait History: Send + Sync + 'static {

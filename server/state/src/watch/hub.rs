@@ -18,14 +18,13 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 
 use parking_lot::{Mutex, RwLock};
+use quoin_base::blocking;
+use quoin_base::budget::Client;
+use quoin_base::key_range::KeyRange;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
-
-use crate::base::blocking;
-use crate::base::budget::Client;
-use crate::base::key_range::KeyRange;
 
 use super::config::Config;
 use super::eviction::SWEEP_INTERVAL;

@@ -9,9 +9,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::base::key_range::KeyRange;
-use crate::mvcc::{Event, REVISION_EVENTS_MAX};
+use quoin_base::key_range::KeyRange;
+use quoin_store::mvcc::{Event, REVISION_EVENTS_MAX};
 
 /// As [`REVISION_EVENTS_MAX`] in bytes, and the bytes that the worker takes at once.
 const REVISION_BYTES_MAX: usize = 4 << 20;
@@ -221,7 +220,8 @@ impl Inbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{base::revision::Revision, mvcc::EventKind};
+    use quoin_base::revision::Revision;
+    use quoin_store::mvcc::EventKind;
 
     fn commit(revision: i64) -> (i64, Arc<[Event]>) {
         (revision, Arc::from([]))

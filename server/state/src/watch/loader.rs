@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::base::revision::Revision;
+use quoin_base::revision::Revision;
 
 use super::config::Config;
 use super::history::{History, HistoryError};

@@ -45,8 +45,10 @@ mod stream;
 
 #[cfg(test)]
 mod contract;
-#[cfg(test)]
-pub(crate) mod testing;
+// Not `cfg(test)`: the tests of the server use it too.
+#[doc(hidden)]
+#[cfg_attr(not(test), expect(dead_code, reason = "they use only a part"))]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 

@@ -5,10 +5,9 @@
 //! read fails then.
 
 use bytes::Bytes;
-
-use crate::base::key_range::{KeyRange, KeyRangeUnion};
-use crate::base::revision::Revision;
-use crate::mvcc::EventKind;
+use quoin_base::key_range::{KeyRange, KeyRangeUnion};
+use quoin_base::revision::Revision;
+use quoin_store::mvcc::EventKind;
 
 use super::event;
 use super::fragment::encoded_bytes;

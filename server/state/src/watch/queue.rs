@@ -18,9 +18,8 @@ use std::task::Waker;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-
-use crate::base::budget::Charge;
-use crate::base::revision::Revision;
+use quoin_base::budget::Charge;
+use quoin_base::revision::Revision;
 
 use super::account::Account;
 use super::catch_up::{Missed, Portion};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Poll, Waker};
 
-use crate::base::revision::Revision;
+use quoin_base::revision::Revision;
 
 use super::fragment;
 use super::piece::{Piece, Selection};

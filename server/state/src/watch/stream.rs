@@ -12,10 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Poll, Waker};
 
+use quoin_base::budget::{Charge, Client};
+use quoin_base::key_range::KeyRange;
 use quoin_failpoint::planted;
-
-use crate::base::budget::{Charge, Client};
-use crate::base::key_range::KeyRange;
 
 use super::account::Account;
 use super::hub::Shared;

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
+use quoin_base::key_range::KeyRangeUnion;
+use quoin_base::revision::Revision;
 use quoin_proto::mvccpb::KeyValue;
-
-use crate::base::key_range::KeyRangeUnion;
-use crate::base::revision::Revision;
-use crate::mvcc::{Event, EventKind};
+use quoin_store::mvcc::{Event, EventKind};
 
 use super::history::{Changes, ChangesLimits, History, HistoryError};
 
@@ -22,7 +21,7 @@ pub(crate) type Committed = (i64, Arc<[Event]>);
 
 /// Every revision ever written, and how far they are compacted.
 #[derive(Debug)]
-pub(crate) struct MemoryHistory {
+pub struct MemoryHistory {
     state: Mutex<State>,
 }
 
@@ -39,7 +38,7 @@ struct State {
 }
 
 impl MemoryHistory {
-    pub(crate) fn new() -> Arc<Self> {
+    pub fn new() -> Arc<Self> {
         let state = State {
             compact_revision: -1,
             revisions: Vec::new(),
@@ -52,11 +51,11 @@ impl MemoryHistory {
         })
     }
 
-    pub(crate) fn put(&self, key: &str, value: &str) -> Committed {
+    pub fn put(&self, key: &str, value: &str) -> Committed {
         self.write(&[(key, Some(value))])
     }
 
-    pub(crate) fn delete(&self, key: &str) -> Committed {
+    pub fn delete(&self, key: &str) -> Committed {
         self.write(&[(key, None)])
     }
 
@@ -113,7 +112,7 @@ impl MemoryHistory {
         (main, events)
     }
 
-    pub(crate) fn compact(&self, revision: i64) {
+    pub fn compact(&self, revision: i64) {
         self.state.lock().compact_revision = revision;
     }
 

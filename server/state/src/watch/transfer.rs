@@ -9,9 +9,8 @@ use std::sync::Arc;
 
 use bytes::BufMut;
 use prost::encoding::encode_varint;
-
-use crate::base::budget::Charge;
-use crate::base::revision::Revision;
+use quoin_base::budget::Charge;
+use quoin_base::revision::Revision;
 
 use super::fragment::{self, encoded_bytes};
 use super::piece::{Piece, Selection};

@@ -9,9 +9,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicUsize, Ordering};
 
-use crate::base::budget::Charge;
-use crate::base::key_range::KeyRange;
-use crate::mvcc::{Event, EventKind};
+use quoin_base::budget::Charge;
+use quoin_base::key_range::KeyRange;
+use quoin_store::mvcc::{Event, EventKind};
 
 use super::event::RevisionEvents;
 use super::queue::StreamQueue;

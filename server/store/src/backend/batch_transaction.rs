@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
+use quoin_base::revision::Revision;
 use quoin_failpoint::failpoint;
 
-use super::digest::{Digest, Effects};
+use super::checkpoint::shared::Shared;
 use super::error::Error;
-use super::position::Applied;
-use super::read_transaction::ReadTransaction;
-use super::read_view::{Tables, View};
-use super::record::RecordInfo;
-use super::segment::{Arena, HotRecord, SEGMENT_BYTES, Segment};
-use super::shared::Shared;
-use super::table::Table;
-use crate::base::revision::Revision;
+use super::format::digest::{Digest, Effects};
+use super::format::position::Applied;
+use super::format::record::RecordInfo;
+use super::format::table::Table;
+use super::view::read_transaction::ReadTransaction;
+use super::view::read_view::{Tables, View};
+use super::view::segment::{Arena, HotRecord, SEGMENT_BYTES, Segment};
 
 /// Changes of one Raft entry, not yet visible.
 #[derive(Debug)]

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use prometheus::Histogram;
+use quoin_base::telemetry::metrics::DiskMetrics;
 use quoin_raft::Cipher;
 
 use super::engine::EngineKind;
-use super::meta::Identity;
-use crate::telemetry::metrics::DiskMetrics;
+use super::format::meta::Identity;
 
 /// Resolved settings of one backend.
 #[derive(Debug, Clone)]

@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::meta::Identity;
+use super::format::meta::Identity;
 
 /// Failure of a backend operation.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -150,7 +150,7 @@ pub enum Error {
 }
 
 /// Whether the system says that there is no room.
-pub(crate) fn is_full(kind: std::io::ErrorKind) -> bool {
+pub fn is_full(kind: std::io::ErrorKind) -> bool {
     use std::io::ErrorKind::{QuotaExceeded, StorageFull};
     matches!(kind, StorageFull | QuotaExceeded)
 }
@@ -207,7 +207,7 @@ impl Error {
     }
 
     /// For a failure that ends the member: damage gets the directory and the way to repair it.
-    pub(crate) fn with_advice(self, directory: &Path) -> Self {
+    pub fn with_advice(self, directory: &Path) -> Self {
         if !self.is_damage() {
             return self;
         }

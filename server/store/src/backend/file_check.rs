@@ -8,14 +8,14 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use super::checkpoint_thread::Stop;
+use super::checkpoint::thread::Stop;
+use super::engine::state_directory::CURRENT;
 use super::error::Error;
 use super::handle::Backend;
-use super::state_directory::CURRENT;
 
 /// Checks one backend again and again.
 #[derive(Debug)]
-pub(crate) struct FileCheck {
+pub struct FileCheck {
     backend: Backend,
     /// The number of the state directory that `paths` describes.
     generation: Option<u64>,
@@ -24,7 +24,8 @@ pub(crate) struct FileCheck {
 }
 
 impl FileCheck {
-    pub(crate) fn new(backend: Backend) -> Self {
+    /// A check of the files of `backend`.
+    pub fn new(backend: Backend) -> Self {
         Self {
             paths: vec![(backend.shared().state.root().to_owned(), None)],
             generation: None,
@@ -34,7 +35,7 @@ impl FileCheck {
 
     /// Fails the backend if a file is gone. There is no last checkpoint then, because the paths
     /// may name another state. Blocks.
-    pub(crate) fn run(&mut self) {
+    pub fn run(&mut self) {
         if let Some(path) = self.displaced() {
             let shared = self.backend.shared();
             shared.failure.send_replace(Some(Error::Displaced { path }));

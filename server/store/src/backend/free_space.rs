@@ -4,12 +4,12 @@ use super::{ReadTransaction, error::Error, handle::Backend};
 
 impl Backend {
     /// What the volume has free. Blocks.
-    pub(crate) fn available_bytes(&self) -> Result<u64, Error> {
+    pub fn available_bytes(&self) -> Result<u64, Error> {
         self.shared().available_bytes()
     }
 
     /// Whether `reader` keeps more obsolete data on the volume than that has free. Blocks.
-    pub(crate) fn lacks_room_for(&self, reader: &ReadTransaction) -> bool {
+    pub fn lacks_room_for(&self, reader: &ReadTransaction) -> bool {
         let available = self.available_bytes();
         available.is_ok_and(|available_bytes| self.bytes_kept_by(reader) > available_bytes)
     }

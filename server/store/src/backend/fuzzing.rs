@@ -3,14 +3,14 @@
 //! Engines are private, and so is what they keep. Not for any other use.
 
 use bytes::Bytes;
+use quoin_base::revision::Revision;
 
-use super::block::{Block, KeyRow};
-use super::dead_marks;
-use super::meta::Meta;
-use super::page::{decode_page, encode_page};
-use super::record::RecordInfo;
-use super::state_directory::current_again;
-use crate::base::revision::Revision;
+use super::checkpoint::page::{decode_page, encode_page};
+use super::engine::state_directory::current_again;
+use super::format::block::{Block, KeyRow};
+use super::format::meta::Meta;
+use super::format::record::RecordInfo;
+use super::view::dead_marks;
 
 /// The row of the meta table, decoded and encoded again; `None` if it is refused.
 pub fn meta_again(bytes: &[u8]) -> Option<Bytes> {

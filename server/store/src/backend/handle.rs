@@ -9,25 +9,25 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
+use quoin_base::revision::Revision;
 use quoin_raft::storage::FileStorage;
 
 use super::batch_transaction::BatchTransaction;
-use super::checkpoint_thread::Stop;
+use super::checkpoint::pump::{Ground, Pump};
+use super::checkpoint::scrub::ScrubCounters;
+use super::checkpoint::shared::{DurabilityHandle, Shared};
+use super::checkpoint::space::Sizes;
+use super::checkpoint::thread::Stop;
 use super::config::{Config, Durability, Unlogged};
+use super::engine::state_directory::StateDirectory;
 use super::engine::{Engine, EngineKind, OpenEngine, SealedCopy};
 use super::error::Error;
-use super::export::Snapshot;
-use super::position::{Applied, Recovered};
-use super::pump::{Ground, Pump};
-use super::read_transaction::ReadTransaction;
-use super::read_view::View;
-use super::record::RecordInfo;
-use super::scrub::ScrubCounters;
-use super::shared::{DurabilityHandle, Shared};
-use super::space::Sizes;
-use super::stage::Staging;
-use super::state_directory::StateDirectory;
-use crate::base::revision::Revision;
+use super::format::position::{Applied, Recovered};
+use super::format::record::RecordInfo;
+use super::transfer::export::Snapshot;
+use super::transfer::stage::Staging;
+use super::view::read_transaction::ReadTransaction;
+use super::view::read_view::View;
 
 impl From<(u64, u64)> for Applied {
     fn from((index, term): (u64, u64)) -> Self {
@@ -267,7 +267,7 @@ impl Backend {
 
 impl SealedCopy {
     /// Opens the copy in the directory of `config`.
-    pub(crate) fn open(&self, config: Config) -> Result<Backend, Error> {
+    pub fn open(&self, config: Config) -> Result<Backend, Error> {
         if config.engine != EngineKind::Redb {
             return Backend::open(config, Arc::new(Unlogged));
         }

@@ -11,75 +11,44 @@
 //! checkpoint thread, any number of readers.
 
 mod batch_transaction;
-mod block;
-mod block_cache;
-mod block_writer;
 mod checkpoint;
-mod checkpoint_thread;
-mod cold;
-mod collect;
 mod config;
-mod dead_marks;
-mod defragment;
-mod digest;
-mod directory;
 mod engine;
 mod error;
-mod export;
 mod file_check;
+mod format;
 mod free_space;
 #[doc(hidden)]
 pub mod fuzzing;
 mod handle;
 mod hot_limit;
-mod install;
-mod inventory;
-mod meta;
-mod page;
-mod position;
-mod pump;
-mod read_transaction;
-mod read_view;
-mod record;
-mod recovery;
-mod recycle;
-mod removal;
-mod row_table;
-mod scrub;
-mod segment;
-mod segment_list;
-mod shared;
-mod simulated_disk;
-mod space;
-mod stage;
-mod state_directory;
-mod stream_writer;
-mod table;
 #[cfg(test)]
 mod tests;
+mod transfer;
+mod view;
 
 pub use self::batch_transaction::BatchTransaction;
+#[doc(hidden)]
+pub use self::checkpoint::pump::{Ground, Pump};
+pub use self::checkpoint::scrub::ScrubCounters;
+pub use self::checkpoint::space::Sizes;
 pub use self::config::{Config, Durability, Unlogged};
-pub use self::digest::Digest;
 pub use self::engine::EngineKind;
-pub(crate) use self::engine::SealedCopy;
+pub use self::engine::SealedCopy;
+#[doc(hidden)]
+pub use self::engine::simulated_disk::{SimulatedDisk, SimulatedEngine};
+pub use self::engine::state_directory::{FORMAT, disk_bytes, engine_in};
 pub use self::error::Error;
-pub(crate) use self::error::is_full;
-pub use self::export::Snapshot;
-pub(crate) use self::file_check::FileCheck;
+pub use self::error::is_full;
+pub use self::file_check::FileCheck;
+pub use self::format::digest::Digest;
+pub use self::format::meta::Identity;
+pub use self::format::position::{Applied, Recovered};
+pub use self::format::record::RecordInfo;
+pub use self::format::table::Table;
+pub use self::format::table::{AUTH_ENFORCED_ROW, TIME_MARK_ID};
 pub use self::handle::Backend;
-pub use self::meta::Identity;
-pub use self::position::{Applied, Recovered};
-#[doc(hidden)]
-pub use self::pump::{Ground, Pump};
-pub use self::read_transaction::ReadTransaction;
-pub use self::record::RecordInfo;
-pub use self::scrub::ScrubCounters;
-#[doc(hidden)]
-pub use self::simulated_disk::{SimulatedDisk, SimulatedEngine};
-pub use self::space::Sizes;
-pub use self::stage::Staging;
-pub(crate) use self::state_directory::{FORMAT, disk_bytes, engine_in};
-pub use self::stream_writer::StreamWriter;
-pub use self::table::Table;
-pub(crate) use self::table::{AUTH_ENFORCED_ROW, TIME_MARK_ID};
+pub use self::transfer::export::Snapshot;
+pub use self::transfer::stage::Staging;
+pub use self::transfer::stream_writer::StreamWriter;
+pub use self::view::read_transaction::ReadTransaction;

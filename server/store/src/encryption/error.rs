@@ -66,7 +66,7 @@ pub enum Error {
 
 impl Error {
     /// The data in the member directory `directory` is sealed, and its keyring is not there.
-    pub(crate) fn missing_keyring(directory: &Path) -> Self {
+    pub fn missing_keyring(directory: &Path) -> Self {
         let reason = "it is encrypted, and its file `keyring` is missing; put that back";
         Self::unreadable(directory, reason)
     }

@@ -14,6 +14,7 @@ use arc_swap::ArcSwap;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::{Buf as _, BufMut as _, Bytes};
 use parking_lot::Mutex;
+use quoin_base::atomic_file;
 use quoin_raft::Cipher;
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +22,6 @@ use super::{
     Error, KeyFile,
     secret::{SALT_BYTES, SECRET_BYTES, Salt, Secret, Subkey, TAG_BYTES, id_text},
 };
-use crate::base::atomic_file;
 
 const FILE_NAME: &str = "keyring";
 const FORMAT: u32 = 1;
@@ -139,7 +139,7 @@ impl Keyring {
     }
 
     /// Removes the keyring of a member directory in which nothing is sealed.
-    pub(crate) fn remove(directory: &Path) -> Result<(), Error> {
+    pub fn remove(directory: &Path) -> Result<(), Error> {
         let path = directory.join(FILE_NAME);
         std::fs::remove_file(&path).map_err(Error::io("remove", &path))
     }

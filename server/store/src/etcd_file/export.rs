@@ -7,6 +7,8 @@
 use std::io;
 use std::ops::ControlFlow;
 
+use quoin_base::revision::Revision;
+use quoin_base::version;
 use quoin_proto::etcdserverpb::Member;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
@@ -19,8 +21,6 @@ use super::layout::{
 };
 use super::portable::is_portable;
 use crate::backend::{AUTH_ENFORCED_ROW, Table};
-use crate::base::revision::Revision;
-use crate::base::version;
 use crate::bbolt::{self, Builder, Layout, WriteError};
 use crate::mvcc::{KeptHistory, ReadTransaction, record};
 

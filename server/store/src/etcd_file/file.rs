@@ -159,7 +159,7 @@ impl EtcdFile {
     }
 
     /// That entry with its term, which is 0 in the files of releases before 3.5.
-    pub(crate) fn position(&self) -> Result<Applied, ImportError> {
+    pub fn position(&self) -> Result<Applied, ImportError> {
         Ok(Applied {
             index: self.consistent_index()?,
             term: self.meta_number(TERM)?,

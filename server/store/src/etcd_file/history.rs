@@ -15,15 +15,18 @@ use super::v2::V2Keys;
 
 /// The log of one etcd member, and what follows from it.
 #[derive(Debug)]
-pub(crate) struct History {
-    pub(crate) log: EtcdLog,
-    pub(crate) membership: Result<Membership, UnknownMembership>,
-    pub(crate) v2_keys: V2Keys,
+pub struct History {
+    /// The member's log.
+    pub log: EtcdLog,
+    /// The members, or why they cannot be derived.
+    pub membership: Result<Membership, UnknownMembership>,
+    /// Keys of the v2 store.
+    pub v2_keys: V2Keys,
 }
 
 impl History {
     /// Reads `wal` and the Raft snapshots in `snap_directory`. Blocks.
-    pub(crate) fn read(wal: &EtcdWal, snap_directory: &Path, database: &Description) -> Self {
+    pub fn read(wal: &EtcdWal, snap_directory: &Path, database: &Description) -> Self {
         let position = database.position;
         let read = |since| {
             let log = wal.read_since(position, since);

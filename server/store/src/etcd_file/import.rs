@@ -8,6 +8,7 @@
 
 use bytes::Bytes;
 use prost::Message;
+use quoin_base::revision::Revision;
 use quoin_proto::authpb::{Role, User};
 use quoin_proto::etcdserverpb::AlarmMember;
 use quoin_proto::quoinpb::LeaseRecord;
@@ -21,7 +22,6 @@ use super::layout::{
 use super::record::{self, Change, MAIN_MAX};
 use super::{EtcdFile, ImportError};
 use crate::backend::{AUTH_ENFORCED_ROW, Digest, RecordInfo, Recovered, StreamWriter, Table};
-use crate::base::revision::Revision;
 use crate::mvcc::compacted_row;
 
 /// What is to be different from the file.

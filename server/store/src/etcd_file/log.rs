@@ -18,21 +18,23 @@ use crate::backend::Applied;
 
 /// A log, read from the last entry of its database on.
 #[derive(Debug)]
-pub(crate) struct EtcdLog {
+pub struct EtcdLog {
     /// The last entry that the database holds; its term is 0 if unknown.
     database: Applied,
     /// 0 if no segment could be read.
-    pub(crate) cluster_id: u64,
-    pub(crate) member_id: u64,
+    pub cluster_id: u64,
+    /// The member that wrote the log.
+    pub member_id: u64,
     /// The member's current term, which may be above that of its last entry.
-    pub(crate) term: u64,
+    pub term: u64,
     /// Entries up to here are committed. Later ones may be: etcd does not sync this mark.
-    pub(crate) commit_index: u64,
-    pub(crate) last_index: u64,
+    pub commit_index: u64,
+    /// The index of its last entry.
+    pub last_index: u64,
     /// The entries after `database`, without gaps.
-    pub(crate) tail: Vec<TailEntry>,
+    pub tail: Vec<TailEntry>,
     /// Why the log could not be read to its end.
-    pub(crate) damage: Option<String>,
+    pub damage: Option<String>,
     /// The first known entry of each term, ascending.
     terms: Vec<Applied>,
     /// How many leading entries add the cluster's first members; 0 if they were not read.
@@ -48,11 +50,12 @@ pub(crate) struct EtcdLog {
 
 /// The position and kind of an entry.
 #[derive(Debug, Clone)]
-pub(crate) struct TailEntry {
-    pub(crate) index: u64,
+pub struct TailEntry {
+    /// Its index in the log.
+    pub index: u64,
     term: u64,
     /// False for a change of members.
-    pub(crate) is_request: bool,
+    pub is_request: bool,
     pub(super) kind: Kind,
     place: RecordPlace,
     /// CRC-32C of the entry's data, to verify the second read and to compare logs.
@@ -61,7 +64,7 @@ pub(crate) struct TailEntry {
 
 impl TailEntry {
     /// Whether it may change keys, leases, users or alarms.
-    pub(crate) fn is_write(&self) -> bool {
+    pub fn is_write(&self) -> bool {
         self.kind == Kind::Write
     }
 }
@@ -232,7 +235,7 @@ impl EtcdLog {
     }
 
     /// The last entry of database and tail together.
-    pub(crate) fn end(&self) -> Applied {
+    pub fn end(&self) -> Applied {
         let (index, term) = match (self.tail.last(), self.database) {
             (Some(last), _) => (last.index, last.term),
             (None, Applied { index, term: 0 }) => (index, self.term_at(index).unwrap_or(self.term)),
@@ -242,30 +245,31 @@ impl EtcdLog {
     }
 
     /// Every entry up to here is committed.
-    pub(crate) fn committed(&self) -> u64 {
+    pub fn committed(&self) -> u64 {
         self.commit_index.max(self.database.index)
     }
 
-    pub(crate) fn writes_count(&self) -> usize {
+    /// The number of writes in the tail.
+    pub fn writes_count(&self) -> usize {
         self.tail.iter().filter(|entry| entry.is_write()).count()
     }
 
     /// Whether the tail may change the database. A renewal clears a lease's checkpoint; left in
     /// place, the checkpoint would end the lease early.
-    pub(crate) fn needs_replay(&self) -> bool {
+    pub fn needs_replay(&self) -> bool {
         let mut kinds = self.tail.iter().map(|entry| entry.kind);
         kinds.any(|kind| matches!(kind, Kind::Write | Kind::LeaseCheckpoint))
     }
 
     /// The first entry that was read of those which `--force-new-cluster` wrote.
-    pub(crate) fn forced_index(&self) -> Option<u64> {
+    pub fn forced_index(&self) -> Option<u64> {
         let mut entries = self.history.iter();
         Some(entries.find(|it| it.kind == Kind::ForcedChange)?.index)
     }
 
     /// An entry that this log treats as committed, and in whose place `other` has a different
     /// one that may be committed too. The logs of one Raft cluster have none.
-    pub(crate) fn conflict_with(&self, other: &Self) -> Option<u64> {
+    pub fn conflict_with(&self, other: &Self) -> Option<u64> {
         let committed = self.committed().min(other.committed());
         let differs = |entry: &&TailEntry| {
             // A forced change takes index and term of the entry that it displaces.
@@ -301,7 +305,7 @@ impl EtcdLog {
 
     /// Whether the log is as `etcdutl snapshot restore` wrote it: an entry for each member, and
     /// a snapshot of exactly those. An etcd that had a leader since has added an entry.
-    pub(crate) fn is_restored(&self) -> bool {
+    pub fn is_restored(&self) -> bool {
         let count = self.founders_count;
         let snapshot_index = self.marks.last().map_or(0, |mark| mark.index);
         let indexes = [self.last_index, snapshot_index, self.database.index];
@@ -309,7 +313,7 @@ impl EtcdLog {
     }
 
     /// Reads the encoded request or change of an entry; empty for a new leader's first one.
-    pub(crate) fn request(&self, entry: &TailEntry) -> io::Result<Bytes> {
+    pub fn request(&self, entry: &TailEntry) -> io::Result<Bytes> {
         let changed = || io::Error::other("the log has changed since it was first read");
         let file = self.segments.get(entry.place.segment).ok_or_else(changed)?;
         let mut bytes = vec![0; entry.place.length];
@@ -436,6 +440,6 @@ const FIELD_ALARM: u32 = 10;
 const FIELD_LEASE_CHECKPOINT: u32 = 11;
 /// The v2 store, ranges, logins, reads of users and roles, and the versions, downgrades
 /// and attributes of the old members.
-pub(crate) const FIELDS_WITHOUT_EFFECT: [u32; 12] = [
+pub const FIELDS_WITHOUT_EFFECT: [u32; 12] = [
     2, 3, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 1301, 1302, 9900,
 ];

@@ -13,18 +13,19 @@ use crate::backend::Applied;
 
 /// The rows of a database that describe its cluster.
 #[derive(Debug)]
-pub(crate) struct Description {
+pub struct Description {
     /// The last entry that the database holds; its term is 0 before etcd 3.5.
-    pub(crate) position: Applied,
+    pub position: Applied,
     /// The bucket `members`.
-    pub(crate) members: Vec<Member>,
+    pub members: Vec<Member>,
     pub(super) release: Option<(u32, u32)>,
     /// Raft's membership after the last change that etcd 3.5 or later applied to this file.
     pub(super) conf_state: Option<ConfState>,
 }
 
 impl Description {
-    pub(crate) fn of(file: &EtcdFile) -> Result<Self, ImportError> {
+    /// Reads the description from a database.
+    pub fn of(file: &EtcdFile) -> Result<Self, ImportError> {
         let (release, mut conf_state) = (release_of(file)?, None);
         file.for_each(file.needed("meta")?, &mut |key, value| {
             // After a downgrade to 3.4 the row stays, and nothing updates it.
@@ -47,7 +48,7 @@ impl Description {
     }
 
     /// A database of an unknown release that ends at `index` and lists one member.
-    pub(crate) fn made_up(index: u64, member_id: u64) -> Self {
+    pub fn made_up(index: u64, member_id: u64) -> Self {
         Self {
             position: Applied { index, term: 0 },
             members: vec![Member {
@@ -79,7 +80,7 @@ fn members_of(file: &EtcdFile) -> Result<Vec<Member>, ImportError> {
 }
 
 /// Major and minor number of the cluster's version, once the cluster has decided it.
-pub(crate) fn release_of(file: &EtcdFile) -> Result<Option<(u32, u32)>, ImportError> {
+pub fn release_of(file: &EtcdFile) -> Result<Option<(u32, u32)>, ImportError> {
     let mut release = None;
     if let Some(bucket) = file.bucket(CLUSTER) {
         file.for_each(bucket, &mut |key, value| {

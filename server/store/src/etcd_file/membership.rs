@@ -19,18 +19,18 @@ use super::v2::Node;
 
 /// The members of an etcd cluster, according to one member's log.
 #[derive(Debug)]
-pub(crate) struct Membership {
+pub struct Membership {
     /// As of the last entry, committed or not; ascending by id.
-    pub(crate) members: Vec<Member>,
+    pub members: Vec<Member>,
     /// Every set of voters that may have committed an entry which the log lacks.
-    pub(crate) voter_sets: BTreeSet<Vec<u64>>,
+    pub voter_sets: BTreeSet<Vec<u64>>,
     /// The ids whose removal is committed.
-    pub(crate) removed: BTreeSet<u64>,
+    pub removed: BTreeSet<u64>,
 }
 
 /// Why the membership is unknown.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum UnknownMembership {
+pub enum UnknownMembership {
     #[error("etcd's log is damaged")]
     Damaged,
     #[error("no readable member/snap/*.snap lists the members as of the start of etcd's log")]

@@ -27,15 +27,15 @@ mod wal;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use directory::{FENCE, KEPT_MEMBER, etcd_file_in, is_left_by_adoption};
+pub use directory::{FENCE, KEPT_MEMBER, etcd_file_in, is_left_by_adoption};
 pub use error::{ExportError, ImportError};
 pub use export::Export;
 pub use file::EtcdFile;
-pub(crate) use history::History;
+pub use history::History;
 pub use import::{Changes, Import};
-pub(crate) use log::{EtcdLog, FIELDS_WITHOUT_EFFECT, TailEntry};
-pub(crate) use members::{Description, release_of};
-pub(crate) use membership::Membership;
+pub use log::{EtcdLog, FIELDS_WITHOUT_EFFECT, TailEntry};
+pub use members::{Description, release_of};
+pub use membership::Membership;
 pub use status::FileStatus;
 pub use wal::{EtcdWal, WalCheck};
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quoin_base::key_range::KeyRange;
 use quoin_proto::mvccpb::KeyValue;
 
 use super::{
@@ -10,7 +11,6 @@ use super::{
     file::Walk,
     record::{self, Change},
 };
-use crate::base::key_range::KeyRange;
 
 /// Most memory that the pairs may take.
 const PAIRS_BYTES_MAX: usize = 1 << 30;

@@ -1,9 +1,9 @@
 //! Rows of the bucket `key`: one change each.
 
 use bytes::Bytes;
+use quoin_base::revision::{KEY_BYTES, Revision};
 
 use super::layout::TOMBSTONE_MARK;
-use crate::base::revision::{KEY_BYTES, Revision};
 use crate::mvcc::record::{Fields, Record};
 
 /// What a row says.

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quoin_base::key_range::KeyRange;
 use quoin_proto::etcdserverpb::Member;
 use tempfile::TempDir;
 
 use super::file::Walk;
 use super::*;
 use crate::backend::{Applied, Backend, Config, EngineKind, Identity, Table, Unlogged};
-use crate::base::key_range::KeyRange;
 use crate::mvcc::{Previous, Store};
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -129,7 +129,7 @@ fn real() -> PathBuf {
 
 fn testdata(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../tests/testdata/etcd_file")
+        .join("../../tests/testdata/etcd_file")
         .join(name)
 }
 
@@ -466,7 +466,7 @@ fn made(buckets: &[Written<'_>]) -> (TempDir, PathBuf) {
 
 #[test]
 fn bad_rows_are_named() {
-    let revision = |main: i64| crate::base::revision::Revision::new(main, 0).to_key();
+    let revision = |main: i64| quoin_base::revision::Revision::new(main, 0).to_key();
     let (two, three) = (revision(2), revision(3));
     // {key "foo", create 33, mod 34, version 2, value "bar"}
     let pair = b"\x0a\x03foo\x10\x21\x18\x22\x20\x02\x2a\x03bar";

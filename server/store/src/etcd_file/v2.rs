@@ -73,7 +73,7 @@ fn top<T: for<'a> Deserialize<'a>>(store: &[u8]) -> Option<T> {
 
 /// The keys of the v2 API. `Display` counts them and names the first few.
 #[derive(Debug, Default)]
-pub(crate) struct V2Keys {
+pub struct V2Keys {
     /// When each key expires, in nanoseconds since 1970.
     expiries: BTreeMap<String, i64>,
     /// The time of etcd's last sweep of expired keys.
@@ -146,7 +146,7 @@ impl V2Keys {
     }
 
     /// Whether there is nothing to warn of.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         !self.is_partial && self.paths().next().is_none()
     }
 

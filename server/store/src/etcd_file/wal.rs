@@ -72,7 +72,7 @@ impl EtcdWal {
     }
 
     /// All segments, oldest first.
-    pub(crate) fn segments(&self) -> impl Iterator<Item = &Path> {
+    pub fn segments(&self) -> impl Iterator<Item = &Path> {
         self.segments.iter().map(|segment| segment.path.as_path())
     }
 

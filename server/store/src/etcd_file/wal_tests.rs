@@ -11,7 +11,7 @@ const KILLED_INDEX: u64 = 8;
 const KILLED_BYTES: usize = 1488;
 
 fn member(name: &str) -> PathBuf {
-    let testdata = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/testdata/etcd_file");
+    let testdata = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/testdata/etcd_file");
     testdata.join(name).join("member")
 }
 

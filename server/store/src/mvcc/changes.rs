@@ -10,13 +10,12 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use quoin_base::{key_range::KeyRange, revision::Revision};
 
-use crate::base::{key_range::KeyRange, revision::Revision};
-
-use super::generation::Change;
-use super::read_transaction::RECORDS_PER_READ;
-use super::tree_index::for_each_key;
-use super::{Error, Event, ReadTransaction, record};
+use super::{
+    Error, Event, ReadTransaction, generation::Change, read_transaction::RECORDS_PER_READ, record,
+    tree_index::for_each_key,
+};
 
 /// Which changes are wanted.
 #[derive(Clone, Copy)]

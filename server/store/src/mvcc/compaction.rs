@@ -16,9 +16,8 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use bytes::Bytes;
+use quoin_base::revision::Revision;
 use quoin_failpoint::failpoint;
-
-use crate::base::revision::Revision;
 
 use super::Error;
 use super::compaction_hash::{CompactionHasher, HASHES_KEPT};

@@ -10,8 +10,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-
-use crate::base::key_range::{KeyRange, RangeEnd};
+use quoin_base::key_range::{KeyRange, RangeEnd};
 
 use super::key_tree::{Step, Summary};
 use super::range::RangeQuery;

@@ -4,7 +4,9 @@
 //! apart from damage (`Corrupt`, `MissingRecord`) and from failures of the
 //! backend: after the last three the member must stop.
 
-use crate::{backend, base::revision::Revision};
+use quoin_base::revision::Revision;
+
+use crate::backend;
 
 /// Why the store refused or failed.
 #[derive(Debug, thiserror::Error)]

@@ -5,8 +5,7 @@
 //! keeps that piece of storage in memory, so long-lived owners copy the key.
 
 use bytes::Bytes;
-
-use crate::base::revision::Revision;
+use quoin_base::revision::Revision;
 
 use super::{Error, record::Record};
 

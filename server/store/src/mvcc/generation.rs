@@ -9,7 +9,7 @@
 //! index entry takes 32. `sub` is kept in 32 bits: a request is at most a few
 //! MiB, and a lease with 2^32 keys does not fit in memory.
 
-use crate::base::revision::Revision;
+use quoin_base::revision::Revision;
 
 /// One change of one key: a put or the tombstone that ends a generation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

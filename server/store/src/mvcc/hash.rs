@@ -8,11 +8,10 @@
 
 use std::ops::ControlFlow;
 
-use crate::backend::{TIME_MARK_ID, Table};
-use crate::base::{key_range::KeyRange, revision::Revision};
+use quoin_base::{key_range::KeyRange, revision::Revision};
 
-use super::tree_index::for_each_alive;
-use super::{Error, ReadTransaction, record};
+use super::{Error, ReadTransaction, record, tree_index::for_each_alive};
+use crate::backend::{TIME_MARK_ID, Table};
 
 /// Answer to HashKV.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

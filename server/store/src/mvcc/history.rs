@@ -4,7 +4,7 @@
 //! a history is stored as its first change and 4 bytes for each further one. Any
 //! other change converts it to a plain list, of 28 bytes per change.
 
-use crate::base::revision::Revision;
+use quoin_base::revision::Revision;
 
 use super::generation::Change;
 

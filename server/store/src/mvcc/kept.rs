@@ -10,12 +10,11 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::backend::{self, Table};
-use crate::base::revision::Revision;
+use quoin_base::revision::Revision;
 
 use super::compaction::{SCHEDULED_ROW, stored_compact_revision};
 use super::{Error, ReadTransaction, record};
+use crate::backend::{self, Table};
 
 /// The history that compaction keeps as of one view, for a reader that passes over it more than
 /// once. The first whole pass notes the index's answers, one bit for each record, and ends the

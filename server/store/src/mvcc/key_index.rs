@@ -5,9 +5,8 @@
 //! revision and never holds the newest change; it exists only while it is not
 //! empty. Reads at a revision search it by bisection.
 
+use quoin_base::revision::Revision;
 use quoin_failpoint::planted;
-
-use crate::base::revision::Revision;
 
 use super::generation::Change;
 use super::history::History;

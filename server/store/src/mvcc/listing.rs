@@ -4,10 +4,10 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use memchr::memmem::Finder;
+use quoin_base::key_range::KeyRange;
 
 use super::tree_index::for_each_alive;
 use super::{ReadTransaction, count};
-use crate::base::key_range::KeyRange;
 
 /// Takes a key with `None`, or a prefix with the number of its keys.
 pub type VisitEntry<'a> = &'a mut dyn FnMut(&[u8], Option<i64>) -> ControlFlow<()>;

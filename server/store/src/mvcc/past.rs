@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use quoin_base::key_range::KeyRange;
 
 use super::generation::Change;
 use super::key_index::survives_as_base;
@@ -10,7 +11,6 @@ use super::range::RecordSource;
 use super::record::Record;
 use super::tree_index::{CHUNK_KEYS, for_each_key};
 use super::{Error, ReadTransaction};
-use crate::base::key_range::KeyRange;
 
 /// A key that was written between two revisions, and exists at one of them or both.
 #[derive(Debug)]

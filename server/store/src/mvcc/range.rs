@@ -6,12 +6,9 @@
 
 use bytes::Bytes;
 use parking_lot::RwLock;
+use quoin_base::{key_range::KeyRange, revision::Revision};
 
-use crate::base::{key_range::KeyRange, revision::Revision};
-
-use super::generation::Change;
-use super::tree_index::TreeIndex;
-use super::{Error, Scan};
+use super::{Error, Scan, generation::Change, tree_index::TreeIndex};
 
 /// A range read.
 #[derive(Clone, Debug)]

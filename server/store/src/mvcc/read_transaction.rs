@@ -10,18 +10,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
+use quoin_base::{key_range::KeyRange, revision::Revision};
 
+use super::{
+    Error, HistoryPin, KeyInfo, Scan,
+    changes::{self, Changes, ChangesQuery},
+    epoch::{Hold, RevocableHold},
+    hash::{self, HashKv},
+    range::{self, RangeQuery, RangeResult, RecordSource},
+    record::Record,
+    store::{Published, Shared},
+    tree_index::{TreeIndex, for_each_alive},
+};
 use crate::backend;
-use crate::base::{key_range::KeyRange, revision::Revision};
-
-use super::changes::{self, Changes, ChangesQuery};
-use super::epoch::{Hold, RevocableHold};
-use super::hash::{self, HashKv};
-use super::range::{self, RangeQuery, RangeResult, RecordSource};
-use super::record::Record;
-use super::store::{Published, Shared};
-use super::tree_index::{TreeIndex, for_each_alive};
-use super::{Error, HistoryPin, KeyInfo, Scan};
 
 /// A view; cheap to make and to clone.
 #[derive(Clone, Debug)]

@@ -12,6 +12,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::RwLock;
+use quoin_base::{key_range::KeyRange, revision::Revision};
 
 use super::{
     Error, ReadTransaction, Store, count,
@@ -23,7 +24,6 @@ use super::{
     store::Published,
     tree_index::{CHUNK_KEYS, TreeIndex, for_each_alive, for_each_key},
 };
-use crate::base::{key_range::KeyRange, revision::Revision};
 
 /// A query and how far it has been read. A clone reads the same pairs again from there.
 #[derive(Clone, Debug)]
@@ -83,7 +83,7 @@ impl HistoryPin {
     }
 
     /// Whether compaction has stopped waiting for this pin.
-    pub(crate) fn is_revoked(&self) -> bool {
+    pub fn is_revoked(&self) -> bool {
         self.epoch.hold().is_none()
     }
 }

@@ -10,6 +10,7 @@ use std::{
 };
 
 use parking_lot::RwLock;
+use quoin_base::revision::Revision;
 
 use super::{
     Error, Scan,
@@ -17,7 +18,6 @@ use super::{
     record::Record,
     tree_index::TreeIndex,
 };
-use crate::base::revision::Revision;
 
 /// Bytes held for each pair that is ranked, with the spare room of the vectors.
 const BYTES_PER_PAIR: usize = 128;

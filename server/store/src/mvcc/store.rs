@@ -19,9 +19,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
-
-use crate::backend::{self, Applied, Backend, Table};
-use crate::base::key_range::KeyRange;
+use quoin_base::key_range::KeyRange;
 
 use super::compaction::{self, Compactor};
 use super::epoch::{Epoch, Epochs};
@@ -30,6 +28,7 @@ use super::tree_index::TreeIndex;
 use super::{
     CompactionProgress, Error, HashKv, RangeQuery, ReadTransaction, WriteTransaction, count,
 };
+use crate::backend::{self, Applied, Backend, Table};
 
 /// Multi-version store of keys. Clones share the same store.
 #[derive(Clone, Debug)]
@@ -176,7 +175,7 @@ impl Store {
 
     /// Revokes every [`super::HistoryPin`] from before the last compaction; false if there was
     /// none left.
-    pub(crate) fn revoke_pins(&self) -> bool {
+    pub fn revoke_pins(&self) -> bool {
         self.shared.epochs.revoke_pins()
     }
 

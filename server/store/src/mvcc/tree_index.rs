@@ -12,14 +12,15 @@
 use std::ops::{Bound, ControlFlow};
 
 use parking_lot::RwLock;
+use quoin_base::{key_range::KeyRange, revision::Revision};
 
-use crate::base::{key_range::KeyRange, revision::Revision};
-
-use super::count::RecentCounts;
-use super::generation::Change;
-use super::index_key::IndexKey;
-use super::key_index::{Histories, KeyIndex};
-use super::key_tree::{KeyTree, Step, Summary};
+use super::{
+    count::RecentCounts,
+    generation::Change,
+    index_key::IndexKey,
+    key_index::{Histories, KeyIndex},
+    key_tree::{KeyTree, Step, Summary},
+};
 
 /// All keys in order.
 #[derive(Debug, Default)]

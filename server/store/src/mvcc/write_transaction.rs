@@ -14,19 +14,20 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quoin_base::{key_range::KeyRange, revision::Revision};
 use quoin_failpoint::planted;
 
+use super::{
+    Commit, Error, Event, EventKind, HistoryPin, KeyInfo, REVISION_EVENTS_MAX, Scan, compaction,
+    count,
+    generation::Change,
+    range::{self, RangeQuery, RangeResult, RecordSource},
+    record::{self, Fields, Record},
+    store::Shared,
+    tree_index::{CHUNK_KEYS, for_each_alive},
+    undo::Undo,
+};
 use crate::backend::{Applied, BatchTransaction, Digest, RecordInfo, Table};
-use crate::base::{key_range::KeyRange, revision::Revision};
-
-use super::generation::Change;
-use super::range::{self, RangeQuery, RangeResult, RecordSource};
-use super::record::{self, Fields, Record};
-use super::store::Shared;
-use super::tree_index::{CHUNK_KEYS, for_each_alive};
-use super::undo::Undo;
-use super::{Commit, Error, Event, EventKind, HistoryPin, KeyInfo, REVISION_EVENTS_MAX, Scan};
-use super::{compaction, count};
 
 /// Whether a write should return what it replaces. Reading it may cost a look
 /// into cold storage.

@@ -11,17 +11,17 @@ use quoin_tls::LogLimiter;
 
 /// A token bucket for lines of one kind.
 #[derive(Debug)]
-pub(crate) struct LineBudget(Mutex<LogLimiter>);
+pub struct LineBudget(Mutex<LogLimiter>);
 
 impl LineBudget {
     /// Twenty lines a second.
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self::for_slower_than(Duration::ZERO)
     }
 
     /// For lines about requests slower than `threshold`: ten a minute at the default of 100 ms.
     /// An operator who lowers the threshold to trace requests gets up to twenty a second.
-    pub(crate) fn for_slower_than(threshold: Duration) -> Self {
+    pub fn for_slower_than(threshold: Duration) -> Self {
         let interval = threshold
             .saturating_mul(60)
             .clamp(INTERVAL_MIN, INTERVAL_MAX);
@@ -30,7 +30,7 @@ impl LineBudget {
 
     /// How many lines were left out before the one that may be written now;
     /// `None` if it may not.
-    pub(crate) fn take(&self) -> Option<u64> {
+    pub fn take(&self) -> Option<u64> {
         self.take_at(Instant::now())
     }
 

@@ -24,7 +24,7 @@ mod sampling;
 mod timestamp;
 mod value;
 
-pub(crate) use budget::LineBudget;
+pub use budget::LineBudget;
 pub use layer::{LogLayer, init, init_default};
 pub use panic::exit_on_panic;
 pub(crate) use queue::dropped_lines_count;

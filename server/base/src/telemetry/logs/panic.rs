@@ -13,7 +13,7 @@ use std::panic::PanicHookInfo;
 /// Installs the hook for the whole process.
 pub fn exit_on_panic() {
     std::panic::set_hook(Box::new(|info| {
-        if crate::base::contained::is_active() {
+        if crate::contained::is_active() {
             return;
         }
         let place = info.location().map_or("", |place| place.file());

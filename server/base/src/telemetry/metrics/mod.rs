@@ -14,7 +14,7 @@ mod grpc;
 mod mvcc;
 mod network;
 mod outcome;
-pub(crate) mod process;
+pub mod process;
 mod registrar;
 mod server;
 mod source;

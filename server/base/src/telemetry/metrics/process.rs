@@ -80,14 +80,14 @@ pub(super) fn collect_into(families: &mut Vec<MetricFamily>) {
 }
 
 /// Descriptors the process may open; for `/debug/vars`.
-pub(crate) fn descriptors_max() -> u64 {
+pub fn descriptors_max() -> u64 {
     rustix::process::getrlimit(rustix::process::Resource::Nofile)
         .current
         .unwrap_or(u64::MAX)
 }
 
 /// Bytes of memory resident now, if the system tells.
-pub(crate) fn resident_bytes() -> Option<f64> {
+pub fn resident_bytes() -> Option<f64> {
     usage().map(|usage| usage.resident_bytes)
 }
 

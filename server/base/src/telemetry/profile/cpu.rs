@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 /// A sampling under way; ends when it is dropped.
-pub(crate) struct CpuSampling {
+pub struct CpuSampling {
     guard: pprof::ProfilerGuard<'static>,
 }
 
 /// Why there is no profile.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SamplingError {
+pub enum SamplingError {
     /// Another one is under way.
     #[error("cpu profiling already in use")]
     Busy,
@@ -28,7 +28,7 @@ pub(crate) enum SamplingError {
 
 /// Stacks and how often each was seen.
 #[derive(Debug)]
-pub(crate) struct CpuProfile {
+pub struct CpuProfile {
     /// Distinct stacks.
     pub(super) stacks: Vec<Stack>,
     /// CPU time between two samples.
@@ -62,7 +62,7 @@ impl CpuSampling {
     ///
     /// # Errors
     /// Another one is under way, or the system refuses.
-    pub(crate) fn start() -> Result<Self, SamplingError> {
+    pub fn start() -> Result<Self, SamplingError> {
         if !has_symbols() {
             let reason = "this binary is stripped; build one with `cargo build --release`";
             return Err(SamplingError::Failed(reason.to_owned()));
@@ -83,7 +83,7 @@ impl CpuSampling {
     ///
     /// # Errors
     /// The samples cannot be read back.
-    pub(crate) fn finish(self) -> Result<CpuProfile, SamplingError> {
+    pub fn finish(self) -> Result<CpuProfile, SamplingError> {
         let report = self.guard.report().build();
         // Kept for the next time it would hold the debug information of all.
         backtrace::clear_symbol_cache();
@@ -113,7 +113,7 @@ impl std::fmt::Debug for CpuSampling {
 impl CpuProfile {
     /// One line per stack, outermost function first, then its samples: the
     /// form that flame graph tools read.
-    pub(crate) fn folded(&self) -> String {
+    pub fn folded(&self) -> String {
         let mut lines = BTreeMap::<String, u64>::new();
         for stack in &self.stacks {
             let frames = stack.frames.iter().rev().map(|frame| &*frame.function);

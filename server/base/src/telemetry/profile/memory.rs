@@ -13,40 +13,40 @@ use serde::Deserialize;
 
 /// All figures there are, in bytes unless said otherwise.
 #[derive(Debug, Default)]
-pub(crate) struct MemoryFigures {
+pub struct MemoryFigures {
     /// Name and bytes of each figure of the kernel; empty where it has none.
-    pub(crate) kernel: Vec<(&'static str, u64)>,
+    pub kernel: Vec<(&'static str, u64)>,
     /// The allocator's.
-    pub(crate) allocator: Option<AllocatorFigures>,
+    pub allocator: Option<AllocatorFigures>,
 }
 
 /// What mimalloc counts for the whole process.
 #[derive(Debug, Default, Deserialize)]
-pub(crate) struct AllocatorFigures {
+pub struct AllocatorFigures {
     /// As major, minor and patch in decimal: 30302 is 3.3.2.
     #[serde(rename = "mimalloc_version")]
-    pub(crate) version: u64,
+    pub version: u64,
     /// Address space.
-    pub(crate) reserved: Held,
+    pub reserved: Held,
     /// Memory that may be touched.
-    pub(crate) committed: Held,
+    pub committed: Held,
     /// Calls that took address space from the system.
-    pub(crate) mmap_calls: u64,
+    pub mmap_calls: u64,
     /// Calls that gave memory back.
-    pub(crate) purge_calls: u64,
+    pub purge_calls: u64,
 }
 
 /// Bytes held.
 #[derive(Debug, Default, Deserialize)]
-pub(crate) struct Held {
+pub struct Held {
     /// Now.
-    pub(crate) current: i64,
+    pub current: i64,
     /// At most so far.
-    pub(crate) peak: i64,
+    pub peak: i64,
 }
 
 /// Reads all figures.
-pub(crate) fn memory() -> MemoryFigures {
+pub fn memory() -> MemoryFigures {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     MemoryFigures {
         kernel: kernel_figures(&status),

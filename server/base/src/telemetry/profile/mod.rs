@@ -12,6 +12,6 @@ mod pprof_format;
 mod threads;
 
 #[cfg(feature = "profiler")]
-pub(crate) use cpu::{CpuProfile, CpuSampling, SamplingError};
-pub(crate) use memory::memory;
-pub(crate) use threads::threads;
+pub use cpu::{CpuProfile, CpuSampling, SamplingError};
+pub use memory::memory;
+pub use threads::threads;

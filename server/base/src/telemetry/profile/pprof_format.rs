@@ -111,7 +111,7 @@ impl Strings {
 
 impl CpuProfile {
     /// The file's bytes.
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let mut strings = Strings::default();
         strings.index("");
         let samples = ValueType {

@@ -7,21 +7,21 @@ use std::time::Duration;
 
 /// One thread as the kernel counts it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ThreadUsage {
+pub struct ThreadUsage {
     /// The kernel's id.
-    pub(crate) id: u64,
+    pub id: u64,
     /// Its name; the kernel keeps 15 bytes of it.
-    pub(crate) name: String,
+    pub name: String,
     /// One letter: R runs, S waits, D waits for a disk.
-    pub(crate) state: char,
+    pub state: char,
     /// CPU time in its own code.
-    pub(crate) user: Duration,
+    pub user: Duration,
     /// CPU time in the kernel.
-    pub(crate) system: Duration,
+    pub system: Duration,
 }
 
 /// All threads, those that used most CPU first.
-pub(crate) fn threads() -> Vec<ThreadUsage> {
+pub fn threads() -> Vec<ThreadUsage> {
     let Ok(directory) = fs::read_dir("/proc/self/task") else {
         return Vec::new();
     };

@@ -9,17 +9,19 @@ mod otlp;
 use std::time::Duration;
 
 #[cfg(feature = "otlp")]
-pub(crate) use otlp::{CallSpan, Tracer};
+pub use otlp::{CallSpan, Tracer};
 
 /// A part of a call's time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stage {
-    pub(crate) name: &'static str,
+pub struct Stage {
+    /// The name of its span.
+    pub name: &'static str,
     /// Its start, counted from that of the first stage.
-    pub(crate) offset: Duration,
-    pub(crate) length: Duration,
+    pub offset: Duration,
+    /// How long it took.
+    pub length: Duration,
     /// It is a part of the last stage before it that is none.
-    pub(crate) is_part: bool,
+    pub is_part: bool,
 }
 
 /// Without the feature `otlp` the configuration refuses tracing, so no tracer exists.

@@ -29,7 +29,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Makes and exports the spans of one member.
 #[derive(Debug)]
-pub(crate) struct Tracer {
+pub struct Tracer {
     provider: SdkTracerProvider,
     tracer: SdkTracer,
     /// Calls without a `traceparent` can be sampled too.
@@ -38,11 +38,11 @@ pub(crate) struct Tracer {
 
 /// The span of a sampled call in progress.
 #[derive(Debug)]
-pub(crate) struct CallSpan(Context);
+pub struct CallSpan(Context);
 
 impl Tracer {
     /// Connects when there are spans to send. Needs a runtime.
-    pub(crate) fn open(config: &TracesConfig) -> Result<Self, String> {
+    pub fn open(config: &TracesConfig) -> Result<Self, String> {
         let exporter = opentelemetry_otlp::SpanExporter::builder().with_tonic();
         let exporter = Reporting {
             inner: (exporter.with_endpoint(&config.endpoint).build())
@@ -65,7 +65,7 @@ impl Tracer {
     }
 
     /// Starts the span of a call to the method at `path`, if the call is sampled.
-    pub(crate) fn begin(&self, path: &'static str, traceparent: Option<&str>) -> Option<CallSpan> {
+    pub fn begin(&self, path: &'static str, traceparent: Option<&str>) -> Option<CallSpan> {
         let parent = match traceparent {
             Some(header) => TraceContextPropagator::new().extract(&Traceparent(header)),
             None if self.starts_traces => Context::new(),
@@ -87,7 +87,7 @@ impl Tracer {
     }
 
     /// Ends a call with its gRPC status `code`, and with its stages and their start if known.
-    pub(crate) fn end(&self, call: CallSpan, code: i32, stages: Option<(Instant, &[Stage])>) {
+    pub fn end(&self, call: CallSpan, code: i32, stages: Option<(Instant, &[Stage])>) {
         if let Some((started, stages)) = stages {
             let origin = SystemTime::now() - started.elapsed();
             let mut whole = call.0.clone();
@@ -111,7 +111,7 @@ impl Tracer {
     }
 
     /// Sends the spans that wait. Blocks, and needs the runtime to go on.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         // The exporter has logged a receiver that does not answer.
         let _ = self.provider.shutdown_with_timeout(CLOSE_TIMEOUT);
     }

@@ -12,7 +12,7 @@ use quoin_proto::raw::{RangeResponse, TxnResponse, response_op::Response};
 use tonic::Status;
 
 use super::pass::Measured;
-use crate::service::{status, unary::PREFIX_BYTES};
+use crate::service::{grpc::unary::PREFIX_BYTES, status};
 
 /// `responses` of a TxnResponse.
 const TXN_RESPONSES: u32 = 3;

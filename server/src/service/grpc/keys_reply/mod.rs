@@ -10,4 +10,4 @@ mod send;
 #[cfg(test)]
 mod tests;
 
-pub(super) use send::{Sent, send};
+pub(in crate::service) use send::{Sent, send};

@@ -7,19 +7,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::encoding::{self, WireType};
+use quoin_base::{
+    budget::{Budget, Charge},
+    config::SCAN_STEP_BYTES,
+};
+use quoin_state::{apply::LONG_READ_KEYS_COUNT, proposal::Reads};
+use quoin_store::mvcc::{self, ReadTransaction, Scan, Store, Totals};
 use tonic::Status;
 
-use crate::{
-    apply::LONG_READ_KEYS_COUNT,
-    base::budget::{Budget, Charge},
-    config::SCAN_STEP_BYTES,
-    mvcc::{self, ReadTransaction, Scan, Store, Totals},
-    proposal::Reads,
-    service::{
-        Meter,
+use crate::service::{
+    Meter,
+    offload::{
         beside::{self, Lane},
-        inline_time, status,
+        inline_time,
     },
+    status,
 };
 
 /// Bytes of pairs in one chunk; its last pair may add to them.
@@ -32,7 +34,7 @@ const KEPT_BYTES_MAX: usize = 16 << 20;
 /// What a pass has found of one read.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Measured {
-    /// As [`crate::proposal::Read::place`].
+    /// As [`quoin_state::proposal::Read::place`].
     pub(super) place: usize,
     pub(super) pairs_count: usize,
     /// Of the pairs as fields of their response.

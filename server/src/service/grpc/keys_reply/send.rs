@@ -6,7 +6,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quoin_base::budget::Charge;
 use quoin_proto::raw::response_op::Response;
+use quoin_state::proposal::{KeysReply, Reads};
+use quoin_store::mvcc::Store;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
@@ -15,11 +18,10 @@ use super::{
     framing::Framing,
     pass::{Measured, Pass, view_for},
 };
-use crate::{
-    base::budget::Charge,
-    mvcc::Store,
-    proposal::{KeysReply, Reads},
-    service::{Meter, pieces::Pieces, reply::ReplyBody, status, unary},
+use crate::service::{
+    Meter,
+    grpc::{pieces::Pieces, reply::ReplyBody, unary},
+    status,
 };
 
 /// Chunks of one reply between the store and the socket: in the channel, in hyper and in h2.
@@ -27,7 +29,7 @@ const CHUNKS_IN_FLIGHT: usize = 3;
 
 /// A reply that is ready for the transport, and its figures for the log.
 #[derive(Debug)]
-pub(in crate::service) struct Sent {
+pub(crate) struct Sent {
     pub(in crate::service) body: ReplyBody,
     pub(in crate::service) pairs_count: usize,
     /// The sum of `count` over its ranges.

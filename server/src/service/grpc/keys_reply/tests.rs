@@ -5,21 +5,21 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use prost::Message as _;
+use quoin_base::{budget::Client, key_range::KeyRange};
 use quoin_proto::{
     etcdserverpb::{self, response_op::Response as Wire},
     mvccpb::KeyValue,
     raw::{self, response_op::Response},
 };
+use quoin_state::proposal::{KeysReply, PairsField, ReadList};
+use quoin_store::{
+    backend::{Backend, Config, EngineKind, Identity, Unlogged},
+    mvcc::{CompactionProgress, Previous, RangeQuery, SortOrder, Store},
+};
 use tonic::{Code, Status};
 
 use super::{pass::CHUNK_BYTES, send};
-use crate::{
-    backend::{Backend, Config, EngineKind, Identity, Unlogged},
-    base::{budget::Client, key_range::KeyRange},
-    mvcc::{CompactionProgress, Previous, RangeQuery, SortOrder, Store},
-    proposal::{KeysReply, PairsField, ReadList},
-    service::{Meter, reply::ReplyBody},
-};
+use crate::service::{Meter, grpc::reply::ReplyBody};
 
 struct Bed {
     store: Store,

@@ -5,15 +5,15 @@
 
 use std::{sync::Arc, time::SystemTime};
 
+use quoin_base::blocking;
+use quoin_state::{
+    auth::{Action, Error, Identity, Login, Password, TokenKind, TokenSecret},
+    proposal::{ApplyError, Outcome},
+};
 use tonic::Status;
 
 use super::{AuthService, Call, refused, status};
-use crate::{
-    auth::{Action, Error, Identity, Login, Password, TokenKind, TokenSecret},
-    base::blocking,
-    proposal::{ApplyError, Outcome},
-    service::meter::Admission,
-};
+use crate::service::grpc::meter::Admission;
 
 /// Attempts of one login while users and roles keep changing.
 const ATTEMPTS_MAX: usize = 32;

@@ -7,21 +7,20 @@ mod login;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use quoin_base::{budget::Client, telemetry::logs::LineBudget};
 use quoin_proto::{
     authpb::User,
     etcdserverpb::{self as pb, ResponseHeader},
     server::etcdserverpb::auth_server::Auth,
 };
-use tonic::{Request, Response, Status};
-
-use super::{Call, Context, status};
-use crate::{
+use quoin_state::{
     auth::{Action, Caller, Error, Identity, Password, State},
-    base::budget::Client,
     cluster::Feature,
     proposal::{Envelope, Outcome, Reply},
-    telemetry::logs::LineBudget,
 };
+use tonic::{Request, Response, Status};
+
+use crate::service::{Call, Context, status};
 
 /// Bytes of a password hash that a client computed itself, in base64. bcrypt's have 80.
 const HASH_BYTES_MAX: usize = 1024;

@@ -10,16 +10,16 @@ mod queue;
 
 use std::sync::Arc;
 
+use quoin_state::auth::{self, Identity};
 use tonic::{Request, Response, Status};
 
-use super::loopback::Dispatch;
-use super::{Call, Loopback, status};
-use crate::auth::{self, Identity};
+use crate::service::loopback::Dispatch;
+use crate::service::{Call, Loopback, status};
 
 /// Implements both services.
 #[derive(Debug)]
-pub(super) struct ConcurrencyService {
-    pub(super) router: Arc<dyn Dispatch>,
+pub(crate) struct ConcurrencyService {
+    pub(crate) router: Arc<dyn Dispatch>,
 }
 
 impl ConcurrencyService {

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use futures_util::stream;
+use quoin_base::task_set::TaskSet;
 use quoin_proto::{
     etcdserverpb::{
         Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseGrantResponse, PutRequest,
@@ -22,10 +23,7 @@ use quoin_proto::{
 use tokio::sync::oneshot;
 use tonic::{Status, Streaming};
 
-use crate::{
-    base::task_set::TaskSet,
-    service::{Loopback, status},
-};
+use crate::service::{Loopback, status};
 
 /// Time to live of the lease that a request without one gets, seconds. Source: etcd 3.7.
 const DEFAULT_LEASE_TTL: i64 = 60;

@@ -8,16 +8,17 @@ mod top;
 use quoin_proto::{quoinapipb as pb, server::quoinapipb::quoin_server::Quoin};
 use tonic::{Request, Response, Status};
 
+use crate::service::{Call, Context, status};
+
 pub(crate) use self::{peer_calls::PeerCalls, top::Top};
-use super::{Call, Context, status};
 
 type Answer<T> = Result<Response<T>, Status>;
 
 /// Reads of the past and of the load, and reverts.
 #[derive(Debug)]
-pub(super) struct QuoinService {
-    pub(super) context: Context,
-    pub(super) top: Top,
+pub(crate) struct QuoinService {
+    pub(crate) context: Context,
+    pub(crate) top: Top,
 }
 
 #[tonic::async_trait]

@@ -4,19 +4,17 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use prost::Message;
+use quoin_base::key_range::KeyRange;
 use quoin_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue, quoinapipb as pb};
+use quoin_state::cluster::{TimeMark, unix_milliseconds};
+use quoin_store::mvcc::{self, ReadTransaction, record::Record};
 use tonic::Status;
 
 use super::{QuoinService, count_within};
-use crate::{
-    base::key_range::KeyRange,
-    cluster::{TimeMark, unix_milliseconds},
-    mvcc::{self, ReadTransaction, record::Record},
-    service::{
-        Call,
-        beside::{self, Lane},
-        status,
-    },
+use crate::service::{
+    Call,
+    offload::beside::{self, Lane},
+    status,
 };
 
 /// A page ends with the item that brings it to this size.

@@ -3,22 +3,23 @@
 use std::{ops::ControlFlow, time::Instant};
 
 use bytes::Bytes;
+use quoin_base::key_range::KeyRange;
 use quoin_proto::quoinapipb::{RevertRequest, RevertResponse};
+use quoin_state::{
+    cluster::Feature,
+    proposal::{Envelope, Outcome, REVERT_BYTES_MAX, REVERT_KEYS_MAX, RequestStages, nesting},
+};
+use quoin_store::mvcc::ReadTransaction;
 use tonic::Status;
 
 use super::QuoinService;
-use crate::{
-    base::key_range::KeyRange,
-    cluster::Feature,
-    mvcc::ReadTransaction,
-    proposal::{Envelope, Outcome, REVERT_BYTES_MAX, REVERT_KEYS_MAX, RequestStages, nesting},
-    service::{
-        Call,
-        beside::{self, Lane},
-        notes::Effect,
-        quota::PUT_OVERHEAD_BYTES,
-        status, unary,
-    },
+use crate::service::{
+    Call,
+    grpc::unary,
+    handlers::quota::PUT_OVERHEAD_BYTES,
+    notes::Effect,
+    offload::beside::{self, Lane},
+    status,
 };
 
 /// The fields of a request beside its pairs and deletions that have a length.

@@ -4,24 +4,24 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use quoin_base::key_range::KeyRange;
 use quoin_proto::{
     etcdserverpb::Member,
     quoinapipb::{LaggingWatcher, Load, MemberLoad, StoredPrefix, TopRequest, TopResponse},
 };
+use quoin_state::{
+    top::{DEPTH_MAX, NAME_BYTES_MAX, Sketch, WINDOW, keep_highest, prefix_of},
+    watch::Hub,
+};
+use quoin_store::mvcc::{Store, record};
 use tokio::{sync::Mutex, time::Instant};
 use tonic::Status;
 
 use super::{count_within, peer_calls};
-use crate::{
-    base::key_range::KeyRange,
-    mvcc::{Store, record},
-    service::{
-        Context,
-        beside::{self, Lane},
-        status,
-    },
-    top::{DEPTH_MAX, NAME_BYTES_MAX, Sketch, WINDOW, keep_highest, prefix_of},
-    watch::Hub,
+use crate::service::{
+    Context,
+    offload::beside::{self, Lane},
+    status,
 };
 
 /// Most rows of a list, by each measure.

@@ -6,19 +6,19 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
+use quoin_base::{
+    config::Url,
+    key_range::{KeyRange, KeyRangeUnion},
+};
 use quoin_proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
     range_request::{SortOrder, SortTarget},
     request_op::Request,
 };
+use quoin_state::proposal::nesting;
 use tonic::Status;
 
-use super::status;
-use crate::{
-    base::key_range::{KeyRange, KeyRangeUnion},
-    config::Url,
-    proposal::nesting,
-};
+use crate::service::status;
 
 /// Checks a Range request.
 ///

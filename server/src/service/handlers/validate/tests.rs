@@ -5,9 +5,9 @@ use quoin_proto::{
     etcdserverpb::{Compare, RequestOp},
     quoinpb::command::Request as CommandRequest,
 };
+use quoin_state::proposal::Envelope;
 
 use super::*;
-use crate::proposal::Envelope;
 
 fn op(request: Request) -> RequestOp {
     RequestOp {

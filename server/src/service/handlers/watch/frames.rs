@@ -18,12 +18,11 @@ use prost::Message;
 use quoin_proto::etcdserverpb::WatchRequest;
 use tonic::Status;
 
-use crate::service::status;
-use crate::service::streaming::Encoded;
-use crate::service::unary::PREFIX_BYTES;
-
 use super::response::Output;
 use super::stream::ResponseStream;
+use crate::service::grpc::streaming::Encoded;
+use crate::service::grpc::unary::PREFIX_BYTES;
+use crate::service::status;
 
 /// Size of a frame while the shared bound has room: two of HTTP/2's default size.
 const FRAME_BYTES: usize = 32 << 10;

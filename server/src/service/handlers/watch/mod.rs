@@ -1,4 +1,4 @@
-//! The Watch service over [`crate::watch`].
+//! The Watch service over [`quoin_state::watch`].
 //!
 //! `request` reads what clients ask, `response` shapes what they are told,
 //! `stream` runs both over one bidirectional call without a task of its own,

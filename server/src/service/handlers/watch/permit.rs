@@ -13,14 +13,15 @@ use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
 };
+use quoin_base::key_range::KeyRange;
 use quoin_proto::etcdserverpb::RangeRequest;
+use quoin_state::auth::{Access, Identity};
 use tonic::Status;
 
 use super::stream::Permit;
-use crate::{
-    auth::{Access, Identity},
-    base::key_range::KeyRange,
-    service::{Call, Context, audit, subject::Subject},
+use crate::service::{
+    Call, Context,
+    observers::{audit, subject::Subject},
 };
 
 /// Checks watchers against this member's auth state.

@@ -1,11 +1,10 @@
 //! What clients ask on a watch stream.
 
 use bytes::Bytes;
+use quoin_base::key_range::KeyRange;
 use quoin_proto::etcdserverpb::WatchCreateRequest;
 use quoin_proto::etcdserverpb::watch_create_request::FilterType;
-
-use crate::base::key_range::KeyRange;
-use crate::watch::Create;
+use quoin_state::watch::Create;
 
 /// Key that an empty key stands for.
 const FIRST_KEY: &[u8] = &[0];

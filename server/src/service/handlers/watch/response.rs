@@ -1,12 +1,11 @@
 //! What clients are told on a watch stream.
 
 use quoin_proto::raw::WatchResponse;
+use quoin_state::watch::{Body, Refusal, Response};
 use tonic::{Code, Status};
 
-use crate::service::status;
-use crate::watch::{Body, Refusal, Response};
-
 use super::service::MakeHeader;
+use crate::service::status;
 
 /// What a call sends next.
 #[derive(Debug)]

@@ -5,18 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::Stream;
+use quoin_base::config::ServerConfig;
+use quoin_base::task_set::TaskSet;
 use quoin_proto::etcdserverpb::{ResponseHeader, WatchRequest};
+use quoin_state::watch::Hub;
 use tonic::Status;
-
-use crate::base::task_set::TaskSet;
-use crate::config::ServerConfig;
-use crate::service::{Call, Context};
-use crate::watch::Hub;
 
 use super::frames::{Frames, UnsentTotal};
 use super::leader_loss::LeaderLoss;
 use super::permit::CallerPermit;
 use super::stream::{Ends, ResponseStream};
+use crate::service::{Call, Context};
 
 /// Makes the header of a response with this revision.
 pub(crate) type MakeHeader = Arc<dyn Fn(i64) -> ResponseHeader + Send + Sync>;

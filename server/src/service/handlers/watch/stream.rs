@@ -18,20 +18,19 @@ use std::time::Duration;
 
 use futures_util::Stream;
 use futures_util::task::AtomicWaker;
+use quoin_base::key_range::KeyRange;
 use quoin_proto::etcdserverpb::watch_request::RequestUnion;
 use quoin_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
+use quoin_state::agreement::Quarantine;
+use quoin_state::watch::{Refusal, StreamError, WatchStream};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::{Code, Status};
 
-use crate::agreement::Quarantine;
-use crate::base::key_range::KeyRange;
-use crate::service::status;
-use crate::watch::{Refusal, StreamError, WatchStream};
-
 use super::response::Output;
 use super::service::MakeHeader;
 use super::{request, response};
+use crate::service::status;
 
 /// The permissions of a stream's caller.
 pub(super) trait Permit: Send {

@@ -8,21 +8,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use prost::Message;
+use quoin_base::{budget, key_range::KeyRange};
 use quoin_proto::etcdserverpb::watch_request::RequestUnion;
 use quoin_proto::etcdserverpb::{
     ResponseHeader, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
 };
 use quoin_proto::raw::WatchResponse;
+use quoin_state::{
+    agreement::Quarantine,
+    watch::{Config, Hub, testing::MemoryHistory},
+};
 use tonic::{Code, Status};
 
-use crate::agreement::Quarantine;
-use crate::base::{budget, key_range::KeyRange};
-use crate::watch::testing::MemoryHistory;
-use crate::watch::{Config, Hub};
-
-use super::frames::{Frames, UnsentTotal};
-use super::leader_loss::LeaderLoss;
-use super::stream::{Ends, Permit, ResponseStream};
+use super::{
+    frames::{Frames, UnsentTotal},
+    leader_loss::LeaderLoss,
+    stream::{Ends, Permit, ResponseStream},
+};
 
 /// A call whose client is the test.
 struct Call {

@@ -11,10 +11,11 @@ use quoin_proto::{
         self as pb, AlarmType, alarm_request::AlarmAction, downgrade_request::DowngradeAction,
     },
 };
+use quoin_state::auth;
 use serde_json::Value;
 
 use super::{Line, fields::Fields};
-use crate::{auth, service::sinks::Observed};
+use crate::service::observers::sinks::Observed;
 
 /// The 64 URLs and 16 KiB that a member may have, with commas.
 const PEER_URLS_BYTES_MAX: usize = (16 << 10) + 64;

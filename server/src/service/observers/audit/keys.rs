@@ -6,7 +6,7 @@
 use quoin_proto::etcdserverpb::{TxnRequest, request_op::Request};
 
 use super::fields::{Fields, TEXT_BYTES_MAX};
-use crate::service::subject::{KeyUse, Subject};
+use crate::service::observers::subject::{KeyUse, Subject};
 
 /// Operations that a line lists.
 const KEYS_MAX: usize = 256;

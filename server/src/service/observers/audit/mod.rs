@@ -10,19 +10,17 @@ mod keys;
 use std::{sync::Arc, time::SystemTime};
 
 use bytes::Bytes;
+use quoin_base::{connection::ConnectionInfo, telemetry::logs};
 use quoin_proto::quoinapipb::RevertRequest;
+use quoin_state::{
+    auth::{self, Identity},
+    proposal::nesting::{self, DeepTxn},
+};
 use tonic::{Code, Status};
 
 use self::fields::Fields;
-use super::{
-    Call, methods::Method, notes::Effect, sinks::Observed, status, subject::Subject, unary,
-};
-use crate::{
-    auth::{self, Identity},
-    base::connection::ConnectionInfo,
-    proposal::nesting::{self, DeepTxn},
-    telemetry::logs,
-};
+use super::{sinks::Observed, subject::Subject};
+use crate::service::{Call, grpc::unary, methods::Method, notes::Effect, status};
 
 /// Parts of the largest transaction that is decoded again for its line, on the call's thread.
 /// With the default `--max-txn-ops`, two levels of nesting have fewer.
@@ -169,7 +167,7 @@ fn outcome_of(member: Observed<'_>, identity: Option<&Identity>, error: &Status)
 }
 
 /// Writes the line of a refusal inside a stream, which the router does not see.
-pub(super) fn write_refusal(
+pub(crate) fn write_refusal(
     member: Observed<'_>,
     call: &Call,
     path: &str,
@@ -194,7 +192,7 @@ pub(super) fn write_refusal(
 }
 
 /// Writes the line of a call that the gateway refuses for its certificate.
-pub(super) fn write_certificate_refusal(
+pub(crate) fn write_certificate_refusal(
     member: Observed<'_>,
     path: &str,
     connection: Arc<ConnectionInfo>,

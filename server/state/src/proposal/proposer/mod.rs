@@ -14,6 +14,7 @@ use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use prost::Message;
+use quoin_base::budget::{Budget, Client};
 use quoin_proto::quoinpb::command::Request;
 use quoin_raft::EntryPool;
 use tokio::{
@@ -29,10 +30,7 @@ use super::{
     registry::{Registry, Waiter},
     stages::Times,
 };
-use crate::{
-    auth::Identity,
-    base::budget::{Budget, Client},
-};
+use crate::auth::Identity;
 
 /// Requests on their way to the coalescer; further ones wait for it.
 const CHANNEL_COUNT_MAX: usize = 16 * 1024;
@@ -57,12 +55,12 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const REQUEST_HEADER_BYTES: usize = 16;
 
 /// Offers one entry to Raft.
-pub(crate) type ProposeFn =
+pub type ProposeFn =
     Arc<dyn Fn(Bytes) -> Pin<Box<dyn Future<Output = Result<(), Refusal>> + Send>> + Send + Sync>;
 
 /// Why Raft did not say that an entry is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     /// The entry is certainly not in the log.
     NotAppended,
     /// The entry may or may not be in the log.
@@ -73,18 +71,18 @@ pub(crate) enum Refusal {
 
 /// Who leads, as far as a request that timed out needs to know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct LeaderView {
+pub struct LeaderView {
     /// The leader known to this member.
-    pub(crate) leader: Option<u64>,
+    pub leader: Option<u64>,
     /// The term this member is in.
-    pub(crate) term: u64,
+    pub term: u64,
     /// When that was last different; `None` since the start.
-    pub(crate) changed: Option<std::time::Instant>,
+    pub changed: Option<std::time::Instant>,
 }
 
 /// Why a request has no outcome, or a bad one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ProposalError {
+pub enum ProposalError {
     /// The encoded command is larger than the configured maximum.
     #[error("request of {bytes} bytes is larger than {bytes_max}")]
     TooLarge {
@@ -115,18 +113,18 @@ pub(crate) enum ProposalError {
 
 /// Limits of a [`Proposer`].
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Limits {
+pub struct Limits {
     /// Largest encoded command, bytes.
-    pub(crate) request_bytes_max: usize,
+    pub request_bytes_max: usize,
     /// How long a request waits for its outcome.
-    pub(crate) timeout: Duration,
+    pub timeout: Duration,
     /// `--election-timeout`.
-    pub(crate) election_timeout: Duration,
+    pub election_timeout: Duration,
 }
 
 /// Takes commands in. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Proposer {
+pub struct Proposer {
     queue: mpsc::Sender<Pending>,
     registry: Registry,
     leader: watch::Receiver<LeaderView>,
@@ -156,7 +154,7 @@ impl Pending {
 impl Proposer {
     /// A proposer and the task that packs and proposes; the task ends when
     /// every clone of the proposer is gone.
-    pub(crate) fn new(
+    pub fn new(
         registry: Registry,
         pool: EntryPool,
         propose: ProposeFn,
@@ -186,12 +184,12 @@ impl Proposer {
     }
 
     /// The same proposer, refusing the commands of a client that has its share of `budget`.
-    pub(crate) fn with_budget(self, budget: Budget) -> Self {
+    pub fn with_budget(self, budget: Budget) -> Self {
         Self { budget, ..self }
     }
 
     /// How long a request may wait for its outcome.
-    pub(crate) fn timeout(&self) -> Duration {
+    pub fn timeout(&self) -> Duration {
         self.limits.timeout
     }
 
@@ -204,7 +202,7 @@ impl Proposer {
     ///
     /// # Cancel safety
     /// A dropped call may still take effect.
-    pub(crate) async fn propose(&self, request: Request) -> Result<Outcome, ProposalError> {
+    pub async fn propose(&self, request: Request) -> Result<Outcome, ProposalError> {
         let (reply, _times) = self
             .submit(Client::INTERNAL, Envelope::internal(request))
             .await?;
@@ -219,7 +217,7 @@ impl Proposer {
     ///
     /// # Cancel safety
     /// As [`Self::propose`].
-    pub(crate) fn propose_as(
+    pub fn propose_as(
         &self,
         client: Client,
         identity: Option<&Identity>,
@@ -229,7 +227,7 @@ impl Proposer {
     }
 
     /// Proposes any command. Results, errors and cancel safety are those of [`Self::propose_as`].
-    pub(crate) async fn submit(
+    pub async fn submit(
         &self,
         client: Client,
         command: Envelope,

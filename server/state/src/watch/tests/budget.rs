@@ -1,9 +1,9 @@
 //! Memory under heavy clients: budgets, eviction, oversized revisions, very many watchers.
 
-use crate::base::budget::{Budget, Client};
-use crate::watch::{Refusal, StreamError};
+use quoin_base::budget::{Budget, Client};
 
 use super::*;
+use crate::watch::{Refusal, StreamError};
 
 const BUDGET_BYTES: usize = 1 << 20;
 

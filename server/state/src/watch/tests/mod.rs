@@ -19,9 +19,8 @@ use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use prost::Message;
+use quoin_base::key_range::KeyRange;
 use quoin_proto::mvccpb;
-
-use crate::base::key_range::KeyRange;
 
 use self::reader::Reader;
 use super::catch_up::Job;

@@ -8,11 +8,11 @@
 use std::collections::{HashMap, VecDeque};
 
 use proptest::prelude::*;
+use quoin_base::budget::Budget;
+use quoin_store::mvcc::EventKind;
 
 use super::super::testing::Committed;
 use super::*;
-use crate::base::budget::Budget;
-use crate::mvcc::EventKind;
 use crate::watch::{History, StreamError};
 
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
@@ -214,7 +214,7 @@ impl Model {
             }
             Step::Sweep => {
                 let budget = &self.bench.hub.shared().config.events_budget;
-                let _pressure = budget.force(crate::base::budget::Client::INTERNAL, 600);
+                let _pressure = budget.force(quoin_base::budget::Client::INTERNAL, 600);
                 (0..3).for_each(|_| self.bench.worker.sweep());
             }
             Step::FinishJob => {

@@ -5,9 +5,9 @@ use std::ops::{Deref, DerefMut};
 use std::task::{Poll, Waker, ready};
 
 use prost::Message;
+use quoin_base::budget::Client;
 use quoin_proto::raw::WatchResponse;
 
-use crate::base::budget::Client;
 use crate::watch::{Body, Hub, Response, StreamError, WatchStream};
 
 pub(super) struct Reader {

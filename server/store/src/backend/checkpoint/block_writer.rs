@@ -3,29 +3,30 @@
 //! Used by checkpoints, by block rewriting and by the receiver of a snapshot.
 //! Records must come in revision order between two calls of `end_block`.
 
-use super::block::{BlockBuilder, BlockEntry, PackedBlock, Shape};
-use super::cold::put_blob;
-use super::engine::{Change, Engine, EngineTable};
-use super::error::Error;
-use crate::base::revision::Revision;
+use quoin_base::revision::Revision;
+
+use crate::backend::engine::{Change, Engine, EngineTable};
+use crate::backend::error::Error;
+use crate::backend::format::block::{BlockBuilder, BlockEntry, PackedBlock, Shape};
+use crate::backend::view::cold::put_blob;
 
 /// Writes blocks to one engine.
 #[derive(Debug)]
-pub(super) struct BlockWriter<'a> {
+pub(crate) struct BlockWriter<'a> {
     engine: &'a dyn Engine,
     builder: BlockBuilder,
     /// Changes not yet handed to the engine.
     pub(super) changes: Vec<Change>,
     changes_bytes: usize,
     /// The next free id.
-    pub(super) next_id: u64,
+    pub(crate) next_id: u64,
     /// What was written, in order of writing.
-    pub(super) added: Vec<(BlockEntry, Shape)>,
+    pub(crate) added: Vec<(BlockEntry, Shape)>,
 }
 
 impl<'a> BlockWriter<'a> {
     /// A writer that uses ids from `next_id` on.
-    pub(super) fn new(engine: &'a dyn Engine, next_id: u64) -> Self {
+    pub(crate) fn new(engine: &'a dyn Engine, next_id: u64) -> Self {
         Self {
             engine,
             builder: BlockBuilder::default(),
@@ -41,7 +42,7 @@ impl<'a> BlockWriter<'a> {
     /// # Errors
     ///
     /// The engine failed.
-    pub(super) fn push(
+    pub(crate) fn push(
         &mut self,
         revision: Revision,
         record: &[u8],
@@ -59,7 +60,7 @@ impl<'a> BlockWriter<'a> {
     /// # Errors
     ///
     /// The engine failed.
-    pub(super) fn end_block(&mut self) -> Result<(), Error> {
+    pub(crate) fn end_block(&mut self) -> Result<(), Error> {
         match self.builder.finish(self.next_id) {
             Some(packed) => self.put(packed),
             None => Ok(()),
@@ -71,7 +72,7 @@ impl<'a> BlockWriter<'a> {
     /// # Errors
     ///
     /// The engine failed.
-    pub(super) fn flush(&mut self) -> Result<(), Error> {
+    pub(crate) fn flush(&mut self) -> Result<(), Error> {
         self.changes_bytes = 0;
         if self.changes.is_empty() {
             return Ok(());
@@ -84,7 +85,7 @@ impl<'a> BlockWriter<'a> {
     /// # Errors
     ///
     /// The engine failed.
-    pub(super) fn put(&mut self, packed: PackedBlock) -> Result<(), Error> {
+    pub(crate) fn put(&mut self, packed: PackedBlock) -> Result<(), Error> {
         let id = packed.entry.id;
         self.next_id = self.next_id.max(id + 1);
         put_blob(EngineTable::Block, id, &packed.block, &mut self.changes);

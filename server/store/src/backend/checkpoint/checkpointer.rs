@@ -13,30 +13,30 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::Bytes;
+use quoin_base::revision::Revision;
 use quoin_failpoint::{failpoint, planted};
 
-use super::block::{Block, BlockEntry, Shape};
 use super::block_writer::BlockWriter;
-use super::cold::{ColdStore, delete_blob};
 use super::collect::{Effort, Outcome, Plan, Victim};
 use super::defragment::Defragmentation;
-use super::engine::EngineTable;
-use super::error::Error;
 use super::inventory::Inventory;
-use super::meta::Meta;
 use super::page::PageMap;
-use super::position::Recovered;
-use super::read_view::{Tables, View};
 use super::recycle::{RETRY_PAUSE, Recycling};
 use super::scrub::Scrub;
 use super::shared::Shared;
-use super::state_directory::Current;
-use super::table::Table;
-use crate::base::revision::Revision;
+use crate::backend::engine::EngineTable;
+use crate::backend::engine::state_directory::Current;
+use crate::backend::error::Error;
+use crate::backend::format::block::{Block, BlockEntry, Shape};
+use crate::backend::format::meta::Meta;
+use crate::backend::format::position::Recovered;
+use crate::backend::format::table::Table;
+use crate::backend::view::cold::{ColdStore, delete_blob};
+use crate::backend::view::read_view::{Tables, View};
 
 /// What the checkpoint thread owns.
 #[derive(Debug)]
-pub(super) struct Checkpointer {
+pub(crate) struct Checkpointer {
     pub(super) shared: Arc<Shared>,
     /// `None` until the first checkpoint of a fresh directory.
     pub(super) cold: Option<Arc<ColdStore>>,
@@ -359,4 +359,4 @@ fn read(cold: &ColdStore, victim: &Victim) -> Result<(Block, Vec<Bytes>), Error>
 }
 
 /// Left free on the disk for others.
-pub(super) const SPACE_RESERVE_BYTES: u64 = 16 << 20;
+pub(crate) const SPACE_RESERVE_BYTES: u64 = 16 << 20;

@@ -13,19 +13,19 @@ use std::ops::Bound;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use quoin_base::revision::Revision;
 
-use super::block::{BLOCK_BYTES_MAX, BlockEntry, Shape};
-use super::dead_marks::{DeadMarks, DeadRecords, DeadSet, block_key};
-use super::directory::Directory;
 use super::inventory::Tally;
-use super::meta::Grave;
-use super::row_table::RowTable;
-use super::table::Table;
-use crate::base::revision::Revision;
+use crate::backend::format::block::{BLOCK_BYTES_MAX, BlockEntry, Shape};
+use crate::backend::format::meta::Grave;
+use crate::backend::format::table::Table;
+use crate::backend::view::dead_marks::{DeadMarks, DeadRecords, DeadSet, block_key};
+use crate::backend::view::directory::Directory;
+use crate::backend::view::row_table::RowTable;
 
 /// What is dead, and what may be removed.
 #[derive(Debug, Default)]
-pub(super) struct Collector {
+pub(crate) struct Collector {
     /// Every block of the newest directory, by its first revision.
     blocks: BTreeMap<Revision, BlockLife>,
     /// First revisions of blocks that are sparse or small.
@@ -203,7 +203,7 @@ impl Collector {
     }
 
     /// The marks as rows, up to date.
-    pub(super) fn marks(&mut self) -> RowTable {
+    pub(crate) fn marks(&mut self) -> RowTable {
         for first in std::mem::take(&mut self.changed_blocks) {
             let life = self.blocks.get(&first);
             let dead = life.into_iter().flat_map(BlockLife::dead_revisions);
@@ -213,7 +213,7 @@ impl Collector {
     }
 
     /// The records that are marked dead now.
-    pub(super) fn dead_records(&self) -> DeadRecords {
+    pub(crate) fn dead_records(&self) -> DeadRecords {
         let marked = self.blocks.values().filter(|life| life.dead.count > 0);
         DeadRecords {
             in_blocks: marked
@@ -224,7 +224,7 @@ impl Collector {
     }
 
     /// Marks a record dead, wherever it is now.
-    pub(super) fn discard(&mut self, revision: Revision) {
+    pub(crate) fn discard(&mut self, revision: Revision) {
         if revision > self.checkpointed {
             self.pending.insert(revision);
             return;
@@ -312,7 +312,7 @@ impl Collector {
     }
 
     /// Bytes of the records that live, blocks and key rows.
-    pub(super) fn live_bytes(&self) -> u64 {
+    pub(crate) fn live_bytes(&self) -> u64 {
         self.total_bytes.saturating_sub(self.dead_bytes)
     }
 
@@ -327,7 +327,7 @@ impl Collector {
     }
 
     /// Whether so much is dead that blocks which are half full do not pay.
-    pub(super) fn is_littered(&self) -> bool {
+    pub(crate) fn is_littered(&self) -> bool {
         self.dead_bytes * 4 > self.total_bytes && self.dead_bytes > LITTER_BYTES_MIN
     }
 
@@ -339,7 +339,7 @@ impl Collector {
     }
 
     /// Whether removed blocks wait for views that still know them.
-    pub(super) fn has_graves(&self) -> bool {
+    pub(crate) fn has_graves(&self) -> bool {
         !self.graves.is_empty()
     }
 

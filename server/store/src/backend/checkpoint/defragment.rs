@@ -11,11 +11,11 @@ use std::time::Instant;
 
 use tokio::sync::oneshot;
 
-use super::checkpoint::Checkpointer;
+use super::checkpointer::Checkpointer;
 use super::collect::{Effort, FULL_PERCENT};
-use super::error::Error;
-use super::position::Recovered;
 use super::recycle::Step;
+use crate::backend::error::Error;
+use crate::backend::format::position::Recovered;
 
 /// Who waits for a defragmentation.
 pub(super) type Waiter = oneshot::Sender<Result<(), Error>>;

@@ -5,23 +5,23 @@ use std::time::Instant;
 
 use quoin_failpoint::failpoint;
 
-use super::checkpoint::Checkpointer;
-use super::cold::ColdStore;
+use super::checkpointer::Checkpointer;
 use super::collect::Collector;
-use super::directory::Directory;
-use super::error::Error;
 use super::page::PageMap;
-use super::position::Recovered;
-use super::read_view::View;
 use super::recovery::Loaded;
 use super::shared::Shared;
-use super::table::Table;
+use crate::backend::error::Error;
+use crate::backend::format::position::Recovered;
+use crate::backend::format::table::Table;
+use crate::backend::view::cold::ColdStore;
+use crate::backend::view::directory::Directory;
+use crate::backend::view::read_view::View;
 
 /// A received state, ready to be switched to.
 #[derive(Debug)]
-pub(super) struct Staged {
-    pub(super) cold: Arc<ColdStore>,
-    pub(super) loaded: Loaded,
+pub(crate) struct Staged {
+    pub(crate) cold: Arc<ColdStore>,
+    pub(crate) loaded: Loaded,
 }
 
 impl Checkpointer {

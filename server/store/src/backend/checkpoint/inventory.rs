@@ -12,23 +12,23 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
-use super::block::{BlockEntry, VERSION, open, seal};
-use super::cold::ColdStore;
-use super::engine::{Change, Engine, EngineTable, RowKey};
-use super::error::Error;
-use super::meta::Meta;
+use crate::backend::engine::{Change, Engine, EngineTable, RowKey};
+use crate::backend::error::Error;
+use crate::backend::format::block::{BlockEntry, VERSION, open, seal};
+use crate::backend::format::meta::Meta;
+use crate::backend::view::cold::ColdStore;
 
 /// The blobs of one commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Inventory {
+pub(crate) struct Inventory {
     /// Blocks with their key rows, without graves.
-    pub(super) blocks: Tally,
-    pub(super) pages: Tally,
+    pub(crate) blocks: Tally,
+    pub(crate) pages: Tally,
 }
 
 /// Count and order-independent checksum of a set of blobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Tally {
+pub(crate) struct Tally {
     count: u64,
     /// Wrapping sum of the blobs' fingerprints.
     sum: u64,
@@ -40,7 +40,7 @@ impl Inventory {
     /// # Errors
     ///
     /// The engine failed.
-    pub(super) fn commit(&self, engine: &dyn Engine, meta: &Meta) -> Result<(), Error> {
+    pub(crate) fn commit(&self, engine: &dyn Engine, meta: &Meta) -> Result<(), Error> {
         debug_assert!(meta.has_inventory);
         let meta = meta.encode();
         let mut row = BytesMut::with_capacity(ROW_BYTES);
@@ -103,7 +103,7 @@ impl Inventory {
 
 impl Tally {
     /// Adds a block.
-    pub(super) fn add_block(&mut self, entry: &BlockEntry) {
+    pub(crate) fn add_block(&mut self, entry: &BlockEntry) {
         self.add(block_fingerprint(entry));
     }
 

@@ -11,17 +11,17 @@ use std::ops::{Bound, ControlFlow};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
-use super::block::{open, seal};
-use super::cold::{ColdStore, delete_blob, put_blob};
-use super::engine::{Change, EngineTable};
-use super::error::Error;
 use super::inventory::Tally;
-use super::read_view::Tables;
-use super::table::Table;
+use crate::backend::engine::{Change, EngineTable};
+use crate::backend::error::Error;
+use crate::backend::format::block::{open, seal};
+use crate::backend::format::table::Table;
+use crate::backend::view::cold::{ColdStore, delete_blob, put_blob};
+use crate::backend::view::read_view::Tables;
 
 /// The pages that are on disk; owned by whoever writes checkpoints.
 #[derive(Debug, Default)]
-pub(super) struct PageMap {
+pub(crate) struct PageMap {
     /// By table and first key.
     pages: BTreeMap<(Table, Bytes), Page>,
 }
@@ -90,12 +90,12 @@ impl PageMap {
     }
 
     /// Bytes of all pages.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.pages.values().map(|page| u64::from(page.bytes)).sum()
     }
 
     /// Count and checksum of all pages.
-    pub(super) fn tally(&self) -> Tally {
+    pub(crate) fn tally(&self) -> Tally {
         let mut tally = Tally::default();
         for page in self.pages.values() {
             tally.add_page(page.id, page.bytes, page.checksum);
@@ -114,7 +114,7 @@ impl PageMap {
     }
 
     /// Rewrites the pages that hold `changed_rows`, as `tables` has them now.
-    pub(super) fn write(
+    pub(crate) fn write(
         &mut self,
         changed_rows: &BTreeSet<(Table, Bytes)>,
         tables: &Tables,
@@ -235,10 +235,10 @@ fn rows_between(
 }
 
 /// The byte form of a page.
-pub(super) fn encode_page(table: Table, rows: &[(Bytes, Bytes)]) -> Bytes {
+pub(crate) fn encode_page(table: Table, rows: &[(Bytes, Bytes)]) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u32_le(0);
-    out.put_u32_le(super::block::VERSION);
+    out.put_u32_le(crate::backend::format::block::VERSION);
     out.put_u8(table.number());
     out.put_u32_le(rows.len() as u32);
     for (key, value) in rows {
@@ -255,7 +255,7 @@ pub(super) fn encode_page(table: Table, rows: &[(Bytes, Bytes)]) -> Bytes {
 /// # Errors
 ///
 /// What is wrong with the bytes, in words.
-pub(super) fn decode_page(bytes: &[u8]) -> Result<(Table, Rows), &'static str> {
+pub(crate) fn decode_page(bytes: &[u8]) -> Result<(Table, Rows), &'static str> {
     let mut rest = open(bytes, HEADER_BYTES)?;
     let table = Table::from_number(rest.get_u8()).ok_or("unknown table")?;
     let rows_count = rest.get_u32_le();
@@ -286,7 +286,7 @@ fn row_len((key, value): &(Bytes, Bytes)) -> usize {
 /// Checksum, version, table, rows count.
 const HEADER_BYTES: usize = 13;
 /// As blocks: fits the pages of all engines.
-const PAGE_BYTES_MAX: usize = super::block::BLOCK_BYTES_MAX - HEADER_BYTES;
+const PAGE_BYTES_MAX: usize = crate::backend::format::block::BLOCK_BYTES_MAX - HEADER_BYTES;
 /// A page with less takes its neighbour in when it is rewritten.
 const PAGE_BYTES_MIN: usize = PAGE_BYTES_MAX / 4;
 

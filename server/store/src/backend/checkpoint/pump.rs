@@ -19,11 +19,11 @@ use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::checkpoint_thread::{Orders, Stop};
-use super::config::Durability;
-use super::error::Error;
 use super::shared::Shared;
-use super::simulated_disk::SimulatedDisk;
+use super::thread::{Orders, Stop};
+use crate::backend::config::Durability;
+use crate::backend::engine::simulated_disk::SimulatedDisk;
+use crate::backend::error::Error;
 
 /// What a simulation gives a backend to stand on.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ struct Inner {
 }
 
 impl Pump {
-    pub(super) fn new(ground: Ground) -> Self {
+    pub(crate) fn new(ground: Ground) -> Self {
         Self(Arc::new(Inner {
             ground,
             future: Mutex::default(),
@@ -64,12 +64,12 @@ impl Pump {
         }))
     }
 
-    pub(super) fn start(&self, checkpoints: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn start(&self, checkpoints: impl Future<Output = ()> + Send + 'static) {
         *self.0.future.lock() = Some(Box::pin(checkpoints));
     }
 
     /// The log as the thread would wait for it; nobody waits like that here.
-    pub(super) fn durability(&self) -> Arc<dyn Durability> {
+    pub(crate) fn durability(&self) -> Arc<dyn Durability> {
         struct Unasked;
         impl Durability for Unasked {
             fn wait_durable(&self, _: u64) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
@@ -127,7 +127,7 @@ impl Pump {
         result
     }
 
-    pub(super) fn stop(&self, stop: Stop) {
+    pub(crate) fn stop(&self, stop: Stop) {
         if stop == Stop::AfterCheckpoint {
             let _: Result<(), Error> = self.urge_until(|| None);
         }

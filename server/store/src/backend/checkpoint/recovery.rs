@@ -10,25 +10,25 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quoin_base::revision::Revision;
 
-use super::block::{BlockEntry, KeyRow, Shape};
-use super::cold::ColdStore;
-use super::config::Config;
-use super::dead_marks;
-use super::engine::EngineTable;
-use super::error::Error;
 use super::inventory::{Inventory, Tally};
-use super::meta::{self, Meta, MetaError};
 use super::page::PageMap;
-use super::position::Applied;
-use super::read_view::Tables;
-use super::table::Table;
-use crate::base::revision::Revision;
+use crate::backend::config::Config;
+use crate::backend::engine::EngineTable;
+use crate::backend::error::Error;
+use crate::backend::format::block::{BlockEntry, KeyRow, Shape};
+use crate::backend::format::meta::{self, Meta, MetaError};
+use crate::backend::format::position::Applied;
+use crate::backend::format::table::Table;
+use crate::backend::view::cold::ColdStore;
+use crate::backend::view::dead_marks;
+use crate::backend::view::read_view::Tables;
 
 /// Everything that is in memory of a state on disk.
 #[derive(Debug)]
-pub(super) struct Loaded {
-    pub(super) meta: Meta,
+pub(crate) struct Loaded {
+    pub(crate) meta: Meta,
     /// In revision order.
     pub(super) blocks: Vec<(BlockEntry, Shape)>,
     pub(super) tables: Tables,
@@ -42,7 +42,7 @@ pub(super) struct Loaded {
 /// # Errors
 ///
 /// The engine failed, or what it holds is not a complete state.
-pub(super) fn load(cold: &Arc<ColdStore>) -> Result<Loaded, Error> {
+pub(crate) fn load(cold: &Arc<ColdStore>) -> Result<Loaded, Error> {
     let (meta, meta_bytes) = read_meta(cold)?;
     let blocks = load_blocks(cold, &meta)?;
     let mut tables = Tables::default();

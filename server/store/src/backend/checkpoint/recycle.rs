@@ -17,21 +17,21 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quoin_base::error_chain::error_chain;
+use quoin_base::revision::Revision;
 use quoin_failpoint::failpoint;
 
-use super::block::BlockEntry;
-use super::checkpoint::Checkpointer;
-use super::cold::{ColdStore, delete_blob, put_blob};
+use super::checkpointer::Checkpointer;
 use super::collect::Effort;
-use super::directory::Directory;
-use super::engine::EngineTable;
-use super::error::Error;
-use super::meta::{Grave, Identity, Meta};
 use super::page::PageMap;
-use super::read_view::Tables;
-use super::table::Table;
-use crate::base::error_chain::error_chain;
-use crate::base::revision::Revision;
+use crate::backend::engine::EngineTable;
+use crate::backend::error::Error;
+use crate::backend::format::block::BlockEntry;
+use crate::backend::format::meta::{Grave, Identity, Meta};
+use crate::backend::format::table::Table;
+use crate::backend::view::cold::{ColdStore, delete_blob, put_blob};
+use crate::backend::view::directory::Directory;
+use crate::backend::view::read_view::Tables;
 
 /// A move in progress.
 #[derive(Debug)]
@@ -107,7 +107,11 @@ impl Recycling {
         })
     }
 
-    fn write(&mut self, changes: Vec<super::engine::Change>, bytes: u64) -> Result<(), Error> {
+    fn write(
+        &mut self,
+        changes: Vec<crate::backend::engine::Change>,
+        bytes: u64,
+    ) -> Result<(), Error> {
         if changes.is_empty() {
             // An engine that was written to needs a commit before it can be closed.
             return Ok(());
@@ -388,7 +392,7 @@ impl Checkpointer {
     }
 }
 
-impl super::config::Config {
+impl crate::backend::config::Config {
     /// How long `bytes` take at the rate set for giving space back.
     fn pause_for(&self, bytes: u64) -> Duration {
         let rate = self.space_bytes_per_second.max(1);

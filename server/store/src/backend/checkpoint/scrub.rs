@@ -15,17 +15,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quoin_base::error_chain::error_chain;
+use quoin_base::revision::Revision;
 
-use super::checkpoint::Checkpointer;
-use super::cold::ColdStore;
-use super::config::Config;
-use super::error::Error;
+use super::checkpointer::Checkpointer;
 use super::inventory::Inventory;
 use super::recovery::{corrupt_meta, read_meta};
 use super::recycle::RETRY_PAUSE;
-use super::table::Table;
-use crate::base::error_chain::error_chain;
-use crate::base::revision::Revision;
+use crate::backend::config::Config;
+use crate::backend::error::Error;
+use crate::backend::format::table::Table;
+use crate::backend::view::cold::ColdStore;
 
 /// What the scrub has done since the backend was opened.
 #[derive(Debug, Default)]

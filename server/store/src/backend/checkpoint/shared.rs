@@ -10,30 +10,30 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
+use quoin_base::revision::Revision;
 use quoin_failpoint::failpoint;
 use tokio::sync::{Notify, watch};
 
-use super::checkpoint::Checkpointer;
-use super::checkpoint_thread::Orders;
-use super::cold::ColdStore;
+use super::checkpointer::Checkpointer;
 use super::collect::Collector;
-use super::config::{Config, Durability};
-use super::engine::{Engine, OpenEngine, SealedOpener};
-use super::error::Error;
 use super::page::PageMap;
-use super::position::Recovered;
 use super::pump::Pump;
-use super::read_view::View;
 use super::recovery;
 use super::scrub::{Scrub, ScrubCounters};
-use super::segment::Arena;
 use super::space::Space;
-use super::state_directory::{Current, StateDirectory};
-use super::table::Table;
-use crate::base::revision::Revision;
+use super::thread::Orders;
+use crate::backend::config::{Config, Durability};
+use crate::backend::engine::state_directory::{Current, StateDirectory};
+use crate::backend::engine::{Engine, OpenEngine, SealedOpener};
+use crate::backend::error::Error;
+use crate::backend::format::position::Recovered;
+use crate::backend::format::table::Table;
+use crate::backend::view::cold::ColdStore;
+use crate::backend::view::read_view::View;
+use crate::backend::view::segment::Arena;
 
 /// The log's durability; opaque to `Debug`.
-pub(super) struct DurabilityHandle(pub(super) Arc<dyn Durability>);
+pub(crate) struct DurabilityHandle(pub(crate) Arc<dyn Durability>);
 
 impl std::fmt::Debug for DurabilityHandle {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -51,48 +51,48 @@ impl std::ops::Deref for DurabilityHandle {
 
 /// What was published since the last checkpoint began.
 #[derive(Debug, Default)]
-pub(super) struct Unwritten {
-    pub(super) changed_rows: BTreeSet<(Table, Bytes)>,
+pub(crate) struct Unwritten {
+    pub(crate) changed_rows: BTreeSet<(Table, Bytes)>,
 }
 
 /// What the parts of one backend share.
 #[derive(Debug)]
-pub(super) struct Shared {
-    pub(super) config: Config,
+pub(crate) struct Shared {
+    pub(crate) config: Config,
     pub(super) durability: DurabilityHandle,
-    pub(super) opener: Arc<dyn OpenEngine>,
-    pub(super) state: StateDirectory,
+    pub(crate) opener: Arc<dyn OpenEngine>,
+    pub(crate) state: StateDirectory,
     /// Number of the next state directory.
     next_generation: AtomicU64,
     /// The current version.
-    pub(super) view: ArcSwap<View>,
+    pub(crate) view: ArcSwap<View>,
     /// The writer's arena while no batch is open.
-    pub(super) writer: Mutex<Option<Arena>>,
-    pub(super) writer_returned: Condvar,
-    pub(super) collector: Mutex<Collector>,
+    pub(crate) writer: Mutex<Option<Arena>>,
+    pub(crate) writer_returned: Condvar,
+    pub(crate) collector: Mutex<Collector>,
     /// Serialises publishers: the writer and the checkpoint thread.
-    pub(super) publish: Mutex<Unwritten>,
+    pub(crate) publish: Mutex<Unwritten>,
     /// Memory of committed records that no checkpoint has written yet.
-    pub(super) unwritten_bytes: AtomicUsize,
+    pub(crate) unwritten_bytes: AtomicUsize,
     /// Whether anything was committed since the last checkpoint began.
     pub(super) is_dirty: AtomicBool,
     /// Whether there may be space to give back.
     pub(super) has_garbage: AtomicBool,
-    pub(super) orders: Mutex<Orders>,
+    pub(crate) orders: Mutex<Orders>,
     pub(super) ordered: Condvar,
     /// Stands for the checkpoint thread in a simulation.
-    pub(super) pump: Option<Pump>,
+    pub(crate) pump: Option<Pump>,
     /// Set once, by the checkpoint thread.
-    pub(super) failure: watch::Sender<Option<Error>>,
-    pub(super) below_hot_limit: Notify,
+    pub(crate) failure: watch::Sender<Option<Error>>,
+    pub(crate) below_hot_limit: Notify,
     /// What the last commit of the engine made durable.
-    pub(super) durable: Mutex<Recovered>,
-    pub(super) space: Space,
-    pub(super) scrubbed: Arc<ScrubCounters>,
+    pub(crate) durable: Mutex<Recovered>,
+    pub(crate) space: Space,
+    pub(crate) scrubbed: Arc<ScrubCounters>,
 }
 
 impl Shared {
-    pub(super) fn new(
+    pub(crate) fn new(
         config: Config,
         durability: DurabilityHandle,
         opener: Arc<dyn OpenEngine>,
@@ -140,7 +140,7 @@ impl Shared {
     }
 
     /// Reads what `CURRENT` names, if there is one, and then removes everything else.
-    pub(super) fn recover(self: &Arc<Self>) -> Result<Checkpointer, Error> {
+    pub(crate) fn recover(self: &Arc<Self>) -> Result<Checkpointer, Error> {
         let mut checkpointer = Checkpointer {
             shared: Arc::clone(self),
             cold: None,
@@ -212,7 +212,7 @@ impl Shared {
 
     /// An empty engine in a new state directory, which goes with the last use of
     /// it unless it becomes the current one.
-    pub(super) fn create_cold_store(&self) -> Result<ColdStore, Error> {
+    pub(crate) fn create_cold_store(&self) -> Result<ColdStore, Error> {
         let generation = self.next_generation.fetch_add(1, Ordering::Relaxed);
         let path = self.state.path(generation);
         failpoint!("backend-engine-before-create", |text| Err(
@@ -238,12 +238,12 @@ impl Shared {
     }
 
     /// Fails when the checkpoint thread has ended.
-    pub(super) fn running(&self) -> Result<(), Error> {
+    pub(crate) fn running(&self) -> Result<(), Error> {
         self.orders.lock().ended().map_or(Ok(()), Err)
     }
 
     /// What the volume has free for us.
-    pub(super) fn available_bytes(&self) -> Result<u64, Error> {
+    pub(crate) fn available_bytes(&self) -> Result<u64, Error> {
         if self.opener.is_volatile() {
             return Ok(u64::MAX);
         }
@@ -256,7 +256,7 @@ impl Shared {
     }
 
     /// Refuses what needs more than that: an engine may not survive a full disk.
-    pub(super) fn check_space(&self, available_bytes: u64, needed_bytes: u64) -> Result<(), Error> {
+    pub(crate) fn check_space(&self, available_bytes: u64, needed_bytes: u64) -> Result<(), Error> {
         match available_bytes < needed_bytes {
             true => Err(Error::NoSpace {
                 path: self.state.root().to_owned(),

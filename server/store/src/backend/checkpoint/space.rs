@@ -25,7 +25,7 @@ pub struct Sizes {
 
 /// The counters of one backend.
 #[derive(Debug, Default)]
-pub(super) struct Space {
+pub(crate) struct Space {
     /// Size of the engine's files after the last checkpoint.
     disk_bytes: AtomicU64,
     /// Bytes of the pages of small tables.
@@ -63,7 +63,7 @@ impl Space {
         self.disk_bytes.load(Ordering::Relaxed)
     }
 
-    pub(super) fn note_pages(&self, bytes: u64) {
+    pub(crate) fn note_pages(&self, bytes: u64) {
         self.pages_bytes.store(bytes, Ordering::Relaxed);
     }
 
@@ -72,7 +72,7 @@ impl Space {
     }
 
     /// Called by whoever has changed the collector, before it is unlocked.
-    pub(super) fn note_collector(&self, collector: &Collector) {
+    pub(crate) fn note_collector(&self, collector: &Collector) {
         self.live_bytes
             .store(collector.live_bytes(), Ordering::Relaxed);
         self.block_bytes
@@ -88,7 +88,7 @@ impl Space {
     }
 
     /// The sizes, with `hot_bytes` in memory that no checkpoint has written.
-    pub(super) fn sizes(&self, hot_bytes: u64) -> Sizes {
+    pub(crate) fn sizes(&self, hot_bytes: u64) -> Sizes {
         let pages_bytes = self.pages_bytes.load(Ordering::Relaxed);
         let in_use_bytes = BASE_BYTES + self.live_bytes() + pages_bytes + packed(hot_bytes);
         let excused_bytes = self.excused_bytes.load(Ordering::Relaxed);
@@ -108,7 +108,7 @@ impl Space {
         BASE_BYTES + BASE_FREE_BYTES + files_bytes.max(held_bytes) + packed(hot_bytes)
     }
 
-    pub(super) fn live_bytes(&self) -> u64 {
+    pub(crate) fn live_bytes(&self) -> u64 {
         self.live_bytes.load(Ordering::Relaxed)
     }
 }

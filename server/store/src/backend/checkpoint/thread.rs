@@ -16,17 +16,17 @@ use std::time::Instant;
 use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
-use super::checkpoint::Checkpointer;
+use super::checkpointer::Checkpointer;
 use super::collect::{CANDIDATE_PERCENT, Effort, LITTERED_PERCENT};
 use super::defragment::Waiter as DefragmentWaiter;
-use super::error::Error;
 use super::install::Staged;
-use super::position::Recovered;
 use super::shared::Shared;
+use crate::backend::error::Error;
+use crate::backend::format::position::Recovered;
 
 /// What the thread is asked to do.
 #[derive(Debug, Default)]
-pub(super) struct Orders {
+pub(crate) struct Orders {
     checkpoints: Vec<oneshot::Sender<Result<Recovered, Error>>>,
     defragments: Vec<DefragmentWaiter>,
     install: Option<(Box<Staged>, InstallWaiter)>,
@@ -42,7 +42,7 @@ type InstallWaiter = std::sync::mpsc::SyncSender<Result<Recovered, Error>>;
 
 /// How the thread ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stop {
+pub(crate) enum Stop {
     /// As at a crash: what is not checkpointed stays so.
     AsIs,
     /// After a last checkpoint.
@@ -72,20 +72,20 @@ impl Orders {
 
     /// Whether an installation waits to be begun.
     #[cfg(test)]
-    pub(super) fn is_installing(&self) -> bool {
+    pub(crate) fn is_installing(&self) -> bool {
         self.install.is_some()
     }
 
     /// Whether the thread is to end.
     #[cfg(test)]
-    pub(super) fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.stop.is_some()
     }
 }
 
 impl Shared {
     /// Asks for a checkpoint.
-    pub(super) fn order_checkpoint(&self) -> oneshot::Receiver<Result<Recovered, Error>> {
+    pub(crate) fn order_checkpoint(&self) -> oneshot::Receiver<Result<Recovered, Error>> {
         let (sender, receiver) = oneshot::channel();
         let mut orders = self.orders.lock();
         match &orders.ended {
@@ -97,7 +97,7 @@ impl Shared {
     }
 
     /// Asks for a full pass of space collection.
-    pub(super) fn order_defragment(&self) -> oneshot::Receiver<Result<(), Error>> {
+    pub(crate) fn order_defragment(&self) -> oneshot::Receiver<Result<(), Error>> {
         let (sender, receiver) = oneshot::channel();
         let mut orders = self.orders.lock();
         match &orders.ended {
@@ -113,7 +113,7 @@ impl Shared {
     /// # Errors
     ///
     /// The switch failed; the old or the new state is current on disk.
-    pub(super) fn order_install(&self, staged: Box<Staged>) -> Result<Recovered, Error> {
+    pub(crate) fn order_install(&self, staged: Box<Staged>) -> Result<Recovered, Error> {
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         {
             let mut orders = self.orders.lock();
@@ -130,14 +130,14 @@ impl Shared {
     }
 
     /// Asks the thread to end.
-    pub(super) fn order_stop(&self, stop: Stop) {
+    pub(crate) fn order_stop(&self, stop: Stop) {
         let mut orders = self.orders.lock();
         orders.stop.get_or_insert(stop);
         self.signal(&mut orders);
     }
 
     /// Wakes the thread when a commit gives it a reason to.
-    pub(super) fn note_commit(&self) {
+    pub(crate) fn note_commit(&self) {
         let was_dirty = self.is_dirty.swap(true, Ordering::SeqCst);
         if !was_dirty || self.is_checkpoint_due() {
             self.signal(&mut self.orders.lock());
@@ -145,7 +145,7 @@ impl Shared {
     }
 
     /// Wakes the thread when there may be space to give back.
-    pub(super) fn note_garbage(&self) {
+    pub(crate) fn note_garbage(&self) {
         if !self.has_garbage.swap(true, Ordering::SeqCst) {
             self.signal(&mut self.orders.lock());
         }
@@ -158,7 +158,7 @@ impl Shared {
     /// Records in memory that start a checkpoint: few, to save memory, but several times
     /// what a checkpoint may write besides them. That is all pages of the small tables,
     /// and the engine's allocator state, which grows with the files.
-    pub(super) fn checkpoint_due_bytes(&self) -> usize {
+    pub(crate) fn checkpoint_due_bytes(&self) -> usize {
         let worthwhile = 4 * self.space.pages_bytes() + self.space.disk_bytes() / 256;
         let worthwhile = usize::try_from(worthwhile).unwrap_or(usize::MAX);
         let config = &self.config;
@@ -187,7 +187,7 @@ impl Shared {
 
 impl Checkpointer {
     /// Serves orders on this thread until it is stopped or fails.
-    pub(super) fn run_on_thread(self) {
+    pub(crate) fn run_on_thread(self) {
         // Best effort. Only Linux keeps a nice value per thread.
         if cfg!(target_os = "linux") {
             let _ = rustix::process::nice(NICE_INCREMENT);
@@ -203,7 +203,7 @@ impl Checkpointer {
     }
 
     /// Serves orders until it is stopped or fails.
-    pub(super) async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let shared = Arc::clone(&self.shared);
         let error = match self.serve().await {
             Ok(()) => Error::Closed,

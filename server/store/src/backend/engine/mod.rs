@@ -13,11 +13,14 @@ mod redb;
 mod redb_copy;
 mod redb_nowait;
 mod redb_uncached;
+mod removal;
 mod sealed;
+pub(crate) mod simulated_disk;
 #[cfg(feature = "sled")]
 mod sled;
 #[cfg(feature = "sled")]
 mod sled_metadata;
+pub(crate) mod state_directory;
 
 use std::fmt::Debug;
 use std::io;
@@ -25,15 +28,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quoin_base::config;
 
+use super::engine::state_directory::disk_bytes;
 use super::error::Error;
-use super::state_directory::disk_bytes;
-use crate::config;
 
 pub(super) use self::memory::MemoryOpener;
 pub(super) use self::redb::RedbOpener;
 pub(super) use self::redb::redb_on;
-pub(crate) use self::redb_copy::SealedCopy;
+pub use self::redb_copy::SealedCopy;
 pub(super) use self::sealed::SealedOpener;
 #[cfg(feature = "sled")]
 pub(super) use self::sled::SledOpener;
@@ -96,7 +99,7 @@ impl EngineKind {
 /// What a row of an engine is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-pub(super) enum EngineTable {
+pub(crate) enum EngineTable {
     /// Parts of blocks.
     Block = 1,
     /// Parts of key rows.
@@ -121,7 +124,7 @@ impl EngineTable {
 
 /// Key of an engine row: a blob's id and the number of the part, big-endian.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct RowKey {
+pub(crate) struct RowKey {
     pub(super) id: u64,
     pub(super) part: u32,
 }
@@ -147,7 +150,7 @@ impl RowKey {
 
 /// One change of an engine row.
 #[derive(Debug, Clone)]
-pub(super) enum Change {
+pub(crate) enum Change {
     /// Sets a row.
     Put(EngineTable, RowKey, Bytes),
     /// Removes a row that exists.
@@ -164,7 +167,7 @@ pub(super) type RowVisitor<'a> = dyn FnMut(RowKey, &[u8]) -> Result<(), Error> +
 /// not committed is left open: nobody asks. After any error of a writing call
 /// the engine takes no further write, and dropping it must not make uncommitted
 /// changes durable.
-pub(super) trait Engine: Debug + Send + Sync {
+pub(crate) trait Engine: Debug + Send + Sync {
     /// Adds to the changes of the next commit.
     fn write(&self, changes: Vec<Change>) -> Result<(), Error>;
 
@@ -211,7 +214,7 @@ pub(super) trait Engine: Debug + Send + Sync {
 }
 
 /// How engines of one kind come to be.
-pub(super) trait OpenEngine: Debug + Send + Sync {
+pub(crate) trait OpenEngine: Debug + Send + Sync {
     /// The name of the kind, as recorded in the directory.
     fn name(&self) -> &'static str;
 
@@ -246,7 +249,7 @@ pub(super) trait OpenEngine: Debug + Send + Sync {
 
     /// Removes an engine that is closed, and its directory.
     fn remove(&self, directory: &Path) -> io::Result<()> {
-        super::removal::remove_gradually(directory)
+        removal::remove_gradually(directory)
     }
 
     /// Bytes that the engine in `directory` takes on disk.

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use quoin_base::contained;
 use redb::{
     CompactionMode, Database, DatabaseError, Durability, ReadOnlyTable, ReadableDatabase,
     ReadableTable, TableDefinition, WriteTransaction,
@@ -23,10 +24,9 @@ use redb::{
 
 use super::redb_nowait::{self, NowaitFile};
 use super::redb_uncached::UncachedFile;
+use super::state_directory::sync_directory;
 use super::{Change, Engine, EngineTable, OpenEngine, RowKey, RowVisitor};
 use crate::backend::error::Error;
-use crate::backend::state_directory::sync_directory;
-use crate::base::contained;
 
 type Rows = TableDefinition<'static, &'static [u8], &'static [u8]>;
 

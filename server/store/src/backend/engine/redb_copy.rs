@@ -23,7 +23,7 @@ const PAGE_BYTES: usize = 4096;
 
 /// Writes the files of a copy, and opens it.
 #[derive(Debug, Clone)]
-pub(crate) struct SealedCopy {
+pub struct SealedCopy {
     cipher: Arc<dyn Cipher>,
 }
 
@@ -45,12 +45,13 @@ struct SealedFile {
 }
 
 impl SealedCopy {
-    pub(crate) fn new(cipher: Arc<dyn Cipher>) -> Self {
+    /// A copy whose pages `cipher` seals.
+    pub fn new(cipher: Arc<dyn Cipher>) -> Self {
         Self { cipher }
     }
 
     /// Creates a file of the copy. It is sealed if it is redb's.
-    pub(crate) fn create_file(&self, path: &Path) -> io::Result<Box<dyn Write>> {
+    pub fn create_file(&self, path: &Path) -> io::Result<Box<dyn Write>> {
         let file = File::create_new(path)?;
         Ok(match path.ends_with(FILE_NAME) {
             true => Box::new(self.wrap(file)),

@@ -14,10 +14,9 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quoin_base::contained;
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
-
-use crate::base::contained;
 
 thread_local! {
     static MUST_NOT_WAIT: Cell<bool> = const { Cell::new(false) };

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use quoin_raft::Cipher;
 
 use super::{Change, Engine, EngineTable, OpenEngine, ROW_KEY_BYTES, RowKey, RowVisitor};
-use crate::backend::{error::Error, meta::VERSION_SEALED};
+use crate::backend::{error::Error, format::meta::VERSION_SEALED};
 
 const META_VERSION: [u8; 4] = VERSION_SEALED.to_le_bytes();
 const META_CONTEXT: &[u8] = b"meta";

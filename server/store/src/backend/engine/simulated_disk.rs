@@ -14,10 +14,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quoin_raft::storage::{FaultyStorage, Storage, StorageFile};
 
-use super::engine::{
-    Change, Engine, EngineTable, MemoryOpener, OpenEngine, RowKey, RowVisitor, redb_on,
-};
-use super::error::Error;
+use super::{Change, Engine, EngineTable, MemoryOpener, OpenEngine, RowKey, RowVisitor, redb_on};
+use crate::backend::error::Error;
 
 /// Which engine a simulated backend has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,11 +66,11 @@ impl SimulatedDisk {
         self.rows.lose_rows();
     }
 
-    pub(super) fn files(&self) -> Arc<dyn Storage> {
+    pub(crate) fn files(&self) -> Arc<dyn Storage> {
         Arc::new(self.storage.clone())
     }
 
-    pub(super) fn opener(&self) -> Arc<dyn OpenEngine> {
+    pub(crate) fn opener(&self) -> Arc<dyn OpenEngine> {
         Arc::new(self.clone())
     }
 

@@ -24,11 +24,11 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use sled::InlineArray;
 
+use super::state_directory::sync_directory;
 use super::{
     Change, Engine, EngineTable, OpenEngine, ROW_KEY_BYTES, RowKey, RowVisitor, sled_metadata,
 };
 use crate::backend::error::Error;
-use crate::backend::state_directory::sync_directory;
 
 type Db = sled::Db<LEAF_FANOUT>;
 

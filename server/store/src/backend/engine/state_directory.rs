@@ -14,12 +14,12 @@ use std::sync::Arc;
 use quoin_failpoint::failpoint;
 use quoin_raft::storage::{ReadOnlyStorage, Storage};
 
-use super::engine::{EngineKind, OpenEngine};
-use super::error::Error;
+use super::{EngineKind, OpenEngine};
+use crate::backend::error::Error;
 
 /// The backend's directory.
 #[derive(Debug)]
-pub(super) struct StateDirectory {
+pub(crate) struct StateDirectory {
     root: PathBuf,
     /// Where `CURRENT` is.
     storage: Arc<dyn Storage>,
@@ -27,27 +27,27 @@ pub(super) struct StateDirectory {
 
 /// What `CURRENT` says.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Current {
+pub(crate) struct Current {
     /// Kind of the engine.
-    pub(super) engine: String,
+    pub(crate) engine: String,
     /// Number of the state directory.
-    pub(super) generation: u64,
+    pub(crate) generation: u64,
 }
 
 impl StateDirectory {
     /// Names the directory; touches nothing.
-    pub(super) fn new(root: impl Into<PathBuf>, storage: Arc<dyn Storage>) -> Self {
+    pub(crate) fn new(root: impl Into<PathBuf>, storage: Arc<dyn Storage>) -> Self {
         let root = root.into();
         Self { root, storage }
     }
 
     /// The directory itself.
-    pub(super) fn root(&self) -> &Path {
+    pub(crate) fn root(&self) -> &Path {
         &self.root
     }
 
     /// Where state number `generation` lives.
-    pub(super) fn path(&self, generation: u64) -> PathBuf {
+    pub(crate) fn path(&self, generation: u64) -> PathBuf {
         self.root.join(format!("{STATE_PREFIX}{generation}"))
     }
 
@@ -56,7 +56,7 @@ impl StateDirectory {
     /// # Errors
     ///
     /// It cannot be made.
-    pub(super) fn create(&self) -> Result<(), Error> {
+    pub(crate) fn create(&self) -> Result<(), Error> {
         let created = self.storage.create_directory(&self.root);
         created.map_err(Error::io("create", &self.root))
     }
@@ -66,7 +66,7 @@ impl StateDirectory {
     /// # Errors
     ///
     /// The file cannot be read, or is damaged.
-    pub(super) fn read_current(&self) -> Result<Option<Current>, Error> {
+    pub(crate) fn read_current(&self) -> Result<Option<Current>, Error> {
         let path = self.root.join(CURRENT);
         let mut bytes = vec![0; CURRENT_BYTES_MAX + 1];
         match self
@@ -87,7 +87,7 @@ impl StateDirectory {
     /// # Errors
     ///
     /// A file operation failed; either state may be the current one.
-    pub(super) fn write_current(&self, current: &Current) -> Result<(), Error> {
+    pub(crate) fn write_current(&self, current: &Current) -> Result<(), Error> {
         failpoint!("backend-current-before-write", |text| Err(
             Error::failpoint(text)
         ));
@@ -126,7 +126,7 @@ impl StateDirectory {
     /// # Errors
     ///
     /// A directory cannot be synced, listed or removed.
-    pub(super) fn remove_others(&self, current: u64, opener: &dyn OpenEngine) -> Result<(), Error> {
+    pub(crate) fn remove_others(&self, current: u64, opener: &dyn OpenEngine) -> Result<(), Error> {
         failpoint!("backend-open-before-remove", |text| Err(Error::failpoint(
             text
         )));
@@ -139,7 +139,7 @@ impl StateDirectory {
     /// # Errors
     ///
     /// A directory cannot be listed or removed.
-    pub(super) fn remove_all(&self, opener: &dyn OpenEngine) -> Result<(), Error> {
+    pub(crate) fn remove_all(&self, opener: &dyn OpenEngine) -> Result<(), Error> {
         self.remove(None, opener)
     }
 
@@ -200,7 +200,7 @@ impl Current {
 }
 
 /// The text of a `CURRENT`, parsed and written again, for fuzzing.
-pub(super) fn current_again(text: &str) -> Option<String> {
+pub(crate) fn current_again(text: &str) -> Option<String> {
     let current = Current::parse(text, Path::new(CURRENT)).ok()?;
     Some(current.to_text())
 }
@@ -220,7 +220,7 @@ fn corrupt(path: &Path, reason: &str) -> Error {
 /// # Errors
 ///
 /// `CURRENT` cannot be read, is damaged, or names an engine that is unknown.
-pub(crate) fn engine_in(directory: &Path) -> Result<Option<EngineKind>, Error> {
+pub fn engine_in(directory: &Path) -> Result<Option<EngineKind>, Error> {
     let directory_read = StateDirectory::new(directory, Arc::new(ReadOnlyStorage));
     let Some(current) = directory_read.read_current()? else {
         return Ok(None);
@@ -247,7 +247,7 @@ pub(super) fn sync_directory(path: &Path) -> Result<(), Error> {
 }
 
 /// Bytes that the files below `path` take on disk; unreadable ones count nothing.
-pub(crate) fn disk_bytes(path: &Path) -> u64 {
+pub fn disk_bytes(path: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let Ok(entries) = fs::read_dir(path) else {
         return 0;
@@ -260,14 +260,14 @@ pub(crate) fn disk_bytes(path: &Path) -> u64 {
     entries.flatten().map(of_entry).sum()
 }
 
-pub(super) const CURRENT: &str = "CURRENT";
+pub(crate) const CURRENT: &str = "CURRENT";
 const CURRENT_NEW: &str = "CURRENT.new";
 const STATE_PREFIX: &str = "state-";
 /// Far above what it holds: a longer file is not one of ours.
 const CURRENT_BYTES_MAX: usize = 4096;
 const MAGIC: &str = "quoin-backend";
 /// Version of everything below the directory.
-pub(crate) const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 1;
 /// Unit of `st_blocks`, whatever the file system's block size.
 const STAT_BLOCK_BYTES: u64 = 512;
 

@@ -8,35 +8,35 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::encoding::{decode_varint, encode_varint};
+use quoin_base::revision::Revision;
 
 use super::record::RecordInfo;
-use crate::base::revision::Revision;
 
 /// Where one block is and what it covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct BlockEntry {
+pub(crate) struct BlockEntry {
     /// Names the block and its key row; never reused in one state directory.
-    pub(super) id: u64,
+    pub(crate) id: u64,
     /// First and last record.
-    pub(super) first: Revision,
-    pub(super) last: Revision,
-    pub(super) records_count: u32,
-    pub(super) block_bytes: u32,
-    pub(super) key_row_bytes: u32,
+    pub(crate) first: Revision,
+    pub(crate) last: Revision,
+    pub(crate) records_count: u32,
+    pub(crate) block_bytes: u32,
+    pub(crate) key_row_bytes: u32,
 }
 
 /// A finished block with its key row.
 #[derive(Debug)]
-pub(super) struct PackedBlock {
-    pub(super) entry: BlockEntry,
-    pub(super) block: Bytes,
-    pub(super) key_row: Bytes,
-    pub(super) shape: Shape,
+pub(crate) struct PackedBlock {
+    pub(crate) entry: BlockEntry,
+    pub(crate) block: Bytes,
+    pub(crate) key_row: Bytes,
+    pub(crate) shape: Shape,
 }
 
 /// Which revisions a block holds, small enough to keep for every block.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Shape {
+pub(crate) struct Shape {
     /// Per record: varint distance of main from the record before, varint sub.
     /// Empty when the mains follow each other without gap and all subs are 0.
     bytes: Bytes,
@@ -44,7 +44,7 @@ pub(super) struct Shape {
 
 impl Shape {
     /// Place of `revision` in the block, `None` when it is not there.
-    pub(super) fn ordinal(&self, entry: &BlockEntry, revision: Revision) -> Option<usize> {
+    pub(crate) fn ordinal(&self, entry: &BlockEntry, revision: Revision) -> Option<usize> {
         if self.bytes.is_empty() {
             let is_inside = revision.sub == 0 && (entry.first..=entry.last).contains(&revision);
             return is_inside.then(|| (revision.main - entry.first.main) as usize);
@@ -54,7 +54,7 @@ impl Shape {
     }
 
     /// All revisions of the block, in order.
-    pub(super) fn revisions(&self, entry: &BlockEntry) -> impl Iterator<Item = Revision> + use<> {
+    pub(crate) fn revisions(&self, entry: &BlockEntry) -> impl Iterator<Item = Revision> + use<> {
         let mut bytes = self.bytes.clone();
         let mut main = entry.first.main;
         let is_dense = bytes.is_empty();
@@ -95,7 +95,7 @@ impl Shape {
 
 /// Collects records in revision order until a block is full.
 #[derive(Debug, Default)]
-pub(super) struct BlockBuilder {
+pub(crate) struct BlockBuilder {
     revisions: Vec<Revision>,
     ends: Vec<u32>,
     records: BytesMut,
@@ -104,7 +104,7 @@ pub(super) struct BlockBuilder {
 
 impl BlockBuilder {
     /// Whether a further record of this size would leave the block within its size.
-    pub(super) fn has_room(&self, revision: Revision, record_len: usize) -> bool {
+    pub(crate) fn has_room(&self, revision: Revision, record_len: usize) -> bool {
         let Some(first) = self.revisions.first() else {
             return true;
         };
@@ -114,7 +114,7 @@ impl BlockBuilder {
     }
 
     /// Adds a record with the byte form of its info.
-    pub(super) fn push(&mut self, revision: Revision, record: &[u8], info: &[u8]) {
+    pub(crate) fn push(&mut self, revision: Revision, record: &[u8], info: &[u8]) {
         debug_assert!(self.revisions.last().is_none_or(|last| *last < revision));
         self.revisions.push(revision);
         self.records.extend_from_slice(record);
@@ -123,7 +123,7 @@ impl BlockBuilder {
     }
 
     /// Ends the block; `None` when it has no record.
-    pub(super) fn finish(&mut self, id: u64) -> Option<PackedBlock> {
+    pub(crate) fn finish(&mut self, id: u64) -> Option<PackedBlock> {
         let (first, last) = (*self.revisions.first()?, *self.revisions.last()?);
         let shape = Shape::of(&self.revisions);
         let block = self.encode_block(first);
@@ -189,7 +189,7 @@ impl BlockBuilder {
 
 /// A verified block.
 #[derive(Debug, Clone)]
-pub(super) struct Block {
+pub(crate) struct Block {
     bytes: Bytes,
     records_count: usize,
     first_main: i64,
@@ -201,7 +201,7 @@ impl Block {
     /// # Errors
     ///
     /// What is wrong with them, in words.
-    pub(super) fn parse(bytes: Bytes, entry: &BlockEntry) -> Result<Self, &'static str> {
+    pub(crate) fn parse(bytes: Bytes, entry: &BlockEntry) -> Result<Self, &'static str> {
         let mut header = open(&bytes, HEADER_BYTES)?;
         let records_count = header.get_u32_le() as usize;
         let first_main = header.get_i64_le();
@@ -236,7 +236,7 @@ impl Block {
     }
 
     /// The record named `revision`.
-    pub(super) fn record(&self, revision: Revision) -> Option<Bytes> {
+    pub(crate) fn record(&self, revision: Revision) -> Option<Bytes> {
         let (mut low, mut high) = (0, self.records_count);
         while low < high {
             let middle = low.midpoint(high);
@@ -250,12 +250,12 @@ impl Block {
     }
 
     /// All records in order.
-    pub(super) fn records(&self) -> impl Iterator<Item = (Revision, Bytes)> {
+    pub(crate) fn records(&self) -> impl Iterator<Item = (Revision, Bytes)> {
         (0..self.records_count).map(|at| (self.table_entry(at).0, self.record_at(at)))
     }
 
     /// The verified bytes.
-    pub(super) fn bytes(&self) -> &Bytes {
+    pub(crate) fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
@@ -288,9 +288,9 @@ impl Block {
 
 /// A verified key row.
 #[derive(Debug, Clone)]
-pub(super) struct KeyRow {
-    pub(super) entry: BlockEntry,
-    pub(super) shape: Shape,
+pub(crate) struct KeyRow {
+    pub(crate) entry: BlockEntry,
+    pub(crate) shape: Shape,
     infos: Bytes,
     bytes: Bytes,
 }
@@ -301,7 +301,7 @@ impl KeyRow {
     /// # Errors
     ///
     /// What is wrong with them, in words.
-    pub(super) fn parse(id: u64, bytes: Bytes) -> Result<Self, &'static str> {
+    pub(crate) fn parse(id: u64, bytes: Bytes) -> Result<Self, &'static str> {
         let mut rest = open(&bytes, KEY_ROW_HEADER_BYTES)?;
         let records_count = rest.get_u32_le();
         let block_bytes = rest.get_u32_le();
@@ -350,7 +350,7 @@ impl KeyRow {
     }
 
     /// The verified bytes.
-    pub(super) fn bytes(&self) -> &Bytes {
+    pub(crate) fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
@@ -359,7 +359,7 @@ impl KeyRow {
     /// # Errors
     ///
     /// What is wrong with an info, in words.
-    pub(super) fn for_each(
+    pub(crate) fn for_each(
         &self,
         f: &mut dyn FnMut(RecordInfo, Bytes),
     ) -> Result<(), &'static str> {
@@ -372,7 +372,7 @@ impl KeyRow {
     /// # Errors
     ///
     /// What is wrong with an info, in words.
-    pub(super) fn for_each_borrowed(
+    pub(crate) fn for_each_borrowed(
         &self,
         mut f: impl FnMut(RecordInfo<&[u8]>, &[u8]),
     ) -> Result<(), &'static str> {
@@ -390,7 +390,7 @@ impl KeyRow {
 }
 
 /// Writes the checksum of everything behind it into the first four bytes.
-pub(super) fn seal(mut bytes: BytesMut) -> Bytes {
+pub(crate) fn seal(mut bytes: BytesMut) -> Bytes {
     let checksum = crc32fast::hash(&bytes[CHECKSUM_BYTES..]);
     bytes[..CHECKSUM_BYTES].copy_from_slice(&checksum.to_le_bytes());
     bytes.freeze()
@@ -401,7 +401,7 @@ pub(super) fn seal(mut bytes: BytesMut) -> Bytes {
 /// # Errors
 ///
 /// What is wrong with the bytes, in words.
-pub(super) fn open(bytes: &[u8], header_bytes: usize) -> Result<&[u8], &'static str> {
+pub(crate) fn open(bytes: &[u8], header_bytes: usize) -> Result<&[u8], &'static str> {
     match verify(bytes, header_bytes)? {
         (VERSION, rest) => Ok(rest),
         _ => Err("unknown version"),
@@ -425,9 +425,9 @@ pub(super) fn verify(bytes: &[u8], header_bytes: usize) -> Result<(u32, &[u8]), 
 }
 
 /// Largest block that holds more than one record: fits the pages of all engines.
-pub(super) const BLOCK_BYTES_MAX: usize = 31 << 10;
+pub(crate) const BLOCK_BYTES_MAX: usize = 31 << 10;
 /// Version of blocks, key rows and pages.
-pub(super) const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 1;
 const CHECKSUM_BYTES: usize = 4;
 /// Checksum, version, records count, first main.
 const HEADER_BYTES: usize = 20;

@@ -16,11 +16,11 @@
 //! changes it has to begin digests anew once all members run it.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quoin_base::revision::Revision;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::position::Applied;
 use super::table::Table;
-use crate::base::revision::Revision;
 
 /// The digest as of an applied entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl Digest {
     }
 
     /// The digest after one more entry, which left the store at `revision`.
-    pub(super) fn after(self, applied: Applied, revision: i64, effects: &Effects) -> Self {
+    pub(crate) fn after(self, applied: Applied, revision: i64, effects: &Effects) -> Self {
         if self.base.is_none() {
             return self;
         }
@@ -73,13 +73,13 @@ impl Digest {
     }
 
     /// Appends the byte form; whether there is a base is stored elsewhere.
-    pub(super) fn put(self, out: &mut BytesMut) {
+    pub(crate) fn put(self, out: &mut BytesMut) {
         out.put_u64_le(self.base.unwrap_or(0));
         out.put_u128_le(self.value);
     }
 
     /// Takes the byte form, [`DIGEST_BYTES`] that the caller has made sure of.
-    pub(super) fn take(has_base: bool, bytes: &mut impl Buf) -> Self {
+    pub(crate) fn take(has_base: bool, bytes: &mut impl Buf) -> Self {
         let (base, value) = (bytes.get_u64_le(), bytes.get_u128_le());
         if has_base {
             let base = Some(base);
@@ -92,11 +92,11 @@ impl Digest {
 
 /// What one entry has done so far.
 #[derive(Debug, Default)]
-pub(super) struct Effects(u128);
+pub(crate) struct Effects(u128);
 
 impl Effects {
     /// A record was appended, with these bytes.
-    pub(super) fn record(&mut self, revision: Revision, is_tombstone: bool, record: &[u8]) {
+    pub(crate) fn record(&mut self, revision: Revision, is_tombstone: bool, record: &[u8]) {
         let kind = if is_tombstone { TOMBSTONE } else { RECORD };
         self.add(kind, xxh3_128(record));
         let (main, sub) = (revision.main as u64, revision.sub as u64);
@@ -104,7 +104,7 @@ impl Effects {
     }
 
     /// A row was set, or removed for `None`.
-    pub(super) fn row(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
+    pub(crate) fn row(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
         let kind = if value.is_some() {
             ROW_SET
         } else {
@@ -116,7 +116,7 @@ impl Effects {
     }
 
     /// The membership was set.
-    pub(super) fn membership(&mut self, membership: &Bytes) {
+    pub(crate) fn membership(&mut self, membership: &Bytes) {
         self.add(MEMBERSHIP, xxh3_128(membership));
     }
 
@@ -128,7 +128,7 @@ impl Effects {
 }
 
 /// Bytes of [`Digest::put`].
-pub(super) const DIGEST_BYTES: usize = 24;
+pub(crate) const DIGEST_BYTES: usize = 24;
 /// Odd, so that multiplying loses nothing. Source: the FNV prime of 128 bits.
 const MULTIPLIER: u128 = 0x0100_0000_0000_0000_0000_013B;
 const RECORD: u64 = 1;

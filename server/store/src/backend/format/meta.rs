@@ -7,41 +7,41 @@
 //! them out.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quoin_base::revision::Revision;
 
 use super::block::{seal, verify};
 use super::digest::{DIGEST_BYTES, Digest};
 use super::position::{Applied, Recovered};
-use crate::base::revision::Revision;
 
 /// The state as of one commit.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Meta {
-    pub(super) identity: Identity,
-    pub(super) position: Recovered,
+pub(crate) struct Meta {
+    pub(crate) identity: Identity,
+    pub(crate) position: Recovered,
     /// Last record that is in a block, or was dropped as dead before it was.
-    pub(super) checkpointed: Revision,
+    pub(crate) checkpointed: Revision,
     /// Ids from here on are free, for blocks and for pages.
-    pub(super) next_id: u64,
-    pub(super) graves: Vec<Grave>,
+    pub(crate) next_id: u64,
+    pub(crate) graves: Vec<Grave>,
     /// Set while a snapshot is received: the state is not usable yet.
-    pub(super) is_partial: bool,
+    pub(crate) is_partial: bool,
     /// The state uses authentication, which older releases would not enforce.
-    pub(super) has_auth: bool,
+    pub(crate) has_auth: bool,
     /// The same commit wrote an inventory. Older releases ignore this flag and never set it.
-    pub(super) has_inventory: bool,
+    pub(crate) has_inventory: bool,
 }
 
 /// A block whose rows are to be removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Grave {
-    pub(super) id: u64,
-    pub(super) block_bytes: u32,
-    pub(super) key_row_bytes: u32,
+pub(crate) struct Grave {
+    pub(crate) id: u64,
+    pub(crate) block_bytes: u32,
+    pub(crate) key_row_bytes: u32,
 }
 
 impl Meta {
     /// The byte form.
-    pub(super) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u32_le(0);
         out.put_u32_le(if self.has_auth { VERSION_AUTH } else { VERSION });
@@ -78,7 +78,7 @@ impl Meta {
     /// # Errors
     ///
     /// What is wrong with the bytes.
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, MetaError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MetaError> {
         let (version, mut rest) = verify(bytes, HEADER_BYTES)?;
         let digest_bytes = match version {
             VERSION_UNDIGESTED => 0,
@@ -141,7 +141,7 @@ impl Meta {
 
 /// Why bytes are no meta row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum MetaError {
+pub(crate) enum MetaError {
     /// They are damaged, for this reason.
     Damaged(&'static str),
     /// A version of quoin wrote them that this one does not know.
@@ -164,9 +164,9 @@ pub struct Identity {
 }
 
 /// Version of a state that uses authentication, with the same layout; later ones are refused.
-pub(super) const VERSION_AUTH: u32 = 3;
+pub(crate) const VERSION_AUTH: u32 = 3;
 /// Stands in a sealed meta row, so that releases without encryption refuse the state.
-pub(super) const VERSION_SEALED: u32 = 4;
+pub(crate) const VERSION_SEALED: u32 = 4;
 /// Version of every other state, which older releases can open.
 const VERSION: u32 = 2;
 /// The version before, without a digest.

@@ -29,7 +29,7 @@ pub struct Recovered {
 impl Recovered {
     /// Whether a state can stand there and go on: there is a next revision, index and
     /// term of each, always.
-    pub(super) fn is_possible(&self) -> bool {
+    pub(crate) fn is_possible(&self) -> bool {
         let applied = self.applied.unwrap_or(Applied { index: 0, term: 0 });
         let counts_on = |number: u64| number <= u64::MAX >> 1;
         (0..=i64::MAX >> 1).contains(&self.revision)

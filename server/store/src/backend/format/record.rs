@@ -7,8 +7,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
-
-use crate::base::revision::Revision;
+use quoin_base::revision::Revision;
 
 /// One record without its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +28,7 @@ pub struct RecordInfo<Key = Bytes> {
 
 impl RecordInfo {
     /// Length of the byte form.
-    pub(super) fn encoded_len(&self) -> usize {
+    pub(crate) fn encoded_len(&self) -> usize {
         1 + encoded_len_varint(self.create_revision.cast_unsigned())
             + encoded_len_varint(self.version.cast_unsigned())
             + encoded_len_varint(self.lease.cast_unsigned())
@@ -38,7 +37,7 @@ impl RecordInfo {
     }
 
     /// Appends the byte form.
-    pub(super) fn encode(&self, out: &mut impl BufMut) {
+    pub(crate) fn encode(&self, out: &mut impl BufMut) {
         out.put_u8(if self.tombstone { FLAG_TOMBSTONE } else { 0 });
         encode_varint(self.create_revision.cast_unsigned(), out);
         encode_varint(self.version.cast_unsigned(), out);
@@ -52,7 +51,7 @@ impl RecordInfo {
     /// # Errors
     ///
     /// What is wrong with the bytes, in words.
-    pub(super) fn decode(revision: Revision, input: &mut Bytes) -> Result<Self, &'static str> {
+    pub(crate) fn decode(revision: Revision, input: &mut Bytes) -> Result<Self, &'static str> {
         let mut rest = &input[..];
         let info = RecordInfo::decode_borrowed(revision, &mut rest)?.shared_with(input);
         let length = input.len() - rest.len();
@@ -63,7 +62,7 @@ impl RecordInfo {
 
 impl<'a> RecordInfo<&'a [u8]> {
     /// The same info with a key that shares `source`, in which it lies.
-    pub(super) fn shared_with(self, source: &Bytes) -> RecordInfo {
+    pub(crate) fn shared_with(self, source: &Bytes) -> RecordInfo {
         RecordInfo {
             revision: self.revision,
             key: source.slice_ref(self.key),

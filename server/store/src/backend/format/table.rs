@@ -5,11 +5,11 @@
 
 /// Row of [`Table::Auth`] that says whether authentication is enforced: one byte, 0 or 1. Releases
 /// without authentication must not open a state that has it.
-pub(crate) const AUTH_ENFORCED_ROW: &[u8] = b"quoinEnforced";
+pub const AUTH_ENFORCED_ROW: &[u8] = b"quoinEnforced";
 
 /// The rows of [`Table::Members`] whose ids differ from this one in the low 16 bits alone hold time
 /// marks.
-pub(crate) const TIME_MARK_ID: u64 = u64::from_be_bytes(*b"timemk\0\0");
+pub const TIME_MARK_ID: u64 = u64::from_be_bytes(*b"timemk\0\0");
 
 /// One small table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -63,7 +63,7 @@ impl Table {
     }
 
     /// Place of the table in per-table arrays.
-    pub(super) const fn slot(self) -> usize {
+    pub(crate) const fn slot(self) -> usize {
         self as usize - 1
     }
 }

@@ -2,10 +2,11 @@
 
 use std::fs::File;
 
+use quoin_base::revision::Revision;
+
 use super::Place;
 use super::limits::commit;
 use crate::backend::{Backend, EngineKind, Error};
-use crate::base::revision::Revision;
 
 /// A reopened backend with one block for each revision from 2 to 41, and redb's file.
 fn with_cold_blocks(place: &Place) -> (Backend, File) {

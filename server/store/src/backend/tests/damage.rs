@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use quoin_base::revision::Revision;
 
 use super::hooked::hooked;
 use super::space::{commit, discard_most, value};
 use super::{KINDS, Place, wait};
 use crate::backend::engine::{Change, EngineTable};
 use crate::backend::{Backend, EngineKind, Error};
-use crate::base::revision::Revision;
 
 /// Changes the engine's row that holds `content`; the backend is closed for it.
 fn damage(place: &Place, backend: Backend, content: &[u8]) {
@@ -83,7 +83,7 @@ fn a_state_that_is_open_elsewhere_is_not_called_damaged() {
     let path = backend.shared().view.load().directory.cold.clone().unwrap();
     let error = place.opener.open(path.path()).unwrap_err();
     assert!(!error.is_damage());
-    let text = crate::base::error_chain::error_chain(&error.with_advice(path.path()));
+    let text = quoin_base::error_chain::error_chain(&error.with_advice(path.path()));
     assert!(
         text.contains("another process has the state open"),
         "{text}"

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
+use quoin_base::revision::Revision;
 
 use super::hooked::{Call, HookedOpener, hooked};
 use super::space::{RECORDS_PER_ENTRY, check_kept, commit, discard_most, eager};
 use super::{Place, wait};
 use crate::backend::{Backend, EngineKind, Error};
-use crate::base::revision::Revision;
 
 /// Three steps' worth of blocks, all of which live.
 fn filled(place: &Place) -> Backend {
@@ -138,7 +138,10 @@ fn checkpoints_an_installation_and_a_stop_do_not_wait_for_the_move() {
 }
 
 /// Waits until an order has arrived.
-fn ordered(backend: &Backend, is_given: impl Fn(&super::super::checkpoint_thread::Orders) -> bool) {
+fn ordered(
+    backend: &Backend,
+    is_given: impl Fn(&crate::backend::checkpoint::thread::Orders) -> bool,
+) {
     let deadline = Instant::now() + LIMIT;
     while !is_given(&backend.shared().orders.lock()) {
         assert!(Instant::now() < deadline, "the order does not come");

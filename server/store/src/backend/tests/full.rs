@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
+use quoin_base::error_chain::error_chain;
 
 use super::limits::commit;
 use super::{Place, wait};
 use crate::backend::engine::{Engine, OpenEngine, redb_on};
 use crate::backend::{EngineKind, Error};
-use crate::base::error_chain::error_chain;
 
 /// A disk in memory of a certain size.
 #[derive(Debug, Clone)]

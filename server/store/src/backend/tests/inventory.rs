@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::space::{commit, discard_most};
 use super::{KINDS, Place, wait};
 use crate::backend::engine::{Change, Engine, EngineTable, RowKey};
-use crate::backend::meta::Meta;
+use crate::backend::format::meta::Meta;
 use crate::backend::{Backend, EngineKind, Error, Table};
 
 /// Two checkpoints, with a row in every small table.

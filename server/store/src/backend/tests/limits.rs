@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
+use quoin_base::revision::Revision;
 
 use super::hooked::hooked;
 use super::{KINDS, Place, wait};
@@ -12,7 +13,6 @@ use crate::backend::engine::{EngineTable, MemoryOpener, OpenEngine};
 use crate::backend::{
     Backend, Durability, EngineKind, Error, Identity, RecordInfo, Recovered, Table,
 };
-use crate::base::revision::Revision;
 
 /// Commits one record of this length as entry `index`.
 pub(super) fn commit(backend: &Backend, index: u64, value_len: usize) {

@@ -30,8 +30,8 @@ use tempfile::TempDir;
 use super::config::{Config, Unlogged};
 use super::engine::{EngineKind, MemoryOpener, OpenEngine};
 use super::error::Error;
+use super::format::meta::Identity;
 use super::handle::Backend;
-use super::meta::Identity;
 
 /// A directory that a backend is opened on again and again.
 struct Place {

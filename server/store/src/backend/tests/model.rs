@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use quoin_base::revision::Revision;
 
 use crate::backend::{Backend, ReadTransaction, RecordInfo, Table};
-use crate::base::revision::Revision;
 
 /// The state after one Raft entry.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quoin_base::revision::Revision;
 
 use super::model::State;
 use super::{KINDS, Place, wait};
 use crate::backend::{Backend, EngineKind, ReadTransaction, Table};
-use crate::base::revision::Revision;
 
 #[derive(Debug, Clone)]
 enum Operation {

@@ -1,10 +1,11 @@
 //! A reader that keeps an old version costs disk space, but no quota.
 
+use quoin_base::revision::Revision;
+
 use super::space::{RECORDS_PER_ENTRY, commit};
 use super::{Place, wait};
 use crate::backend::EngineKind;
-use crate::backend::state_directory::disk_bytes;
-use crate::base::revision::Revision;
+use crate::backend::engine::state_directory::disk_bytes;
 
 /// Replaces 8 MB of records by as many, in steps. Returns the size for the quota and that on disk.
 fn sizes_after_turnover(has_reader: bool) -> (u64, u64) {

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use quoin_base::revision::Revision;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::space::{RECORDS_PER_ENTRY, commit, value};
 use super::{Place, wait};
 use crate::backend::{EngineKind, Error, Table};
-use crate::base::revision::Revision;
 
 const ENTRIES_COUNT: u64 = 6;
 /// Damaged copies of each engine's files.

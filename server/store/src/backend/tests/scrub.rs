@@ -6,10 +6,11 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use quoin_base::revision::Revision;
+
 use super::space::{check_kept, commit, discard_most, value};
 use super::{Place, wait};
 use crate::backend::{Backend, Config, EngineKind, Table};
-use crate::base::revision::Revision;
 
 const ON_DISK: [EngineKind; 2] = [EngineKind::Redb, EngineKind::Sled];
 

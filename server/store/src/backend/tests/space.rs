@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quoin_base::revision::Revision;
 
 use super::{Place, wait};
-use crate::backend::state_directory::disk_bytes;
+use crate::backend::engine::state_directory::disk_bytes;
 use crate::backend::{Backend, Config, EngineKind, RecordInfo, Table};
-use crate::base::revision::Revision;
 
 /// Bytes of one record: about thirty fill a block.
 const VALUE_BYTES: usize = 1000;

@@ -8,7 +8,7 @@ use quoin_raft::storage::FileStorage;
 use super::model::State;
 use super::transfer::{filled, receive, stream};
 use super::{Place, wait};
-use crate::backend::state_directory::{Current, StateDirectory};
+use crate::backend::engine::state_directory::{Current, StateDirectory};
 use crate::backend::{Backend, EngineKind, Error};
 
 /// Lets the rename of `CURRENT` fail under `switch`. Then the file is, if

@@ -10,16 +10,16 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use quoin_base::revision::Revision;
 use quoin_failpoint::{failpoint, planted};
 
-use super::block::BlockEntry;
-use super::error::Error;
-use super::page::encode_page;
-use super::position::Recovered;
-use super::read_view::View;
-use super::segment::HotRecord;
-use super::table::Table;
-use crate::base::revision::Revision;
+use crate::backend::checkpoint::page::encode_page;
+use crate::backend::error::Error;
+use crate::backend::format::block::BlockEntry;
+use crate::backend::format::position::Recovered;
+use crate::backend::format::table::Table;
+use crate::backend::view::read_view::View;
+use crate::backend::view::segment::HotRecord;
 
 /// A pinned state that can be streamed out once.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl Totals {
 }
 
 impl Snapshot {
-    pub(super) fn new(view: Arc<View>) -> Self {
+    pub(crate) fn new(view: Arc<View>) -> Self {
         Self {
             view,
             stage: Stage::Manifest,

@@ -11,30 +11,30 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Buf, Bytes, BytesMut};
+use quoin_base::revision::Revision;
 use quoin_failpoint::failpoint;
 
-use super::block::{Block, KeyRow, PackedBlock};
-use super::block_writer::BlockWriter;
-use super::checkpoint::SPACE_RESERVE_BYTES;
-use super::cold::ColdStore;
-use super::digest::{DIGEST_BYTES, Digest};
-use super::error::Error;
 use super::export::{
     FRAME_HEADER_BYTES, FrameKind, STREAM_VERSION, STREAM_VERSION_AUTH, STREAM_VERSION_UNDIGESTED,
     Totals, frame_checksum,
 };
-use super::install::Staged;
-use super::inventory::{Inventory, Tally};
-use super::meta::Meta;
-use super::page::{PageMap, decode_page};
-use super::position::{Applied, Recovered};
-use super::read_view::Tables;
-use super::record::RecordInfo;
-use super::recovery;
-use super::row_table::RowTable;
-use super::shared::Shared;
-use super::table::Table;
-use crate::base::revision::Revision;
+use crate::backend::checkpoint::block_writer::BlockWriter;
+use crate::backend::checkpoint::checkpointer::SPACE_RESERVE_BYTES;
+use crate::backend::checkpoint::install::Staged;
+use crate::backend::checkpoint::inventory::{Inventory, Tally};
+use crate::backend::checkpoint::page::{PageMap, decode_page};
+use crate::backend::checkpoint::recovery;
+use crate::backend::checkpoint::shared::Shared;
+use crate::backend::error::Error;
+use crate::backend::format::block::{Block, KeyRow, PackedBlock};
+use crate::backend::format::digest::{DIGEST_BYTES, Digest};
+use crate::backend::format::meta::Meta;
+use crate::backend::format::position::{Applied, Recovered};
+use crate::backend::format::record::RecordInfo;
+use crate::backend::format::table::Table;
+use crate::backend::view::cold::ColdStore;
+use crate::backend::view::read_view::Tables;
+use crate::backend::view::row_table::RowTable;
 
 /// A state being received.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ pub struct Staging {
 
 impl Staging {
     /// Makes an empty state beside the current one.
-    pub(super) fn new(shared: Arc<Shared>) -> Result<Self, Error> {
+    pub(crate) fn new(shared: Arc<Shared>) -> Result<Self, Error> {
         let cold = Arc::new(shared.create_cold_store()?);
         Ok(Self {
             shared,
@@ -141,7 +141,7 @@ impl Staging {
     }
 
     /// Ends the state and reads it back.
-    pub(super) fn finish(mut self) -> Result<Staged, Error> {
+    pub(crate) fn finish(mut self) -> Result<Staged, Error> {
         if !self.is_complete() {
             return Err(self.refused("the stream is truncated"));
         }

@@ -1,16 +1,16 @@
 //! A snapshot stream made from records and rows that come from elsewhere.
 //!
-//! The same bytes as of [`super::Snapshot`], so that data of another format goes
+//! The same bytes as of [`crate::backend::Snapshot`], so that data of another format goes
 //! through the one receiver there is, with all its checks. Records come first, in
 //! revision order, then rows, table by table.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::export::{CHUNK_BYTES, FRAME_BYTES, FrameKind, Totals, encode_manifest, put_frame};
-use super::page::encode_page;
-use super::position::Recovered;
-use super::record::RecordInfo;
-use super::table::Table;
+use crate::backend::checkpoint::page::encode_page;
+use crate::backend::format::position::Recovered;
+use crate::backend::format::record::RecordInfo;
+use crate::backend::format::table::Table;
 
 /// Makes a snapshot stream.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use std::collections::{HashMap, VecDeque};
 
 use parking_lot::Mutex;
 
-use super::block::Block;
+use crate::backend::format::block::Block;
 
 /// Blocks by id.
 #[derive(Debug)]
@@ -113,9 +113,9 @@ const SHARDS_COUNT: usize = 8;
 mod tests {
     use bytes::Bytes;
 
-    use super::super::block::BlockBuilder;
     use super::*;
-    use crate::base::revision::Revision;
+    use crate::backend::format::block::BlockBuilder;
+    use quoin_base::revision::Revision;
 
     fn block(id: u64) -> Block {
         let mut builder = BlockBuilder::default();

@@ -11,14 +11,14 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
 
-use super::block::{BLOCK_BYTES_MAX, Block, BlockEntry, KeyRow};
 use super::block_cache::BlockCache;
-use super::engine::{Change, Engine, EngineTable, OpenEngine, RowKey};
-use super::error::Error;
+use crate::backend::engine::{Change, Engine, EngineTable, OpenEngine, RowKey};
+use crate::backend::error::Error;
+use crate::backend::format::block::{BLOCK_BYTES_MAX, Block, BlockEntry, KeyRow};
 
 /// One open state directory.
 #[derive(Debug)]
-pub(super) struct ColdStore {
+pub(crate) struct ColdStore {
     /// `None` only while dropping.
     engine: Option<Arc<dyn Engine>>,
     /// Shared with the store that these blocks were moved from.
@@ -27,7 +27,7 @@ pub(super) struct ColdStore {
     /// Who made the engine, and removes it.
     opener: Arc<dyn OpenEngine>,
     /// Number of the state directory.
-    pub(super) generation: u64,
+    pub(crate) generation: u64,
     is_obsolete: AtomicBool,
     /// The first thing that could not be read: the files are not to be trusted since.
     damage: OnceLock<Error>,
@@ -35,7 +35,7 @@ pub(super) struct ColdStore {
 
 impl ColdStore {
     /// Takes over an open engine.
-    pub(super) fn new(
+    pub(crate) fn new(
         engine: Arc<dyn Engine>,
         opener: Arc<dyn OpenEngine>,
         path: PathBuf,
@@ -55,7 +55,7 @@ impl ColdStore {
     }
 
     /// The same store with the cache of another one that has the same blocks.
-    pub(super) fn with_cache_of(mut self, other: &Self) -> Self {
+    pub(crate) fn with_cache_of(mut self, other: &Self) -> Self {
         self.cache = Arc::clone(&other.cache);
         self
     }
@@ -65,7 +65,7 @@ impl ColdStore {
     /// # Errors
     ///
     /// The files cannot be opened, or are damaged.
-    pub(super) fn uncached(self: &Arc<Self>) -> Result<Arc<Self>, Error> {
+    pub(crate) fn uncached(self: &Arc<Self>) -> Result<Arc<Self>, Error> {
         let Some(engine) = self.opener.open_uncached(&self.path)? else {
             return Ok(Arc::clone(self));
         };
@@ -79,27 +79,27 @@ impl ColdStore {
     /// # Errors
     ///
     /// Never while the store is in use.
-    pub(super) fn engine(&self) -> Result<&dyn Engine, Error> {
+    pub(crate) fn engine(&self) -> Result<&dyn Engine, Error> {
         self.engine.as_deref().ok_or(Error::Closed)
     }
 
     /// Where the engine lives.
-    pub(super) fn path(&self) -> &PathBuf {
+    pub(crate) fn path(&self) -> &PathBuf {
         &self.path
     }
 
     /// Bytes that its files take.
-    pub(super) fn disk_bytes(&self) -> u64 {
+    pub(crate) fn disk_bytes(&self) -> u64 {
         self.opener.disk_bytes(&self.path)
     }
 
     /// What could not be read of it, the first time.
-    pub(super) fn damage(&self) -> Option<&Error> {
+    pub(crate) fn damage(&self) -> Option<&Error> {
         self.damage.get()
     }
 
     /// Says whether the directory goes when this store does.
-    pub(super) fn set_obsolete(&self, is_obsolete: bool) {
+    pub(crate) fn set_obsolete(&self, is_obsolete: bool) {
         self.is_obsolete.store(is_obsolete, Ordering::Release);
     }
 
@@ -139,7 +139,7 @@ impl ColdStore {
     /// # Errors
     ///
     /// It could not be read or is corrupt.
-    pub(super) fn block_uncached(&self, entry: &BlockEntry) -> Result<Block, Error> {
+    pub(crate) fn block_uncached(&self, entry: &BlockEntry) -> Result<Block, Error> {
         let bytes = self.blob(EngineTable::Block, entry.id, entry.block_bytes)?;
         Block::parse(bytes, entry)
             .map_err(|reason| self.corrupt(EngineTable::Block, entry.id, reason))
@@ -150,14 +150,14 @@ impl ColdStore {
     /// # Errors
     ///
     /// It could not be read or is corrupt.
-    pub(super) fn key_row(&self, entry: &BlockEntry) -> Result<KeyRow, Error> {
+    pub(crate) fn key_row(&self, entry: &BlockEntry) -> Result<KeyRow, Error> {
         let bytes = self.blob(EngineTable::KeyRow, entry.id, entry.key_row_bytes)?;
         KeyRow::parse(entry.id, bytes)
             .map_err(|reason| self.corrupt(EngineTable::KeyRow, entry.id, reason))
     }
 
     /// Forgets a block that was removed.
-    pub(super) fn forget(&self, id: u64) {
+    pub(crate) fn forget(&self, id: u64) {
         self.cache.remove(id);
     }
 
@@ -166,7 +166,7 @@ impl ColdStore {
     /// # Errors
     ///
     /// The table could not be read, or `f` failed.
-    pub(super) fn for_each_blob(
+    pub(crate) fn for_each_blob(
         &self,
         table: EngineTable,
         f: &mut dyn FnMut(u64, Bytes) -> Result<(), Error>,
@@ -194,7 +194,7 @@ impl ColdStore {
     }
 
     /// The error for a blob that is not what was written.
-    pub(super) fn corrupt(&self, table: EngineTable, id: u64, reason: &str) -> Error {
+    pub(crate) fn corrupt(&self, table: EngineTable, id: u64, reason: &str) -> Error {
         self.unreadable(Error::Corrupt {
             path: self.path.clone(),
             table: table.name(),
@@ -204,7 +204,7 @@ impl ColdStore {
     }
 
     /// Remembers that something cannot be read.
-    pub(super) fn unreadable(&self, error: Error) -> Error {
+    pub(crate) fn unreadable(&self, error: Error) -> Error {
         self.damage.get_or_init(|| error.clone());
         error
     }
@@ -214,7 +214,7 @@ impl ColdStore {
     /// # Errors
     ///
     /// A part is missing or cannot be read.
-    pub(super) fn blob(&self, table: EngineTable, id: u64, bytes: u32) -> Result<Bytes, Error> {
+    pub(crate) fn blob(&self, table: EngineTable, id: u64, bytes: u32) -> Result<Bytes, Error> {
         let engine = self.engine()?;
         let part = |part| {
             engine
@@ -262,7 +262,7 @@ impl Drop for ColdStore {
 }
 
 /// The changes that store a blob.
-pub(super) fn put_blob(table: EngineTable, id: u64, blob: &Bytes, out: &mut Vec<Change>) {
+pub(crate) fn put_blob(table: EngineTable, id: u64, blob: &Bytes, out: &mut Vec<Change>) {
     for part in 0..parts_count(blob.len()) {
         let start = part as usize * PART_BYTES_MAX;
         let end = (start + PART_BYTES_MAX).min(blob.len());
@@ -275,7 +275,7 @@ pub(super) fn put_blob(table: EngineTable, id: u64, blob: &Bytes, out: &mut Vec<
 }
 
 /// The changes that remove a blob of this length.
-pub(super) fn delete_blob(table: EngineTable, id: u64, bytes: u32, out: &mut Vec<Change>) {
+pub(crate) fn delete_blob(table: EngineTable, id: u64, bytes: u32, out: &mut Vec<Change>) {
     for part in 0..parts_count(bytes as usize) {
         out.push(Change::Delete(table, RowKey { id, part }));
     }

@@ -16,21 +16,21 @@ use std::collections::{BTreeSet, HashMap};
 
 use bytes::{Bytes, BytesMut};
 use prost::encoding::{decode_varint, encode_varint};
+use quoin_base::revision::Revision;
 
 use super::row_table::RowTable;
-use super::table::Table;
-use crate::base::revision::Revision;
+use crate::backend::format::table::Table;
 
 /// The rows, and which of them are not in the engine as they are now.
 #[derive(Debug, Default)]
-pub(super) struct DeadMarks {
+pub(crate) struct DeadMarks {
     rows: RowTable,
     unwritten: BTreeSet<(Table, Bytes)>,
 }
 
 impl DeadMarks {
     /// As found on disk.
-    pub(super) fn recovered(rows: RowTable) -> Self {
+    pub(crate) fn recovered(rows: RowTable) -> Self {
         Self {
             rows,
             unwritten: BTreeSet::new(),
@@ -38,7 +38,7 @@ impl DeadMarks {
     }
 
     /// First revisions of the blocks that have rows.
-    pub(super) fn blocks(&self) -> Vec<Revision> {
+    pub(crate) fn blocks(&self) -> Vec<Revision> {
         let rows = self.rows.rows();
         rows.iter()
             .filter_map(|(key, _)| first_revision(key))
@@ -46,7 +46,7 @@ impl DeadMarks {
     }
 
     /// Sets what is dead in a block; nothing removes the row.
-    pub(super) fn set(&mut self, block: Bytes, dead: impl Iterator<Item = Revision>) {
+    pub(crate) fn set(&mut self, block: Bytes, dead: impl Iterator<Item = Revision>) {
         let value = encode(dead);
         if value.is_empty() {
             if self.rows.remove(&block).is_none() {
@@ -59,27 +59,27 @@ impl DeadMarks {
     }
 
     /// All rows as they are now.
-    pub(super) fn rows(&self) -> RowTable {
+    pub(crate) fn rows(&self) -> RowTable {
         self.rows.clone()
     }
 
     /// Rows that a checkpoint is to write; the next call answers newer ones.
-    pub(super) fn take_unwritten(&mut self) -> BTreeSet<(Table, Bytes)> {
+    pub(crate) fn take_unwritten(&mut self) -> BTreeSet<(Table, Bytes)> {
         std::mem::take(&mut self.unwritten)
     }
 }
 
 /// The dead records of one view, at a bit for each record in a block.
 #[derive(Debug)]
-pub(super) struct DeadRecords {
+pub(crate) struct DeadRecords {
     /// By block id.
-    pub(super) in_blocks: HashMap<u64, DeadSet>,
+    pub(crate) in_blocks: HashMap<u64, DeadSet>,
     /// Those that no checkpoint has reached.
-    pub(super) in_memory: BTreeSet<Revision>,
+    pub(crate) in_memory: BTreeSet<Revision>,
 }
 
 /// The row key of a block.
-pub(super) fn block_key(first: Revision) -> Bytes {
+pub(crate) fn block_key(first: Revision) -> Bytes {
     Bytes::copy_from_slice(&first.to_key())
 }
 
@@ -108,7 +108,7 @@ fn encode(dead: impl Iterator<Item = Revision>) -> Bytes {
 /// # Errors
 ///
 /// What is wrong with the bytes, in words.
-pub(super) fn decode(mut value: &[u8]) -> Result<Vec<Revision>, &'static str> {
+pub(crate) fn decode(mut value: &[u8]) -> Result<Vec<Revision>, &'static str> {
     let mut dead = Vec::new();
     let mut main = 0_i64;
     while !value.is_empty() {
@@ -121,20 +121,20 @@ pub(super) fn decode(mut value: &[u8]) -> Result<Vec<Revision>, &'static str> {
 
 /// Dead records of one block by ordinal; empty while none is.
 #[derive(Debug, Clone, Default)]
-pub(super) struct DeadSet {
+pub(crate) struct DeadSet {
     words: Vec<u64>,
-    pub(super) count: u32,
+    pub(crate) count: u32,
 }
 
 impl DeadSet {
     /// Whether the record at this place is dead.
-    pub(super) fn contains(&self, ordinal: usize) -> bool {
+    pub(crate) fn contains(&self, ordinal: usize) -> bool {
         self.words
             .get(ordinal / 64)
             .is_some_and(|word| word >> (ordinal % 64) & 1 == 1)
     }
 
-    pub(super) fn insert(&mut self, ordinal: usize, records_count: u32) -> bool {
+    pub(crate) fn insert(&mut self, ordinal: usize, records_count: u32) -> bool {
         if self.contains(ordinal) {
             return false;
         }

@@ -8,21 +8,22 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::block::BlockEntry;
+use quoin_base::revision::Revision;
+
 use super::cold::ColdStore;
-use crate::base::revision::Revision;
+use crate::backend::format::block::BlockEntry;
 
 /// The blocks of one version, and the store that holds them.
 #[derive(Debug, Default)]
-pub(super) struct Directory {
+pub(crate) struct Directory {
     /// `None` while there is no engine: no block exists.
-    pub(super) cold: Option<Arc<ColdStore>>,
+    pub(crate) cold: Option<Arc<ColdStore>>,
     chunks: Vec<Arc<Vec<BlockEntry>>>,
 }
 
 impl Directory {
     /// A directory of blocks in revision order.
-    pub(super) fn new(cold: Option<Arc<ColdStore>>, blocks: &[BlockEntry]) -> Self {
+    pub(crate) fn new(cold: Option<Arc<ColdStore>>, blocks: &[BlockEntry]) -> Self {
         let chunks = blocks
             .chunks(CHUNK_BLOCKS)
             .map(|chunk| Arc::new(chunk.to_vec()))
@@ -31,13 +32,13 @@ impl Directory {
     }
 
     /// The block that would hold `revision`.
-    pub(super) fn block_of(&self, revision: Revision) -> Option<&BlockEntry> {
+    pub(crate) fn block_of(&self, revision: Revision) -> Option<&BlockEntry> {
         let block = self.blocks_from(revision).next()?;
         (block.first <= revision).then_some(block)
     }
 
     /// The blocks that end at or after `revision`, in order.
-    pub(super) fn blocks_from(&self, revision: Revision) -> impl Iterator<Item = &BlockEntry> {
+    pub(crate) fn blocks_from(&self, revision: Revision) -> impl Iterator<Item = &BlockEntry> {
         let is_before =
             |chunk: &Arc<Vec<BlockEntry>>| chunk.last().is_some_and(|block| block.last < revision);
         let chunks = self
@@ -51,12 +52,12 @@ impl Directory {
     }
 
     /// All blocks in order.
-    pub(super) fn blocks(&self) -> impl Iterator<Item = &BlockEntry> {
+    pub(crate) fn blocks(&self) -> impl Iterator<Item = &BlockEntry> {
         self.chunks.iter().flat_map(|chunk| chunk.iter())
     }
 
     /// The directory with blocks removed and others (in order) added.
-    pub(super) fn replaced(
+    pub(crate) fn replaced(
         &self,
         cold: Option<Arc<ColdStore>>,
         removed: &HashSet<u64>,

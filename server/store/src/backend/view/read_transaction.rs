@@ -10,21 +10,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use bytes::Bytes;
+use quoin_base::revision::Revision;
 
-use super::block::{BLOCK_BYTES_MAX, Block, BlockEntry};
 use super::cold::ColdStore;
-use super::digest::Digest;
-use super::error::Error;
-use super::position::Applied;
 use super::read_view::View;
 use super::segment::HotRecord;
-use super::table::Table;
-use crate::base::revision::Revision;
+use crate::backend::error::Error;
+use crate::backend::format::block::{BLOCK_BYTES_MAX, Block, BlockEntry};
+use crate::backend::format::digest::Digest;
+use crate::backend::format::position::Applied;
+use crate::backend::format::table::Table;
 
 /// A pinned version of the backend.
 #[derive(Debug, Clone)]
 pub struct ReadTransaction {
-    pub(super) view: Arc<View>,
+    pub(crate) view: Arc<View>,
     /// Fail rather than wait for the disk.
     in_memory: bool,
     /// Blocks that may still be fetched from the system's page cache if `in_memory`.
@@ -54,7 +54,7 @@ impl Clone for Allowance {
 }
 
 impl ReadTransaction {
-    pub(super) fn new(view: Arc<View>) -> Self {
+    pub(crate) fn new(view: Arc<View>) -> Self {
         Self {
             view,
             in_memory: false,

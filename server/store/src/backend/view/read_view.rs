@@ -9,43 +9,43 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quoin_base::revision::Revision;
 
 use super::dead_marks::DeadRecords;
-use super::digest::Digest;
 use super::directory::Directory;
-use super::engine::EngineTable;
-use super::error::Error;
-use super::position::{Applied, Recovered};
-use super::record::RecordInfo;
 use super::row_table::RowTable;
 use super::segment_list::SegmentList;
-use super::table::{AUTH_ENFORCED_ROW, Table};
-use crate::base::revision::Revision;
+use crate::backend::engine::EngineTable;
+use crate::backend::error::Error;
+use crate::backend::format::digest::Digest;
+use crate::backend::format::position::{Applied, Recovered};
+use crate::backend::format::record::RecordInfo;
+use crate::backend::format::table::{AUTH_ENFORCED_ROW, Table};
 
 /// The rows of all small tables.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Tables {
+pub(crate) struct Tables {
     tables: [RowTable; Table::ALL.len()],
 }
 
 impl Tables {
     /// Whether the state uses authentication, and so needs the newer format versions.
-    pub(super) fn has_auth(&self) -> bool {
+    pub(crate) fn has_auth(&self) -> bool {
         self.table(Table::Auth).row(AUTH_ENFORCED_ROW).is_some()
     }
 
     /// The rows of one table.
-    pub(super) fn table(&self, table: Table) -> &RowTable {
+    pub(crate) fn table(&self, table: Table) -> &RowTable {
         &self.tables[table.slot()]
     }
 
     /// The rows of one table, to change them.
-    pub(super) fn table_mut(&mut self, table: Table) -> &mut RowTable {
+    pub(crate) fn table_mut(&mut self, table: Table) -> &mut RowTable {
         &mut self.tables[table.slot()]
     }
 
     /// These tables with `marks` as the dead marks, which no batch knows.
-    pub(super) fn with_marks(&self, marks: RowTable) -> Self {
+    pub(crate) fn with_marks(&self, marks: RowTable) -> Self {
         let mut tables = self.clone();
         *tables.table_mut(Table::Dead) = marks;
         tables
@@ -54,34 +54,34 @@ impl Tables {
 
 /// Everything as of one applied Raft entry.
 #[derive(Debug, Clone, Default)]
-pub(super) struct View {
+pub(crate) struct View {
     /// Main revision of the store.
-    pub(super) revision: i64,
+    pub(crate) revision: i64,
     /// Last applied Raft entry.
-    pub(super) applied: Option<Applied>,
+    pub(crate) applied: Option<Applied>,
     /// Digest of everything applied.
-    pub(super) digest: Digest,
+    pub(crate) digest: Digest,
     /// Raft membership as of `applied`, opaque.
-    pub(super) membership: Option<Bytes>,
+    pub(crate) membership: Option<Bytes>,
     /// Records in memory; may hold newer ones than `revision`.
-    pub(super) segments: SegmentList,
+    pub(crate) segments: SegmentList,
     /// Records in the engine.
-    pub(super) directory: Arc<Directory>,
+    pub(crate) directory: Arc<Directory>,
     /// Records up to here are in the directory, or were dropped as dead; the
     /// segments may still hold some of them too.
-    pub(super) checkpointed: Revision,
+    pub(crate) checkpointed: Revision,
     /// Small tables.
-    pub(super) tables: Arc<Tables>,
+    pub(crate) tables: Arc<Tables>,
 }
 
 impl View {
     /// The last revision a record of this view can have.
-    pub(super) fn last_revision(&self) -> Revision {
+    pub(crate) fn last_revision(&self) -> Revision {
         Revision::new(self.revision, i64::MAX)
     }
 
     /// The view's place in the log.
-    pub(super) fn position(&self) -> Recovered {
+    pub(crate) fn position(&self) -> Recovered {
         Recovered {
             applied: self.applied,
             membership: self.membership.clone(),
@@ -97,7 +97,7 @@ impl View {
     /// # Errors
     ///
     /// A key row could not be read or is corrupt.
-    pub(super) fn for_each_record_info(
+    pub(crate) fn for_each_record_info(
         &self,
         dead: &DeadRecords,
         f: &mut dyn FnMut(RecordInfo),

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 /// An ordered map from row key to row value; cloning is O(1).
 #[derive(Debug, Clone, Default)]
-pub(super) struct RowTable {
+pub(crate) struct RowTable {
     root: Option<Arc<Node>>,
     rows_count: usize,
 }
@@ -32,7 +32,7 @@ type Split = Option<(Bytes, Arc<Node>)>;
 
 impl RowTable {
     /// Sets the row and returns its former value.
-    pub(super) fn insert(&mut self, key: Bytes, value: Bytes) -> Option<Bytes> {
+    pub(crate) fn insert(&mut self, key: Bytes, value: Bytes) -> Option<Bytes> {
         let root = self
             .root
             .get_or_insert_with(|| Arc::new(Node::Leaf(Vec::new())));
@@ -46,7 +46,7 @@ impl RowTable {
     }
 
     /// Removes the row and returns its former value.
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Bytes> {
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Bytes> {
         self.row(key)?;
         let root = self.root.as_mut()?;
         let old = Node::remove(root, key);
@@ -64,7 +64,7 @@ impl RowTable {
     }
 
     /// The value of a row.
-    pub(super) fn row(&self, key: &[u8]) -> Option<Bytes> {
+    pub(crate) fn row(&self, key: &[u8]) -> Option<Bytes> {
         let mut node = self.root.as_ref()?;
         loop {
             match node.as_ref() {
@@ -85,7 +85,7 @@ impl RowTable {
     }
 
     /// Calls `f` for every row whose key is `from` or greater, in key order.
-    pub(super) fn for_each_from(
+    pub(crate) fn for_each_from(
         &self,
         from: &[u8],
         f: &mut dyn FnMut(&Bytes, &Bytes) -> ControlFlow<()>,
@@ -96,7 +96,7 @@ impl RowTable {
     }
 
     /// All rows in key order.
-    pub(super) fn rows(&self) -> Vec<(Bytes, Bytes)> {
+    pub(crate) fn rows(&self) -> Vec<(Bytes, Bytes)> {
         let mut rows = Vec::with_capacity(self.rows_count);
         self.for_each_from(&[], &mut |key, value| {
             rows.push((key.clone(), value.clone()));

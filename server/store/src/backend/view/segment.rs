@@ -12,14 +12,14 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::RwLock;
+use quoin_base::revision::Revision;
 
-use super::record::RecordInfo;
-use crate::base::revision::Revision;
+use crate::backend::format::record::RecordInfo;
 
 /// One record and its info, sharing one slice of an arena.
 #[derive(Debug, Clone)]
-pub(super) struct HotRecord {
-    pub(super) revision: Revision,
+pub(crate) struct HotRecord {
+    pub(crate) revision: Revision,
     /// Length of the record; the rest of `data` is the info.
     record_len: usize,
     data: Bytes,
@@ -27,7 +27,7 @@ pub(super) struct HotRecord {
 
 impl HotRecord {
     /// The encoded record.
-    pub(super) fn record(&self) -> Bytes {
+    pub(crate) fn record(&self) -> Bytes {
         self.data.slice(..self.record_len)
     }
 
@@ -37,24 +37,24 @@ impl HotRecord {
     }
 
     /// The encoded record, borrowed.
-    pub(super) fn record_bytes(&self) -> &[u8] {
+    pub(crate) fn record_bytes(&self) -> &[u8] {
         &self.data[..self.record_len]
     }
 
     /// The byte form of the record's info, borrowed.
-    pub(super) fn info_bytes(&self) -> &[u8] {
+    pub(crate) fn info_bytes(&self) -> &[u8] {
         &self.data[self.record_len..]
     }
 
     /// Memory taken, bookkeeping included.
-    pub(super) fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.data.len() + size_of::<Self>()
     }
 }
 
 /// Records in revision order; grows only while it is the last of its list.
 #[derive(Debug)]
-pub(super) struct Segment {
+pub(crate) struct Segment {
     /// Revision of the first record.
     first: Revision,
     records: RwLock<Records>,
@@ -69,7 +69,7 @@ struct Records {
 
 impl Segment {
     /// A segment whose first record will be `first`.
-    pub(super) fn new(first: Revision) -> Self {
+    pub(crate) fn new(first: Revision) -> Self {
         Self {
             first,
             records: RwLock::default(),
@@ -77,7 +77,7 @@ impl Segment {
     }
 
     /// Appends records that follow all present ones.
-    pub(super) fn append(&self, mut records: Vec<HotRecord>) {
+    pub(crate) fn append(&self, mut records: Vec<HotRecord>) {
         let bytes: usize = records.iter().map(HotRecord::memory_bytes).sum();
         let mut guard = self.records.write();
         let revisions = guard.list.last().into_iter().chain(&records);
@@ -105,7 +105,7 @@ impl Segment {
     }
 
     /// Memory of all records so far.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.records.read().bytes
     }
 
@@ -144,7 +144,7 @@ impl Segment {
 
 /// Where the writer encodes records; reuses arenas that nobody reads any more.
 #[derive(Debug, Default)]
-pub(super) struct Arena {
+pub(crate) struct Arena {
     current: BytesMut,
     /// Tails of full arenas, oldest first, kept to get their memory back.
     retired: VecDeque<BytesMut>,
@@ -152,7 +152,7 @@ pub(super) struct Arena {
 
 impl Arena {
     /// Lets `encode` write a record of exactly `record_len` bytes and appends its info.
-    pub(super) fn write(
+    pub(crate) fn write(
         &mut self,
         info: &RecordInfo,
         record_len: usize,
@@ -206,4 +206,4 @@ const ARENA_BYTES: usize = 1 << 20;
 /// The arenas of two small checkpoints, so that steady load allocates none.
 const RETIRED_ARENAS_MAX: usize = 8;
 /// A segment is full at this size; it can go when all of it is checkpointed.
-pub(super) const SEGMENT_BYTES: usize = 1 << 20;
+pub(crate) const SEGMENT_BYTES: usize = 1 << 20;

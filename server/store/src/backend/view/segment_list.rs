@@ -8,20 +8,20 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quoin_base::revision::Revision;
 
-use super::error::Error;
 use super::segment::{HotRecord, Segment};
-use crate::base::revision::Revision;
+use crate::backend::error::Error;
 
 /// Segments in revision order, no two overlapping.
 #[derive(Debug, Clone, Default)]
-pub(super) struct SegmentList {
+pub(crate) struct SegmentList {
     segments: Arc<Vec<Arc<Segment>>>,
 }
 
 impl SegmentList {
     /// The list with one more segment at its end.
-    pub(super) fn with(&self, segment: Arc<Segment>) -> Self {
+    pub(crate) fn with(&self, segment: Arc<Segment>) -> Self {
         let mut segments = Vec::clone(&self.segments);
         segments.push(segment);
         Self {
@@ -33,7 +33,7 @@ impl SegmentList {
     ///
     /// The last segment stays: the writer still appends to it, and the newest
     /// records are the ones most read.
-    pub(super) fn without_checkpointed(&self, checkpointed: Revision) -> Self {
+    pub(crate) fn without_checkpointed(&self, checkpointed: Revision) -> Self {
         let Some((last, older)) = self.segments.split_last() else {
             return self.clone();
         };
@@ -46,7 +46,7 @@ impl SegmentList {
     }
 
     /// The segment that still grows.
-    pub(super) fn last(&self) -> Option<&Arc<Segment>> {
+    pub(crate) fn last(&self) -> Option<&Arc<Segment>> {
         self.segments.last()
     }
 
@@ -56,7 +56,7 @@ impl SegmentList {
     }
 
     /// Memory of all records.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.segments.iter().map(|segment| segment.bytes()).sum()
     }
 
@@ -73,7 +73,7 @@ impl SegmentList {
     /// # Errors
     ///
     /// The first one that `f` returned.
-    pub(super) fn for_each_after(
+    pub(crate) fn for_each_after(
         &self,
         after: Revision,
         to: Revision,

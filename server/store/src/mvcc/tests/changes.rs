@@ -1,12 +1,12 @@
 //! Catching up from stored changes: bounds, both ways of finding them, limits.
 
-use crate::base::key_range::KeyRange;
+use quoin_base::key_range::KeyRange;
+
+use super::harness::{Harness, Request, put, range};
 use crate::mvcc::{ChangesQuery, Error, EventKind};
 
 /// A main revision with kind and key of its changes.
 type Seen<'a> = (i64, Vec<(EventKind, &'a [u8])>);
-
-use super::harness::{Harness, Request, put, range};
 
 fn query(from: i64, to: i64, range: &KeyRange) -> ChangesQuery<'_> {
     ChangesQuery {

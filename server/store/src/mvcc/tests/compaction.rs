@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::base::key_range::KeyRange;
-use crate::mvcc::{ChangesQuery, CompactionProgress, Error, EventKind};
+use quoin_base::key_range::KeyRange;
 
 use super::harness::{Harness, Request, all_at, put};
+use crate::mvcc::{ChangesQuery, CompactionProgress, Error, EventKind};
 
 #[test]
 fn a_compaction_outside_of_history_is_refused() {

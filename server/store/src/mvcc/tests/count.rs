@@ -6,10 +6,12 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use proptest::prelude::*;
+use quoin_base::{key_range::KeyRange, revision::Revision};
 
-use crate::base::{key_range::KeyRange, revision::Revision};
-use crate::mvcc::tree_index::{TreeIndex, for_each_alive};
-use crate::mvcc::{RangeQuery, count};
+use crate::mvcc::{
+    RangeQuery, count,
+    tree_index::{TreeIndex, for_each_alive},
+};
 
 /// An index with one change per revision, and whether each change left its key alive.
 #[derive(Default)]

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quoin_base::key_range::KeyRange;
 use quoin_proto::mvccpb::KeyValue;
 use tempfile::TempDir;
 
 use crate::backend::{Backend, Config, EngineKind, Identity, Unlogged};
-use crate::base::key_range::KeyRange;
 use crate::mvcc::{
     Commit, CompactionProgress, Previous, RangeQuery, ReadTransaction, Store, WriteTransaction,
 };

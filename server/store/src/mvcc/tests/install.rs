@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quoin_base::key_range::KeyRange;
 use tempfile::TempDir;
 
 use crate::backend::{Backend, Config, EngineKind, Identity, Staging, Unlogged};
-use crate::base::key_range::KeyRange;
 use crate::mvcc::{CompactionProgress, Previous, RangeQuery, ReadTransaction, Store};
 
 /// A store in which "a" was put `puts` times, once per entry.

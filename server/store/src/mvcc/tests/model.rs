@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
+use quoin_base::key_range::KeyRange;
+use quoin_base::revision::Revision;
 use quoin_proto::mvccpb::KeyValue;
 
-use crate::base::key_range::KeyRange;
-use crate::base::revision::Revision;
-use crate::mvcc::{Error, RangeQuery, SortOrder, SortTarget};
-
 use super::harness::{Request, Write};
+use crate::mvcc::{Error, RangeQuery, SortOrder, SortTarget};
 
 /// One change; a tombstone has no pair.
 #[derive(Clone, Debug)]

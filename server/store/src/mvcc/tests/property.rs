@@ -3,15 +3,14 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use quoin_base::key_range::KeyRange;
 use quoin_proto::mvccpb::KeyValue;
-
-use crate::base::key_range::KeyRange;
-use crate::mvcc::{
-    ChangesQuery, EventKind, RangeQuery, ReadTransaction, RevisionFilter, SortOrder, SortTarget,
-};
 
 use super::harness::{Harness, Request, Write, decode, run};
 use super::model::{Model, Refusal};
+use crate::mvcc::{
+    ChangesQuery, EventKind, RangeQuery, ReadTransaction, RevisionFilter, SortOrder, SortTarget,
+};
 
 #[derive(Clone, Debug)]
 enum Step {

@@ -1,11 +1,11 @@
 //! The rules of range reads, one by one.
 
-use crate::base::key_range::KeyRange;
+use quoin_base::key_range::KeyRange;
+
+use super::harness::{Harness, decode, range};
 use crate::mvcc::{
     Error, RangeQuery, RangeResult, ReadTransaction, RevisionFilter, SortOrder, SortTarget,
 };
-
-use super::harness::{Harness, decode, range};
 
 fn keys(result: &RangeResult) -> Vec<String> {
     result

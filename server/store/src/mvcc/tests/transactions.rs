@@ -1,11 +1,11 @@
 //! Requests, entries, and what others see of them.
 
-use crate::backend::Table;
-use crate::base::key_range::KeyRange;
-use crate::base::revision::Revision;
-use crate::mvcc::{EventKind, Previous, REVISION_EVENTS_MAX, RangeQuery};
+use quoin_base::key_range::KeyRange;
+use quoin_base::revision::Revision;
 
 use super::harness::{Harness, Request, all_at, decode, delete, put, range};
+use crate::backend::Table;
+use crate::mvcc::{EventKind, Previous, REVISION_EVENTS_MAX, RangeQuery};
 
 #[test]
 fn one_request_is_one_revision_with_numbered_changes() {

@@ -1,0 +1,8 @@
+//! Background tasks that detect failures, and keep, take or give up leadership.
+
+pub(crate) mod announce;
+pub(crate) mod disk_watch;
+pub(crate) mod failover;
+pub(crate) mod heartbeats;
+pub(crate) mod probes;
+pub(crate) mod standing;

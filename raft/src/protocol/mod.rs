@@ -1,0 +1,7 @@
+//! openraft's types as this crate configures them, and their encodings in the log and on the wire.
+
+pub(crate) mod conversions;
+pub(crate) mod entry_codec;
+pub(crate) mod entry_pool;
+pub(crate) mod rpc;
+pub(crate) mod types;

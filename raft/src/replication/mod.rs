@@ -1,0 +1,6 @@
+//! Sends appends, votes and snapshots to peers for openraft, and checks their answers.
+
+mod acknowledged;
+mod answers;
+pub(crate) mod followers;
+pub(crate) mod network;

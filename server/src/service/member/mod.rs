@@ -1,0 +1,7 @@
+//! The running member as handlers see it: its stores, its proposer and its permission checks.
+
+mod authorization;
+pub(crate) mod context;
+mod features;
+pub(crate) mod header;
+pub(crate) mod lease_id;

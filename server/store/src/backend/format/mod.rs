@@ -1,0 +1,8 @@
+//! The encodings of records, blocks and the meta row (docs/formats/backend.md). No I/O.
+
+pub(crate) mod block;
+pub(crate) mod digest;
+pub(crate) mod meta;
+pub(crate) mod position;
+pub(crate) mod record;
+pub(crate) mod table;

@@ -1,0 +1,14 @@
+//! Immutable versions of the state, and reads from them.
+//!
+//! A `read_view` joins the records in memory (`segment`), the blocks in the engine (`directory`,
+//! `cold`) and the small tables (`row_table`).
+
+mod block_cache;
+pub(crate) mod cold;
+pub(crate) mod dead_marks;
+pub(crate) mod directory;
+pub(crate) mod read_transaction;
+pub(crate) mod read_view;
+pub(crate) mod row_table;
+pub(crate) mod segment;
+mod segment_list;
