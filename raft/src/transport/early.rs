@@ -34,12 +34,14 @@ pub async fn answer_during<T>(
         cluster_id,
         member_id,
     };
-    let answer_all = accept_each(transport, |accepted, ticket| async move {
-        if let Ok(connection) = accepted.handshake.await {
-            // In vain if it is none of ours, or gone.
-            let _ = TypeConfig::timeout(ANSWER_MAX, answer(connection, own)).await;
-        }
-        drop(ticket);
+    let answer_all = accept_each(transport, |accepted, slot| async move {
+        let answered = async {
+            let connection = accepted.handshake.await.map_err(drop)?;
+            let answer = TypeConfig::timeout(ANSWER_MAX, answer(connection, own));
+            answer.await.map_err(drop)
+        };
+        // In vain if it is none of ours, or gone.
+        let _ = slot.run(answered).await;
     });
     match select(pin!(work), pin!(answer_all)).await {
         Either::Left((done, _)) => done,

@@ -9,6 +9,7 @@
 //! arrive: only this side can know, because kernels buffer megabytes.
 
 use std::future::Future;
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,13 +20,13 @@ use futures_util::FutureExt;
 use openraft::type_config::TypeConfigExt;
 use tokio::sync::{Semaphore, mpsc, watch};
 
-use super::admission::{Ticket, accept_each};
+use super::admission::accept_each;
 use super::frame::{Frame, FrameError, FrameReader, HEADER_BYTES, Kind, OutFrame};
 use super::handshake::{HandshakeError, welcome};
 use super::meter::Meter;
 use super::peers::{Shared, Timing, transfer_time};
 use super::vectored::FrameWriter;
-use super::{Accepted, Connection};
+use super::{Accepted, Connection, Slot};
 use crate::protocol::types::TypeConfig;
 
 /// Where a session puts its answers; waits when full.
@@ -47,13 +48,10 @@ pub(crate) trait Session: Send {
 /// Accepts connections until the task is dropped.
 pub(crate) async fn accept_loop<S: Service>(shared: Arc<Shared>, service: S) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let serve_one = |Accepted { address, handshake }, ticket| {
+    let serve_one = |Accepted { address, handshake }, unfinished| {
         let (shared, service, slots) = (Arc::clone(&shared), service.clone(), Arc::clone(&slots));
         async move {
-            let reason = match handshake.await {
-                Ok(connection) => serve(&shared, service, connection, ticket, &slots).await,
-                Err(error) => error.to_string(),
-            };
+            let reason = serve(&shared, service, handshake, unfinished, &slots).await;
             tracing::debug!(address, reason, "peer connection ended");
         }
     };
@@ -63,31 +61,38 @@ pub(crate) async fn accept_loop<S: Service>(shared: Arc<Shared>, service: S) {
 async fn serve<S: Service>(
     shared: &Shared,
     service: S,
-    connection: Connection,
-    ticket: Ticket,
+    handshake: impl Future<Output = io::Result<Connection>>,
+    unfinished: Slot,
     slots: &Semaphore,
 ) -> String {
-    let mut reader = FrameReader::new(connection.reader, shared.pool.clone());
-    let mut writer = FrameWriter::new(connection.writer, Arc::clone(&shared.metrics));
-    let greeting = welcome(
-        &mut reader,
-        &mut writer,
-        shared.own,
-        &shared.origin,
-        |id| (shared.is_removed)(id),
-        || (shared.roster)(),
-    );
-    let hello = match TypeConfig::timeout(shared.timing.connect_timeout, greeting).await {
-        Ok(Ok(hello)) => hello,
-        Ok(Err(HandshakeError::Refused(refusal))) => {
-            tracing::warn!(address = connection.address, reason = %refusal, "refused a peer");
-            return refusal.text;
+    let greeted = unfinished.run(async {
+        let connection = handshake.await.map_err(|error| error.to_string())?;
+        let mut reader = FrameReader::new(connection.reader, shared.pool.clone());
+        let mut writer = FrameWriter::new(connection.writer, Arc::clone(&shared.metrics));
+        let greeting = welcome(
+            &mut reader,
+            &mut writer,
+            shared.own,
+            &shared.origin,
+            |id| (shared.is_removed)(id),
+            || (shared.roster)(),
+        );
+        match TypeConfig::timeout(shared.timing.connect_timeout, greeting).await {
+            Ok(Ok(hello)) => Ok((reader, writer, hello)),
+            Ok(Err(HandshakeError::Refused(refusal))) => {
+                tracing::warn!(address = connection.address, reason = %refusal, "refused a peer");
+                Err(refusal.text)
+            }
+            Ok(Err(HandshakeError::Broken(error))) => Err(error),
+            Ok(Err(HandshakeError::Asked)) => Err("asked for the members".into()),
+            Err(_) => Err("no hello in time".into()),
         }
-        Ok(Err(HandshakeError::Broken(error))) => return error,
-        Ok(Err(HandshakeError::Asked)) => return "asked for the members".into(),
-        Err(_) => return "no hello in time".into(),
+    });
+    let (reader, mut writer, hello) = match greeted.await {
+        Some(Ok(greeted)) => greeted,
+        Some(Err(reason)) => return reason,
+        None => return "evicted before its hello".into(),
     };
-    drop(ticket);
     let Ok(_slot) = slots.try_acquire() else {
         return "too many peer connections".into();
     };

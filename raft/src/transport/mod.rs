@@ -20,7 +20,8 @@ mod resolver;
 mod roster;
 mod silence;
 mod tcp;
-pub(crate) mod vectored;
+pub(crate) mod unfinished;
+mod vectored;
 
 use std::fmt;
 use std::io;
@@ -36,6 +37,7 @@ pub(crate) use listener::{Outbox, Service, Session, accept_loop, send};
 pub(crate) use peers::{Peers, Shared as PeersShared, Timing};
 pub use roster::{Roster, RosterError, ask_roster};
 pub use tcp::{TcpDialer, TcpTransport};
+pub use unfinished::{PendingHandshakes, Slot};
 
 /// A source of ordered, reliable byte streams between members.
 ///

@@ -5,7 +5,8 @@ use std::{io, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use quoin_base::connection::ConnectionInfo;
-use quoin_tls::{Acceptor, Cause, Credentials, HandshakeError, RefusalLog, Slot};
+use quoin_raft::transport::Slot;
+use quoin_tls::{Acceptor, Cause, Credentials, HandshakeError, RefusalLog};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 use super::{
@@ -76,7 +77,9 @@ impl Opener {
     ) -> Option<Opened> {
         let remote = info.remote;
         let opened = slot.run(self.negotiate(socket, info).boxed()).await;
+        let evicted = "the handshake was not finished, and a newer connection needed its place";
         opened
+            .unwrap_or_else(|| Err(HandshakeError::new(Cause::Timeout, evicted)))
             .inspect_err(|error| self.refusals.report(remote, error))
             .ok()
     }

@@ -16,7 +16,8 @@ use quoin_base::{
     connection::{ConnectionInfo, Connections},
     task_set::TaskSet,
 };
-use quoin_tls::{Credentials, PendingHandshakes, RefusalLog, Slot};
+use quoin_raft::transport::{PendingHandshakes, Slot};
+use quoin_tls::{Credentials, RefusalLog};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -26,7 +26,6 @@ mod established;
 mod log_limiter;
 mod material;
 mod path;
-mod pending;
 mod refusal_log;
 mod reload;
 mod revocation;
@@ -45,7 +44,6 @@ pub use credentials::{Credentials, Expiry};
 pub use error::{Cause, HandshakeError, LoadError};
 #[doc(hidden)]
 pub use log_limiter::LogLimiter;
-pub use pending::{PendingHandshakes, Slot};
 pub use refusal_log::RefusalLog;
 pub use settings::{Identity, Settings, Source, Version};
 pub use stream::TlsStream;
