@@ -12,6 +12,10 @@ pub mod raw;
 mod redacted;
 mod text;
 
+/// The metadata key under which a reply to `Maintenance.Status` names the member's release of
+/// Quoin. The reply's field `version` names etcd's API, from which clients derive features.
+pub const VERSION_KEY: &str = "quoin-version";
+
 /// Package mvccpb: key-value pairs and events.
 #[allow(
     missing_docs,

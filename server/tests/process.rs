@@ -116,6 +116,7 @@ fn the_version_is_the_api_version_on_the_first_line() {
     assert_eq!(status, Some(0));
     assert!(stdout.starts_with("etcd Version: 3.7."), "{stdout}");
     assert_eq!(stdout.lines().count(), 4);
+    assert!(stdout.contains(concat!("quoin ", env!("CARGO_PKG_VERSION"))));
 }
 
 #[test]

@@ -36,6 +36,27 @@ async fn restart(cluster: &mut Cluster, client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_status_names_the_release_on_request() {
+    let (cluster, client) = start().await;
+    let (url, release) = (cluster.url(0), env!("CARGO_PKG_VERSION"));
+    let status = |flags: &str| {
+        let line = format!("--endpoints={url} endpoint status {flags}");
+        let (code, output, errors) = finish(&mut command(line.trim_end()), "");
+        assert_eq!(code, 0, "{errors}");
+        output
+    };
+    assert_eq!(
+        client.quoin_version().await.unwrap().as_deref(),
+        Some(release)
+    );
+    assert!(status("--quoin-version").trim_end().ends_with(release));
+    let json = format!(r#"[{{"Endpoint":"{url}","QuoinVersion":"{release}"}}]"#);
+    assert_eq!(status("--quoin-version -w json").trim_end(), json);
+    // Tools read the version of etcd's API from the third column.
+    assert_eq!(status("").split(", ").nth(2), Some("3.7.3"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_timeout_comes_with_its_cause_and_the_next_step() {
     let flags = ["--heartbeat-interval=60", "--election-timeout=600"];
     let mut cluster = Cluster::start(Options::new(2).flags(flags)).await.unwrap();

@@ -295,7 +295,10 @@ fn cluster_commands() -> Vec<Command> {
             .arg(cluster())
             .subcommands([
                 leaf("health", "Whether members answer", ""),
-                leaf("status", "State of members", ""),
+                leaf("status", "State of members", "").arg(switch(
+                    "quoin-version",
+                    "show each member's release of Quoin instead",
+                )),
                 leaf("hashkv", "Hash of the history of members", "").arg(value(
                     "rev",
                     "0",

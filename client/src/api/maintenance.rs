@@ -11,6 +11,7 @@ use quoin_proto::etcdserverpb::{
 };
 
 use super::call::{Replies, calls, send};
+use crate::retry::Repeat;
 use crate::{Client, Error};
 
 calls! { MaintenanceClient:
@@ -29,6 +30,21 @@ calls! { MaintenanceClient:
 }
 
 impl Client {
+    /// The member's release of Quoin, such as `0.3.0`. `None` for an etcd, and for Quoin before
+    /// 0.3.0.
+    ///
+    /// # Errors
+    /// As [`Client::status`].
+    pub async fn quoin_version(&self) -> Result<Option<String>, Error> {
+        let ask = |channel, request| async move {
+            let reply = MaintenanceClient::new(channel).status(request).await?;
+            let value = reply.metadata().get(quoin_proto::VERSION_KEY);
+            let version = value.and_then(|it| it.to_str().ok()).map(str::to_owned);
+            Ok(reply.map(|_| version))
+        };
+        self.core.unary(Repeat::Always, StatusRequest {}, ask).await
+    }
+
     /// Starts a copy of the member's whole store.
     ///
     /// # Errors

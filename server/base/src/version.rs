@@ -7,4 +7,4 @@ pub const CLUSTER: &str = "3.7.0";
 /// The storage level reported to clients.
 pub const STORAGE: &str = "3.7.0";
 /// This build's own version.
-pub(crate) const QUOIN: &str = env!("CARGO_PKG_VERSION");
+pub const QUOIN: &str = env!("CARGO_PKG_VERSION");

@@ -7,16 +7,18 @@ use quoin_client::proto::etcdserverpb::{
     AlarmRequest, AlarmType, HashKvRequest, MemberListRequest, StatusRequest,
 };
 use quoin_client::{Client, Error, Get, ServerErrorKind};
+use serde_json::json;
 
 use crate::connect::{self, Patience};
 use crate::diagnosis::is_outage;
 use crate::failure::{Failure, STATUS_ERROR, describe};
 use crate::flags::Flags;
-use crate::output::{Format, Health, Reply, duration};
+use crate::output::{self, Format, Health, Reply, duration, plain};
 
 pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
     match verb {
         "health" => health(flags).await,
+        "status" if flags.switch("quoin-version")? => quoin_versions(flags).await,
         "status" => status(flags).await,
         _ => hash_kv(flags).await,
     }
@@ -162,11 +164,47 @@ async fn alarms(client: &Client) -> String {
 
 async fn status(flags: Flags<'_>) -> Result<(), Failure> {
     let printer = connect::printer(flags)?;
+    let ask = async |member: Client| member.status(StatusRequest {}).await;
+    report_status(flags, ask, |list| {
+        printer.print(&Reply::EndpointStatus(list))
+    })
+    .await
+}
+
+async fn quoin_versions(flags: Flags<'_>) -> Result<(), Failure> {
+    let printer = connect::printer(flags)?;
+    let is_json = printer.is_json()?;
+    let ask = async |member: Client| member.quoin_version().await;
+    report_status(flags, ask, |list| {
+        if is_json {
+            let row = |(name, version)| json!({ "Endpoint": name, "QuoinVersion": version });
+            return output::write_json(&list.into_iter().map(row).collect());
+        }
+        let rows = list.iter().map(|(name, version)| {
+            let version = version.as_deref().unwrap_or("before 0.3.0, or etcd");
+            vec![plain(name.as_bytes()), plain(version.as_bytes())]
+        });
+        let rows: Vec<_> = rows.collect();
+        output::write(
+            printer
+                .rows(&["ENDPOINT", "QUOIN VERSION"], &rows)
+                .as_bytes(),
+        )
+    })
+    .await
+}
+
+/// Asks each endpoint, prints the answers, and fails if an endpoint gave none.
+async fn report_status<T>(
+    flags: Flags<'_>,
+    ask: impl AsyncFn(Client) -> Result<T, Error>,
+    print: impl FnOnce(Vec<(String, T)>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let client = connect::client(flags, Patience::Short).await?;
     let mut list = Vec::new();
     let (mut failed, mut suspects) = (false, Vec::new());
     for target in endpoints(flags, &client).await? {
-        let ask = async { target.client(&client).await?.status(StatusRequest {}).await };
+        let ask = async { ask(target.client(&client).await?).await };
         let (result, endpoint) = (ask.await, target.endpoint);
         match result {
             Ok(reply) => list.push((endpoint, reply)),
@@ -179,7 +217,7 @@ async fn status(flags: Flags<'_>) -> Result<(), Failure> {
             }
         }
     }
-    printer.print(&Reply::EndpointStatus(list))?;
+    print(list)?;
     match failed {
         true => Err(Failure::new(STATUS_ERROR, "").suspecting(suspects)),
         false => Ok(()),

@@ -3,6 +3,7 @@
 
 use quoin_base::version;
 use quoin_proto::{
+    VERSION_KEY,
     etcdserverpb::{
         AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, DowngradeInfo,
         DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest,
@@ -13,7 +14,7 @@ use quoin_proto::{
     server::etcdserverpb::maintenance_server::Maintenance,
 };
 use quoin_state::proposal::Outcome;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, metadata::MetadataValue};
 
 use super::{
     downgrade,
@@ -105,7 +106,10 @@ impl Maintenance for MaintenanceService {
         &self,
         _request: Request<StatusRequest>,
     ) -> Result<Response<StatusResponse>, Status> {
-        Ok(Response::new(self.member_status()))
+        let mut response = Response::new(self.member_status());
+        let release = MetadataValue::from_static(version::QUOIN);
+        response.metadata_mut().insert(VERSION_KEY, release);
+        Ok(response)
     }
 
     async fn defragment(
