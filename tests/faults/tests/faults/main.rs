@@ -15,6 +15,7 @@ use quoin_faults::soak::{
 };
 
 #[cfg(debug_assertions)]
+mod engines;
 mod failpoints;
 mod outside;
 mod power_loss;
