@@ -299,23 +299,23 @@ pub struct CompareFlags {
     /// Rounds; each runs both systems, in alternating order.
     #[arg(long, default_value_t = 3)]
     pub rounds: usize,
-    /// Rounds of the long works (expiry, cold, loaded), at most --rounds; without it one, or
+    /// Rounds of the long workloads (expiry, cold, loaded), at most --rounds; without it one, or
     /// with --only all rounds.
     #[arg(long)]
     pub long_rounds: Option<usize>,
-    /// Also run the works that are left out by default.
+    /// Also run the workloads that are left out by default.
     #[arg(long)]
     pub all: bool,
-    /// Add a table with every figure of each work to the report.
+    /// Add a table with every figure of each workload to the report.
     #[arg(long)]
     pub details: bool,
-    /// Seconds measured for each work in each round.
+    /// Seconds measured for each workload in each round.
     #[arg(long, default_value_t = 2.0)]
     pub seconds: f64,
     /// Seconds of warm-up before each.
     #[arg(long, default_value_t = 0.5)]
     pub warm_up: f64,
-    /// Bytes of each value, where a work does not say otherwise.
+    /// Bytes of each value, where a workload does not say otherwise.
     #[arg(long, default_value_t = 256, value_parser = value_bytes)]
     pub value_bytes: usize,
     /// Keys written before resident memory and restart are measured.
@@ -330,11 +330,11 @@ pub struct CompareFlags {
     /// without this flag.
     #[arg(long)]
     pub growth: Option<u64>,
-    /// Run only the work of this name, or those whose names start with it; may
+    /// Run only the workload of this name, or those whose names start with it; may
     /// be repeated.
     #[arg(long)]
     pub only: Vec<String>,
-    /// Leave out the work of this name, or those whose names start with it; may
+    /// Leave out the workload of this name, or those whose names start with it; may
     /// be repeated.
     #[arg(long)]
     pub skip: Vec<String>,

@@ -35,7 +35,7 @@ pub(super) fn write(page: &mut String, session: &Session) -> Result {
         page,
         "\nRatios are Quoin over {}, paired by round: the median, and in parentheses the least \
          and the greatest.\nBelow 1 Quoin is lower, which is better for all but throughput. The \
-         works and the method are in\n[README.md](README.md).\n",
+         workloads and the method are in\n[README.md](README.md).\n",
         etcd.name
     )
 }

@@ -73,7 +73,7 @@ fn write_reuse(page: &mut String, session: &Session) -> Result {
     writeln!(page, "## Buffer reuse\n")?;
     writeln!(
         page,
-        "From `/metrics` after the works of each stage; all members, stages and rounds \
+        "From `/metrics` after the workloads of each stage; all members, stages and rounds \
          together, the filling\nof empty pools included.\n"
     )?;
     writeln!(page, "| | pool | nodes | gets | misses | reused |")?;

@@ -35,7 +35,7 @@ pub(super) fn write(page: &mut String, session: &Session) -> Result {
     )?;
     writeln!(
         page,
-        "| work | figure | etcd | Quoin | target | measured | |"
+        "| workload | figure | etcd | Quoin | target | measured | |"
     )?;
     writeln!(page, "| --- | --- | ---: | ---: | ---: | ---: | --- |")?;
     for target in targets {

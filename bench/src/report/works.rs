@@ -33,7 +33,7 @@ pub(super) fn write_summary(page: &mut String, session: &Session) -> Result {
         other.name
     )?;
     let titles: Vec<_> = SUMMARY.iter().map(|(_, title)| *title).collect();
-    writeln!(page, "| work | {} |", titles.join(" | "))?;
+    writeln!(page, "| workload | {} |", titles.join(" | "))?;
     writeln!(page, "| --- |{}", " ---: |".repeat(titles.len()))?;
     for work in works {
         let series = Series::of(session, work);
