@@ -7,8 +7,10 @@
 mod codegen;
 mod configuration;
 mod failpoints;
+mod features;
 mod form;
 mod generated;
+mod imports;
 mod layers;
 mod links;
 mod record;

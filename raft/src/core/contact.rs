@@ -7,7 +7,8 @@
 //! if it was heard of within an election timeout, and this member itself only
 //! if a quorum answered it within that time.
 //!
-//! A follower also loses contact when the leader's process is gone: see [`crate::leadership::failover`].
+//! A follower also loses contact when the leader's process is gone: see
+//! [`crate::leadership::failover`].
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Purges the log after each checkpoint.
 //!
 //! The log kept below a checkpoint is bounded by entries and by bytes. Entries after a snapshot
-//! that is being sent are exempt from the first bound, and [`crate::snapshot::retention`] raises the
-//! second for receivers that make progress.
+//! that is being sent are exempt from the first bound, and [`crate::snapshot::retention`] raises
+//! the second for receivers that make progress.
 
 use std::sync::Arc;
 

@@ -112,7 +112,8 @@ impl<S: StateMachine> Core<S> {
     }
 
     /// Waits until a quorum has answered the leader of `term` what it asked after the round
-    /// began. openraft asks, but may take older answers for those: see [`crate::replication::followers`].
+    /// began. openraft asks, but may take older answers for those: see
+    /// [`crate::replication::followers`].
     async fn confirmed(&self, term: u64, round: u64) -> Result<(), String> {
         let server = self.raft.server_metrics();
         let membership = Arc::clone(&server.borrow_watched().membership_config);

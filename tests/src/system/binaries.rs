@@ -24,6 +24,14 @@ use rustix::fs::{FlockOperation, flock};
 
 use crate::{Error, Result};
 
+/// What is under test. The last package gives the others the features of the running tests.
+const PACKAGES: [&str; 4] = [
+    "quoin-server",
+    "quoinctl",
+    "quoin-interpose",
+    "quoin-features",
+];
+
 /// How often a build says that it still goes on.
 const PROGRESS_EVERY: Duration = Duration::from_secs(30);
 
@@ -124,19 +132,12 @@ fn build(folder: &Path) -> Result<()> {
     let lock = lock.map_err(Error::io("build lock"))?;
     flock(&lock, FlockOperation::LockExclusive)
         .map_err(|error| Error::io("build lock")(error.into()))?;
-    // `--workspace`, so that features unify as in a plain `cargo build` and dependencies
-    // are not built a second time. Not all of its targets: this crate would be.
-    cargo_build(folder, &["--workspace", "--bin=quoin", "--bin=quoinctl"])?;
-    cargo_build(folder, &["--package=quoin-interpose"])
-}
-
-fn cargo_build(folder: &Path, what: &[&str]) -> Result<()> {
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
     command
         .args(["build", "--quiet"])
-        .args(what)
+        .args(PACKAGES.map(|name| format!("--package={name}")))
         .arg("--target-dir");
     command.arg(folder.parent().unwrap_or(folder));
     for profile in ["release", "faults"] {

@@ -36,7 +36,8 @@ pub(super) fn set_first(fields: &mut Fields, subject: Subject<'_>, are_writes: b
 }
 
 /// Lists the writes of `txn` that changed a key, and as many others as fit. `steps` is as in
-/// [`crate::service::notes::Effect`]; where it is empty, the outcome is unknown and any write may have.
+/// [`crate::service::notes::Effect`]; where it is empty, the outcome is unknown and any write
+/// may have.
 pub(super) fn set_changed(fields: &mut Fields, txn: &TxnRequest, steps: &[bool]) {
     let mut list = List::default();
     let mut count = |_: KeyUse<'_>, has_changed| list.reserved_count += usize::from(has_changed);
