@@ -20,8 +20,8 @@ mod resolver;
 mod roster;
 mod silence;
 mod tcp;
-pub(crate) mod unfinished;
-mod vectored;
+mod unfinished;
+pub(crate) mod vectored;
 
 use std::fmt;
 use std::io;

@@ -47,6 +47,7 @@ mod stream;
 mod contract;
 // Not `cfg(test)`: the tests of the server use it too.
 #[doc(hidden)]
+#[expect(clippy::unwrap_used, reason = "a failing test is its error path")]
 #[cfg_attr(not(test), expect(dead_code, reason = "they use only a part"))]
 pub mod testing;
 #[cfg(test)]

@@ -15,6 +15,7 @@ pub struct LineBudget(Mutex<LogLimiter>);
 
 impl LineBudget {
     /// Twenty lines a second.
+    #[expect(clippy::new_without_default, reason = "callers choose a rate")]
     pub fn new() -> Self {
         Self::for_slower_than(Duration::ZERO)
     }
