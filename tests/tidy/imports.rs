@@ -27,7 +27,8 @@ pub(crate) fn between_siblings(files: &[File]) -> BTreeMap<Module, BTreeSet<Modu
     imports
 }
 
-fn product_code(file: &File) -> Option<(Module, &str)> {
+/// The module of a source file and its text without tests; `None` for any other file.
+pub(crate) fn product_code(file: &File) -> Option<(Module, &str)> {
     let (_, inside) = file.path.split_once("/src/")?;
     let is_test = inside.contains("tests") || inside.ends_with("contract.rs");
     let endings = ["/mod.rs", "/lib.rs", ".rs"];

@@ -15,4 +15,5 @@ mod layers;
 mod links;
 mod record;
 mod regressions;
+mod statuses;
 mod tree;
