@@ -27,26 +27,28 @@ pub struct Stage {
 /// Without the feature `otlp` the configuration refuses tracing, so no tracer exists.
 #[cfg(not(feature = "otlp"))]
 #[derive(Debug)]
-pub(crate) enum Tracer {}
+pub enum Tracer {}
+
+/// Without a tracer no span exists either.
+#[cfg(not(feature = "otlp"))]
+pub type CallSpan = Tracer;
 
 #[cfg(not(feature = "otlp"))]
-pub(crate) type CallSpan = Tracer;
-
-#[cfg(not(feature = "otlp"))]
+#[expect(missing_docs, reason = "as in `otlp`")]
 impl Tracer {
-    pub(crate) fn open(_: &crate::config::TracesConfig) -> Result<Self, String> {
+    pub fn open(_: &crate::config::TracesConfig) -> Result<Self, String> {
         Err("this build exports no traces".to_owned())
     }
 
-    pub(crate) fn begin(&self, _: &'static str, _: Option<&str>) -> Option<CallSpan> {
+    pub fn begin(&self, _: &'static str, _: Option<&str>) -> Option<CallSpan> {
         match *self {}
     }
 
-    pub(crate) fn end(&self, _: CallSpan, _: i32, _: Option<(std::time::Instant, &[Stage])>) {
+    pub fn end(&self, _: CallSpan, _: i32, _: Option<(std::time::Instant, &[Stage])>) {
         match *self {}
     }
 
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         match *self {}
     }
 }
