@@ -20,9 +20,19 @@ use quoin_state::{
 
 use crate::service::Context;
 
+/// Keeps a member's series in the metrics. An embedding program may reuse the metrics for its
+/// next member, so dropping this removes the series.
+pub(super) struct Registration(Arc<Scraped>);
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.0.context.metrics.unregister_all();
+    }
+}
+
 /// The parts of a member that a scrape reads. They hold the metrics, so the server owns this and
 /// the metrics refer to it weakly.
-pub(super) struct Scraped {
+struct Scraped {
     context: Context,
     registry: Registry,
     hub: Hub,
@@ -46,7 +56,7 @@ pub(super) fn connect(
     context: &Context,
     registry: &Registry,
     hub: &Hub,
-) -> Arc<Scraped> {
+) -> Registration {
     let member = Arc::new(Scraped {
         context: context.clone(),
         registry: registry.clone(),
@@ -63,7 +73,7 @@ pub(super) fn connect(
     member.on_scrape(digest_gauges);
     alarm_gauges(&member);
     peer_counters(metrics, context);
-    member
+    Registration(member)
 }
 
 /// Raises an exported counter to the total that its owner keeps. Scrape hooks run one at a time.

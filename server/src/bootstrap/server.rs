@@ -67,8 +67,7 @@ pub struct Server {
     client_http: Arc<dyn HttpHandler>,
     metrics_http: Arc<dyn HttpHandler>,
     hub: Hub,
-    /// The only strong reference outside a scrape.
-    _scraped: Arc<super::metrics::Scraped>,
+    _metrics: super::metrics::Registration,
     /// Comes before serving, where it was asked for.
     initial_check: Option<InitialCheck>,
     /// Unused bytes from which the backend is defragmented before serving; 0 for never.
@@ -286,7 +285,7 @@ fn assemble(
         registry: registry.clone(),
         tasks: vec![tasks.clone(), serving.tasks().clone()],
     };
-    let scraped = super::metrics::connect(metrics, &context, &registry, &hub);
+    let registration = super::metrics::connect(metrics, &context, &registry, &hub);
     super::budget_metrics::connect(metrics, &context.meter.budgets);
     export_audit_losses(metrics, &context.observers);
     super::backend_upkeep::export_scrub(metrics, &context.backend);
@@ -316,7 +315,7 @@ fn assemble(
         client_http,
         metrics_http: Arc::new(metrics_http),
         hub,
-        _scraped: scraped,
+        _metrics: registration,
         initial_check,
         defrag_bytes_min: config.backend.bootstrap_defrag_bytes_min,
         failure: failure.subscribe(),

@@ -238,10 +238,11 @@ mod tests {
             let mut server = starting.await.unwrap();
             server.ready().await.unwrap();
             assert!(metrics.render().unwrap().contains("server_has_leader 1"));
+            assert!(metrics.render().unwrap().contains("quoin_wal_groups_total"));
             server.shutdown(Duration::ZERO).await;
         });
         drop(runtime);
         assert_eq!(Arc::strong_count(&metrics), 1);
-        assert!(metrics.render().is_ok());
+        assert!(!metrics.render().unwrap().contains("quoin_wal_groups_total"));
     }
 }

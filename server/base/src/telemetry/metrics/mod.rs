@@ -101,6 +101,13 @@ impl Metrics {
         self.hooks.lock().push(Box::new(hook));
     }
 
+    /// Drops all hooks and sources. A hook must not call this.
+    #[doc(hidden)]
+    pub fn unregister_all(&self) {
+        self.hooks.lock().clear();
+        self.sources.lock().clear();
+    }
+
     /// Exports a number that is read when a scrape comes.
     pub fn add_source(
         &self,
