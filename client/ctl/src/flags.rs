@@ -115,13 +115,6 @@ fn parse_bool(name: &str, text: &str) -> Result<bool, Failure> {
 
 /// `1h2m3.5s`, `150ms`, `0`.
 pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
-    // Unlike the server, quoinctl refuses the Greek mu, and a point right after a unit.
-    if ["\u{3bc}", "h.", "m.", "s."]
-        .iter()
-        .any(|it| text.contains(it))
-    {
-        return None;
-    }
     quoin_base::config::parse_unsigned_duration(text)
 }
 
