@@ -13,7 +13,7 @@ pub struct Member {
     pub is_learner: bool,
 }
 
-/// A change of the membership; see [`Node::change_membership`].
+/// A change of the membership; see [`crate::Node::change_membership`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipChange {
     /// Adds a member; as a learner when `is_learner`, else as a learner that

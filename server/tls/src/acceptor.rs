@@ -40,7 +40,7 @@ impl Acceptor {
     /// Runs the handshake and all checks of the settings, within [`HANDSHAKE_TIMEOUT`].
     ///
     /// `remote` is the client's address, `None` on a unix socket. Call this in the connection's
-    /// own task, under a [`Slot`](crate::Slot).
+    /// own task, and bound how many run at once.
     ///
     /// # Errors
     /// The cause of the refusal, for a [`RefusalLog`](crate::RefusalLog).

@@ -14,8 +14,8 @@ use quoin_faults::soak::{
     workloads::Workload,
 };
 
-#[cfg(debug_assertions)]
 mod engines;
+#[cfg(debug_assertions)]
 mod failpoints;
 mod outside;
 mod power_loss;

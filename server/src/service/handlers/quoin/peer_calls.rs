@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use super::Top;
 use crate::service::LeaderCalls;
 
-/// The kind byte, after those of `leader_calls`.
+/// The kind byte, after those of `leader/calls`.
 const TOP: u8 = 6;
 
 /// Answers the calls of peers. Cheap to clone.
