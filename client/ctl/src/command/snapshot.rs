@@ -283,7 +283,8 @@ mod tests {
         first.write_all(b"half").unwrap();
         assert!(create(&path).is_err());
         assert_eq!(std::fs::read(&path).unwrap(), b"half");
-        drop(first);
+        // Closing is not enough while a child of another test has the descriptor before its exec.
+        first.unlock().unwrap();
         // What a killed program left is no hindrance.
         assert_eq!(create(&path).unwrap().metadata().unwrap().len(), 0);
         std::fs::remove_file(&path).unwrap();
