@@ -11,15 +11,16 @@ pub(crate) type Module = String;
 
 /// For each module, the siblings that it or its descendants use.
 pub(crate) fn between_siblings(files: &[File]) -> BTreeMap<Module, BTreeSet<Module>> {
-    let code: BTreeMap<_, _> = files.iter().filter_map(product_code).collect();
+    let sources = files.iter().filter_map(product_code);
+    let code: BTreeMap<_, _> = sources.map(|(name, text)| (name, paths(text))).collect();
     let mut imports: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-    for (module, text) in &code {
+    for (module, named) in &code {
         imports.entry(module.clone()).or_default();
-        for path in paths(text) {
+        for path in named {
             if !path.starts_with("crate::") && !path.starts_with("super::") {
                 continue;
             }
-            if let Some((from, to)) = siblings(module, &resolve(&code, module, &path)) {
+            if let Some((from, to)) = siblings(module, &resolve(&code, module, path)) {
                 imports.entry(from).or_default().insert(to);
             }
         }
@@ -38,7 +39,7 @@ pub(crate) fn product_code(file: &File) -> Option<(Module, &str)> {
 }
 
 /// Returns the module that defines the item at `path`, following re-exports.
-fn resolve(code: &BTreeMap<Module, &str>, from: &str, path: &str) -> Module {
+fn resolve(code: &BTreeMap<Module, BTreeSet<String>>, from: &str, path: &str) -> Module {
     let mut module = from.to_owned();
     for segment in path.split("::") {
         let child = format!("{module}/{segment}");
@@ -48,8 +49,8 @@ fn resolve(code: &BTreeMap<Module, &str>, from: &str, path: &str) -> Module {
             "self" => {}
             _ if code.contains_key(&child) => module = child,
             _ => {
-                let named = paths(code.get(&module).unwrap_or(&""));
-                let export = named.iter().find_map(|path| {
+                let mut named = code.get(&module).into_iter().flatten();
+                let export = named.find_map(|path| {
                     let (source, item) = path.trim_start_matches("self::").rsplit_once("::")?;
                     let source = format!("{module}/{}", source.replace("::", "/"));
                     (item == segment && code.contains_key(&source)).then_some(source)
