@@ -15,7 +15,7 @@ fn errors_for_clients_are_made_in_one_place() {
     let modules = files.iter().filter_map(product_code);
     let makers: Vec<_> = modules
         .filter(|(module, code)| {
-            module.starts_with("server/") && paths(code).iter().any(constructs)
+            module.starts_with("server/src") && paths(code).iter().any(constructs)
         })
         .map(|(module, _)| module)
         .collect();
