@@ -14,7 +14,7 @@ use quoin_base::{
 };
 use quoin_failpoint::failpoint;
 use quoin_offline::{
-    identity::{FILE_NAME, Ids, failed, read, write},
+    identity::{FILE_NAME, Ids, read, write},
     identity_error::IdentityError,
 };
 use quoin_raft::{LogId, Origin};
@@ -75,10 +75,9 @@ impl Identity {
             ClusterState::New => (founded(config, network).await?, origin::empty()),
             ClusterState::Existing => joined(config, network).await?,
         };
-        failpoint!("bootstrap-identity-before-write", |text| Err(failed(
-            &path,
-            io::Error::other(text)
-        )));
+        failpoint!("bootstrap-identity-before-write", |text| Err(
+            quoin_offline::identity::failed(&path, io::Error::other(text))
+        ));
         write(&path, ids, &origin)?;
         failpoint!("bootstrap-identity-after-write");
         Ok(Self::of(ids, config))
