@@ -13,6 +13,7 @@ use crate::blocking::Blocking;
 use crate::cipher::Cipher;
 use crate::member::Member;
 use crate::origin::Origin;
+use crate::protocol::report::DEFAULT_PRIORITY;
 
 /// Where and how the write-ahead log is kept.
 #[derive(Clone, Debug)]
@@ -75,7 +76,7 @@ pub struct Config {
     pub refused_members: Vec<u64>,
     /// Time between two heartbeats of the leader.
     pub heartbeat_interval: Duration,
-    /// Upper bound of the election timeout; the lower one is half of it.
+    /// Silence of the leader after which a follower campaigns.
     pub election_timeout: Duration,
     /// Applied entries between two checkpoints of the state machine.
     pub snapshot_count: u64,
@@ -102,6 +103,8 @@ pub struct Config {
     pub blocking: Blocking,
     /// Whether the member stands for election; see [`crate::Node::set_standing`].
     pub stands: bool,
+    /// Leadership moves to the healthy voter with the highest; with 0 it moves on at once.
+    pub leader_priority: u8,
 }
 
 impl Config {
@@ -126,6 +129,7 @@ impl Config {
             placement: Placement::default(),
             blocking: Blocking::default(),
             stands: true,
+            leader_priority: DEFAULT_PRIORITY,
         }
     }
 }

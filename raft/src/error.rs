@@ -58,9 +58,6 @@ pub enum ProposeError {
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReadIndexError {
-    /// The member is not part of the cluster or was refused.
-    #[error("read index refused: {0}")]
-    Refused(String),
     /// This member has stopped.
     #[error("the member has stopped")]
     Stopped,

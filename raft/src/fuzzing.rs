@@ -6,7 +6,9 @@
 
 use bytes::Bytes;
 
+use crate::protocol::report::Report;
 use crate::protocol::{entry_codec, rpc};
+use crate::replication::notices::Notice;
 use crate::transport;
 
 /// The payload of a peer frame of `kind`, decoded and encoded again; `None` if it is
@@ -19,6 +21,7 @@ pub fn peer_payload_again(kind: u8, payload: Bytes) -> Option<Bytes> {
     };
     match kind {
         1 | 3 | 6 | 7 => transport::greeting_again(kind, payload),
+        9 => Some(Report::decode(payload).ok()?.encode()),
         10 | 13 => rpc::decode_append(payload)
             .ok()
             .map(|request| append(&request)),
@@ -27,6 +30,7 @@ pub fn peer_payload_again(kind: u8, payload: Bytes) -> Option<Bytes> {
             Some(rpc::encode_append_result(&result))
         }
         12 | 50 => Some(rpc::encode_text(&rpc::decode_text(payload))),
+        15 => Some(Notice::decode(payload).ok()?.encode()),
         20 | 21 => {
             let request = rpc::decode_vote_request(payload).ok()?;
             Some(rpc::encode_vote_request(&request))

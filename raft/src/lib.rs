@@ -10,6 +10,7 @@
 
 mod blocking;
 mod cipher;
+mod conditions;
 mod config;
 mod core;
 mod error;
@@ -37,6 +38,7 @@ mod tests;
 
 pub use blocking::Blocking;
 pub use cipher::Cipher;
+pub use conditions::{Links, PeerLink};
 pub use config::{Config, Placement, WalConfig};
 pub use error::{
     Error, ForwardError, MembershipError, ProposeError, ReadIndexError, ReplaceError,
@@ -49,6 +51,7 @@ pub use metrics::{Counter, Metrics, PeerMetrics};
 pub use node::{Node, Status};
 pub use origin::Origin;
 pub use protocol::entry_pool::{EntryBuffer, EntryPool};
+pub use protocol::report::DEFAULT_PRIORITY;
 /// Version of the log's format that this build writes and reads.
 pub use quoin_wal::FORMAT_VERSION as LOG_FORMAT_VERSION;
 /// Durations by bucket, and the upper bounds of the buckets in microseconds.

@@ -16,6 +16,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
+use crate::conditions::Links;
 use crate::config::{Config, Placement};
 use crate::core::{DataMetrics, ReadRequest};
 use crate::error::{
@@ -32,7 +33,7 @@ use crate::requests::forward::{Command, Proposal};
 use crate::run::{Handles, Queues, Start, run};
 use crate::shared::{Leadership, Shared};
 use crate::stages::Trace;
-use crate::state_machine::StateMachine;
+use crate::state_machine::{LogId, StateMachine};
 use crate::transport::Transport;
 
 /// A cheap view of the member. Indexes start at 1; 0 means none.
@@ -85,7 +86,7 @@ impl Node {
         let (commands, commands_queue) = mpsc::channel(COMMANDS_QUEUE_MAX);
         let (shutdown, shutdown_requested) = watch::channel(false);
         let (ready, started) = oneshot::channel();
-        let store = log_store.clone();
+        let (store, priority) = (log_store.clone(), config.leader_priority);
         let start = Start {
             config,
             log_store,
@@ -96,7 +97,6 @@ impl Node {
             queues: Queues {
                 proposals: proposals_queue,
                 reads: reads_queue,
-                reads_sender: reads.clone(),
                 commands: commands_queue,
             },
             shutdown: shutdown_requested,
@@ -116,6 +116,7 @@ impl Node {
             data: Mutex::new(data),
             runtime,
             store,
+            priority,
         };
         Ok(Self {
             inner: Arc::new(inner),
@@ -151,22 +152,21 @@ impl Node {
         result.await.unwrap_or_else(|_| Err(lost()))
     }
 
-    /// The log index that must be applied locally before a linearizable read
-    /// may be served; for `readers_count` readers that wait together. One quorum
-    /// round serves all that wait. Waits while there is no leader.
+    /// The position for `readers_count` linearizable reads that wait together. They may be served
+    /// once this member has applied its index, or an entry of a later term: the entry at the
+    /// position need not be committed yet, and may never be. Waits while there is no leader.
     ///
     /// # Errors
     /// See [`ReadIndexError`].
-    pub async fn read_index(&self, readers_count: u32) -> Result<u64, ReadIndexError> {
+    pub async fn read_index(&self, readers_count: u32) -> Result<LogId, ReadIndexError> {
         let (reply, index) = oneshot::channel();
         let request = ReadRequest {
             reply,
             readers_count,
-            is_forwarded: false,
         };
         let sent = self.inner.reads.send(request).await;
         sent.map_err(|_| ReadIndexError::Stopped)?;
-        index.await.unwrap_or(Err(ReadIndexError::Stopped))
+        index.await.map_err(|_| ReadIndexError::Stopped)
     }
 
     /// Runs the [`LeaderHandler`] of the leader, here or remotely. Waits while
@@ -245,12 +245,8 @@ impl Node {
     /// still votes, gives its state to nobody, and leads on if it does: hand over as
     /// well. After ten election timeouts without a leader it stands all the same, for
     /// its log may be the only complete one that is left.
-    pub async fn set_standing(&self, stands: bool) {
-        if !self.inner.shared.set_standing(stands) {
-            return;
-        }
-        // One that has stopped stands for nothing.
-        let _ = self.inner.commands.send(Command::Standing(stands)).await;
+    pub fn set_standing(&self, stands: bool) {
+        self.inner.shared.set_standing(stands);
     }
 
     /// Replaces the state of this member by the leader's and keeps its log and its
@@ -289,6 +285,20 @@ impl Node {
         }
     }
 
+    /// What this member has measured of its disk and its links.
+    pub fn links(&self) -> Links {
+        Links {
+            priority: self.inner.priority,
+            sync: Some(self.inner.store.sync_time()).filter(|time| !time.is_zero()),
+            peers: self.inner.shared.conditions.links(),
+        }
+    }
+
+    /// The round trip to the farthest voter plus one sync, both without queueing; cheap.
+    pub fn commit_delay(&self) -> Duration {
+        self.inner.shared.conditions.delay()
+    }
+
     /// Follows changes of the leader.
     pub fn watch_leader(&self) -> watch::Receiver<Leadership> {
         self.inner.shared.leadership.subscribe()
@@ -317,9 +327,10 @@ impl Node {
         self.inner.shared.is_removed(member)
     }
 
-    /// As leader: the members that answered within `silence_max`, itself among
-    /// them. Empty on other members.
+    /// As leader: the members that answered within `silence_max` beyond what links and disks
+    /// take, itself among them. Empty on other members.
     pub fn members_heard(&self, silence_max: Duration) -> Vec<u64> {
+        let silence_max = silence_max + self.commit_delay() * 3;
         let data = self.inner.data.lock();
         let data = data.borrow_watched();
         let Some(heard) = &data.heartbeat else {
@@ -394,6 +405,7 @@ struct Inner {
     /// Of the raft thread; to count its tasks.
     runtime: tokio::runtime::Handle,
     store: LogStore,
+    priority: u8,
 }
 
 impl Drop for Inner {

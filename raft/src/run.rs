@@ -17,6 +17,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 use openraft::{Raft, SnapshotPolicy};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::core::applier::{Applier, ApplierControl, CheckpointPace};
@@ -26,9 +27,10 @@ use crate::core::repair::Repair;
 use crate::core::{Core, DataMetrics, ReadRequest, membership};
 use crate::error::{Error, StopReason};
 use crate::leader_handler::LeaderHandler;
-use crate::leadership::{announce, disk_watch, failover, heartbeats, probes, standing};
+use crate::leadership::{announce, disk_watch, election, heartbeats, link_watch, priority, probes};
 use crate::log_store::LogStore;
 use crate::protocol::conversions::is_learner;
+use crate::protocol::quorum::reached_by_quorum;
 use crate::protocol::types::{LogId, PeerNode, TypeConfig, hidden};
 use crate::replication::followers::Followers;
 use crate::replication::network::Network;
@@ -57,7 +59,6 @@ pub(crate) struct Start<S> {
 pub(crate) struct Queues {
     pub(crate) proposals: mpsc::Receiver<Proposal>,
     pub(crate) reads: mpsc::Receiver<ReadRequest>,
-    pub(crate) reads_sender: mpsc::Sender<ReadRequest>,
     pub(crate) commands: mpsc::Receiver<Command>,
 }
 
@@ -102,8 +103,9 @@ pub(crate) async fn run<S: StateMachine>(start: Start<S>) {
         Arc::clone(&shared.metrics),
         config.blocking.clone(),
     ));
-    let followers = Arc::new(Followers::new());
+    let followers = Arc::new(Followers::new(config.election_timeout));
     let network = Network::new(
+        log_store.clone(),
         peers.clone(),
         Arc::clone(&transfers),
         Arc::clone(&shared),
@@ -130,7 +132,6 @@ pub(crate) async fn run<S: StateMachine>(start: Start<S>) {
         transfers,
         pins,
         config,
-        reads: queues.reads_sender.clone(),
         repair: Repair::default(),
     });
     core.spawn_tasks(queues, control);
@@ -187,11 +188,12 @@ impl<S: StateMachine> Core<S> {
         tokio::spawn(purge_loop(Arc::clone(self)));
         tokio::spawn(disk_watch::watch(Arc::clone(self)));
         tokio::spawn(heartbeats::send(Arc::clone(self)));
-        tokio::spawn(failover::run(Arc::clone(self)));
+        tokio::spawn(link_watch::watch(Arc::clone(self)));
         tokio::spawn(probes::run(Arc::clone(self)));
         tokio::spawn(announce::leaders(Arc::clone(&self.shared)));
         tokio::spawn(expire_loop(Arc::clone(self)));
-        tokio::spawn(standing::last_resort(Arc::clone(self)));
+        tokio::spawn(priority::run(Arc::clone(self)));
+        tokio::spawn(announce_syncs(Arc::clone(self)));
         tokio::spawn(membership::upkeep_loop(Arc::clone(self)));
         tokio::spawn(membership::leave(Arc::clone(self)));
         tokio::spawn(membership::ask_around(Arc::clone(self)));
@@ -229,9 +231,9 @@ impl<S: StateMachine> Core<S> {
                 .elect(false)
                 .await
                 .map_err(|error| fatal(&error))?;
-        } else if self.log_store.is_new() && voters.first() == Some(&own) {
-            tokio::spawn(Arc::clone(self).first_election());
         }
+        let is_first_founder = self.log_store.is_new() && voters.len() > 1 && voters[0] == own;
+        tokio::spawn(election::run(Arc::clone(self), is_first_founder));
         Ok(())
     }
 
@@ -247,32 +249,18 @@ impl<S: StateMachine> Core<S> {
         Ok(voters.into_iter().collect())
     }
 
-    /// On a new cluster the member with the lowest id asks for votes until
-    /// somebody leads: nobody has to wait for a timeout. Each round is a
-    /// pre-vote, so it disturbs nothing when peers are not up yet.
-    async fn first_election(self: Arc<Self>) {
-        let mut leadership = self.shared.leadership.subscribe();
-        for _ in 0..FIRST_ELECTION_ROUNDS_MAX {
-            if !self.shared.stands() || self.raft.trigger().elect(true).await.is_err() {
-                return;
-            }
-            let led = leadership.wait_for(|leadership| leadership.leader.is_some());
-            if TypeConfig::timeout(FIRST_ELECTION_PAUSE, led).await.is_ok() {
-                return;
-            }
-        }
-    }
-
     /// The leader of `term` was heard of, or answered by a quorum if this member leads.
     fn in_contact(&self, leader: u64, term: u64) -> bool {
         if leader != self.shared.member_id {
             return self.contact.is_recent(leader);
         }
-        let metrics = self.raft.data_metrics();
-        let acked = metrics.borrow_watched().last_quorum_acked;
-        let answered = acked.map(|at| at.into_inner());
-        let is_alone = self.shared.membership.read().voter_ids().count() <= 1;
-        is_alone || self.contact.is_followed(term, answered)
+        // An answer counts from when it was asked for, so the newest is a round trip old.
+        let (now, trip) = (Instant::now(), self.round_trip());
+        let answered = reached_by_quorum(self.membership().membership(), |id| match id == leader {
+            true => Some(now),
+            false => Some(self.followers.answered(id, term)? + trip),
+        });
+        self.contact.is_followed(term, answered)
     }
 
     fn publish(&self, server: &openraft::metrics::RaftServerMetrics<TypeConfig>) {
@@ -330,6 +318,7 @@ fn connect_peers(
         origin: config.origin.clone(),
         transport,
         timing: transport::Timing::new(config.election_timeout),
+        callbacks: transport::Callbacks::default(),
         pool: log_store.entry_pool().clone(),
         metrics: Arc::clone(log_store.metrics()),
         on_removed: Box::new(move || {
@@ -341,17 +330,18 @@ fn connect_peers(
     })
 }
 
+/// openraft's timers are off: `leadership` starts heartbeats and elections. Its timeouts remain as
+/// the longest waits for an answer to a heartbeat and to a vote.
 fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    let heartbeat = millis(config.heartbeat_interval);
-    let election = millis(config.election_timeout);
-    let election_min = (election / 2).max(heartbeat + 1);
+    let election_max = millis(config.election_timeout * election::ELECTION_TIMEOUTS_MAX);
     let settings = openraft::Config {
         cluster_name: format!("{:x}", config.cluster_id),
-        heartbeat_interval: heartbeats::answer_max(heartbeat, election_min),
-        heartbeat_min_interval: Some(0),
-        election_timeout_min: election_min,
-        election_timeout_max: election,
+        enable_tick: false,
+        heartbeat_interval: millis(config.election_timeout * 3),
+        heartbeat_min_interval: Some(millis(config.heartbeat_interval / 2)),
+        election_timeout_min: election_max,
+        election_timeout_max: election_max.saturating_add(1),
         // Chunks have their own deadlines; this only bounds openraft's hint.
         install_snapshot_timeout: 60_000,
         max_payload_entries: 1024,
@@ -360,11 +350,9 @@ fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         // `purge_loop` decides, which knows what is being sent.
         max_in_snapshot_log_to_keep: u64::MAX,
         enable_pre_vote: Some(true),
-        enable_elect: config.stands,
         enable_leader_restore: Some(false),
         // A leader must not end because of what a follower forgot; see `acknowledged`.
         allow_log_reversion: Some(true),
-        quorum_loss_probe_interval: Some(election.saturating_mul(2)),
         state_machine_channel_size: Some(APPLY_QUEUE_MAX),
         notification_channel_size: Some(NOTIFICATIONS_MAX),
         ..Default::default()
@@ -378,7 +366,8 @@ fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
 async fn watch_server<S: StateMachine>(core: Arc<Core<S>>) {
     let mut server = core.raft.server_metrics();
     loop {
-        core.publish(&server.borrow_and_update().clone());
+        let latest = server.borrow_and_update().clone();
+        core.publish(&latest);
         tokio::select! {
             changed = server.changed() => {
                 if changed.is_err() {
@@ -394,6 +383,22 @@ async fn watch_server<S: StateMachine>(core: Arc<Core<S>>) {
         Err(fatal) => StopReason::Fatal(fatal.to_string()),
         Ok(()) => StopReason::Panicked,
     });
+}
+
+/// Offers each sync of the leader's log to the append streams.
+async fn announce_syncs<S: StateMachine>(core: Arc<Core<S>>) {
+    let (mut server, metrics) = (core.raft.server_metrics(), core.raft.metrics());
+    let mut synced = core.raft.watch_log_progress();
+    loop {
+        let has_followers = server.wait_until(|server| {
+            server.state.is_leader() && server.membership_config.nodes().nth(1).is_some()
+        });
+        if has_followers.await.is_err() || synced.changed().await.is_err() {
+            return;
+        }
+        let announcements = &core.followers.announcements;
+        announcements.offer(&metrics.borrow_watched());
+    }
 }
 
 /// Starts a checkpoint each time enough was applied.
@@ -421,13 +426,8 @@ async fn expire_loop<S: StateMachine>(core: Arc<Core<S>>) {
 /// takes no memory.
 const APPLY_QUEUE_MAX: u64 = 1 << 20;
 /// openraft's core sends to its own queue of notifications, and deadlocks if that is full.
-/// While a vote waits for a disk that hangs, ticks fill this one in about a day.
 const NOTIFICATIONS_MAX: u64 = 1 << 20;
 /// The log is at most about this part of its bound longer than it.
 const CHECKPOINTS_PER_KEPT_BYTES: u64 = 4;
 /// A checkpoint for less costs more than the log it frees.
 const CHECKPOINT_BYTES_MIN: u64 = 1 << 20;
-/// Pause between two rounds of the first election.
-const FIRST_ELECTION_PAUSE: Duration = Duration::from_millis(50);
-/// Rounds of the first election; afterwards the election timeout rules.
-const FIRST_ELECTION_ROUNDS_MAX: u32 = 100;

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
+use crate::conditions::Conditions;
 use crate::error::StopReason;
 use crate::metrics::Metrics;
 use crate::protocol::conversions::{members_of, removed_between};
@@ -19,6 +20,7 @@ use crate::transport::{Identity, Roster};
 pub(crate) struct Shared {
     pub(crate) member_id: u64,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) conditions: Conditions,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) stop: watch::Sender<Option<StopReason>>,
     /// True once the thread has ended and the log is closed.
@@ -57,6 +59,7 @@ impl Shared {
         Self {
             member_id,
             metrics,
+            conditions: Conditions::default(),
             leadership: watch::channel(Leadership::default()).0,
             stop: watch::channel(None).0,
             ended: watch::channel(false).0,
@@ -88,9 +91,8 @@ impl Shared {
         self.stands.load(Ordering::Acquire)
     }
 
-    /// Whether that is a change.
-    pub(crate) fn set_standing(&self, stands: bool) -> bool {
-        self.stands.swap(stands, Ordering::AcqRel) != stands
+    pub(crate) fn set_standing(&self, stands: bool) {
+        self.stands.store(stands, Ordering::Release);
     }
 
     pub(crate) fn note_applied(&self, shown_index: u64) {

@@ -8,14 +8,14 @@
 //! if a quorum answered it within that time.
 //!
 //! A follower also loses contact when the leader's process is gone: see
-//! [`crate::leadership::failover`].
+//! [`crate::leadership::election`].
 
 use std::time::Duration;
 
-use openraft::alias::InstantOf;
 use openraft::type_config::TypeConfigExt;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use crate::protocol::types::TypeConfig;
 
@@ -23,7 +23,7 @@ use crate::protocol::types::TypeConfig;
 const LOOKS_PER_TIMEOUT: u32 = 4;
 
 /// A member and when it was heard of in its role as leader.
-type Heard = (u64, InstantOf<TypeConfig>);
+type Heard = (u64, Instant);
 
 /// Contact to the leader; written and read on the raft thread.
 #[derive(Debug)]
@@ -34,10 +34,12 @@ pub(crate) struct Contact {
     previous: Mutex<Option<Heard>>,
     /// The member in `heard`, if one of its connections has closed since its last message.
     closed: watch::Sender<Option<u64>>,
-    /// The last term in which this member released the leader's lease.
-    released: Mutex<Option<u64>>,
+    /// What was in `heard` when a dial to that leader failed.
+    lost: Mutex<Option<Heard>>,
+    /// Notified like `news`, for the election timer.
+    regained: Notify,
     /// The term that this member was last seen to lead, and since when.
-    led: Mutex<Option<(u64, InstantOf<TypeConfig>)>>,
+    led: Mutex<Option<(u64, Instant)>>,
     /// Told when a member is heard of that was not the last time.
     pub(crate) news: Notify,
 }
@@ -49,7 +51,8 @@ impl Contact {
             heard: Mutex::new(None),
             previous: Mutex::new(None),
             closed: watch::Sender::new(None),
-            released: Mutex::new(None),
+            lost: Mutex::new(None),
+            regained: Notify::new(),
             led: Mutex::new(None),
             news: Notify::new(),
         }
@@ -58,13 +61,15 @@ impl Contact {
     /// A member acted as leader: it sent entries or a heartbeat.
     pub(crate) fn note(&self, member: u64) {
         let known = self.is_recent(member);
-        let before = self.heard.lock().replace((member, TypeConfig::now()));
+        let before = self.heard.lock().replace((member, Instant::now()));
         if before.is_some_and(|(who, _)| who != member) {
             *self.previous.lock() = before;
         }
         self.closed
             .send_if_modified(|closed| closed.take().is_some());
         if !known {
+            *self.lost.lock() = None;
+            self.regained.notify_one();
             self.news.notify_one();
         }
     }
@@ -93,48 +98,56 @@ impl Contact {
     pub(crate) fn lose(&self, member: u64) -> bool {
         let is_lost = *self.closed.borrow() == Some(member);
         if is_lost {
-            *self.heard.lock() = None;
+            let heard = self.heard.lock().take();
+            *self.lost.lock() = heard;
             self.news.notify_one();
         }
         is_lost
     }
 
-    /// This member has released the lease of the leader of `term`.
-    pub(crate) fn note_release(&self, term: u64) {
-        *self.released.lock() = Some(term);
+    /// The leader that was given up by [`Self::lose`], until it would count as silent anyway.
+    pub(crate) fn lost(&self) -> Option<u64> {
+        let (member, at) = (*self.lost.lock())?;
+        self.is_fresh(at).then_some(member)
     }
 
-    /// Whether the lease of `leader` was released by mistake: it is in contact again. openraft
-    /// never renews a released lease, so the caller must refuse votes in its place.
-    pub(crate) fn is_back(&self, leader: u64, term: u64) -> bool {
-        *self.released.lock() == Some(term) && self.is_recent(leader)
+    /// The member that has acted as leader not long ago.
+    pub(crate) fn leader(&self) -> Option<u64> {
+        let (member, at) = (*self.heard.lock())?;
+        self.is_fresh(at).then_some(member)
+    }
+
+    /// Resolves when there is such a member.
+    pub(crate) async fn regained(&self) {
+        while self.leader().is_none() {
+            self.regained.notified().await;
+        }
     }
 
     /// When `member`, a recent leader, will have been silent for an election timeout.
-    pub(crate) fn silent_at(&self, member: u64) -> InstantOf<TypeConfig> {
+    pub(crate) fn silent_at(&self, member: u64) -> Instant {
         let leaders = [*self.heard.lock(), *self.previous.lock()];
         let last = leaders.into_iter().flatten().find(|(id, _)| *id == member);
-        last.map_or_else(TypeConfig::now, |(_, at)| at + self.silence_max)
+        last.map_or_else(Instant::now, |(_, at)| at + self.silence_max)
     }
 
     /// The member was heard of in its role as leader not long ago.
     pub(crate) fn is_recent(&self, member: u64) -> bool {
-        let heard = *self.heard.lock();
-        heard.is_some_and(|(who, at)| who == member && self.is_fresh(at))
+        self.leader() == Some(member)
     }
 
     /// A quorum answered this member, the leader of `term`, not long ago. To a new leader its
     /// votes are answers; they count once, or one that is cut off then would come and go.
-    pub(crate) fn is_followed(&self, term: u64, answered: Option<InstantOf<TypeConfig>>) -> bool {
+    pub(crate) fn is_followed(&self, term: u64, answered: Option<Instant>) -> bool {
         let mut led = self.led.lock();
         let known = led.filter(|(last, _)| *last == term);
-        let (_, since) = *led.insert(known.unwrap_or_else(|| (term, TypeConfig::now())));
+        let (_, since) = *led.insert(known.unwrap_or_else(|| (term, Instant::now())));
         self.is_fresh(answered.unwrap_or(since))
     }
 
     /// A time so close that nobody can have been replaced since.
-    fn is_fresh(&self, at: InstantOf<TypeConfig>) -> bool {
-        TypeConfig::now() < at + self.silence_max
+    fn is_fresh(&self, at: Instant) -> bool {
+        Instant::now() < at + self.silence_max
     }
 
     /// Waits until it is worth while to look again.
@@ -170,7 +183,7 @@ mod tests {
         assert!((0..3).all(|_| contact.is_followed(4, None)));
         TypeConfig::sleep(Duration::from_secs(2)).await;
         assert!((0..3).all(|_| !contact.is_followed(4, None)));
-        assert!(contact.is_followed(4, Some(TypeConfig::now())));
+        assert!(contact.is_followed(4, Some(Instant::now())));
         assert!(contact.is_followed(5, None));
     }
 }

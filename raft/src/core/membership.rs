@@ -104,8 +104,11 @@ pub(crate) async fn hand_over<S: StateMachine>(
     // One that has just ended was heard of lately too, and would leave nobody to lead.
     let is_fit =
         |member| !core.handler.is_unfit(member) && core.link(member, Class::Control).is_connected();
-    let target = best_target(&metrics, target, own, core.config.election_timeout, is_fit)
-        .ok_or(TransferError::NoTarget)?;
+    // openraft's heartbeats are answered after a sync, so a hung disk counts as silence here.
+    let recent = core.config.election_timeout + (core.round_trip() + core.quorum_sync_time()) * 3;
+    let priority = |member| is_fit(member).then(|| core.priority(member).unwrap_or(0));
+    let target =
+        best_target(&metrics, target, own, recent, priority).ok_or(TransferError::NoTarget)?;
     failpoint!("raft-transfer-before-told", |_text| Err(
         TransferError::NoTarget
     ));
@@ -361,13 +364,14 @@ fn is_in_sync(lag: u64, last: u64, voters_count: usize) -> bool {
     lag <= CAUGHT_UP_ENTRIES || (voters_count > 1 && lag <= last / 10)
 }
 
-/// The voter that has the whole log and was heard of lately.
+/// Of the voters that have caught up, were heard of lately and have a priority, that with the
+/// highest, and then with the longest log.
 fn best_target(
     metrics: &RaftMetrics<TypeConfig>,
     wanted: Option<u64>,
     own: u64,
     recent: Duration,
-    is_fit: impl Fn(u64) -> bool,
+    priority: impl Fn(u64) -> Option<u8>,
 ) -> Option<u64> {
     let voters = metrics
         .membership_config
@@ -383,20 +387,17 @@ fn best_target(
     };
     let candidates = voters.into_iter().filter(|id| *id != own && is_recent(id));
     let candidates = candidates.filter(|id| wanted.is_none_or(|wanted| wanted == *id));
-    let candidates = candidates.filter(|id| is_fit(*id));
-    let best = candidates.max_by_key(|id| (matched(id), std::cmp::Reverse(*id)))?;
     // openraft waits for the rest of the log itself; a far laggard would
     // leave the cluster without a leader meanwhile.
-    let lag = metrics
-        .last_log_index
-        .unwrap_or(0)
-        .saturating_sub(matched(&best)?);
-    (lag <= CAUGHT_UP_ENTRIES).then_some(best)
+    let least = metrics.last_log_index?.saturating_sub(CAUGHT_UP_ENTRIES);
+    candidates
+        .filter(|id| priority(*id).is_some() && matched(id) >= Some(least))
+        .max_by_key(|id| (priority(*id), matched(id), std::cmp::Reverse(*id)))
 }
 
 /// Entries a follower may lack and still count as caught up: under load it is
 /// always a few rounds behind.
-const CAUGHT_UP_ENTRIES: u64 = 1000;
+pub(crate) const CAUGHT_UP_ENTRIES: u64 = 1000;
 /// Pause before a change is tried again behind an uncommitted one.
 const IN_PROGRESS_PAUSE: Duration = Duration::from_millis(20);
 /// Five seconds of such pauses; then the caller is told.

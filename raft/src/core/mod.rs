@@ -6,18 +6,19 @@ pub(crate) mod contact;
 pub(crate) mod install;
 pub(crate) mod membership;
 pub(crate) mod purge;
+pub(crate) mod quorum;
 pub(crate) mod repair;
 
 use std::sync::Arc;
 
 use openraft::Raft;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use crate::config::Config;
 use crate::core::applier::Applier;
 use crate::core::contact::Contact;
 use crate::core::repair::Repair;
-use crate::error::{ReadIndexError, StopReason};
+use crate::error::StopReason;
 use crate::leader_handler::LeaderHandler;
 use crate::log_store::LogStore;
 use crate::metrics::Metrics;
@@ -25,7 +26,7 @@ use crate::protocol::types::TypeConfig;
 use crate::replication::followers::Followers;
 use crate::shared::{Leadership, Shared};
 use crate::snapshot::{Pins, Stages, Transfers};
-use crate::state_machine::{SnapshotSink, StateMachine};
+use crate::state_machine::{LogId, SnapshotSink, StateMachine};
 use crate::transport::{Class, Link, Peers};
 
 /// What the tasks of a member share.
@@ -36,7 +37,6 @@ pub(crate) struct Core<S: StateMachine> {
     pub(crate) log_store: LogStore,
     pub(crate) handler: Arc<dyn LeaderHandler>,
     pub(crate) config: Config,
-    pub(crate) reads: mpsc::Sender<ReadRequest>,
     pub(crate) contact: Contact,
     pub(crate) followers: Arc<Followers>,
     /// The snapshot that is being received.
@@ -87,9 +87,7 @@ impl<S: StateMachine> Core<S> {
 
 /// Readers that wait for one index together.
 pub(crate) struct ReadRequest {
-    pub(crate) reply: oneshot::Sender<Result<u64, ReadIndexError>>,
+    pub(crate) reply: oneshot::Sender<LogId>,
     /// How many they are.
     pub(crate) readers_count: u32,
-    /// Came from another member: serve it here or refuse it.
-    pub(crate) is_forwarded: bool,
 }

@@ -7,9 +7,8 @@
 //! costs it the leadership, as silence towards its followers would. It tells the
 //! best follower to take over, again and again until one has.
 //!
-//! Not where the quorum needs this disk: then an election needs it too, for a vote, and
-//! takes longer than openraft waits. Who has told another one to take over writes and reads
-//! nothing more, so a slow leader would be given up for none.
+//! Not where the quorum needs this disk, or where the others are about as slow: then an election
+//! would only add its own syncs to the wait.
 //!
 //! The member cannot lead again before its disk answers: a vote must be durable.
 
@@ -46,14 +45,10 @@ pub(crate) async fn watch<S: StateMachine>(core: Arc<Core<S>>) {
             tracing::info!("the disk of the log answers again");
         }
         is_stalled = is_over;
-        // openraft waits half an election timeout for a vote, which the voter must sync first.
-        if writing_for >= bound / 2 && core.leadership().leader.is_none() {
-            tracing::warn!(
-                took = ?writing_for,
-                "the disk is too slow for an election; raise --election-timeout or use a faster disk"
-            );
-        }
-        if is_over && core.is_leader() && can_be_spared(&core) {
+        let delay = core.round_trip() + core.log_store.sync_time_min();
+        core.shared.conditions.set_delay(delay);
+        let is_slower = is_over && writing_for >= core.quorum_sync_time() * 2;
+        if is_slower && core.is_leader() && can_be_spared(&core) {
             match membership::hand_over(&core, None).await {
                 Ok(target) => tracing::warn!(
                     to = format!("{target:x}"),

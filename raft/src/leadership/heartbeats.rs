@@ -1,35 +1,60 @@
-//! Heartbeats at their interval, and more time than that for the answers.
+//! Heartbeats at their interval, however long the answers take.
 //!
-//! openraft has one setting for both: who has not answered when the next heartbeat is due
-//! does not count. Where a quorum is further away than that, or slower, a leader without
-//! writes would have no followers: it would serve no linearizable read, and another one
-//! would be elected every few seconds. So openraft is given the time for an answer as its
-//! interval, and the heartbeats between are asked for here. It sends a follower the next one
-//! when the last one is settled, so they do not pile up.
+//! openraft's heartbeats carry the commit index. It skips them while appends are answered, sends a
+//! follower one at a time, and their answers wait for the follower's disk. So a follower whose
+//! answer is overdue also gets empty heartbeats, which overlap and wait for no disk.
+//!
+//! A leader that reaches no quorum sends none, because they would keep its remaining followers
+//! from voting for another one.
 
 use std::sync::Arc;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::type_config::TypeConfigExt;
+use tokio::time::{sleep, timeout};
 
 use crate::core::Core;
-use crate::protocol::types::TypeConfig;
+use crate::protocol::types::Vote;
 use crate::state_machine::StateMachine;
-
-/// How long the answer to a heartbeat may take, given the interval and the shortest election
-/// timeout, all in milliseconds. openraft wants it to be less than the latter.
-pub(crate) fn answer_max(interval: u64, election_min: u64) -> u64 {
-    interval.max(election_min / 5 * 4)
-}
+use crate::transport::Class;
 
 /// Sends heartbeats while this member leads. Runs as long as the member.
 pub(crate) async fn send<S: StateMachine>(core: Arc<Core<S>>) {
     let mut server = core.raft.server_metrics();
     loop {
         let leads = server.wait_until(|server| server.state.is_leader());
-        if leads.await.is_err() || core.raft.trigger().heartbeat().await.is_err() {
+        if leads.await.is_err() {
             return;
         }
-        TypeConfig::sleep(core.config.heartbeat_interval).await;
+        if let Some(vote) = core.leading() {
+            let (core, limit) = (Arc::clone(&core), core.config.election_timeout * 3);
+            tokio::spawn(async move { timeout(limit, beat(&core, vote)).await });
+        }
+        sleep(core.config.heartbeat_interval).await;
+    }
+}
+
+async fn beat<S: StateMachine>(core: &Core<S>, vote: Vote) {
+    let ping = |peer| async move { core.link(peer, Class::Control).ping().await.is_ok() };
+    let has_quorum = core.is_leader() || core.ask_quorum(None, ping).await;
+    if !has_quorum || core.leading() != Some(vote) {
+        return;
+    }
+    // Fails only once consensus has stopped.
+    let _ = core.raft.trigger().heartbeat().await;
+    let mut answers = FuturesUnordered::new();
+    for (peer, _) in core.membership().nodes() {
+        let answered = core.followers.answered(*peer, vote.leader_id.term);
+        let is_overdue =
+            answered.is_none_or(|at| at.elapsed() > core.config.heartbeat_interval * 2);
+        if is_overdue && *peer != core.shared.member_id {
+            answers.push(core.confirm(*peer, vote));
+        }
+    }
+    while let Some(follows) = answers.next().await {
+        if follows && !core.is_leader() {
+            core.contact.news.notify_one();
+        }
     }
 }

@@ -2,7 +2,8 @@
 
 pub(crate) mod announce;
 pub(crate) mod disk_watch;
-pub(crate) mod failover;
+pub(crate) mod election;
 pub(crate) mod heartbeats;
+pub(crate) mod link_watch;
+pub(crate) mod priority;
 pub(crate) mod probes;
-pub(crate) mod standing;

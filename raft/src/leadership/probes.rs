@@ -1,7 +1,7 @@
-//! Pings every other member once per election timeout, whatever the role of this one.
+//! Probes every other member once per election timeout, whatever the role of this one.
 //!
 //! The answers say whether a peer is active, for the log and the metrics, and give its
-//! round-trip time. Consensus does not use them.
+//! round-trip time and its report (`conditions`).
 //!
 //! A probe also redials as soon as its connection breaks. That is how a removed member learns
 //! of its removal: each peer that applies it closes the connection and refuses the next one.
@@ -15,8 +15,11 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 use tokio::task::JoinHandle;
 
+use crate::conditions::Samples;
 use crate::core::Core;
+use crate::core::quorum::ask_report;
 use crate::metrics::Metrics;
+use crate::protocol::report::Report;
 use crate::protocol::types::TypeConfig;
 use crate::state_machine::StateMachine;
 use crate::transport::{Class, Link, LinkError};
@@ -37,6 +40,7 @@ pub(crate) async fn run<S: StateMachine>(core: Arc<Core<S>>) {
             }
             let peers = || membership.nodes().filter(|(id, _)| **id != own);
             core.metrics().track_peers(peers().map(|(id, _)| *id));
+            core.shared.conditions.track(peers().map(|(id, _)| *id));
             for (id, node) in peers() {
                 let urls = Arc::clone(&node.peer_urls);
                 let start = || tokio::spawn(probe(Arc::clone(&core), *id, urls));
@@ -50,7 +54,7 @@ pub(crate) async fn run<S: StateMachine>(core: Arc<Core<S>>) {
 }
 
 async fn probe<S: StateMachine>(core: Arc<Core<S>>, peer: u64, urls: Arc<[String]>) {
-    let mut health = Health::default();
+    let (mut health, mut trips) = (Health::default(), Samples::default());
     loop {
         let link = core.peers.link(peer, Class::Control, &urls);
         let result = match round_trip(&link).await {
@@ -58,25 +62,47 @@ async fn probe<S: StateMachine>(core: Arc<Core<S>>, peer: u64, urls: Arc<[String
             Err(LinkError::Lost(_)) => round_trip(&link).await,
             result => result,
         };
+        core.shared.conditions.update(peer, |known| {
+            let dial_error = link.dial_error();
+            if let (None, Some(error)) = (&known.link.dial_error, &dial_error) {
+                tracing::warn!(
+                    "remote-peer-id" = format!("{peer:x}"),
+                    error,
+                    "cannot dial the peer; using connections that it opens"
+                );
+            }
+            known.link.dial_error = dial_error;
+            (known.report, known.link.round_trip, known.link.error) = match &result {
+                Ok((took, report)) => {
+                    trips.push(*took);
+                    (Some(*report), trips.min(), None)
+                }
+                Err(LinkError::NotSent(error) | LinkError::Lost(error)) => {
+                    (None, None, Some(error.clone()))
+                }
+            };
+        });
+        let result = result.map(|(took, _)| took);
         health.note(peer, &result, core.metrics());
         let pause = core.config.election_timeout;
         if result.is_ok() {
             TypeConfig::sleep(PAUSE_MIN).await;
             let _ = TypeConfig::timeout(pause, link.disconnected()).await;
         } else {
-            TypeConfig::sleep(pause).await;
+            let _ = TypeConfig::timeout(pause, link.connected()).await;
+            TypeConfig::sleep(PAUSE_MIN).await;
         }
     }
 }
 
-async fn round_trip(link: &Link) -> Result<Duration, LinkError> {
+async fn round_trip(link: &Link) -> Result<(Duration, Report), LinkError> {
     if !link.is_connected() {
         // Dialling is not part of the round trip.
         link.ping().await?;
     }
     let sent = TypeConfig::now();
-    link.ping().await?;
-    Ok(sent.elapsed())
+    let report = ask_report(link).await?;
+    Ok((sent.elapsed(), report))
 }
 
 /// The results of the probes of one peer. Source of the messages: etcd 3.7.

@@ -18,6 +18,7 @@ mod forced;
 mod reader;
 mod rewrite;
 mod storage;
+mod sync_time;
 mod weights;
 
 use std::fmt;
@@ -29,6 +30,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quoin_wal::storage::{FileStorage, Storage};
 use quoin_wal::{Log, LogIdentity, Pump, Recovery, TornTail};
+use tokio::sync::watch;
 
 use crate::blocking::Blocking;
 use crate::cipher::Cipher;
@@ -121,6 +123,8 @@ impl LogStore {
                 wal,
                 storage,
                 cipher: config.wal.cipher.clone(),
+                latest_vote: watch::Sender::new(state.vote),
+                sync_times: Mutex::default(),
                 state: Mutex::new(state),
                 pool,
                 metrics,
@@ -193,6 +197,25 @@ impl LogStore {
         Ok(entries.into_iter().map(shown_entry).collect())
     }
 
+    /// The vote that is saved or being saved. No peer has been granted a later one.
+    pub(crate) fn latest_vote(&self) -> Option<Vote> {
+        *self.shared.latest_vote.borrow()
+    }
+
+    /// The term of [`Self::latest_vote`].
+    pub(crate) fn latest_term(&self) -> u64 {
+        self.latest_vote().map_or(0, |vote| vote.leader_id.term)
+    }
+
+    pub(crate) fn watch_vote(&self) -> watch::Receiver<Option<Vote>> {
+        self.shared.latest_vote.subscribe()
+    }
+
+    /// The commit index. It moves before the entries are applied here.
+    pub(crate) fn committed(&self) -> Option<LogId> {
+        self.shared.state.lock().committed
+    }
+
     /// See [`Weights::purge_below`].
     pub(crate) fn purge_below(&self, bytes_max: u64) -> Option<u64> {
         self.shared.state.lock().weights.purge_below(bytes_max)
@@ -257,6 +280,9 @@ pub(crate) struct Shared {
     pub(crate) wal: Log,
     storage: Arc<dyn Storage>,
     cipher: Option<Arc<dyn Cipher>>,
+    /// See [`LogStore::latest_vote`].
+    latest_vote: watch::Sender<Option<Vote>>,
+    sync_times: Mutex<sync_time::SyncTimes>,
     pub(crate) state: Mutex<State>,
     pub(crate) pool: EntryPool,
     pub(crate) metrics: Arc<Metrics>,

@@ -34,6 +34,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &VoteOf<TypeConfig>) -> io::Result<()> {
         failpoint!("raft-vote-before-save", |text| Err(io::Error::other(text)));
+        self.shared.latest_vote.send_replace(Some(*vote));
+        let began = tokio::time::Instant::now();
         let (sender, saved) = tokio::sync::oneshot::channel();
         let done = Box::new(move |result| {
             // The waiter is gone only when the member stops.
@@ -46,6 +48,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .await
             .map_err(io::Error::other)?
             .map_err(io::Error::other)?;
+        self.sync_times().push(began.elapsed());
         failpoint!("raft-vote-after-save");
         self.shared.state.lock().vote = Some(*vote);
         Ok(())

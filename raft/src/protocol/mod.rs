@@ -3,5 +3,7 @@
 pub(crate) mod conversions;
 pub(crate) mod entry_codec;
 pub(crate) mod entry_pool;
+pub(crate) mod quorum;
+pub(crate) mod report;
 pub(crate) mod rpc;
 pub(crate) mod types;

@@ -30,6 +30,16 @@ pub(crate) fn is_whole(request: &AppendRequest) -> bool {
     first.is_none_or(|entry| entry.log_id.index == next)
 }
 
+/// A request that names no entry: only its sender's vote, and perhaps a commit index.
+pub(crate) fn empty_append(vote: Vote, leader_commit: Option<LogId>) -> AppendRequest {
+    AppendRequest {
+        vote,
+        prev_log_id: None,
+        entries: Vec::new(),
+        leader_commit,
+    }
+}
+
 /// Head and body of an append request.
 pub(crate) fn encode_append(request: &AppendRequest) -> (Bytes, Vec<Bytes>) {
     let mut head = BytesMut::with_capacity(64 + request.entries.len() * ENTRY_HEAD_BYTES);

@@ -34,6 +34,15 @@ impl Asked {
         }
     }
 
+    pub(crate) fn last(&self) -> Option<LogId> {
+        self.last
+    }
+
+    /// The request has no entries.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.last == self.previous
+    }
+
     /// The first entry that the peer needs if it has not taken the request.
     pub(crate) fn needed_index(&self) -> u64 {
         self.previous.map_or(0, |id| id.index + 1)

@@ -1,96 +1,124 @@
 //! What a leader must know of its followers that openraft does not.
 //!
-//! Who follows still: openraft takes the answer to an append for one to all requests that end
-//! at the same entry, also to those sent after it was given. A leader whose process stood
-//! still while another one was elected finds such old answers in its sockets, and openraft
-//! confirms with them a read that began only afterwards. Here an answer counts for its own
-//! question alone.
+//! Who follows still: openraft learns that only from answers that wait for the follower's disk.
+//! Here the answers to empty heartbeats count too.
+//!
+//! Who gets no entries: a link can carry heartbeats and lose everything large.
 //!
 //! Who is too slow: openraft keeps the entries that are on their way to a follower, however
 //! long it takes them, and the log would grow without bound for a disk that hangs.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use openraft::raft::StreamAppendError;
+use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
+use super::notices::Announcements;
 use crate::protocol::rpc::AppendResult;
 
 /// When the leader of a term asked something of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Question {
     term: u64,
-    /// Rounds of reads that had begun.
-    rounds: u64,
+    sent: Instant,
+}
+
+impl Question {
+    /// A question that is about to be sent.
+    pub(crate) fn new(term: u64) -> Self {
+        let sent = Instant::now();
+        Self { term, sent }
+    }
 }
 
 /// The peers that follow this member while it leads.
 #[derive(Debug)]
 pub(crate) struct Followers {
-    /// Rounds of reads that have begun.
-    rounds: AtomicU64,
-    /// The newest question that each peer has answered as a follower.
-    answered: watch::Sender<HashMap<u64, Question>>,
+    election_timeout: Duration,
+    peers: Mutex<HashMap<u64, Follower>>,
     /// Entries below this one are to leave the log, whoever needs them.
     kept_from: watch::Sender<u64>,
+    /// The last term in which this member told another one to take over.
+    resigned_term: AtomicU64,
+    pub(crate) announcements: Announcements,
+}
+
+#[derive(Debug, Default)]
+struct Follower {
+    /// The newest question that it has answered as a follower.
+    answered: Option<Question>,
+    /// The first and the last of a run of broken append streams, throughout which it has answered
+    /// heartbeats and has acknowledged no entry.
+    failures: Option<(Instant, Instant)>,
 }
 
 impl Followers {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(election_timeout: Duration) -> Self {
         Self {
-            rounds: AtomicU64::new(0),
-            answered: watch::channel(HashMap::new()).0,
+            election_timeout,
+            peers: Mutex::default(),
             kept_from: watch::channel(0).0,
+            resigned_term: AtomicU64::new(0),
+            announcements: Announcements::default(),
         }
     }
 
-    /// Begins a round of reads; its number.
-    pub(crate) fn begin_round(&self) -> u64 {
-        self.rounds.fetch_add(1, Ordering::AcqRel) + 1
-    }
-
-    /// A question that is about to be sent.
-    pub(crate) fn ask(&self, term: u64) -> Question {
-        let rounds = self.rounds.load(Ordering::Acquire);
-        Question { term, rounds }
-    }
-
-    /// Notes what `peer` answered. One that lacks entries follows all the same.
-    pub(crate) fn note(&self, peer: u64, question: Question, answer: &AppendResult) {
-        if matches!(answer, Err(StreamAppendError::HigherVote(_))) {
-            return;
+    /// Notes what `peer` answered, and returns whether it follows. One that lacks entries does.
+    pub(crate) fn note(&self, peer: u64, question: Question, answer: &AppendResult) -> bool {
+        let follows = !matches!(answer, Err(StreamAppendError::HigherVote(_)));
+        if follows {
+            let mut peers = self.peers.lock();
+            let answered = &mut peers.entry(peer).or_default().answered;
+            *answered = (*answered).max(Some(question));
         }
-        self.answered.send_if_modified(|answered| {
-            let is_newer = answered.get(&peer).is_none_or(|last| *last < question);
-            if is_newer {
-                answered.insert(peer, question);
-            }
-            is_newer
-        });
+        follows
     }
 
-    /// Waits until a majority of each set of voters has answered the leader of `term`, which
-    /// is `own`, what it asked after the round began.
-    pub(crate) async fn confirm(
-        &self,
-        own: u64,
-        (term, round): (u64, u64),
-        voters: &[BTreeSet<u64>],
-    ) {
-        let mut answered = self.answered.subscribe();
-        let is_confirmed = |answered: &HashMap<u64, Question>| {
-            let follows = |id: u64| {
-                let last = answered.get(&id);
-                id == own || last.is_some_and(|last| last.term == term && last.rounds >= round)
-            };
-            voters.iter().all(|set| {
-                let count = set.iter().filter(|id| follows(**id)).count();
-                count > set.len() / 2
-            })
-        };
-        // The sender lives as long as this.
-        let _ = answered.wait_for(is_confirmed).await;
+    /// When the leader of `term` sent the newest request that `peer` has answered.
+    pub(crate) fn answered(&self, peer: u64, term: u64) -> Option<Instant> {
+        let question = self.peers.lock().get(&peer)?.answered?;
+        (question.term == term).then_some(question.sent)
+    }
+
+    /// `peer` has acknowledged entries.
+    pub(crate) fn note_progress(&self, peer: u64) {
+        self.peers.lock().entry(peer).or_default().failures = None;
+    }
+
+    /// An append stream to `peer` has broken.
+    pub(crate) fn note_failure(&self, peer: u64) {
+        let (mut peers, now) = (self.peers.lock(), Instant::now());
+        let follower = peers.entry(peer).or_default();
+        let is_heard = |question: Question| question.sent.elapsed() < self.election_timeout;
+        let first = self.run(follower).map_or(now, |(first, _)| first);
+        let is_heard = follower.answered.is_some_and(is_heard);
+        follower.failures = is_heard.then_some((first, now));
+    }
+
+    /// Whether append streams to `peer` have been breaking for longer than it takes a peer that
+    /// is gone to count as silent.
+    pub(crate) fn is_failing(&self, peer: u64) -> bool {
+        let run = self.peers.lock().get(&peer).and_then(|peer| self.run(peer));
+        run.is_some_and(|(first, last)| last - first > self.election_timeout * 3 / 2)
+    }
+
+    fn run(&self, follower: &Follower) -> Option<(Instant, Instant)> {
+        let gap_max = self.election_timeout * FAILURE_GAP_TIMEOUTS;
+        let failures = follower.failures;
+        failures.filter(|(_, last)| last.elapsed() < gap_max)
+    }
+
+    /// The leader of `term` falls silent, so that the others elect one even if its target fails.
+    pub(crate) fn resign(&self, term: u64) {
+        self.resigned_term.fetch_max(term, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_resigned(&self, term: u64) -> bool {
+        self.resigned_term.load(Ordering::Relaxed) >= term
     }
 
     /// Gives up on whoever needs entries below `index`; told anew until they have left.
@@ -104,56 +132,45 @@ impl Followers {
     }
 }
 
+/// Election timeouts between two failures of one run. Above the time after which a link gives up
+/// on a silent connection or a dial, and below its patience with a slow disk.
+const FAILURE_GAP_TIMEOUTS: u32 = 8;
+
 #[cfg(test)]
 mod tests {
-    use futures_util::future::FutureExt;
-    use openraft::impls::leader_id_std::LeaderId;
-
     use super::*;
-    use crate::protocol::types::{Vote, log_id};
 
-    const OWN: u64 = 1;
+    const SECOND: Duration = Duration::from_secs(1);
 
-    fn is_confirmed(followers: &Followers, round: u64, voters: &[BTreeSet<u64>]) -> bool {
-        let confirmed = followers.confirm(OWN, (4, round), voters);
-        confirmed.now_or_never().is_some()
+    /// Breaks five streams, `gap` apart.
+    async fn is_failing(followers: &Followers, gap: Duration, answers: bool) -> bool {
+        for _ in 0..5 {
+            tokio::time::sleep(gap).await;
+            if answers {
+                followers.note(2, Question::new(4), &Ok(None));
+            }
+            followers.note_failure(2);
+        }
+        followers.is_failing(2)
     }
 
-    #[test]
-    fn only_what_was_asked_after_a_read_began_confirms_it() {
-        let followers = Followers::new();
-        let voters = [BTreeSet::from([OWN, 2, 3])];
-        let matched = Ok(Some(log_id(4, 9)));
-        let early = followers.ask(4);
-        let round = followers.begin_round();
-        let late = followers.ask(4);
-        followers.note(2, early, &matched);
-        assert!(!is_confirmed(&followers, round, &voters));
-        let refused = Err(StreamAppendError::HigherVote(Vote {
-            leader_id: LeaderId {
-                term: 5,
-                voted_for: 3,
-            },
-            committed: true,
-        }));
-        followers.note(2, late, &refused);
-        followers.note(3, followers.ask(3), &matched);
-        assert!(!is_confirmed(&followers, round, &voters));
-        followers.note(2, late, &matched);
-        followers.note(2, early, &matched);
-        assert!(is_confirmed(&followers, round, &voters));
-        assert!(!is_confirmed(&followers, followers.begin_round(), &voters));
+    #[tokio::test(start_paused = true)]
+    async fn a_blip_a_dead_peer_and_a_hung_disk_are_no_failing_link() {
+        let followers = Followers::new(SECOND);
+        assert!(!is_failing(&followers, SECOND / 10, true).await);
+        assert!(!is_failing(&followers, SECOND, false).await);
+        assert!(!is_failing(&followers, 10 * SECOND, true).await);
+        assert!(is_failing(&followers, 2 * SECOND, true).await);
+        followers.note_progress(2);
+        assert!(!followers.is_failing(2));
     }
 
-    #[test]
-    fn each_set_of_voters_must_confirm() {
-        let followers = Followers::new();
-        let round = followers.begin_round();
-        let joint = [BTreeSet::from([OWN]), BTreeSet::from([OWN, 2])];
-        assert!(is_confirmed(&followers, round, &joint[..1]));
-        assert!(!is_confirmed(&followers, round, &joint));
-        let lacking = Err(StreamAppendError::Conflict(log_id(4, 9)));
-        followers.note(2, followers.ask(4), &lacking);
-        assert!(is_confirmed(&followers, round, &joint));
+    #[tokio::test(start_paused = true)]
+    async fn an_answer_counts_for_the_time_and_term_of_its_question() {
+        let (followers, early) = (Followers::new(SECOND), Question::new(4));
+        tokio::time::sleep(SECOND).await;
+        followers.note(2, early, &Ok(None));
+        assert_eq!(followers.answered(2, 4), Some(early.sent));
+        assert_eq!(followers.answered(2, 5), None);
     }
 }

@@ -4,3 +4,5 @@ mod acknowledged;
 mod answers;
 pub(crate) mod followers;
 pub(crate) mod network;
+pub(crate) mod notices;
+pub(crate) mod pipeline;

@@ -5,10 +5,8 @@
 //! append requests travel unanswered. Heartbeats and votes use the control
 //! connection and never wait behind entries.
 
-use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
@@ -23,22 +21,22 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::TypeConfigExt;
-use tokio::sync::{mpsc, watch};
 
 use super::acknowledged::Acknowledged;
 use super::answers::{Asked, learnt};
 use super::followers::{Followers, Question};
+use super::pipeline::{self, Rpc, malformed, unreachable};
+use crate::log_store::LogStore;
 use crate::protocol::rpc::{self, AppendRequest, AppendResult};
-use crate::protocol::types::{PeerNode, TypeConfig, Vote};
+use crate::protocol::types::{LogId, PeerNode, TypeConfig, Vote, hidden};
 use crate::shared::Shared;
 use crate::snapshot::{SnapshotData, Transfers};
 use crate::transport::frame::{Frame, Kind};
-use crate::transport::{Class, Link, LinkError, Peers, Stream};
-
-type Rpc<T> = Result<T, RPCError<TypeConfig>>;
+use crate::transport::{Class, Link, LinkError, Peers};
 
 /// Makes a [`Client`] per peer and purpose.
 pub(crate) struct Network {
+    log_store: LogStore,
     peers: Peers,
     transfers: Arc<Transfers>,
     shared: Arc<Shared>,
@@ -48,12 +46,14 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn new(
+        log_store: LogStore,
         peers: Peers,
         transfers: Arc<Transfers>,
         shared: Arc<Shared>,
         followers: Arc<Followers>,
     ) -> Self {
         Self {
+            log_store,
             peers,
             transfers,
             shared,
@@ -72,6 +72,11 @@ impl Network {
             target,
             urls: node.peer_urls.clone(),
             is_heartbeat,
+            guesses: [
+                self.log_store.last().as_ref().and_then(hidden),
+                self.log_store.committed(),
+            ],
+            verified: None,
         }
     }
 }
@@ -98,6 +103,10 @@ pub(crate) struct Client {
     target: u64,
     urls: Arc<[String]>,
     is_heartbeat: bool,
+    /// Where the peer's log probably ended when this client was made; see [`Client::shortcut`].
+    guesses: [Option<LogId>; 2],
+    /// The last of them that the peer has acknowledged.
+    verified: Option<LogId>,
 }
 
 impl Client {
@@ -108,6 +117,32 @@ impl Client {
     /// This member, and the peer.
     fn ends(&self) -> (u64, u64) {
         (self.peers.shared().own.member_id, self.target)
+    }
+
+    /// Answers a request for entries that the peer is known to have.
+    ///
+    /// A new leader's openraft finds the end of each log by bisection, at a round trip for each
+    /// step. So the first request is preceded by empty appends behind the leader's last entry and
+    /// behind its commit index, and the steps below the acknowledged one need no message.
+    async fn shortcut(&mut self, request: &AppendRequest) -> Option<AppendResult> {
+        let (link, last) = (self.link(Class::Bulk), Asked::of(request).last()?);
+        let guesses = std::mem::take(&mut self.guesses).into_iter();
+        let guesses = guesses.filter(|guess| *guess >= Some(last));
+        let mut answers = stream::select_all(guesses.map(|prev_log_id| {
+            let input = stream::iter([AppendRequest {
+                prev_log_id,
+                ..rpc::empty_append(request.vote, None)
+            }]);
+            pipeline::run(&link, self.ends(), Arc::clone(&self.followers), input).boxed()
+        }));
+        while let Some(answer) = answers.next().await {
+            if let Ok(Ok(matched)) = answer {
+                self.verified = self.verified.max(matched);
+            }
+        }
+        // From the first real append on, the peer may have been restarted on another disk.
+        self.verified = self.verified.filter(|verified| last <= *verified);
+        self.verified.map(|_| Ok(Some(last)))
     }
 
     /// Asks for a vote.
@@ -147,7 +182,8 @@ impl Client {
 
     async fn heartbeat(&self, request: &AppendRequest, option: &RPCOption) -> Rpc<AppendResult> {
         let term = request.vote.leader_id.term;
-        let question = self.followers.ask(term);
+        let question = Question::new(term);
+        self.followers.announcements.expose(request.leader_commit);
         let (head, body) = rpc::encode_append(request);
         let link = self.link(Class::Control);
         let limit = option.hard_ttl();
@@ -194,7 +230,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
 
     fn stream_append<'s, T>(
         &'s mut self,
-        input: T,
+        mut input: T,
         option: RPCOption,
     ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<AppendResult>>>>
     where
@@ -208,32 +244,22 @@ impl RaftNetworkV2<TypeConfig> for Client {
             });
             return async move { Ok(results.boxed()) }.boxed();
         }
-        let link = self.link(Class::Bulk);
-        let (acknowledged, target) = (Arc::clone(&self.acknowledged), self.target);
-        let (ends, followers) = (self.ends(), Arc::clone(&self.followers));
-        let metrics = Arc::clone(&self.peers.shared().metrics);
-        // All requests of one stream are of one leader.
-        let term = Arc::new(AtomicU64::new(0));
-        let asking = Arc::clone(&term);
-        let input = input.inspect(move |request| {
-            asking.store(request.vote.leader_id.term, Ordering::Relaxed);
-        });
         async move {
-            let (stream, answers) = link.stream(WINDOW_REQUESTS_MAX + 2);
-            let pipeline = Pipeline {
-                stream,
-                answers,
-                input: Some(input),
-                ends,
-                kept_from: followers.kept_from(),
-                followers,
-                unanswered: VecDeque::new(),
-                unanswered_bytes: 0,
+            let Some(first) = input.next().await else {
+                return Ok(stream::empty().boxed());
             };
-            let results = stream::unfold(Some(pipeline), Pipeline::next);
+            if let Some(answer) = self.shortcut(&first).await {
+                return Ok(stream::iter([Ok(answer)]).boxed());
+            }
+            // All requests of one stream are of one leader.
+            let term = first.vote.leader_id.term;
+            let input = stream::iter([first]).chain(input);
+            let (link, followers) = (self.link(Class::Bulk), Arc::clone(&self.followers));
+            let results = pipeline::run(&link, self.ends(), followers, input);
             let noted = results.inspect(move |result| {
                 if let Ok(answer) = result {
-                    acknowledged.note(target, term.load(Ordering::Relaxed), answer, &metrics);
+                    let metrics = &self.shared.metrics;
+                    self.acknowledged.note(self.target, term, answer, metrics);
                 }
             });
             Ok(noted.boxed())
@@ -302,6 +328,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<TransferLeaderResponse<TypeConfig>> {
+        self.followers.resign(request.from_leader().leader_id.term);
         let head = rpc::encode_transfer(&request);
         let frame = self
             .ask(Kind::Transfer, head, &option, RPCTypes::TransferLeader)
@@ -321,124 +348,6 @@ fn backoff() -> Backoff {
     Backoff::new(millis.map(Duration::from_millis))
 }
 
-/// Append requests on their way to one follower.
-struct Pipeline<T> {
-    stream: Stream,
-    answers: mpsc::Receiver<Result<Frame, LinkError>>,
-    input: Option<T>,
-    /// This member, and the follower.
-    ends: (u64, u64),
-    followers: Arc<Followers>,
-    /// See [`Followers::kept_from`].
-    kept_from: watch::Receiver<u64>,
-    /// Unanswered requests, and the bytes of each.
-    unanswered: VecDeque<(Asked, Question, usize)>,
-    unanswered_bytes: usize,
-}
-
-impl<T> Pipeline<T>
-where
-    T: FuturesStream<Item = AppendRequest> + Send + Unpin + 'static,
-{
-    /// Sends what there is until the next answer comes.
-    async fn next(state: Option<Self>) -> Option<(Rpc<AppendResult>, Option<Self>)> {
-        let mut pipeline = state?;
-        loop {
-            let has_room = pipeline.unanswered.len() < WINDOW_REQUESTS_MAX
-                && pipeline.unanswered_bytes < WINDOW_BYTES_MAX;
-            let is_waiting = !pipeline.unanswered.is_empty();
-            let input = pipeline.input.as_mut().filter(|_| has_room);
-            if input.is_none() && !is_waiting {
-                return None;
-            }
-            let next_request = async {
-                match input {
-                    Some(input) => input.next().await,
-                    None => std::future::pending().await,
-                }
-            };
-            tokio::select! {
-                biased;
-                Ok(()) = pipeline.kept_from.changed() => {
-                    if pipeline.is_left_behind() {
-                        // It gets a snapshot, as if it had been away.
-                        let late = LinkError::Lost("entries that it needs leave the log".into());
-                        return Some((Err(unreachable(late)), None));
-                    }
-                }
-                answer = pipeline.answers.recv(), if is_waiting => {
-                    let (asked, question, bytes) = pipeline.unanswered.pop_front()?;
-                    pipeline.unanswered_bytes -= bytes;
-                    return Some(pipeline.settle(&asked, question, answer));
-                }
-                request = next_request => match request {
-                    Some(request) => {
-                        if let Err(error) = pipeline.send(&request).await {
-                            return Some((Err(unreachable(error)), None));
-                        }
-                    }
-                    None => pipeline.input = None,
-                },
-            }
-        }
-    }
-
-    /// The oldest request still needs what leaves the log.
-    fn is_left_behind(&self) -> bool {
-        let kept_from = *self.kept_from.borrow();
-        let oldest = self.unanswered.front();
-        oldest.is_some_and(|(asked, ..)| asked.needed_index() < kept_from)
-    }
-
-    async fn send(&mut self, request: &AppendRequest) -> Result<(), LinkError> {
-        let is_purged = Asked::of(request).needed_index() < *self.kept_from.borrow();
-        if is_purged || !rpc::is_whole(request) {
-            let reason = "entries that it needs have left the log";
-            return Err(LinkError::NotSent(reason.into()));
-        }
-        let (head, body) = rpc::encode_append(request);
-        let bytes = head.len() + body.iter().map(bytes::Bytes::len).sum::<usize>();
-        let question = self.followers.ask(request.vote.leader_id.term);
-        self.unanswered
-            .push_back((Asked::of(request), question, bytes));
-        self.unanswered_bytes += bytes;
-        self.stream.send(Kind::Append, head, body).await
-    }
-
-    fn settle(
-        self,
-        asked: &Asked,
-        question: Question,
-        answer: Option<Result<Frame, LinkError>>,
-    ) -> (Rpc<AppendResult>, Option<Self>) {
-        let frame = match answer {
-            Some(Ok(frame)) => frame,
-            Some(Err(error)) => return (Err(unreachable(error)), None),
-            None => {
-                let lost = LinkError::Lost("the link closed the stream".into());
-                return (Err(unreachable(lost)), None);
-            }
-        };
-        match frame.kind {
-            Kind::AppendReply => match rpc::decode_append_result(frame.payload) {
-                Ok(answer) => match asked.settle(self.ends, answer) {
-                    Ok(answer) => {
-                        self.followers.note(self.ends.1, question, &answer);
-                        let goes_on = answer.is_ok();
-                        (Ok(answer), goes_on.then_some(self))
-                    }
-                    Err(error) => (Err(malformed(&error)), None),
-                },
-                Err(error) => (Err(malformed(&error)), None),
-            },
-            _ => {
-                let reason = LinkError::Lost(rpc::decode_text(frame.payload));
-                (Err(malformed(&reason)), None)
-            }
-        }
-    }
-}
-
 fn expect_answer(frame: Frame) -> Rpc<Frame> {
     if matches!(frame.kind, Kind::Failed | Kind::StreamEnd) {
         let text = rpc::decode_text(frame.payload);
@@ -446,20 +355,6 @@ fn expect_answer(frame: Frame) -> Rpc<Frame> {
     }
     Ok(frame)
 }
-
-/// A peer that cannot be reached: openraft backs off.
-fn unreachable(error: LinkError) -> RPCError<TypeConfig> {
-    RPCError::Unreachable(Unreachable::new(&error))
-}
-
-fn malformed<E: std::error::Error + 'static>(error: &E) -> RPCError<TypeConfig> {
-    RPCError::Network(NetworkError::new(error))
-}
-
-/// Unanswered append requests per follower (openraft's server holds 64).
-const WINDOW_REQUESTS_MAX: usize = 32;
-/// Unanswered bytes per follower.
-const WINDOW_BYTES_MAX: usize = 16 << 20;
 
 #[cfg(test)]
 mod tests {

@@ -197,7 +197,7 @@ impl<S: StateMachine> Core<S> {
             let _ = leadership
                 .wait_for(|now| now.leader.is_some_and(|now| now != leader))
                 .await;
-            TypeConfig::sleep_until(self.contact.silent_at(leader)).await;
+            tokio::time::sleep_until(self.contact.silent_at(leader)).await;
         };
         tokio::select! {
             biased;
@@ -229,7 +229,6 @@ impl<S: StateMachine> Core<S> {
                         // half done because nobody waits any more.
                         let _ = reply.send(membership::change(&core, change).await);
                     }
-                    Command::Standing(stands) => core.raft.runtime_config().elect(stands),
                     Command::Replace { reply } => {
                         // Detached for the same reason.
                         let _ = reply.send(repair::replace_state(&core).await);
@@ -350,7 +349,6 @@ pub(crate) enum Command {
         timeout: Duration,
         reply: oneshot::Sender<Result<(), crate::error::TransferError>>,
     },
-    Standing(bool),
     Replace {
         reply: oneshot::Sender<Result<u64, crate::error::ReplaceError>>,
     },

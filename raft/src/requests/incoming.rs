@@ -10,16 +10,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::stream;
-use openraft::type_config::TypeConfigExt;
 use quoin_failpoint::failpoint;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 
+use super::appends::{self, AppendStream};
+use super::votes;
+use crate::core::membership::CAUGHT_UP_ENTRIES;
 use crate::core::{Core, install, repair};
+use crate::protocol::quorum::is_quorum;
+use crate::protocol::report::Report;
 use crate::protocol::rpc::{self, AppendRequest, Forwarded, SnapshotBegin, SnapshotReply};
-use crate::protocol::types::{TypeConfig, Vote};
-use crate::shared::Leadership;
+use crate::protocol::types::Vote;
+use crate::replication::notices::Notice;
+use crate::replication::pipeline::WINDOW_REQUESTS_MAX;
 use crate::snapshot::{Receiver, WINDOW_CHUNKS_MAX};
 use crate::state_machine::StateMachine;
 use crate::transport::frame::{Frame, Kind};
@@ -80,7 +83,7 @@ impl<S: StateMachine> Drop for PeerSession<S> {
 
 /// Where the frames of a stream go.
 enum Feed {
-    Append(mpsc::Sender<AppendRequest>),
+    Append(mpsc::Sender<AppendRequest>, watch::Sender<Notice>),
     Snapshot(mpsc::Sender<Frame>),
 }
 
@@ -95,6 +98,8 @@ impl<S: StateMachine> Session for PeerSession<S> {
             Kind::Append | Kind::Heartbeat | Kind::SnapshotChunk
         ) {
             self.has_led = true;
+        }
+        if frame.kind == Kind::SnapshotChunk {
             self.core.contact.note(self.peer);
         }
         match frame.kind {
@@ -106,7 +111,15 @@ impl<S: StateMachine> Session for PeerSession<S> {
                 self.streams.remove(&frame.id);
                 Ok(())
             }
-            Kind::Heartbeat
+            Kind::Notice => {
+                let notice = Notice::decode(frame.payload).map_err(|error| error.to_string())?;
+                if let Some(Feed::Append(_, notices)) = self.streams.get(&frame.id) {
+                    notices.send_replace(notice);
+                }
+                Ok(())
+            }
+            Kind::Probe
+            | Kind::Heartbeat
             | Kind::Vote
             | Kind::PreVote
             | Kind::Transfer
@@ -122,15 +135,23 @@ impl<S: StateMachine> Session for PeerSession<S> {
 impl<S: StateMachine> PeerSession<S> {
     async fn append(&mut self, frame: Frame) -> Result<(), String> {
         let request = rpc::decode_append(frame.payload).map_err(|error| error.to_string())?;
-        check_leader(&self.core, &request.vote)?;
+        note_leader(&self.core, self.peer, &request.vote)?;
         if !self.streams.contains_key(&frame.id) {
             self.check_streams()?;
-            let (feed, requests) = mpsc::channel(STREAM_REQUESTS_MAX);
-            self.streams.insert(frame.id, Feed::Append(feed));
-            let (core, outbox) = (Arc::clone(&self.core), self.outbox.clone());
-            tokio::spawn(async move { append_stream(&core, frame.id, requests, outbox).await });
+            // Room for the leader's whole window, so that pings are read behind a slow disk.
+            let (feed, requests) = mpsc::channel(WINDOW_REQUESTS_MAX);
+            let (notify, notices) = watch::channel(Notice::default());
+            self.streams.insert(frame.id, Feed::Append(feed, notify));
+            let stream = AppendStream {
+                id: frame.id,
+                vote: request.vote,
+                requests,
+                notices,
+                outbox: self.outbox.clone(),
+            };
+            tokio::spawn(stream.run(Arc::clone(&self.core)));
         }
-        if let Some(Feed::Append(feed)) = self.streams.get(&frame.id) {
+        if let Some(Feed::Append(feed, _)) = self.streams.get(&frame.id) {
             // A stream that has ended refuses; its end is on the way already.
             let _ = feed.send(request).await;
         }
@@ -168,7 +189,7 @@ impl<S: StateMachine> PeerSession<S> {
 
     fn check_streams(&mut self) -> Result<(), String> {
         self.streams.retain(|_, feed| match feed {
-            Feed::Append(feed) => !feed.is_closed(),
+            Feed::Append(feed, _) => !feed.is_closed(),
             Feed::Snapshot(feed) => !feed.is_closed(),
         });
         if self.streams.len() >= STREAMS_MAX {
@@ -223,46 +244,29 @@ fn check_sender<S: StateMachine>(
     }
 }
 
-/// openraft queues a command for apply each time that more is committed. While apply waits for
-/// the disk, that queue would grow and at last stop the core; a later request brings the commit.
-fn without_commit_if_paused<S: StateMachine>(
-    core: &Core<S>,
-    mut request: AppendRequest,
-) -> AppendRequest {
-    if core.shared.is_apply_paused.load(Ordering::Relaxed) {
-        request.leader_commit = None;
+/// Counts a message as contact with a leader, unless this member has seen a later term.
+fn note_leader<S: StateMachine>(core: &Core<S>, peer: u64, vote: &Vote) -> Result<(), String> {
+    check_leader(core, vote)?;
+    if vote.leader_id.term >= core.log_store.latest_term() {
+        core.contact.note(peer);
     }
-    request
+    Ok(())
 }
 
-async fn append_stream<S: StateMachine>(
-    core: &Arc<Core<S>>,
-    id: u64,
-    requests: mpsc::Receiver<AppendRequest>,
-    outbox: Outbox,
-) {
-    let feed = (Arc::clone(core), requests);
-    let input = stream::unfold(feed, |(core, mut requests)| async move {
-        let request = requests.recv().await?;
-        core.stages.appends_allowed().await;
-        Some((without_commit_if_paused(&core, request), (core, requests)))
-    });
-    // Polling openraft's stream after its end panics.
-    let mut results = Box::pin(core.raft.stream_append(input).fuse());
-    let mut reason = "stream ended".to_owned();
-    while let Some(result) = results.next().await {
-        match result {
-            Ok(result) => {
-                let head = rpc::encode_append_result(&result);
-                send(&outbox, Kind::AppendReply, id, head).await;
-            }
-            Err(fatal) => {
-                reason = fatal.to_string();
-                break;
-            }
-        }
+fn report<S: StateMachine>(core: &Core<S>) -> Report {
+    let shared = &core.shared;
+    let is_reached = |id| id == shared.member_id || shared.conditions.report(id).is_some();
+    let committed = core.log_store.committed().map_or(0, |id| id.index);
+    let is_applying = !shared.is_apply_paused.load(Ordering::Relaxed)
+        && committed < shared.applied.load(Ordering::Acquire) + CAUGHT_UP_ENTRIES;
+    Report {
+        priority: core.config.leader_priority,
+        is_leading: core.leading().is_some(),
+        is_ready: shared.stands()
+            && is_applying
+            && is_quorum(core.membership().membership(), is_reached),
+        sync: core.log_store.sync_time(),
     }
-    send(&outbox, Kind::StreamEnd, id, rpc::encode_text(&reason)).await;
 }
 
 async fn answer<S: StateMachine>(
@@ -273,33 +277,20 @@ async fn answer<S: StateMachine>(
     let payload = frame.payload;
     let text = |error: &dyn std::fmt::Display| error.to_string();
     match frame.kind {
+        Kind::Probe => Ok((Kind::Report, report(core).encode())),
         Kind::Heartbeat => {
             let request = rpc::decode_append(payload).map_err(|error| text(&error))?;
-            check_leader(core, &request.vote)?;
-            let input = stream::iter([without_commit_if_paused(core, request)]);
-            let mut results = Box::pin(core.raft.stream_append(input).fuse());
-            // An answer waits until entries are durable here. Behind a disk that hangs, those
-            // that the leader has given up on would pile up.
-            let patience = core.config.election_timeout;
-            let result = TypeConfig::timeout(patience, results.next()).await;
-            let result = result.map_err(|_| "the disk did not answer")?;
-            let result = result.ok_or("stopped")?.map_err(|error| text(&error))?;
+            note_leader(core, peer, &request.vote)?;
+            let result = appends::heartbeat(core, request).await?;
             Ok((Kind::HeartbeatReply, rpc::encode_append_result(&result)))
         }
         Kind::Vote | Kind::PreVote => {
             let request = rpc::decode_vote_request(payload).map_err(|error| text(&error))?;
             check_candidate(core, &request.vote)?;
-            let Leadership { leader, term, .. } = core.leadership();
-            let is_led = leader.is_some_and(|leader| core.contact.is_back(leader, term));
-            if is_led && !request.leadership_transfer {
-                return Err("the leader is in contact".into());
-            }
-            let response = if frame.kind == Kind::Vote {
-                core.raft.vote(request).await
-            } else {
-                core.raft.pre_vote(request).await
+            let response = match frame.kind {
+                Kind::Vote => votes::vote(core, request).await?,
+                _ => votes::pre_vote(core, request).await?,
             };
-            let response = response.map_err(|error| text(&error))?;
             Ok((Kind::VoteReply, rpc::encode_vote_response(&response)))
         }
         Kind::Transfer => {
@@ -321,7 +312,7 @@ async fn answer<S: StateMachine>(
         )),
         Kind::ReadIndex => Ok((
             Kind::ReadIndexReply,
-            core.read_index_here(payload).await.encode(),
+            core.read_index_here(peer, payload).await.encode(),
         )),
         Kind::Request => Ok((
             Kind::RequestReply,
@@ -426,8 +417,6 @@ async fn own_vote<S: StateMachine>(core: &Core<S>) -> Result<Vote, String> {
     vote.map_err(|error| error.to_string())
 }
 
-/// Append requests of a stream between reading and openraft.
-const STREAM_REQUESTS_MAX: usize = 64;
 /// Open streams per connection: one per term and leader, with room for a
 /// burst of elections.
 const STREAMS_MAX: usize = 64;

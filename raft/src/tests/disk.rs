@@ -123,7 +123,7 @@ async fn a_leader_with_a_hanging_disk_is_replaced_and_says_so() {
     until(|| !node.watch_leader().borrow().is_leader).await;
     assert_eq!(node.metrics().disk_stalls.value(), 1);
     let reading = node.clone();
-    let read = tokio::spawn(async move { reading.read_index(1).await });
+    let read = tokio::spawn(async move { reading.read_index(1).await.map(|at| at.index) });
     for number in 3..20 {
         cluster
             .propose(others[number % 2], &format!("a={number}"))

@@ -150,7 +150,7 @@ async fn a_leader_cut_off_is_replaced_and_serves_no_stale_reads() {
         network.cut(address(old), address(*other));
     }
     let isolated = cluster.members[old].node().clone();
-    let stale_read = tokio::spawn(async move { isolated.read_index(1).await });
+    let stale_read = tokio::spawn(async move { isolated.read_index(1).await.map(|at| at.index) });
     // A proposal that is forwarded to the old leader has an unknown outcome.
     let old_id = cluster.members[old].node().status().member_id;
     let follower = cluster.members[others[0]].node();

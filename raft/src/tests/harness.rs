@@ -98,7 +98,7 @@ impl TestMember {
     /// A linearizable read on this member.
     pub(crate) async fn read(&self, name: &str) -> Option<String> {
         let index = within(self.node().read_index(1)).await.unwrap();
-        self.wait_applied(index).await;
+        self.wait_applied(index.index).await;
         self.value(name)
     }
 

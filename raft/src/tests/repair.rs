@@ -92,7 +92,7 @@ async fn what_cannot_be_replaced_stays_as_it_is() {
         Some("1")
     );
     // A leader whose own state is in doubt has none to give.
-    cluster.members[leader].node().set_standing(false).await;
+    cluster.members[leader].node().set_standing(false);
     plant(&cluster, follower);
     let refused = within(cluster.members[follower].node().replace_state()).await;
     assert!(
@@ -124,7 +124,7 @@ async fn a_member_that_does_not_stand_votes_and_is_not_elected() {
     let leader = cluster.leader().await;
     let unfit = (leader + 1) % 3;
     let unfit_id = cluster.members[unfit].config.member_id;
-    cluster.members[unfit].node().set_standing(false).await;
+    cluster.members[unfit].node().set_standing(false);
     let target = Some(unfit_id);
     let node = cluster.members[leader].node().clone();
     let moved = within(node.transfer_leadership(target, Duration::from_millis(500))).await;
@@ -205,7 +205,7 @@ async fn the_log_of_a_member_that_does_not_stand_is_not_lost_with_the_leader() {
     let leader = cluster.leader().await;
     let (unfit, laggard) = ((leader + 1) % 3, (leader + 2) % 3);
     let unfit_node = cluster.members[unfit].node().clone();
-    unfit_node.set_standing(false).await;
+    unfit_node.set_standing(false);
     let address = |place: usize| cluster.members[place].address.clone();
     network.cut(&address(laggard), &address(leader));
     network.cut(&address(laggard), &address(unfit));
@@ -238,11 +238,11 @@ async fn a_leader_in_doubt_of_its_state_gives_it_to_nobody() {
     let laggard = leave_one_behind(&mut cluster, "v").await;
     let leader = cluster.leader().await;
     let node = cluster.members[leader].node().clone();
-    node.set_standing(false).await;
+    node.set_standing(false);
     cluster.members[laggard].start().await;
     until(|| node.metrics().snapshots_send_failed.value() >= 1).await;
     assert_eq!(node.metrics().snapshots_sent.value(), 0);
-    node.set_standing(true).await;
+    node.set_standing(true);
     assert_eq!(
         cluster.members[laggard].read("m119").await.as_deref(),
         Some("v")

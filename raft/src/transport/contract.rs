@@ -137,6 +137,7 @@ fn timed_peers(
         origin: crate::Origin::default(),
         transport,
         timing,
+        callbacks: Callbacks::default(),
         pool: EntryPool::new(Arc::clone(&metrics)),
         metrics,
         on_removed: Box::new(|| {}),

@@ -25,11 +25,15 @@ pub(crate) enum Kind {
     Pong = 5,
     AskRoster = 6,
     Roster = 7,
+    Probe = 8,
+    Report = 9,
     Append = 10,
     AppendReply = 11,
     StreamEnd = 12,
     Heartbeat = 13,
     HeartbeatReply = 14,
+    Notice = 15,
+    CallBack = 16,
     Vote = 20,
     PreVote = 21,
     VoteReply = 22,
@@ -122,6 +126,11 @@ pub(crate) enum FrameError {
     Closed,
     #[error("header checksum does not match")]
     HeaderChecksum,
+    #[error(
+        "the answer is HTTP, as from a reverse proxy or a client port; members speak their own \
+         protocol, so forward the peer URL as plain TCP to --listen-peer-urls"
+    )]
+    Http,
     #[error("payload checksum does not match")]
     PayloadChecksum,
     #[error("unknown frame kind {0}")]
@@ -257,7 +266,14 @@ impl Header {
         ] = rest;
         let crc = crc32fast::hash(header.get(..HEADER_BYTES - 4).unwrap_or_default());
         if crc != u32::from_le_bytes([h0, h1, h2, h3]) {
-            return Err(FrameError::HeaderChecksum);
+            return Err(match header {
+                // A status line, a bare error page, or the settings of HTTP/2.
+                [b'H', b'T', b'T', b'P', b'/', ..]
+                | [b'<', b'!', b'D', b'O', b'C', ..]
+                | [b'<', b'h', b't', b'm', b'l', ..]
+                | [0, 0, _, 4, 0, 0, 0, 0, 0, ..] => FrameError::Http,
+                _ => FrameError::HeaderChecksum,
+            });
         }
         if [r0, r1, r2] != [0; 3] {
             return Err(FrameError::Reserved);
@@ -284,7 +300,7 @@ impl Header {
 }
 
 /// Every kind.
-pub(crate) const ALL_KINDS: [Kind; 30] = [
+pub(crate) const ALL_KINDS: [Kind; 34] = [
     Kind::Hello,
     Kind::Welcome,
     Kind::Refused,
@@ -292,11 +308,15 @@ pub(crate) const ALL_KINDS: [Kind; 30] = [
     Kind::Pong,
     Kind::AskRoster,
     Kind::Roster,
+    Kind::Probe,
+    Kind::Report,
     Kind::Append,
     Kind::AppendReply,
     Kind::StreamEnd,
     Kind::Heartbeat,
     Kind::HeartbeatReply,
+    Kind::Notice,
+    Kind::CallBack,
     Kind::Vote,
     Kind::PreVote,
     Kind::VoteReply,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::frame::{Frame, FrameReader, Kind, OutFrame};
+use super::frame::{Frame, FrameError, FrameReader, Kind, OutFrame};
 use super::roster::{Roster, check_question};
 use super::vectored::FrameWriter;
 use super::{Class, Connection};
@@ -31,6 +31,8 @@ pub(crate) struct Identity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
     pub(crate) class: Class,
+    /// The dialling side calls back: it answers requests on this connection.
+    pub(crate) is_reversed: bool,
     pub(crate) from: Identity,
     pub(crate) to: u64,
 }
@@ -59,6 +61,8 @@ pub(crate) enum Reason {
 pub(crate) enum HandshakeError {
     Refused(Refusal),
     Broken(String),
+    /// The peer sent a TLS alert, as for a certificate that it does not accept.
+    Tls(String),
     /// No member: it asked for the roster and was answered.
     Asked,
 }
@@ -68,7 +72,7 @@ impl Hello {
         let mut out = BytesMut::with_capacity(40);
         out.put_slice(&MAGIC);
         out.put_u16_le(VERSION);
-        out.put_u8(self.class as u8);
+        out.put_u8(self.class as u8 | if self.is_reversed { REVERSED } else { 0 });
         out.put_u64_le(self.from.cluster_id);
         out.put_u64_le(self.from.member_id);
         out.put_u64_le(self.to);
@@ -93,7 +97,8 @@ impl Hello {
             }
         }
         let class = reader.byte()?;
-        let class = Class::from_byte(class).ok_or(CodecError::Unknown {
+        let is_reversed = class & REVERSED != 0;
+        let class = Class::from_byte(class & !REVERSED).ok_or(CodecError::Unknown {
             what: "connection class",
             value: class.into(),
         })?;
@@ -103,6 +108,7 @@ impl Hello {
         };
         let hello = Self {
             class,
+            is_reversed,
             from,
             to: reader.long()?,
         };
@@ -135,13 +141,13 @@ impl Refusal {
     }
 }
 
-/// The dialling side.
+/// The dialling side. Returns whether the peer has [`EXTENSIONS`].
 pub(crate) async fn greet<R, W>(
     reader: &mut FrameReader<R>,
     writer: &mut FrameWriter<W>,
     hello: &Hello,
     origin: &Origin,
-) -> Result<(), HandshakeError>
+) -> Result<bool, HandshakeError>
 where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
@@ -152,14 +158,16 @@ where
         .write(&[frame])
         .await
         .map_err(|error| broken(error.to_string()))?;
-    let Frame { kind, payload, .. } = reader
-        .next()
-        .await
-        .map_err(|error| broken(error.to_string()))?;
+    let Frame { kind, id, payload } = reader.next().await.map_err(|error| match error {
+        FrameError::Io(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+            HandshakeError::Tls(error.to_string())
+        }
+        error => broken(error.to_string()),
+    })?;
     match kind {
         Kind::Welcome => {
             reader.trust();
-            Ok(())
+            Ok(id & EXTENSIONS != 0)
         }
         Kind::Refused => match Refusal::decode(payload) {
             Ok(mut refusal) => {
@@ -214,7 +222,7 @@ where
         }),
     };
     let answer = match &verdict {
-        Ok(_) => OutFrame::new(Kind::Welcome, 0, Bytes::new()),
+        Ok(_) => OutFrame::new(Kind::Welcome, EXTENSIONS, Bytes::new()),
         Err(refusal) => OutFrame::new(Kind::Refused, 0, refusal.encode()),
     };
     writer
@@ -310,6 +318,10 @@ const ORIGIN_ADVICE: &str = "Stop the member with the wrong data, move its data 
                              instead";
 /// Keeps a refusal within the payload that the dialling side accepts before the handshake.
 const REFUSAL_CHARS_MAX: usize = 1000;
+/// Bit in the id of a welcome: its sender knows probes, notices and callbacks.
+const EXTENSIONS: u64 = 1;
+/// Bit in the class of a hello.
+const REVERSED: u8 = 0x80;
 /// First bytes of every hello.
 pub(super) const MAGIC: [u8; 8] = *b"QUOINPR\x01";
 /// Version of the peer protocol.
@@ -342,6 +354,7 @@ mod tests {
         };
         let hello = Hello {
             class: Class::Control,
+            is_reversed: false,
             from: member(3),
             to: 2,
         };
@@ -396,6 +409,7 @@ mod tests {
         };
         let hello = Hello {
             class: Class::Control,
+            is_reversed: false,
             from: Identity {
                 cluster_id: 1,
                 member_id: 3,

@@ -24,14 +24,14 @@ use openraft::type_config::TypeConfigExt;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-use super::frame::{Frame, FrameReader, Kind, OutFrame};
-use super::handshake::{HandshakeError, Hello, Reason, greet};
+use super::Class;
+use super::callback::Callback;
+use super::dial::{DialError, Dialer, Framed, Reader, Writer};
+use super::frame::{Frame, Kind, OutFrame};
 use super::meter::{Meter, ignores_loss};
 use super::peers::Shared;
 use super::pending::{Outgoing, Pending, Waiter};
 use super::silence::{Silence, Verdict};
-use super::vectored::FrameWriter;
-use super::{Class, Connection};
 use crate::protocol::types::TypeConfig;
 
 /// Why a request has no answer.
@@ -51,8 +51,16 @@ pub(crate) struct Link {
     queue: mpsc::Sender<Outgoing>,
     next_id: Arc<AtomicU64>,
     urls: Arc<Mutex<Vec<String>>>,
-    is_connected: watch::Receiver<bool>,
+    connection: watch::Receiver<Option<Connected>>,
     expired: Arc<Notify>,
+}
+
+/// What is known of the present connection.
+#[derive(Debug)]
+struct Connected {
+    has_extensions: bool,
+    /// Why the peer had to call back; cleared once it can be dialled again.
+    dial_error: Option<String>,
 }
 
 impl Link {
@@ -60,9 +68,10 @@ impl Link {
     pub(super) fn spawn(shared: Arc<Shared>, peer: u64, class: Class, urls: Vec<String>) -> Self {
         let (queue, incoming) = mpsc::channel(QUEUE_FRAMES_MAX);
         let urls = Arc::new(Mutex::new(urls));
-        let (connected, is_connected) = watch::channel(false);
+        let (connected, connection) = watch::channel(None);
         let expired = Arc::new(Notify::new());
         let task = Task {
+            dialer: Dialer::new(Arc::clone(&shared), peer, class, false),
             shared,
             peer,
             class,
@@ -71,7 +80,6 @@ impl Link {
             pending: Mutex::default(),
             patience_factor: 1,
             failures: 0,
-            refusal: Mutex::new(None),
             connected,
             expired: Arc::clone(&expired),
         };
@@ -80,19 +88,35 @@ impl Link {
             queue,
             next_id: Arc::new(AtomicU64::new(1)),
             urls,
-            is_connected,
+            connection,
             expired,
         }
     }
 
     /// The peer has taken this connection, and it has not broken since.
     pub(crate) fn is_connected(&self) -> bool {
-        *self.is_connected.borrow()
+        self.connection.borrow().is_some()
+    }
+
+    /// The connected peer knows probes, notices and callbacks.
+    pub(crate) fn has_extensions(&self) -> bool {
+        let connection = self.connection.borrow();
+        connection.as_ref().is_some_and(|it| it.has_extensions)
+    }
+
+    /// Why the peer cannot be dialled, while the link uses a connection that the peer opened.
+    pub(crate) fn dial_error(&self) -> Option<String> {
+        self.connection.borrow().as_ref()?.dial_error.clone()
+    }
+
+    /// Resolves when there is a connection.
+    pub(crate) async fn connected(&self) {
+        let _ = self.connection.clone().wait_for(Option::is_some).await;
     }
 
     /// Resolves when there is no connection.
     pub(crate) async fn disconnected(&self) {
-        let _ = self.is_connected.clone().wait_for(|is| !is).await;
+        let _ = self.connection.clone().wait_for(Option::is_none).await;
     }
 
     /// Waits for a sign of life from the peer, connecting if need be.
@@ -173,6 +197,10 @@ impl Stream {
         self.link.push(Outgoing { frame, waiter }).await
     }
 
+    pub(crate) fn link(&self) -> &Link {
+        &self.link
+    }
+
     /// An answer has missed a deadline of the caller's own: closes the connection.
     pub(crate) fn expire(&self) {
         self.link.expired.notify_waiters();
@@ -212,10 +240,9 @@ struct Task {
     /// Multiplies `Timing::patience`.
     patience_factor: u32,
     failures: u32,
-    /// The refusal that was logged last since the peer took a connection.
-    refusal: Mutex<Option<String>>,
+    dialer: Dialer,
     /// Set while a connection is served.
-    connected: watch::Sender<bool>,
+    connected: watch::Sender<Option<Connected>>,
     /// See [`Stream::expire`].
     expired: Arc<Notify>,
 }
@@ -224,20 +251,27 @@ impl Task {
     async fn run(mut self) {
         let mut down: Option<(openraft::alias::InstantOf<TypeConfig>, String)> = None;
         while let Some(first) = self.incoming.recv().await {
+            if first.waiter.is_gone() {
+                continue;
+            }
+            // A probe decides whether a leader is back, so an earlier failure must not answer it.
             if let Some((until, reason)) = &down
                 && TypeConfig::now() < *until
+                && first.frame.kind != Kind::Probe
             {
                 self.refuse(first, reason);
                 continue;
             }
             match self.connect().await {
-                Ok((reader, writer)) => {
+                Ok((framed, dial_error)) => {
                     self.failures = 0;
                     down = None;
-                    *self.refusal.get_mut() = None;
-                    self.connected.send_replace(true);
-                    let end = self.serve(reader, writer, first).await;
-                    self.connected.send_replace(false);
+                    self.connected.send_replace(Some(Connected {
+                        has_extensions: framed.has_extensions,
+                        dial_error,
+                    }));
+                    let end = self.serve(framed, first).await;
+                    self.connected.send_replace(None);
                     self.close(end);
                 }
                 Err(reason) => {
@@ -284,85 +318,106 @@ impl Task {
         wait.min(BACKOFF_MAX)
     }
 
-    async fn connect(&self) -> Result<(Reader, Writer), String> {
+    /// Dials, and asks the peer to call back if that fails or is slow. With a connection that the
+    /// peer opened comes the reason for it.
+    async fn connect(&mut self) -> Result<(Framed, Option<String>), String> {
         let urls = self.urls.lock().clone();
-        let mut reason = format!("member {:x} has no address", self.peer);
-        for url in &urls {
-            let dial = self.shared.transport.connect(url);
-            let attempt = async {
-                let connection = dial.await.map_err(|e| format!("connect to {url}: {e}"))?;
-                self.greet(connection)
-                    .await
-                    .map_err(|e| format!("{url}: {e}"))
-            };
-            let limit = self.shared.timing.connect_timeout;
-            match TypeConfig::timeout(limit, attempt).await {
-                Ok(Ok(pair)) => return Ok(pair),
-                Ok(Err(error)) => reason = error,
-                Err(_) => reason = format!("connect to {url}: no answer within {limit:?}"),
+        let (shared, peer, class) = (&self.shared, self.peer, self.class);
+        let called_back = || shared.callbacks.ask(peer, class, shared.timing.dead_after);
+        let called_back_first = async {
+            loop {
+                TypeConfig::sleep(shared.timing.connect_timeout / 2).await;
+                if let Some(framed) = called_back().await {
+                    return framed;
+                }
             }
-        }
-        Err(reason)
-    }
-
-    async fn greet(&self, connection: Connection) -> Result<(Reader, Writer), String> {
-        let mut reader = FrameReader::new(connection.reader, self.shared.pool.clone());
-        let mut writer = FrameWriter::new(connection.writer, Arc::clone(&self.shared.metrics));
-        let hello = Hello {
-            class: self.class,
-            from: self.shared.own,
-            to: self.peer,
         };
-        match greet(&mut reader, &mut writer, &hello, &self.shared.origin).await {
-            Ok(()) => Ok((reader, writer)),
-            Err(HandshakeError::Broken(error)) => Err(error),
-            Err(HandshakeError::Asked) => Err("asked for the members".into()),
-            Err(HandshakeError::Refused(refusal)) => {
-                let before = self.refusal.lock().replace(refusal.text.clone());
-                if before.as_ref() != Some(&refusal.text) {
-                    let peer = format!("{:x}", self.peer);
-                    tracing::error!("remote-peer-id" = peer, reason = %refusal, "peer refused us");
-                }
-                if refusal.reason == Reason::Removed {
-                    (self.shared.on_removed)();
-                }
-                Err(format!("refused: {refusal}"))
+        let dialled = tokio::select! {
+            biased;
+            dialled = self.dialer.dial(&urls) => dialled,
+            framed = called_back_first => {
+                return Ok((framed, Some(format!("connect to {}: no answer", urls.join(", ")))));
             }
+        };
+        match dialled {
+            Ok(framed) => Ok((framed, None)),
+            Err(DialError::Refused(reason)) => Err(reason),
+            Err(DialError::Unreachable(reason)) => match called_back().await {
+                Some(framed) => Ok((framed, Some(reason))),
+                None => Err(reason),
+            },
         }
     }
 
     /// Works the connection until it breaks; returns why.
-    async fn serve(&mut self, mut reader: Reader, mut writer: Writer, first: Outgoing) -> End {
-        let heard = reader.received();
+    async fn serve(&mut self, mut framed: Framed, first: Outgoing) -> End {
+        let heard = framed.reader.received();
         let ping = Notify::new();
-        let (shared, pending) = (&*self.shared, &self.pending);
+        let (shared, pending, peer, urls) = (&*self.shared, &self.pending, self.peer, &self.urls);
         let patience = shared.timing.patience() * self.patience_factor;
-        let meter = || Meter::new(&shared.metrics, self.peer);
-        let incoming = &mut self.incoming;
+        let meter = || Meter::new(&shared.metrics, peer);
+        let admit = |mut next: Outgoing| {
+            if next.frame.kind == Kind::Probe && !framed.has_extensions {
+                next.frame.kind = Kind::Ping;
+            }
+            pending.lock().admit(next)
+        };
+        let receive = |frame: Frame| {
+            if frame.kind != Kind::CallBack {
+                pending.lock().answer(frame);
+            } else if let Some(class) = u8::try_from(frame.id).ok().and_then(Class::from_byte) {
+                let urls = urls.lock().clone();
+                shared.callbacks.queue(Callback { peer, class, urls });
+            }
+        };
+        let (incoming, writer) = (&mut self.incoming, &mut framed.writer);
+        let redial = redial_loop(shared, &mut self.dialer, urls, &self.connected);
         tokio::select! {
-            end = write_loop(incoming, &mut writer, meter(), pending, &ping, first) => end,
-            reason = read_loop(&mut reader, meter(), pending) => End::Broken(reason),
+            end = write_loop(incoming, writer, meter(), admit, &ping, first) => end,
+            reason = read_loop(&mut framed.reader, meter(), receive) => End::Broken(reason),
             end = watch_loop(shared, patience, pending, &heard, &ping) => end,
+            Some(refusal) = redial => End::Broken(refusal),
             () = self.expired.notified() => End::Expired(missed(Kind::SnapshotChunk)),
         }
     }
+}
+
+/// Keeps the dial error of a called-back connection current. Returns a refusal, which ends that
+/// connection, or `None` once the peer can be dialled.
+async fn redial_loop(
+    shared: &Shared,
+    dialer: &mut Dialer,
+    urls: &Mutex<Vec<String>>,
+    connected: &watch::Sender<Option<Connected>>,
+) -> Option<String> {
+    while connected.borrow().as_ref()?.dial_error.is_some() {
+        TypeConfig::sleep(shared.timing.keepalive).await;
+        let urls = urls.lock().clone();
+        let dial_error = match dialer.dial(&urls).await {
+            Ok(_) => None,
+            Err(DialError::Unreachable(reason)) => Some(reason),
+            Err(DialError::Refused(reason)) => return Some(reason),
+        };
+        connected.send_replace(Some(Connected {
+            has_extensions: true,
+            dial_error,
+        }));
+    }
+    None
 }
 
 async fn write_loop(
     incoming: &mut mpsc::Receiver<Outgoing>,
     writer: &mut Writer,
     mut meter: Meter<'_>,
-    pending: &Mutex<Pending>,
+    admit: impl Fn(Outgoing) -> Option<OutFrame>,
     ping: &Notify,
     first: Outgoing,
 ) -> End {
     let mut batch = vec![first];
     let mut frames = Vec::new();
     loop {
-        {
-            let mut pending = pending.lock();
-            frames.extend(batch.drain(..).filter_map(|next| pending.admit(next)));
-        }
+        frames.extend(batch.drain(..).filter_map(&admit));
         meter.send(&mut frames);
         if let Err(error) = writer.write(&frames).await {
             return End::Broken(error.to_string());
@@ -380,7 +435,7 @@ async fn write_loop(
     }
 }
 
-async fn read_loop(reader: &mut Reader, mut meter: Meter<'_>, pending: &Mutex<Pending>) -> String {
+async fn read_loop(reader: &mut Reader, mut meter: Meter<'_>, receive: impl Fn(Frame)) -> String {
     loop {
         let frame = match reader.next().await {
             Ok(frame) => frame,
@@ -389,7 +444,7 @@ async fn read_loop(reader: &mut Reader, mut meter: Meter<'_>, pending: &Mutex<Pe
         if let Err(reason) = meter.receive(&frame) {
             return reason;
         }
-        pending.lock().answer(frame);
+        receive(frame);
     }
 }
 
@@ -435,9 +490,6 @@ fn missed(kind: Kind) -> String {
     };
     format!("the peer did not answer {request} in time")
 }
-
-type Reader = FrameReader<Box<dyn tokio::io::AsyncRead + Send + Unpin>>;
-type Writer = FrameWriter<Box<dyn tokio::io::AsyncWrite + Send + Unpin>>;
 
 /// Frames queued per connection; senders wait above it.
 const QUEUE_FRAMES_MAX: usize = 1024;

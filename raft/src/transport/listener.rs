@@ -21,12 +21,13 @@ use openraft::type_config::TypeConfigExt;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::admission::accept_each;
+use super::callback::Callback;
+use super::dial::{Dialer, Framed};
 use super::frame::{Frame, FrameError, FrameReader, HEADER_BYTES, Kind, OutFrame};
 use super::handshake::{HandshakeError, welcome};
 use super::meter::Meter;
 use super::peers::{Shared, Timing, transfer_time};
-use super::vectored::FrameWriter;
-use super::{Accepted, Connection, Slot};
+use super::{Accepted, Class, Connection, Slot};
 use crate::protocol::types::TypeConfig;
 
 /// Where a session puts its answers; waits when full.
@@ -45,20 +46,40 @@ pub(crate) trait Session: Send {
     fn handle(&mut self, frame: Frame) -> impl Future<Output = Result<(), String>> + Send;
 }
 
-/// Accepts connections until the task is dropped.
+/// Accepts connections, and calls back the peers that ask for it, until the task is dropped.
 pub(crate) async fn accept_loop<S: Service>(shared: Arc<Shared>, service: S) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let calling = call_back(Arc::clone(&shared), service.clone(), Arc::clone(&slots));
     let serve_one = |Accepted { address, handshake }, unfinished| {
         let (shared, service, slots) = (Arc::clone(&shared), service.clone(), Arc::clone(&slots));
         async move {
-            let reason = serve(&shared, service, handshake, unfinished, &slots).await;
+            let reason = admit(&shared, service, handshake, unfinished, &slots).await;
             tracing::debug!(address, reason, "peer connection ended");
         }
     };
-    match accept_each(&*shared.transport, serve_one).await {}
+    futures_util::future::join(accept_each(&*shared.transport, serve_one), calling).await;
 }
 
-async fn serve<S: Service>(
+async fn call_back<S: Service>(shared: Arc<Shared>, service: S, slots: Arc<Semaphore>) {
+    let mut requests = shared.callbacks.requests();
+    while let Some(Callback { peer, class, urls }) = requests.recv().await {
+        let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else {
+            continue;
+        };
+        let (shared, service) = (Arc::clone(&shared), service.clone());
+        tokio::spawn(async move {
+            let mut dialer = Dialer::new(Arc::clone(&shared), peer, class, true);
+            if !(shared.is_removed)(peer)
+                && let Ok(framed) = dialer.dial(&urls).await
+            {
+                serve(&shared, service, framed, peer, class).await;
+            }
+            drop(slot);
+        });
+    }
+}
+
+async fn admit<S: Service>(
     shared: &Shared,
     service: S,
     handshake: impl Future<Output = io::Result<Connection>>,
@@ -67,37 +88,53 @@ async fn serve<S: Service>(
 ) -> String {
     let greeted = unfinished.run(async {
         let connection = handshake.await.map_err(|error| error.to_string())?;
-        let mut reader = FrameReader::new(connection.reader, shared.pool.clone());
-        let mut writer = FrameWriter::new(connection.writer, Arc::clone(&shared.metrics));
+        let address = connection.address.clone();
+        let mut framed = Framed::new(shared, connection);
         let greeting = welcome(
-            &mut reader,
-            &mut writer,
+            &mut framed.reader,
+            &mut framed.writer,
             shared.own,
             &shared.origin,
             |id| (shared.is_removed)(id),
             || (shared.roster)(),
         );
-        match TypeConfig::timeout(shared.timing.connect_timeout, greeting).await {
-            Ok(Ok(hello)) => Ok((reader, writer, hello)),
+        match TypeConfig::timeout(shared.timing.connect_timeout * 2, greeting).await {
+            Ok(Ok(hello)) => Ok((framed, hello)),
             Ok(Err(HandshakeError::Refused(refusal))) => {
-                tracing::warn!(address = connection.address, reason = %refusal, "refused a peer");
+                tracing::warn!(address, reason = %refusal, "refused a peer");
                 Err(refusal.text)
             }
-            Ok(Err(HandshakeError::Broken(error))) => Err(error),
+            Ok(Err(HandshakeError::Broken(error) | HandshakeError::Tls(error))) => Err(error),
             Ok(Err(HandshakeError::Asked)) => Err("asked for the members".into()),
             Err(_) => Err("no hello in time".into()),
         }
     });
-    let (reader, mut writer, hello) = match greeted.await {
+    let (framed, hello) = match greeted.await {
         Some(Ok(greeted)) => greeted,
         Some(Err(reason)) => return reason,
         None => return "evicted before its hello".into(),
     };
+    let peer = hello.from.member_id;
+    if hello.is_reversed {
+        shared.callbacks.deliver(peer, hello.class, framed);
+        return "handed to a link".into();
+    }
     let Ok(_slot) = slots.try_acquire() else {
         return "too many peer connections".into();
     };
+    serve(shared, service, framed, peer, hello.class).await
+}
+
+/// Answers the requests on a greeted connection; returns why it ended.
+async fn serve<S: Service>(
+    shared: &Shared,
+    service: S,
+    framed: Framed,
+    peer: u64,
+    class: Class,
+) -> String {
+    let (reader, mut writer) = (framed.reader, framed.writer);
     let (outbox, mut answers) = mpsc::channel::<OutFrame>(OUTBOX_FRAMES_MAX);
-    let peer = hello.from.member_id;
     let session = service.session(peer, outbox.clone());
     let write = async {
         let (mut frames, mut meter) = (Vec::new(), Meter::new(&shared.metrics, peer));
@@ -123,7 +160,7 @@ async fn serve<S: Service>(
             shared.metrics.with_peer(peer, |peer| peer.receive_failures.add(1));
             tracing::warn!(
                 "remote-peer-id" = format!("{peer:x}"),
-                "stream-type" = hello.class.name(),
+                "stream-type" = class.name(),
                 error,
                 "closed TCP streaming connection from remote peer"
             );
@@ -160,6 +197,9 @@ where
     let (received, mut meter) = (reader.received(), Meter::new(&shared.metrics, peer));
     while let Some(frame) = receive(&mut reader, &received, &shared.timing, &outbox).await? {
         meter.receive(&frame)?;
+        if frame.kind == Kind::Probe {
+            shared.callbacks.register(peer, &outbox);
+        }
         if frame.kind == Kind::Ping {
             let pong = OutFrame::new(Kind::Pong, 0, Bytes::new());
             outbox.send(pong).await.map_err(|_| "closed")?;

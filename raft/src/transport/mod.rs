@@ -4,9 +4,11 @@
 //! framing, checksums, handshakes, reconnecting and timeouts are above it, so
 //! every implementation exercises the same code. A member dials one
 //! connection per peer and `Class`, lazily; answers come back on the
-//! connection the request went out on.
+//! connection the request went out on. A peer that cannot be dialled is asked to call back.
 
 mod admission;
+mod callback;
+mod dial;
 mod early;
 pub(crate) mod frame;
 mod handshake;
@@ -29,6 +31,7 @@ use std::io;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+pub(crate) use callback::Callbacks;
 pub use early::answer_during;
 pub use handshake::refuse;
 pub(crate) use handshake::{Identity, greeting_again};

@@ -8,14 +8,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::{Class, Identity, Link, Roster, Transport};
+use super::{Callbacks, Class, Identity, Link, Roster, Transport};
 use crate::metrics::Metrics;
 use crate::protocol::entry_pool::EntryPool;
 
 /// When a silent connection is asked and when it is given up.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
-    /// Limit of connecting and greeting.
+    /// Shortest limit of connecting, and of greeting.
     pub(crate) connect_timeout: Duration,
     /// How often silence is looked at.
     pub(crate) ping_interval: Duration,
@@ -124,6 +124,7 @@ pub(crate) struct Shared {
     pub(crate) origin: crate::Origin,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) timing: Timing,
+    pub(crate) callbacks: Callbacks,
     pub(crate) pool: EntryPool,
     pub(crate) metrics: Arc<Metrics>,
     /// Called when a peer says that this member was removed.

@@ -45,7 +45,7 @@ impl Waiter {
         }
     }
 
-    fn is_gone(&self) -> bool {
+    pub(super) fn is_gone(&self) -> bool {
         match self {
             Self::Once(sender) => sender.is_closed(),
             Self::Stream(sender) => sender.is_closed(),
@@ -75,7 +75,9 @@ impl Pending {
         match waiter {
             Waiter::Open => {
                 let request = self.0.get_mut(&frame.id)?;
-                request.unanswered.push_back(frame.payload_bytes());
+                if frame.kind != Kind::Notice {
+                    request.unanswered.push_back(frame.payload_bytes());
+                }
             }
             // Sent even if nobody waits any more: the peer keeps the stream open until then.
             Waiter::Close => drop(self.0.remove(&frame.id)),

@@ -171,7 +171,9 @@ impl Plan {
             timeout: config.request_timeout(),
             election_timeout: config.election_timeout,
         };
-        let (proposer, coalescer) = Proposer::new(
+        let measuring = node.clone();
+        let delay: quoin_state::proposal::DelayFn = Arc::new(move || measuring.commit_delay());
+        let (proposer, coalescer) = Proposer::paced(
             self.parts.registry.clone(),
             node.entry_pool().clone(),
             quoin_state::proposal::failing_lost_entries(
@@ -182,6 +184,7 @@ impl Plan {
             ),
             leader.clone(),
             limits,
+            Arc::clone(&delay),
         );
         tasks.spawn_until_stopped("coalescer", coalescer);
         tasks.spawn_until_stopped("reply fan-out", self.parts.registry.clone().fan_out());
@@ -207,13 +210,14 @@ impl Plan {
             agreement: stores.agreement.clone(),
             quarantine: stores.quarantine.clone(),
             proposer: proposer.with_budget(self.budgets.proposals.clone()),
-            gate: ReadGate::new(
+            gate: ReadGate::paced(
                 read_index_fn(
                     node.clone(),
                     Arc::clone(&self.parts.metrics),
                     limits.timeout,
                 ),
                 self.parts.applied.clone(),
+                delay,
             ),
             node: node.clone(),
             leader,

@@ -80,7 +80,7 @@ impl AgreementDuty {
                 continue;
             }
             // A quarantine may have begun and ended since the last look.
-            self.node.set_standing(true).await;
+            self.node.set_standing(true);
             self.settle_disputes().await;
             match self.store.damage() {
                 // Unless the disputes have just taken it out of service.
@@ -328,7 +328,7 @@ impl AgreementDuty {
 
     /// One round of what a member in quarantine has to see to.
     async fn isolate(&self) {
-        self.node.set_standing(false).await;
+        self.node.set_standing(false);
         if self.node.status().leader == Some(self.member_id) {
             match self.node.transfer_leadership(None, self.patience).await {
                 Ok(()) => tracing::info!("handed leadership over: the state here is wrong"),

@@ -281,7 +281,10 @@ mod tests {
         let (leader, leader_view) = watch::channel(view(OWN, 1));
         let read_index = Arc::new(
             |_readers| -> std::pin::Pin<Box<dyn Future<Output = _> + Send>> {
-                Box::pin(std::future::ready(Ok(2)))
+                Box::pin(std::future::ready(Ok(quoin_raft::LogId {
+                    term: u64::MAX,
+                    index: 2,
+                })))
             },
         );
         tokio::spawn(run(

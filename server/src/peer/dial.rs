@@ -166,7 +166,7 @@ const CLOSED_TEXT: &str = "the peer closed the connection after the handshake; i
                            this member's certificate does not cover the address it dials from, \
                            and its log then says so";
 const TIMEOUT_TEXT: &str = "the peer accepted the connection, but did not finish the handshake \
-                            within --election-timeout";
+                            in time (see --election-timeout)";
 /// A peer that starts or stops also closes or ignores connections; that is not logged this long.
 const GRACE: Duration = Duration::from_secs(2);
 /// One line per peer URL in this time.

@@ -458,7 +458,10 @@ mod tests {
         let read_index = Arc::new(
             move |_readers| -> std::pin::Pin<Box<dyn Future<Output = _> + Send>> {
                 leadership.send_replace(after);
-                Box::pin(std::future::ready(Ok(committed)))
+                Box::pin(std::future::ready(Ok(quoin_raft::LogId {
+                    term: 1,
+                    index: committed,
+                })))
             },
         );
         let gate = ReadGate::new(read_index, Applied::new(1, 1));

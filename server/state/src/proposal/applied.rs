@@ -5,6 +5,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
+use quoin_raft::LogId;
 use tokio::sync::watch;
 
 /// Written by the applier after each entry, read by everyone. Cheap to clone.
@@ -46,14 +47,18 @@ impl Applied {
         self.term.load(Ordering::Acquire)
     }
 
-    /// Waits until `index` is applied. Cancel safe.
-    pub(crate) async fn wait_for(&self, index: u64) {
-        if self.index() >= index {
-            return;
-        }
+    /// Whether the index of `position` is applied, or an entry of a later term.
+    pub(crate) fn has_reached(&self, position: LogId) -> bool {
+        self.index() >= position.index || self.term() > position.term
+    }
+
+    /// Waits until [`Self::has_reached`]. Cancel safe.
+    pub(crate) async fn wait_for(&self, position: LogId) {
         let mut receiver = self.index.subscribe();
-        // The sender lives in `self`, so the channel cannot close meanwhile.
-        let _ = receiver.wait_for(|applied| *applied >= index).await;
+        while !self.has_reached(position) {
+            // The sender lives in `self`, so the channel cannot close meanwhile.
+            let _ = receiver.changed().await;
+        }
     }
 
     /// Waits until an entry of a term later than `term` is applied. Cancel safe.
@@ -74,15 +79,18 @@ mod tests {
     #[tokio::test]
     async fn a_waiter_wakes_when_its_index_is_reached() {
         let applied = Applied::new(3, 1);
-        applied.wait_for(3).await;
+        applied.wait_for(LogId { term: 1, index: 3 }).await;
         let waiter = tokio::spawn({
             let applied = applied.clone();
-            async move { applied.wait_for(5).await }
+            async move { applied.wait_for(LogId { term: 2, index: 5 }).await }
         });
         applied.publish(4, 1);
         assert!(!waiter.is_finished());
         applied.publish(6, 2);
         waiter.await.unwrap();
         assert_eq!((applied.index(), applied.term()), (6, 2));
+        // An entry of term 1 that the next leader has replaced.
+        assert!(applied.has_reached(LogId { term: 1, index: 9 }));
+        assert!(!applied.has_reached(LogId { term: 2, index: 9 }));
     }
 }

@@ -22,6 +22,7 @@ pub(crate) mod read_gate;
 mod reads;
 pub(crate) mod registry;
 pub mod stages;
+mod window;
 
 pub use applied::Applied;
 pub use coalescing::Coalescing;
@@ -33,3 +34,4 @@ pub use read_gate::{ReadError, ReadGate, ReadIndexFn};
 pub use reads::{KeysReply, PairsField, ReadList, Reads};
 pub use registry::Registry;
 pub use stages::{Passage, RequestStages, Times};
+pub use window::DelayFn;

@@ -1,23 +1,31 @@
 //! Linearizable reads: one read-index round for all that wait.
 //!
-//! A reader that arrives while a round is under way waits for the next one:
-//! a round only vouches for reads that began before it did. Before a round
-//! begins every connection that has requests at hand gets its turn, so that
-//! readers that arrived together are in it together; the leader paces rounds
-//! of crowds. Source: Raft dissertation, section 6.4.
+//! A round only vouches for reads that began before it did, so a reader that arrives later needs
+//! the next one. On a long link that begins without waiting for the last (`window`). Before a
+//! round begins every connection that has requests at hand gets its turn, so that readers that
+//! arrived together are in it together. Source: Raft dissertation, section 6.4.
 
 use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use quoin_failpoint::planted;
-use tokio::{sync::oneshot, time::Instant};
+use quoin_raft::LogId;
+use tokio::{
+    sync::{Notify, oneshot},
+    time::Instant,
+};
 
-use super::applied::Applied;
+use super::{
+    applied::Applied,
+    window::{DelayFn, Window},
+};
 
-/// Asks the leader, with a quorum behind it, for the index that so many
+/// Asks the leader, with a quorum behind it, for the position that so many
 /// readers must wait for.
-pub type ReadIndexFn =
-    Arc<dyn Fn(u32) -> Pin<Box<dyn Future<Output = Result<u64, ReadError>> + Send>> + Send + Sync>;
+pub type ReadIndexFn = Arc<
+    dyn Fn(u32) -> Pin<Box<dyn Future<Output = Result<LogId, ReadError>> + Send>> + Send + Sync,
+>;
 
 /// Why a read could not be made linearizable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -42,14 +50,19 @@ struct Shared {
     /// Readers for the next round, and whether a round is under way. Held for
     /// a push or a take only.
     queue: Mutex<Queue>,
+    /// Notified by the first reader of the next round.
+    arrived: Notify,
+    delay: DelayFn,
 }
+
+type Reader = oneshot::Sender<Result<(), ReadError>>;
 
 #[derive(Default)]
 struct Queue {
-    waiting: Vec<oneshot::Sender<Result<(), ReadError>>>,
+    waiting: Vec<Reader>,
     running: bool,
-    /// Since when the round waits until entries are applied, while it does.
-    applying_since: Option<Instant>,
+    /// Since when each round that waits for apply has waited, oldest first.
+    applying_since: Vec<Instant>,
 }
 
 impl Queue {
@@ -76,11 +89,18 @@ impl std::fmt::Debug for ReadGate {
 impl ReadGate {
     /// A gate over `read_index`.
     pub fn new(read_index: ReadIndexFn, applied: Applied) -> Self {
+        Self::paced(read_index, applied, Arc::new(Duration::default))
+    }
+
+    /// The same, with overlapping rounds where `delay` is long.
+    pub fn paced(read_index: ReadIndexFn, applied: Applied, delay: DelayFn) -> Self {
         Self {
             shared: Arc::new(Shared {
                 read_index,
                 applied,
                 queue: Mutex::default(),
+                arrived: Notify::new(),
+                delay,
             }),
         }
     }
@@ -88,7 +108,8 @@ impl ReadGate {
     /// One that only proves who leads: it does not wait until anything is applied.
     pub fn of_leadership(&self) -> Self {
         let read_index = Arc::clone(&self.shared.read_index);
-        Self::new(read_index, Applied::new(u64::MAX, 0))
+        let delay = Arc::clone(&self.shared.delay);
+        Self::paced(read_index, Applied::new(u64::MAX, 0), delay)
     }
 
     /// Returns once a local read sees everything acknowledged before the call.
@@ -104,6 +125,9 @@ impl ReadGate {
             let mut queue = self.shared.queue.lock();
             queue.make_room();
             queue.waiting.push(waiter);
+            if queue.running && queue.waiting.len() == 1 {
+                self.shared.arrived.notify_one();
+            }
             !std::mem::replace(&mut queue.running, true)
         };
         if start {
@@ -116,42 +140,78 @@ impl ReadGate {
 
     /// Whether a round waits until entries are applied, and has for this long.
     pub fn is_late(&self, patience: Duration) -> bool {
-        let since = self.shared.queue.lock().applying_since;
+        let since = self.shared.queue.lock().applying_since.first().copied();
         since.is_some_and(|since| since.elapsed() >= patience)
     }
 
     async fn run_rounds(&self) {
+        let mut window = Window::new(Arc::clone(&self.shared.delay));
+        let mut rounds = FuturesUnordered::new();
         loop {
-            tokio::task::yield_now().await;
-            let round = {
+            let has_readers = {
                 let mut queue = self.shared.queue.lock();
-                queue.waiting.retain(|waiter| !waiter.is_closed());
-                if queue.waiting.is_empty() {
-                    queue.running = false;
+                queue.running = !(queue.waiting.is_empty() && rounds.is_empty());
+                if !queue.running {
                     return;
                 }
-                std::mem::take(&mut queue.waiting)
+                !queue.waiting.is_empty()
             };
-            let result = self.round(round.len()).await;
-            for waiter in round {
-                // A reader that timed out has left.
-                let _ = waiter.send(result);
+            let open = window.open(rounds.len(), 1);
+            tokio::select! {
+                biased;
+                Some(()) = rounds.next() => {}
+                () = self.shared.arrived.notified(), if !has_readers => {}
+                () = open, if has_readers => {
+                    tokio::task::yield_now().await;
+                    let mut readers = std::mem::take(&mut self.shared.queue.lock().waiting);
+                    readers.retain(|reader| !reader.is_closed());
+                    if !readers.is_empty() {
+                        window.note_batch(readers.len());
+                        rounds.push(self.round(readers));
+                    }
+                }
             }
         }
     }
 
-    async fn round(&self, readers_count: usize) -> Result<(), ReadError> {
-        let readers_count = u32::try_from(readers_count).unwrap_or(u32::MAX);
-        let index = (self.shared.read_index)(readers_count).await?;
-        if !planted!("proposal-read-before-apply") {
-            self.shared.queue.lock().applying_since = Some(Instant::now());
-            self.shared.applied.wait_for(index).await;
-            self.shared.queue.lock().applying_since = None;
+    async fn round(&self, readers: Vec<Reader>) {
+        let count = u32::try_from(readers.len()).unwrap_or(u32::MAX);
+        let position = (self.shared.read_index)(count).await;
+        if let Ok(position) = position
+            && !self.shared.applied.has_reached(position)
+            && !planted!("proposal-read-before-apply")
+        {
+            let since = Instant::now();
+            self.shared.queue.lock().applying_since.push(since);
+            self.shared.applied.wait_for(position).await;
+            let applying = &mut self.shared.queue.lock().applying_since;
+            applying.extract_if(.., |other| *other == since).next();
         }
-        Ok(())
+        for reader in readers {
+            // A reader that timed out has left.
+            let _ = reader.send(position.map(drop));
+        }
+        // A round costs the same whatever its size, so after a crowd the next readers gather.
+        if count >= CROWD_COUNT {
+            tokio::time::sleep(gathering(count)).await;
+        }
     }
 }
 
+/// How long a round with this many readers keeps its place after it has answered them.
+fn gathering(readers_count: u32) -> Duration {
+    GATHER_PAUSE
+        .saturating_mul(readers_count / CROWD_COUNT)
+        .min(GATHER_PAUSE_MAX)
+}
+
+/// Readers in one round from which on the next gathers first.
+const CROWD_COUNT: u32 = 32;
+/// How long it gathers per such crowd in the round before: little beside the
+/// time that so many readers queue for anyway.
+const GATHER_PAUSE: Duration = Duration::from_millis(1);
+/// Longest gathering.
+const GATHER_PAUSE_MAX: Duration = Duration::from_millis(5);
 /// Places that a queue has at least, once it had to grow.
 const ROOM_MIN: usize = 64;
 
@@ -160,6 +220,13 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
+
+    #[test]
+    fn only_crowds_gather_and_never_for_long() {
+        assert_eq!(gathering(CROWD_COUNT - 1), Duration::ZERO);
+        assert_eq!(gathering(2 * CROWD_COUNT), 2 * GATHER_PAUSE);
+        assert_eq!(gathering(u32::MAX), GATHER_PAUSE_MAX);
+    }
 
     #[tokio::test]
     async fn readers_that_left_take_no_room_while_there_is_no_quorum() {
@@ -181,7 +248,7 @@ mod tests {
             let index = counted.fetch_add(1, Ordering::Relaxed) + 1;
             Box::pin(async move {
                 tokio::task::yield_now().await;
-                Ok(index)
+                Ok(LogId { term: 1, index })
             })
         });
         let gate = ReadGate::new(read_index, Applied::new(100, 1));
@@ -196,7 +263,7 @@ mod tests {
     async fn a_reader_waits_until_the_index_is_applied() {
         let applied = Applied::new(1, 1);
         let gate = ReadGate::new(
-            Arc::new(|_readers| Box::pin(async { Ok(5) })),
+            Arc::new(|_readers| Box::pin(async { Ok(LogId { term: 1, index: 5 }) })),
             applied.clone(),
         );
         let reader = tokio::spawn(async move { gate.pass().await });
@@ -215,7 +282,7 @@ mod tests {
                 if first {
                     Err(ReadError::LeaderChanged)
                 } else {
-                    Ok(1)
+                    Ok(LogId::default())
                 }
             })
         });

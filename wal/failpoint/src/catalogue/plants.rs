@@ -29,6 +29,22 @@ pub const PLANTS: &[Listed] = &[
         "a leader answers reads without asking whether it still leads",
     ),
     plant(
+        "raft-read-behind-announced",
+        "a read index covers the leader's commit index, but not what followers have committed",
+    ),
+    plant(
+        "raft-announce-before-sync",
+        "a leader announces entries as synced that it has only appended",
+    ),
+    plant(
+        "raft-announce-without-quorum",
+        "a leader announces its syncs to a learner, or to one of four or five voters",
+    ),
+    plant(
+        "raft-commit-before-own-sync",
+        "a follower commits what the leader has synced, without its own sync",
+    ),
+    plant(
         "raft-log-cut-at-start",
         "a start drops the entries behind the checkpoint",
     ),

@@ -1,6 +1,6 @@
 //! Admission and coalescing of proposals.
 //!
-//! One task drains the queue without a timer: an idle request becomes an
+//! One task drains the queue, paced only on a long link (`window`): an idle request becomes an
 //! entry at once, and under load everything that arrived while the entries
 //! in flight were replicated shares the next one. Before an entry is packed
 //! every connection that has requests at hand gets its turn, so that requests
@@ -29,6 +29,7 @@ use super::{
     outcome::{ApplyError, Outcome, Reply},
     registry::{Registry, Waiter},
     stages::Times,
+    window::{DelayFn, Window},
 };
 use crate::auth::Identity;
 
@@ -43,9 +44,11 @@ const BATCH_COUNT_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 512 * 1024;
 /// Bytes of commands that arrive between two purges of those that gave up.
 const PURGE_BYTES: usize = 8 << 20;
-/// Entries proposed and not yet committed. One halves the throughput of 64
+/// Entries in flight on a fast link. One halves the throughput of 64
 /// clients, more than four gain nothing (measured with openraft alpha.37).
 const IN_FLIGHT_COUNT_MAX: usize = 4;
+/// Bytes in flight from which on a long link gets no further entries.
+const IN_FLIGHT_BYTES_MAX: usize = 2 * BATCH_BYTES_MAX;
 /// A command above this size is a large one.
 const SMALL_COMMAND_BYTES_MAX: usize = 16 * 1024;
 /// Pause before a batch that no leader took is offered again.
@@ -161,6 +164,25 @@ impl Proposer {
         leader: watch::Receiver<LeaderView>,
         limits: Limits,
     ) -> (Self, impl Future<Output = ()> + Send) {
+        Self::paced(
+            registry,
+            pool,
+            propose,
+            leader,
+            limits,
+            Arc::new(Duration::default),
+        )
+    }
+
+    /// The same, with more entries in flight where `delay` is long.
+    pub fn paced(
+        registry: Registry,
+        pool: EntryPool,
+        propose: ProposeFn,
+        leader: watch::Receiver<LeaderView>,
+        limits: Limits,
+        delay: DelayFn,
+    ) -> (Self, impl Future<Output = ()> + Send) {
         let (queue, pending) = mpsc::channel(CHANNEL_COUNT_MAX);
         let coalescer = Coalescer {
             pending,
@@ -179,7 +201,7 @@ impl Proposer {
                 limits,
                 budget: Budget::new(usize::MAX),
             },
-            coalescer.run(),
+            coalescer.run(delay),
         )
     }
 
@@ -326,26 +348,34 @@ struct Coalescer {
     unpurged_bytes: usize,
 }
 
-/// Resolves with whether its entry was one of large commands.
-type Flight = Pin<Box<dyn Future<Output = bool> + Send>>;
+/// Resolves with whether its entry was one of large commands, and with its bytes.
+type Flight = Pin<Box<dyn Future<Output = (bool, usize)> + Send>>;
 
 impl Coalescer {
-    async fn run(mut self) {
+    async fn run(mut self, delay: DelayFn) {
+        let mut window = Window::new(delay);
         let mut in_flight: FuturesUnordered<Flight> = FuturesUnordered::new();
         let mut batch: Vec<Pending> = Vec::with_capacity(BATCH_COUNT_MAX);
         let mut sweep = tokio::time::interval_at(Instant::now() + self.sweep, self.sweep);
-        let (mut large_count, mut was_large) = (0, false);
+        let (mut large_count, mut was_large, mut bytes) = (0, false, 0);
         loop {
             let [has_small, has_large] = self.queues.each_ref().map(|queue| !queue.is_empty());
-            let has_large = has_large && large_count + 1 < IN_FLIGHT_COUNT_MAX;
-            let has_turn = in_flight.len() < IN_FLIGHT_COUNT_MAX && (has_small || has_large);
+            let has_room = bytes < IN_FLIGHT_BYTES_MAX;
+            let has_place = large_count + 1 < IN_FLIGHT_COUNT_MAX;
+            let has_turn = (has_room || in_flight.len() < IN_FLIGHT_COUNT_MAX)
+                && (has_small || (has_large && (has_place || has_room)));
+            // Large commands that have their share of the fixed places wait for a further one.
+            let fixed = IN_FLIGHT_COUNT_MAX - usize::from(!has_small && !has_place);
+            let has_large = has_large && (has_place || in_flight.len() >= fixed);
+            let open = window.open(in_flight.len(), fixed);
             tokio::select! {
                 biased;
-                Some(is_large) = in_flight.next(), if !in_flight.is_empty() => {
+                Some((is_large, done_bytes)) = in_flight.next(), if !in_flight.is_empty() => {
                     large_count -= usize::from(is_large);
+                    bytes -= done_bytes;
                 }
                 _ = sweep.tick() => self.registry.sweep(),
-                () = std::future::ready(()), if has_turn => {
+                () = open, if has_turn => {
                     tokio::task::yield_now().await;
                     self.enqueue_arrived();
                     // The two queues take turns.
@@ -353,6 +383,8 @@ impl Coalescer {
                     self.take_batch(&mut batch, was_large);
                     if !batch.is_empty() {
                         large_count += usize::from(was_large);
+                        bytes += batch.iter().map(Pending::frame_bytes).sum::<usize>();
+                        window.note_batch(batch.len());
                         in_flight.push(self.pack(&mut batch, was_large));
                     }
                 }
@@ -425,7 +457,7 @@ impl Coalescer {
                 () = offer(&registry, propose, id, frame) => {}
                 () = abandoned(&registry, id, patience) => drop(registry.withdraw(id)),
             }
-            is_large
+            (is_large, bytes)
         })
     }
 }

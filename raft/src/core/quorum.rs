@@ -1,0 +1,110 @@
+//! Questions to a quorum that wait for no disk, and how slow a quorum is.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use openraft::async_runtime::watch::WatchReceiver;
+
+use super::Core;
+use crate::protocol::quorum::{is_quorum, reached_by_quorum};
+use crate::protocol::report::Report;
+use crate::protocol::rpc;
+use crate::protocol::types::{StoredMembership, Vote};
+use crate::replication::followers::Question;
+use crate::state_machine::StateMachine;
+use crate::transport::frame::Kind;
+use crate::transport::{Class, Link, LinkError};
+
+impl<S: StateMachine> Core<S> {
+    /// The newest membership in the log.
+    pub(crate) fn membership(&self) -> Arc<StoredMembership> {
+        let server = self.raft.server_metrics();
+        Arc::clone(&server.borrow_watched().membership_config)
+    }
+
+    /// The vote under which this member leads, until it hands over or sees a later term. Unlike
+    /// [`Self::is_leader`], it does not depend on contact with a quorum.
+    pub(crate) fn leading(&self) -> Option<Vote> {
+        let vote = self.log_store.latest_vote()?;
+        let is_elected = vote.committed && vote.leader_id.voted_for == self.shared.member_id;
+        let has_resigned = self.followers.has_resigned(vote.leader_id.term);
+        (is_elected && !has_resigned && self.raft.is_leader()).then_some(vote)
+    }
+
+    /// Sends an empty heartbeat. True if the peer had seen no later term when it arrived.
+    pub(crate) async fn confirm(&self, peer: u64, vote: Vote) -> bool {
+        let question = Question::new(vote.leader_id.term);
+        let (head, body) = rpc::encode_append(&rpc::empty_append(vote, None));
+        let link = self.link(peer, Class::Control);
+        match link.call(Kind::Heartbeat, head, body).await {
+            Ok(frame) if frame.kind == Kind::HeartbeatReply => {
+                let answer = rpc::decode_append_result(frame.payload);
+                answer.is_ok_and(|answer| self.followers.note(peer, question, &answer))
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether a quorum says yes. This member and `granted` are not asked.
+    pub(crate) async fn ask_quorum<F: Future<Output = bool>>(
+        &self,
+        granted: Option<u64>,
+        ask: impl Fn(u64) -> F,
+    ) -> bool {
+        let stored = self.membership();
+        let mut granted: Vec<u64> = granted.into_iter().chain([self.shared.member_id]).collect();
+        let suffice = |ids: &[u64]| is_quorum(stored.membership(), |id| ids.contains(&id));
+        if suffice(&granted) {
+            return true;
+        }
+        let mut answers = FuturesUnordered::new();
+        for id in stored.voter_ids().filter(|id| !granted.contains(id)) {
+            let answer = ask(id);
+            answers.push(async move { answer.await.then_some(id) });
+        }
+        while let Some(answer) = answers.next().await {
+            granted.extend(answer);
+            if suffice(&granted) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// The round trip to the farthest voter that answers.
+    pub(crate) fn round_trip(&self) -> Duration {
+        let stored = self.membership();
+        self.shared.conditions.round_trip_max(stored.voter_ids())
+    }
+
+    /// The sync time of the slowest disk in the fastest quorum; without a quorum, of this one.
+    pub(crate) fn quorum_sync_time(&self) -> Duration {
+        let own = self.log_store.sync_time();
+        let sync = |id| match id == self.shared.member_id {
+            true => Some(Reverse(own)),
+            false => Some(Reverse(self.shared.conditions.report(id)?.sync)),
+        };
+        reached_by_quorum(self.membership().membership(), sync).map_or(own, |time| time.0)
+    }
+
+    /// A member's priority; that of one which does not answer is the lowest.
+    pub(crate) fn priority(&self, member: u64) -> Option<u8> {
+        match member == self.shared.member_id {
+            true => Some(self.config.leader_priority),
+            false => Some(self.shared.conditions.report(member)?.priority),
+        }
+    }
+}
+
+/// Asks a peer about itself, connecting if need be.
+pub(crate) async fn ask_report(link: &Link) -> Result<Report, LinkError> {
+    let answer = link.call(Kind::Probe, Bytes::new(), Vec::new()).await?;
+    match answer.kind {
+        Kind::Pong => Ok(Report::OF_OLDER_RELEASE),
+        _ => Report::decode(answer.payload).map_err(|error| LinkError::Lost(error.to_string())),
+    }
+}

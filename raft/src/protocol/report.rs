@@ -1,0 +1,49 @@
+//! The answer to a probe: what a member says of itself (docs/formats/peer_wire.md).
+
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use super::entry_codec::{CodecError, Reader};
+
+/// The priority of a member that was given none, or whose release has none.
+pub const DEFAULT_PRIORITY: u8 = 1;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Report {
+    pub(crate) priority: u8,
+    /// It was elected, and has neither handed over nor seen a later term.
+    pub(crate) is_leading: bool,
+    /// It stands for election, reaches a quorum, and applies what is committed.
+    pub(crate) is_ready: bool,
+    /// The latest sync time of its log.
+    pub(crate) sync: Duration,
+}
+
+impl Report {
+    /// What is assumed of a member that answers pings only.
+    pub(crate) const OF_OLDER_RELEASE: Self = Self {
+        priority: DEFAULT_PRIORITY,
+        is_leading: true,
+        is_ready: true,
+        sync: Duration::ZERO,
+    };
+
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = BytesMut::with_capacity(7);
+        out.put_slice(&[self.priority, self.is_leading.into(), self.is_ready.into()]);
+        out.put_u32_le(u32::try_from(self.sync.as_micros()).unwrap_or(u32::MAX));
+        out.freeze()
+    }
+
+    /// Ignores further bytes, which a later release may append.
+    pub(crate) fn decode(payload: Bytes) -> Result<Self, CodecError> {
+        let mut reader = Reader::new(payload);
+        Ok(Self {
+            priority: reader.byte()?,
+            is_leading: reader.flag("leading")?,
+            is_ready: reader.flag("ready")?,
+            sync: Duration::from_micros(reader.word()?.into()),
+        })
+    }
+}

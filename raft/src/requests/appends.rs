@@ -1,0 +1,106 @@
+//! A follower's side of replication: append streams with their notices, and heartbeats.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use futures_util::{StreamExt, stream};
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+
+use crate::core::Core;
+use crate::protocol::rpc::{self, AppendRequest, AppendResult};
+use crate::protocol::types::Vote;
+use crate::replication::notices::Notice;
+use crate::state_machine::StateMachine;
+use crate::transport::frame::Kind;
+use crate::transport::{Outbox, send};
+
+/// The frames of one leader that share an id.
+pub(super) struct AppendStream {
+    pub(super) id: u64,
+    pub(super) vote: Vote,
+    pub(super) requests: mpsc::Receiver<AppendRequest>,
+    pub(super) notices: watch::Receiver<Notice>,
+    pub(super) outbox: Outbox,
+}
+
+impl AppendStream {
+    pub(super) async fn run<S: StateMachine>(mut self, core: Arc<Core<S>>) {
+        let feed = (Arc::clone(&core), self.requests);
+        let input = stream::unfold(feed, |(core, mut requests)| async move {
+            let request = requests.recv().await?;
+            core.stages.appends_allowed().await;
+            Some((without_commit_if_paused(&core, request), (core, requests)))
+        });
+        let mut results = Box::pin(core.raft.stream_append(input));
+        let (mut acknowledged, mut committed) = (None, None);
+        let reason = loop {
+            tokio::select! {
+                biased;
+                result = results.next() => match result {
+                    Some(Ok(result)) => {
+                        let head = rpc::encode_append_result(&result);
+                        send(&self.outbox, Kind::AppendReply, self.id, head).await;
+                        acknowledged = result.unwrap_or(acknowledged);
+                    }
+                    Some(Err(fatal)) => break fatal.to_string(),
+                    None => break "stream ended".to_owned(),
+                },
+                Ok(()) = self.notices.changed() => {}
+            }
+            let notice = *self.notices.borrow_and_update();
+            let commit = notice.commit(self.vote.leader_id.term, acknowledged);
+            if commit > committed && commit > core.log_store.committed() {
+                committed = commit;
+                tell(&core, rpc::empty_append(self.vote, commit));
+            }
+        };
+        let reason = rpc::encode_text(&reason);
+        send(&self.outbox, Kind::StreamEnd, self.id, reason).await;
+    }
+}
+
+/// Answers a heartbeat. One that names no entry asks only whether this member has seen a later
+/// term, so its answer waits for no disk.
+pub(super) async fn heartbeat<S: StateMachine>(
+    core: &Arc<Core<S>>,
+    request: AppendRequest,
+) -> Result<AppendResult, String> {
+    let names_no_entry = request.prev_log_id.is_none() && request.entries.is_empty();
+    if names_no_entry && request.vote.leader_id.term >= core.log_store.latest_term() {
+        if request.leader_commit.is_some() || core.log_store.latest_vote() != Some(request.vote) {
+            tell(core, request);
+        }
+        return Ok(Ok(None));
+    }
+    let input = stream::iter([without_commit_if_paused(core, request)]);
+    let mut results = Box::pin(core.raft.stream_append(input));
+    // An answer waits until entries are durable here. Behind a disk that hangs, those
+    // that the leader has given up on would pile up.
+    let patience = core.config.election_timeout * DISK_PATIENCE_TIMEOUTS;
+    let result = timeout(patience, results.next()).await;
+    let result = result.map_err(|_| "the disk did not answer")?;
+    result.ok_or("stopped")?.map_err(|error| error.to_string())
+}
+
+/// Gives openraft the vote and the commit index of a request without entries.
+fn tell<S: StateMachine>(core: &Core<S>, request: AppendRequest) {
+    // openraft reads the input in a task of its own, whether or not the answer is awaited.
+    let input = stream::iter([without_commit_if_paused(core, request)]);
+    drop(core.raft.stream_append(input));
+}
+
+/// openraft queues a command for apply each time that more is committed. While apply waits for
+/// the disk, that queue would grow and at last stop the core; a later request brings the commit.
+fn without_commit_if_paused<S: StateMachine>(
+    core: &Core<S>,
+    mut request: AppendRequest,
+) -> AppendRequest {
+    if core.shared.is_apply_paused.load(Ordering::Relaxed) {
+        request.leader_commit = None;
+    }
+    request
+}
+
+/// Election timeouts for which a heartbeat waits for the disk.
+const DISK_PATIENCE_TIMEOUTS: u32 = 2;

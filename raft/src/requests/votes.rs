@@ -1,0 +1,60 @@
+//! Answers to candidates.
+//!
+//! The pre-vote protects a leader that is in contact. The vote does not: its candidate has passed
+//! a pre-vote and raised its term, so a refusal would only prolong the election. openraft's own
+//! lease is far longer than the election timeout (see `run::raft_config`) and is bypassed in both.
+
+use openraft::raft::{VoteRequest, VoteResponse};
+
+use crate::core::Core;
+use crate::core::quorum::ask_report;
+use crate::protocol::types::{TypeConfig, hidden};
+use crate::state_machine::StateMachine;
+use crate::transport::Class;
+
+type Answer = Result<VoteResponse<TypeConfig>, String>;
+
+pub(super) async fn vote<S: StateMachine>(
+    core: &Core<S>,
+    mut request: VoteRequest<TypeConfig>,
+) -> Answer {
+    request.leadership_transfer = true;
+    let response = core.raft.vote(request).await;
+    response.map_err(|error| error.to_string())
+}
+
+/// Changes nothing, and so waits for no disk.
+pub(super) async fn pre_vote<S: StateMachine>(
+    core: &Core<S>,
+    request: VoteRequest<TypeConfig>,
+) -> Answer {
+    let candidate = request.vote.leader_id;
+    look_for_lost_leader(core).await;
+    let leader = core.contact.leader();
+    let is_led = leader.is_some_and(|leader| leader != candidate.voted_for)
+        || (core.is_leader() && core.leading().is_some());
+    let vote = core.log_store.latest_vote().unwrap_or(request.vote);
+    let last = core.log_store.last().as_ref().and_then(hidden);
+    let is_open = candidate.term > vote.leader_id.term || request.vote == vote;
+    if is_led && is_open {
+        // The candidate would learn nothing from this member's vote.
+        return Err("the leader is in contact".into());
+    }
+    let is_granted = is_open && request.last_log_id >= last;
+    Ok(VoteResponse::new(vote, last, is_granted))
+}
+
+/// Dials a leader again that was given up after one failed dial. The candidate's request has got
+/// through, so a leader that still cannot be reached is gone, and not the network.
+async fn look_for_lost_leader<S: StateMachine>(core: &Core<S>) {
+    let Some(leader) = core.contact.lost() else {
+        return;
+    };
+    let link = core.link(leader, Class::Control);
+    // TCP, TLS, the greeting and the probe take a round trip each.
+    let limit = core.config.heartbeat_interval + core.round_trip() * 5;
+    let report = tokio::time::timeout(limit, ask_report(&link)).await;
+    if matches!(report, Ok(Ok(report)) if report.is_leading) && core.contact.lost().is_some() {
+        core.contact.note(leader);
+    }
+}

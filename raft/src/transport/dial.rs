@@ -1,0 +1,148 @@
+//! Opens a connection to a peer and greets it, within a limit that follows the link.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Instant, timeout};
+
+use super::frame::FrameReader;
+use super::handshake::{HandshakeError, Hello, Reason, greet};
+use super::peers::Shared;
+use super::vectored::FrameWriter;
+use super::{Class, Connection};
+
+pub(super) type Reader = FrameReader<Box<dyn AsyncRead + Send + Unpin>>;
+pub(super) type Writer = FrameWriter<Box<dyn AsyncWrite + Send + Unpin>>;
+
+/// A connection that carries frames.
+pub(super) struct Framed {
+    pub(super) reader: Reader,
+    pub(super) writer: Writer,
+    /// The peer knows probes, notices and callbacks.
+    pub(super) has_extensions: bool,
+}
+
+impl Framed {
+    pub(super) fn new(shared: &Shared, connection: Connection) -> Self {
+        Self {
+            reader: FrameReader::new(connection.reader, shared.pool.clone()),
+            writer: FrameWriter::new(connection.writer, Arc::clone(&shared.metrics)),
+            has_extensions: true,
+        }
+    }
+}
+
+pub(super) enum DialError {
+    /// One side does not admit the other. A callback must not get around that.
+    Refused(String),
+    Unreachable(String),
+}
+
+/// Dials one peer for one class of connection.
+pub(super) struct Dialer {
+    shared: Arc<Shared>,
+    hello: Hello,
+    /// How long the last successful dial took.
+    took: Duration,
+    /// Attempts that ran into their limit since then.
+    timeouts_count: usize,
+    /// The refusal that was logged last since then.
+    refusal: Option<String>,
+}
+
+impl Dialer {
+    pub(super) fn new(shared: Arc<Shared>, peer: u64, class: Class, is_reversed: bool) -> Self {
+        Self {
+            hello: Hello {
+                class,
+                is_reversed,
+                from: shared.own,
+                to: peer,
+            },
+            // A callback has one attempt.
+            timeouts_count: usize::from(is_reversed),
+            shared,
+            took: Duration::ZERO,
+            refusal: None,
+        }
+    }
+
+    /// The limit of each step of the next attempt: connecting with TLS, and greeting.
+    fn limit(&self) -> Duration {
+        let factor = LIMIT_FACTORS[self.timeouts_count % LIMIT_FACTORS.len()];
+        self.shared.timing.connect_timeout * factor + self.took
+    }
+
+    /// Tries the URLs in turn; the error is that of the last one.
+    pub(super) async fn dial(&mut self, urls: &[String]) -> Result<Framed, DialError> {
+        let peer = self.hello.to;
+        let mut error = DialError::Unreachable(format!("member {peer:x} has no address"));
+        let (limit, mut is_late) = (self.limit(), false);
+        for url in urls {
+            let began = Instant::now();
+            match self.attempt(url, limit).await {
+                Some(Ok(framed)) => {
+                    self.took = began.elapsed().min(self.shared.timing.dead_after);
+                    (self.timeouts_count, self.refusal) = (0, None);
+                    return Ok(framed);
+                }
+                Some(Err(failure)) => error = failure,
+                None => {
+                    is_late = true;
+                    let text = format!("connect to {url}: no answer within {limit:.1?}");
+                    error = DialError::Unreachable(text);
+                }
+            }
+        }
+        self.timeouts_count += usize::from(is_late);
+        Err(error)
+    }
+
+    /// `None` if a step ran into the limit.
+    async fn attempt(&mut self, url: &str, limit: Duration) -> Option<Result<Framed, DialError>> {
+        let connecting = self.shared.transport.connect(url);
+        match timeout(limit, connecting).await.ok()? {
+            Ok(connection) => timeout(limit, self.greet(url, connection)).await.ok(),
+            Err(error) => {
+                let text = format!("connect to {url}: {error}");
+                Some(Err(match error.kind() {
+                    io::ErrorKind::InvalidData => DialError::Refused(text),
+                    _ => DialError::Unreachable(text),
+                }))
+            }
+        }
+    }
+
+    async fn greet(&mut self, url: &str, connection: Connection) -> Result<Framed, DialError> {
+        let mut framed = Framed::new(&self.shared, connection);
+        let (reader, writer) = (&mut framed.reader, &mut framed.writer);
+        match greet(reader, writer, &self.hello, &self.shared.origin).await {
+            Ok(has_extensions) => Ok(Framed {
+                has_extensions,
+                ..framed
+            }),
+            Err(HandshakeError::Broken(error)) => {
+                Err(DialError::Unreachable(format!("{url}: {error}")))
+            }
+            Err(HandshakeError::Tls(error)) => Err(DialError::Refused(format!("{url}: {error}"))),
+            Err(HandshakeError::Asked) => Err(DialError::Refused("asked for the members".into())),
+            Err(HandshakeError::Refused(refusal)) => {
+                let before = self.refusal.replace(refusal.text.clone());
+                if before.as_ref() != Some(&refusal.text) {
+                    let peer = format!("{:x}", self.hello.to);
+                    tracing::error!("remote-peer-id" = peer, reason = %refusal, "peer refused us");
+                }
+                if refusal.reason == Reason::Removed {
+                    (self.shared.on_removed)();
+                }
+                Err(DialError::Refused(format!("{url}: refused: {refusal}")))
+            }
+        }
+    }
+}
+
+/// Limits of successive attempts, in connect timeouts. The long ones get through on a link that
+/// is slower than measured; the short ones find the end of a partition soon.
+const LIMIT_FACTORS: [u32; 4] = [1, 2, 1, 3];
