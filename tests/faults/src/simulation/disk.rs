@@ -25,6 +25,8 @@ pub(super) struct Pace(Arc<Numbers>);
 struct Numbers {
     /// A write and its sync take from zero to so many milliseconds.
     latency_max: AtomicU64,
+    /// Added to each write of the log.
+    sync: AtomicU64,
     /// Nothing is answered before this time.
     hangs_until: AtomicU64,
     /// When all that was begun is done.
@@ -34,6 +36,10 @@ struct Numbers {
 impl Pace {
     pub(super) fn set_latency(&self, latency_max: u64) {
         self.0.latency_max.store(latency_max, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_sync(&self, sync: u64) {
+        self.0.sync.store(sync, Ordering::Relaxed);
     }
 
     pub(super) fn hang_until(&self, until: u64) {
@@ -66,7 +72,9 @@ pub(super) async fn work(
 ) {
     loop {
         while pump.begin() {
-            let mut time = pace.draw(record.now(), &mut random.lock());
+            let sync = pace.0.sync.load(Ordering::Relaxed);
+            let mut time = pace.draw(record.now() + sync, &mut random.lock());
+            time += Duration::from_millis(sync);
             // The disk may begin to hang while it works.
             while !time.is_zero() {
                 tokio::time::sleep(time).await;

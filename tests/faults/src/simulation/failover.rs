@@ -1,4 +1,5 @@
-//! How long writes wait when the leader is lost, and that broken links depose no leader.
+//! How long calls take on long links and when the leader is lost, and that
+//! broken links depose no leader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,6 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use quoin_proto::etcdserverpb::{LeaseGrantRequest, LeaseGrantResponse};
 use quoin_raft::storage::Loss;
 
+use super::field;
+use super::nemesis::Fault;
 use super::staged::led;
 use super::world::World;
 
@@ -85,4 +88,43 @@ fn members_whose_dials_are_refused_depose_no_healthy_leader() {
             assert!((1..=3).all(|id| leadership(&world, id) == before));
         }
     }
+}
+
+/// In simulated time, with a call every 10 ms, so that many are under way at once.
+#[test]
+fn every_call_on_every_one_of_three_members_takes_one_round_trip() {
+    const ROUND_TRIP: u64 = 300;
+    let settings = super::Settings {
+        is_calm: true,
+        ..Default::default()
+    };
+    let keeps_log = |seed: &u64| World::new(*seed, &settings).unwrap().around.is_roomy();
+    let mut world = led((0..).step_by(12).find(keeps_log).unwrap());
+    world.clients.end();
+    world.strike(Fault::Distance {
+        one_way: ROUND_TRIP / 2,
+    });
+    pass(&mut world, 15_000);
+    let times = Arc::new(parking_lot::Mutex::new(Vec::new()));
+    for call in 0..120 {
+        let member = &world.members[&(call % 3 + 1)];
+        let client = member.running().unwrap().client(Some("root"));
+        let (times, record) = (Arc::clone(&times), world.record.clone());
+        member.spawn(async move {
+            let began = record.now();
+            assert!(match call % 2 {
+                0 => field::write(&client).await,
+                _ => field::read(&client).await,
+            });
+            times.lock().push(record.now() - began);
+        });
+        pass(&mut world, 10);
+    }
+    pass(&mut world, 2000);
+    let times = times.lock();
+    let is_one_trip = |time| (ROUND_TRIP - 20..ROUND_TRIP * 13 / 10).contains(time);
+    assert!(
+        times.len() == 120 && times.iter().all(is_one_trip),
+        "{times:?}"
+    );
 }

@@ -53,6 +53,8 @@ pub(super) struct SimulatedMember {
     damaged: Option<PathBuf>,
     /// It has refused its damaged log, and stays down.
     pub(super) is_lost: bool,
+    /// The highest index that its log has had durable.
+    pub(super) durable_index: u64,
     /// An image of the disk from before, for a planted fault.
     old: Option<(FaultyStorage, SimulatedDisk)>,
 }
@@ -110,6 +112,7 @@ impl SimulatedMember {
             is_removed: false,
             damaged: None,
             is_lost: false,
+            durable_index: 0,
             old: None,
         }
     }
@@ -273,6 +276,7 @@ impl SimulatedMember {
         self.shows += u64::try_from(time.as_micros()).unwrap_or(0);
         process::set_now(self.shows);
         let has_run = run(&mut process.runtime);
+        self.durable_index = self.durable_index.max(process.log.durable().index());
         process::set_now(self.around.record.now() * 1000);
         self.take_started();
         has_run

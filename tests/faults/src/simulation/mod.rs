@@ -21,6 +21,7 @@ mod clients;
 mod disk;
 #[cfg(test)]
 mod failover;
+mod field;
 mod hosts;
 mod judge;
 mod leases;

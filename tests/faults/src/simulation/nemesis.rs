@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use quoin_raft::storage::Loss;
 
+use super::field::{FAR, SLOW_SYNC};
 use super::network::Weather;
 use super::random::Random;
 
@@ -57,6 +58,15 @@ pub(super) enum Fault {
     Discard { time: u64 },
     /// The network as a whole.
     Weather(Weather),
+    /// A member's connections break, and dials to it, or else its own, are refused until the next
+    /// cut or healing.
+    OneWay { is_inbound: bool },
+    /// A connection with this member stalls at its first large packet, until the same.
+    LargePacketsLost(Victim),
+    /// Every link takes so many milliseconds more, until the next healing.
+    Distance { one_way: u64 },
+    /// Every sync of a log takes so many milliseconds more, until the next healing.
+    AllDisksSlow { sync: u64 },
     /// A member joins.
     Add,
     /// A member is removed.
@@ -125,7 +135,7 @@ pub(super) fn draw(random: &mut Random, kinds: Kinds) -> Option<Fault> {
         choices.extend([disk as fn(&mut Random) -> Fault, disk]);
     }
     if kinds.network {
-        choices.extend([network as fn(&mut Random) -> Fault, cut, cut]);
+        choices.extend([network as fn(&mut Random) -> Fault, cut, cut, field]);
     }
     if kinds.clocks {
         choices.extend([clock as fn(&mut Random) -> Fault, |_| Fault::Transfer]);
@@ -212,6 +222,22 @@ fn network(random: &mut Random) -> Fault {
         },
         1 | 4 => Fault::Heal,
         _ => Fault::Weather(weather(random)),
+    }
+}
+
+fn field(random: &mut Random) -> Fault {
+    match random.below(6) {
+        0 => Fault::OneWay {
+            is_inbound: random.chance(500),
+        },
+        1 => Fault::LargePacketsLost(victim(random)),
+        2 => Fault::Distance {
+            one_way: random.pick(&[30, FAR]).unwrap_or(FAR),
+        },
+        3 => Fault::AllDisksSlow {
+            sync: random.pick(&[15, SLOW_SYNC]).unwrap_or(SLOW_SYNC),
+        },
+        _ => Fault::Heal,
     }
 }
 

@@ -55,6 +55,10 @@ struct Inner {
     cut: BTreeSet<(u64, u64)>,
     /// Dials that are refused although their target runs, by dialler and target.
     refused: BTreeSet<(u64, u64)>,
+    /// Milliseconds that are added to every latency.
+    distance: u64,
+    /// The member whose chunks above [`PACKET_BYTES`] are held back, in both directions.
+    loses_large: Option<u64>,
 }
 
 /// One direction of a connection.
@@ -136,6 +140,8 @@ impl Network {
             hosts: BTreeMap::new(),
             cut: BTreeSet::new(),
             refused: BTreeSet::new(),
+            distance: 0,
+            loses_large: None,
         })))
     }
 
@@ -228,6 +234,16 @@ impl Network {
         let mut inner = self.0.lock();
         inner.cut = cut;
         inner.refused.clear();
+        inner.loses_large = None;
+    }
+
+    pub(super) fn set_distance(&self, one_way: u64) {
+        self.0.lock().distance = one_way;
+    }
+
+    /// Until the next `set_cut`.
+    pub(super) fn lose_large_packets(&self, member: u64) {
+        self.0.lock().loses_large = Some(member);
     }
 
     /// Changes the weather.
@@ -262,7 +278,7 @@ impl Network {
 
 impl Inner {
     fn latency(&mut self) -> u64 {
-        let base = self.random.between(1, self.weather.latency_max);
+        let base = self.distance + self.random.between(1, self.weather.latency_max);
         if self.random.chance(self.weather.lost) {
             base + self.weather.resend_after
         } else {
@@ -288,7 +304,9 @@ impl Inner {
             if pipe.is_frozen || pipe.is_reset || cut.contains(&(pipe.from, pipe.to)) {
                 continue;
             }
-            while let Some((at, _)) = pipe.flight.front()
+            let loses_large = [Some(pipe.from), Some(pipe.to)].contains(&self.loses_large);
+            while let Some((at, chunk)) = pipe.flight.front()
+                && !(loses_large && chunk.len() > PACKET_BYTES)
                 && *at <= now
                 && let Some((_, chunk)) = pipe.flight.pop_front()
             {
@@ -517,3 +535,5 @@ impl Drop for Writer {
 
 /// Bytes under way per direction, about a socket buffer.
 const PIPE_BYTES: usize = 64 << 10;
+/// The largest chunk that passes a link with a wrong MTU.
+const PACKET_BYTES: usize = 1400;

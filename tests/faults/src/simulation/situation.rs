@@ -17,6 +17,30 @@ pub enum Situation {
     LatePut,
     /// Three members run and are never added to the cluster.
     Strangers,
+    /// Connections with one member can be opened in one direction only.
+    OneWayDialling,
+    /// Every sync takes 0.6 s.
+    SlowDisks,
+    /// All connections are reset, and refused for 0.2 s.
+    Blips,
+    /// A round trip takes 0.35 s.
+    LongLinks,
+    /// The leader's large packets are lost, as with a wrong MTU.
+    LargePacketsLost,
+    /// The members have the leader priorities 0, 1 and 2.
+    Priorities,
+}
+
+impl Situation {
+    /// Those that a run begins with (`field`). Some seeds have one without the setting.
+    pub const OF_THE_FIELD: [Self; 6] = [
+        Self::OneWayDialling,
+        Self::SlowDisks,
+        Self::Blips,
+        Self::LongLinks,
+        Self::LargePacketsLost,
+        Self::Priorities,
+    ];
 }
 
 impl World {

@@ -62,10 +62,6 @@ impl World {
                 self.record.note("cut", &[cut.len() as u64]);
                 self.network.set_cut(cut);
             }
-            Fault::Heal => {
-                self.record.note("heal", &[]);
-                self.network.set_cut(BTreeSet::new());
-            }
             Fault::Reset => {
                 let (one, other) = (self.victims(Victim::Any), self.victims(Victim::Any));
                 if let (Some(one), Some(other)) = (one.first(), other.first()) {
@@ -95,6 +91,40 @@ impl World {
             Fault::Add => self.add(),
             Fault::Remove => self.remove(),
             Fault::Transfer => self.transfer(),
+            fault => self.strike_field(fault),
+        }
+    }
+
+    fn strike_field(&mut self, fault: Fault) {
+        match fault {
+            Fault::Heal => {
+                self.record.note("heal", &[]);
+                self.network.set_cut(BTreeSet::new());
+                self.network.set_distance(0);
+                self.members.values().for_each(|it| it.pace.set_sync(0));
+            }
+            Fault::OneWay { is_inbound } => {
+                let victims = self.victims(Victim::Any);
+                for (to, from) in self.pairs() {
+                    if victims.contains(if is_inbound { &to } else { &from }) {
+                        self.refuse(to, from, false);
+                    }
+                }
+            }
+            Fault::LargePacketsLost(victim) => {
+                for id in self.victims(victim) {
+                    self.record.note("mtu", &[id]);
+                    self.network.lose_large_packets(id);
+                }
+            }
+            Fault::Distance { one_way } => {
+                self.record.note("distance", &[one_way]);
+                self.network.set_distance(one_way);
+            }
+            Fault::AllDisksSlow { sync } => {
+                self.record.note("slow-syncs", &[sync]);
+                self.members.values().for_each(|it| it.pace.set_sync(sync));
+            }
             fault => self.strike_disk(fault),
         }
     }

@@ -28,6 +28,8 @@ pub(super) struct Surroundings {
     pub(super) metrics: Arc<Metrics>,
     /// Encrypts every member's log and state.
     pub(super) cipher: Option<Arc<dyn Cipher>>,
+    /// The members differ in their leader priority.
+    pub(super) has_priorities: bool,
     sizes: Sizes,
 }
 
@@ -82,6 +84,7 @@ impl Surroundings {
             engine,
             metrics: Arc::new(Metrics::new(false).map_err(std::io::Error::other)?),
             cipher: None,
+            has_priorities: false,
             sizes,
         })
     }
@@ -90,6 +93,13 @@ impl Surroundings {
     /// Like the next, it follows from other draws, which keeps the faults of every seed.
     pub(super) fn keeps_few_bytes(&self) -> bool {
         self.sizes.snapshot_count <= 30 && self.sizes.segment_bytes == 8 << 10
+    }
+
+    /// Whether no small bound makes entries wait for a checkpoint, a snapshot or a read of the log.
+    #[cfg(test)]
+    pub(super) fn is_roomy(&self) -> bool {
+        let sizes = self.sizes;
+        sizes.snapshot_count > 100 && sizes.hot_bytes_max.min(sizes.cache_bytes_max) >= 1 << 20
     }
 
     /// How long the install of a snapshot takes; in some runs longer than an election.
@@ -115,6 +125,9 @@ impl Surroundings {
             config.kept_bytes_max = 2 << 10;
         }
         config.cache_bytes_max = self.sizes.cache_bytes_max;
+        if self.has_priorities {
+            config.leader_priority = ((id + 2) % 3) as u8;
+        }
         config.placement = Placement::CallersRuntime;
         config.blocking = Blocking::InPlace(delay);
         config

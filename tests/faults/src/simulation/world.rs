@@ -29,6 +29,10 @@ use super::{Outcome, Settings, Situation, process};
 /// Everything of a run.
 pub(super) struct World {
     seed: u64,
+    /// What the run begins with.
+    field: Option<Situation>,
+    /// The least that a quorum can be in this run.
+    quorum_min: usize,
     pub(super) record: Record,
     oracle: Oracle,
     pub(super) network: Network,
@@ -85,7 +89,14 @@ impl World {
             record.count("encrypted");
         }
         let count = random.pick(&[1, 3, 3, 3, 3, 4, 5, 5]).unwrap_or(3);
+        let drawn = Situation::OF_THE_FIELD.get((seed % FIELD_SEEDS) as usize);
+        let field = settings
+            .situation
+            .or(drawn.copied().filter(|_| !settings.is_calm));
+        let field = field.filter(|field| Situation::OF_THE_FIELD.contains(field));
+        around.has_priorities = field == Some(Situation::Priorities);
         let count = if settings.is_calm { 3 } else { count };
+        let count = if field.is_some() { count.max(3) } else { count };
         let founders: Vec<_> = (1..=count).map(identity).collect();
         let mut members = BTreeMap::new();
         for id in 1..=count {
@@ -102,15 +113,24 @@ impl World {
             seed,
             random.fork(),
         )?;
+        let kinds = Kinds::draw(&mut random);
+        // Removals leave two members, of which one may not vote yet.
+        let quorum_min = if kinds.members {
+            1
+        } else {
+            members.len() / 2 + 1
+        };
         Ok(Self {
             seed,
+            field,
+            quorum_min,
             record,
             oracle,
             network,
             around,
             members,
             clients,
-            kinds: Kinds::draw(&mut random),
+            kinds,
             step: random.pick(&[1, 3, 6, 10]).unwrap_or(3),
             slack: slack(seed),
             next_id: count + 1,
@@ -134,9 +154,14 @@ impl World {
         for member in self.members.values_mut() {
             member.start();
         }
+        if let Some(situation) = self.field {
+            let next_fault = std::mem::replace(&mut self.next_fault, u64::MAX);
+            self.endure(situation);
+            self.next_fault = next_fault;
+        }
         let trouble = settings.trouble_seconds * 1000;
         let trouble = self.random.between(trouble / 2, trouble);
-        self.run_until(trouble, |_| false);
+        self.run_until(self.record.now() + trouble, |_| false);
         self.heal();
         if self.kinds.network && !settings.is_calm {
             // Comes last, because any later crash, cut or election frees a stalled follower.
@@ -211,9 +236,21 @@ impl World {
             let applied = self.members.values().map(SimulatedMember::applied_index);
             self.oracle.forget_below(applied.min().unwrap_or(0));
         }
+        self.check_durable();
         self.see_who_stopped(&ran);
         if let Some(panic) = process::panicked() {
             self.record.violated(|| format!("panic: {panic}"));
+        }
+    }
+
+    /// Whatever a member has applied must be durable on a quorum, before any crash shows it.
+    fn check_durable(&self) {
+        let (applied, _) = self.oracle.newest();
+        let members = self.members.values();
+        let count = members.filter(|it| it.durable_index >= applied).count();
+        if count < self.quorum_min {
+            self.record
+                .violated(|| format!("entry {applied} is applied, and durable on {count} members"));
         }
     }
 
@@ -315,7 +352,7 @@ impl World {
         let now = self.record.now();
         self.record.note("calm", &[]);
         self.next_fault = u64::MAX;
-        self.network.set_cut(BTreeSet::new());
+        self.strike(Fault::Heal);
         self.network.set_weather(Weather {
             latency_max: 2,
             lost: 0,
@@ -464,6 +501,8 @@ fn slack(seed: u64) -> Duration {
     })
 }
 
+/// Of so many seeds, one begins with each situation of the field.
+const FIELD_SEEDS: u64 = 23;
 /// In one seed of so many the parts of a frame travel each by itself.
 const SCATTERED_SEEDS: u64 = 4;
 /// In the first three of so many seeds the members encrypt their logs and states.

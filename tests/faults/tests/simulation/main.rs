@@ -97,6 +97,15 @@ fn watches_come_to_their_end_among_members_that_were_never_added() {
 }
 
 #[test]
+fn a_connected_quorum_makes_progress_on_real_links_and_disks() {
+    for situation in Situation::OF_THE_FIELD {
+        let outcome = forced(situation);
+        assert_eq!(outcome.violation, None);
+        assert_eq!(outcome.by_kind.get("endured"), Some(&1), "{situation:?}");
+    }
+}
+
+#[test]
 fn fresh_seeds_keep_their_promises() {
     let since = SystemTime::UNIX_EPOCH.elapsed().unwrap();
     let fresh = since.as_secs() & 0xff_ffff;

@@ -1,0 +1,151 @@
+//! Troubles of real links and disks, under which a connected quorum must make progress.
+//!
+//! A run begins with one of them, on a cluster that has had no other fault. The nemesis draws the
+//! same troubles later, mixed with the others, where only safety can be demanded.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use quoin_proto::etcdserverpb::{
+    DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RangeResponse,
+};
+use quoin_raft::storage::Loss;
+use quoin_server::service::Loopback;
+
+use super::Situation;
+use super::nemesis::{Fault, Victim};
+use super::world::World;
+
+impl World {
+    /// Goes through `situation`, and counts `endured` if the cluster has.
+    pub(super) fn endure(&mut self, situation: Situation) {
+        self.expect_service("at the start", None);
+        let Some(leader) = self.leader().map(|leader| leader.id) else {
+            return;
+        };
+        let (term, what) = (self.term(), format!("under {situation:?}"));
+        match situation {
+            Situation::OneWayDialling => {
+                let is_inbound = self.random.chance(500);
+                self.strike(Fault::OneWay { is_inbound });
+            }
+            Situation::SlowDisks => self.strike(Fault::AllDisksSlow { sync: SLOW_SYNC }),
+            Situation::Blips => (0..4).for_each(|_| self.blip()),
+            Situation::LongLinks => {
+                self.strike(Fault::Distance { one_way: FAR });
+                self.pairs().for_each(|(a, b)| self.network.reset(a, b));
+            }
+            Situation::LargePacketsLost => {
+                self.strike(Fault::LargePacketsLost(Victim::Leader));
+                self.expect_service(&what, Some(leader));
+                self.strike(Fault::Heal);
+            }
+            Situation::Priorities => self.expect_highest_priority_to_lead(),
+            Situation::LatePut | Situation::Strangers => {}
+        }
+        self.expect_service(&what, None);
+        if matches!(situation, Situation::SlowDisks | Situation::Blips) {
+            let has_moved = |world: &Self| world.term() != term || world.leader().is_none();
+            if self.run_until(self.record.now() + 3000, has_moved) {
+                self.record
+                    .violated(|| format!("{what} the leader did not stay"));
+            }
+        }
+        if let Some(leader) = self.leader().map(|leader| leader.id) {
+            let is_silent = self.random.chance(500);
+            self.crash(leader, Loss::Mix, is_silent, PROGRESS_MAX);
+            self.expect_service(&format!("{what}, without the leader,"), Some(leader));
+            // Only sets the time of its return.
+            self.crash(leader, Loss::Mix, is_silent, 1);
+        }
+        self.strike(Fault::Heal);
+        if self.record.violation().is_none() {
+            self.record.count("endured");
+        }
+    }
+
+    fn term(&self) -> Option<u64> {
+        let nodes = self.members.values().filter_map(|member| member.node());
+        nodes.map(|node| node.status().term).max()
+    }
+
+    /// All ordered pairs of members.
+    pub(super) fn pairs(&self) -> impl Iterator<Item = (u64, u64)> {
+        let ids = || self.members.keys().copied();
+        ids().flat_map(move |a| ids().filter(move |b| a != *b).map(move |b| (a, b)))
+    }
+
+    /// Resets all connections, and refuses new ones for a fifth of the election timeout.
+    fn blip(&mut self) {
+        self.pairs().for_each(|(a, b)| self.refuse(a, b, false));
+        self.run_until(self.record.now() + 200, |_| false);
+        self.strike(Fault::Heal);
+        let pause = self.random.between(500, 700);
+        self.run_until(self.record.now() + pause, |_| false);
+    }
+
+    fn expect_highest_priority_to_lead(&mut self) {
+        let priority = |world: &Self| Some(world.leader()?.node()?.links().priority);
+        let deadline = self.record.now() + PROGRESS_MAX;
+        if !self.run_until(deadline, |world| priority(world) == Some(2)) {
+            self.record
+                .violated(|| "no member of the highest priority leads".into());
+        }
+    }
+
+    /// Every member but `except` must answer a large write and a linearizable read. One that is
+    /// excepted gets the write first, so that it is in that member's log.
+    pub(super) fn expect_service(&mut self, what: &str, except: Option<u64>) {
+        let deadline = self.record.now() + PROGRESS_MAX;
+        self.run_until(deadline, |world| {
+            let mut members = world.members.values();
+            members.all(|member| member.running().is_some() || Some(member.id) == except)
+        });
+        let unserved = Arc::new(AtomicUsize::new(0));
+        for member in self.members.values() {
+            let share = usize::from(Some(member.id) != except);
+            unserved.fetch_add(share, Ordering::Relaxed);
+            let Some(running) = member.running() else {
+                continue;
+            };
+            let (client, unserved) = (running.client(Some("root")), Arc::clone(&unserved));
+            member.spawn(async move {
+                while !(write(&client).await && read(&client).await) {
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+                unserved.fetch_sub(share, Ordering::Relaxed);
+            });
+        }
+        if !self.run_until(deadline, |_| unserved.load(Ordering::Relaxed) == 0) {
+            self.record
+                .violated(|| format!("{what} {unserved:?} members did not serve"));
+        }
+    }
+}
+
+/// An entry of several packets that changes nothing.
+pub(super) async fn write(client: &Loopback) -> bool {
+    let request = DeleteRangeRequest {
+        key: vec![b'~'; 2000].into(),
+        ..Default::default()
+    };
+    let answer = client.unary("/etcdserverpb.KV/DeleteRange", request);
+    matches!(answer.await, Ok(DeleteRangeResponse { .. }))
+}
+
+pub(super) async fn read(client: &Loopback) -> bool {
+    let request = RangeRequest {
+        key: "~".into(),
+        ..Default::default()
+    };
+    let answer = client.unary("/etcdserverpb.KV/Range", request);
+    matches!(answer.await, Ok(RangeResponse { .. }))
+}
+
+/// Milliseconds of a sync on a slow disk.
+pub(super) const SLOW_SYNC: u64 = 600;
+/// Milliseconds one way on a long link.
+pub(super) const FAR: u64 = 175;
+/// Milliseconds within which members must serve. A follower may need a snapshot on a slow disk.
+const PROGRESS_MAX: u64 = 40_000;
