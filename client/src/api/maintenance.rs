@@ -36,8 +36,12 @@ impl Client {
     /// # Errors
     /// As [`Client::status`].
     pub async fn quoin_version(&self) -> Result<Option<String>, Error> {
+        let config = &self.core.config;
         let ask = |channel, request| async move {
-            let reply = MaintenanceClient::new(channel).status(request).await?;
+            let mut client = MaintenanceClient::new(channel)
+                .max_decoding_message_size(config.receive_bytes_max)
+                .max_encoding_message_size(config.send_bytes_max);
+            let reply = client.status(request).await?;
             let value = reply.metadata().get(quoin_proto::VERSION_KEY);
             let version = value.and_then(|it| it.to_str().ok()).map(str::to_owned);
             Ok(reply.map(|_| version))
