@@ -7,6 +7,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::ArgMatches;
+use quoin_base::config::parse_unsigned_duration;
 
 use crate::failure::{Failure, STATUS_ERROR};
 
@@ -92,7 +93,7 @@ impl<'a> Flags<'a> {
 
     pub(crate) fn global_duration(self, name: &str) -> Result<Duration, Failure> {
         let text = self.global(name)?;
-        parse_duration(&text).ok_or_else(|| {
+        parse_unsigned_duration(&text).ok_or_else(|| {
             let reason = format!("time: invalid duration \"{text}\"");
             Failure::new(
                 STATUS_ERROR,
@@ -113,11 +114,6 @@ fn parse_bool(name: &str, text: &str) -> Result<bool, Failure> {
         .ok_or_else(|| invalid(name, text, "strconv.ParseBool", "invalid syntax"))
 }
 
-/// `1h2m3.5s`, `150ms`, `0`.
-pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
-    quoin_base::config::parse_unsigned_duration(text)
-}
-
 fn invalid(name: &str, text: &str, parser: &str, reason: &str) -> Failure {
     let reason = format!("{parser}: parsing \"{text}\": {reason}");
     let complaint = format!("invalid argument \"{text}\" for \"--{name}\" flag: {reason}");
@@ -126,20 +122,3 @@ fn invalid(name: &str, text: &str, parser: &str, reason: &str) -> Failure {
 
 /// Where to look after a command line that cannot be read.
 pub(crate) const USAGE: &str = "\nRun 'quoinctl --help' for usage.";
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_are_sums_of_numbers_with_units() {
-        assert_eq!(
-            parse_duration("1m2.5s"),
-            Some(Duration::from_millis(62_500))
-        );
-        assert_eq!(parse_duration("150ms"), Some(Duration::from_millis(150)));
-        for text in ["", "5", "s", "1x", "-1s"] {
-            assert_eq!(parse_duration(text), None, "{text:?}");
-        }
-    }
-}

@@ -4,11 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use chrono::{DateTime, Local, NaiveDate, NaiveDateTime, NaiveTime, SecondsFormat, TimeDelta};
+use quoin_base::config::parse_unsigned_duration;
 use quoin_client::Client;
 use quoin_client::proto::quoinapipb::RevisionAtRequest;
 
 use crate::failure::Failure;
-use crate::flags::{Flags, parse_duration};
+use crate::flags::Flags;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Moment {
@@ -92,11 +93,15 @@ impl Moment {
 fn parse_age(text: &str) -> Option<Duration> {
     let text = text.trim_end_matches(" ago").replace(' ', "");
     let Some((days, rest)) = text.split_once('d') else {
-        return parse_duration(&text);
+        return parse_unsigned_duration(&text);
     };
     days.parse::<f64>().ok()?;
-    let days = parse_duration(&format!("{days}h"))?.checked_mul(24)?;
-    days.checked_add(parse_duration(if rest.is_empty() { "0" } else { rest })?)
+    let days = parse_unsigned_duration(&format!("{days}h"))?.checked_mul(24)?;
+    days.checked_add(parse_unsigned_duration(if rest.is_empty() {
+        "0"
+    } else {
+        rest
+    })?)
 }
 
 /// A time in milliseconds as local RFC 3339, which the flags take back.

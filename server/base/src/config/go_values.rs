@@ -174,6 +174,7 @@ mod tests {
 
     use super::{
         IntegerError, format_duration, parse_bool, parse_duration, parse_signed, parse_unsigned,
+        parse_unsigned_duration,
     };
 
     #[test]
@@ -220,6 +221,7 @@ mod tests {
             assert_eq!(parse_duration(text), None, "{text}");
         }
         assert_eq!(parse_duration("-5s"), Some((true, Duration::from_secs(5))));
+        assert_eq!(parse_unsigned_duration("-5s"), None);
     }
 
     #[test]
