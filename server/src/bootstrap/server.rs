@@ -242,6 +242,7 @@ fn raft_config(config: &ServerConfig, identity: &Identity) -> quoin_raft::Config
     raft.contacts = identity.contacts.clone();
     raft.heartbeat_interval = config.heartbeat_interval;
     raft.election_timeout = config.election_timeout;
+    raft.leader_priority = config.extended().leader_priority;
     raft.snapshot_count = config.snapshot_count;
     raft.kept_entries_count = config.snapshot_catchup_entries_count;
     raft.kept_bytes_max = config.wal_kept_bytes_max;

@@ -117,6 +117,8 @@ pub struct FeatureGates {
     set: [Option<bool>; FeatureGate::ALL.len()],
     all_alpha: Option<bool>,
     all_beta: Option<bool>,
+    /// Not a gate; `extended.rs` says why it is stored here.
+    pub(super) extended: super::ExtendedConfig,
 }
 
 impl FeatureGates {

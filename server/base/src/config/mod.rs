@@ -10,6 +10,7 @@ mod default_host;
 mod describe;
 mod earlier_builds;
 mod environment;
+mod extended;
 mod feature_gates;
 mod file;
 mod first_boot;
@@ -34,6 +35,7 @@ mod yaml;
 
 pub use auth_token::{AuthToken, JwtOptions};
 pub use describe::start_line;
+pub use extended::ExtendedConfig;
 pub use feature_gates::{FeatureGate, FeatureGates, Stage};
 pub use first_boot::BootstrapMember;
 pub use go_values::parse_duration;

@@ -86,7 +86,7 @@ fn from_file(settings: &[Setting<'_>]) -> Loaded {
 fn fields(config: &ServerConfig) -> BTreeMap<String, String> {
     let mut fields = BTreeMap::<String, String>::new();
     let mut current = String::new();
-    for line in format!("{config:#?}").lines() {
+    for line in format!("{config:#?}\n{:#?}", config.extended()).lines() {
         let top = line
             .strip_prefix("    ")
             .filter(|rest| !rest.starts_with(' '));
@@ -95,6 +95,8 @@ fn fields(config: &ServerConfig) -> BTreeMap<String, String> {
         }
         fields.entry(current.clone()).or_default().push_str(line);
     }
+    // `Debug` of the gates repeats the extended settings.
+    fields.insert("feature_gates".into(), config.feature_gates.to_string());
     // `Debug` hides the login.
     let login = config.registry.as_ref().and_then(|it| it.login.as_ref());
     if let Some(RegistryLogin::User(name, password)) = login {
@@ -137,7 +139,7 @@ fn every_flag_has_a_case() {
 
 #[test]
 fn every_flag_acts_or_is_named_from_each_source() {
-    let code = server_code();
+    let code = server_code().replace(".extended()", "");
     for case in cases() {
         let (tried, needed) = case.split_first().unwrap();
         let name = tried.0;

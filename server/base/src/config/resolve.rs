@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::default_host::{self, FindHost};
+use super::extended::ExtendedConfig;
 use super::feature_gates::{FeatureGate, FeatureGates};
 use super::flags::Values;
 use super::go_values::parse_duration;
@@ -49,7 +50,8 @@ pub(super) fn resolve(
     check_urls(values, from_file)?;
     let values = &default_host::advertise(values.clone(), find_host, notices)?;
     let (heartbeat_interval, election_timeout) = timing(values)?;
-    let feature_gates = gates(values)?;
+    let mut feature_gates = gates(values)?;
+    feature_gates.extended = extended(values)?;
     note_flags(values, &feature_gates, notices);
     let compact_hash_check_interval = feature_gates
         .is_enabled(FeatureGate::CompactHashCheck)
@@ -157,6 +159,23 @@ pub(super) fn resolve(
         state_digest_interval: values.duration("state-digest-interval"),
         rpc_threads_count: rpc_threads_count(values.text("rpc-threads"))?,
     })
+}
+
+fn extended(values: &Values) -> Result<ExtendedConfig, String> {
+    Ok(ExtendedConfig {
+        leader_priority: byte(values, "leader-priority")?,
+    })
+}
+
+impl Default for ExtendedConfig {
+    fn default() -> Self {
+        extended(&Values::default()).expect("the defaults of the flag table are valid")
+    }
+}
+
+fn byte(values: &Values, flag: &str) -> Result<u8, String> {
+    let number = values.unsigned(flag);
+    u8::try_from(number).map_err(|_range| format!("--{flag} must be from 0 to 255, not {number}"))
 }
 
 /// Refuses an empty path: an unset shell variable must not turn a protection off.

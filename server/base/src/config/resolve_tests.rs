@@ -283,3 +283,15 @@ fn rotation_takes_one_file_and_lumberjacks_json() {
         assert!(text.contains(cause), "{text}");
     }
 }
+
+#[test]
+fn the_leader_priority_is_one_byte() {
+    let priority = |flags: &[&str]| loaded(flags).unwrap().config.extended().leader_priority;
+    assert_eq!(priority(&[]), 1);
+    assert_eq!(priority(&["--leader-priority=0"]), 0);
+    assert_eq!(priority(&["--leader-priority=255"]), 255);
+    assert_eq!(
+        refusal(&["--leader-priority=256"]),
+        "--leader-priority must be from 0 to 255, not 256"
+    );
+}

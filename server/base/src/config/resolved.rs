@@ -145,6 +145,11 @@ pub struct ServerConfig {
 }
 
 impl ServerConfig {
+    /// The settings that have no field here. Assigning to `feature_gates` replaces them too.
+    pub fn extended(&self) -> &super::ExtendedConfig {
+        &self.feature_gates.extended
+    }
+
     /// Peer URLs of all members of `--initial-cluster` but this one.
     pub fn other_peer_urls(&self) -> Vec<String> {
         let members = self.initial_cluster.iter();

@@ -1,7 +1,7 @@
 //! Flags of membership, bootstrap and compaction.
 
-use super::Kind::{Bool, Duration, QuotedWord, Signed, Text, Urls, Word};
-use super::{Flag, honoured, ineffective};
+use super::Kind::{Bool, Duration, QuotedWord, Signed, Text, Unsigned, Urls, Word};
+use super::{Flag, honoured, ineffective, quoin_only};
 
 pub(super) const CLUSTERING: &[Flag] = &[
     honoured(
@@ -45,6 +45,12 @@ pub(super) const CLUSTERING: &[Flag] = &[
         Bool,
         "true",
         "quoin always asks for pre-votes before it raises the term.",
+    ),
+    quoin_only(
+        "leader-priority",
+        Unsigned,
+        "1",
+        "0 to 255; the healthy voter with the highest leads, and 0 leads only to hand over.",
     ),
     honoured(
         "max-learners",

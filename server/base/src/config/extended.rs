@@ -1,0 +1,13 @@
+//! The settings that have no field in `ServerConfig`.
+//!
+//! All fields of that struct are public, so a new one would break programs that build it with a
+//! literal. These settings are stored in a private field of its `feature_gates` instead, and so
+//! pass from `load` to `bootstrap::start` in every existing program.
+
+/// Further settings of one member; later releases add fields.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ExtendedConfig {
+    /// Leadership moves to the healthy voter with the highest priority.
+    pub leader_priority: u8,
+}
