@@ -34,6 +34,7 @@ mod gateway;
 mod install_page;
 mod leaks;
 mod limits;
+mod links;
 mod locks;
 mod logins;
 mod membership;

@@ -252,6 +252,7 @@ async fn every_method_refuses_nobody_a_user_without_rights_and_a_stale_token() {
         "Maintenance.Status",
         "Lease.LeaseGrant",
         "Quoin.RevisionAt",
+        "Topology.Links",
     ];
     let scene = scene().await;
     scene.root.add_user("idle", &[]).await;

@@ -299,6 +299,11 @@ fn cluster_commands() -> Vec<Command> {
                     "quoin-version",
                     "show each member's release of Quoin instead",
                 )),
+                leaf(
+                    "links",
+                    "Round trips, sync times and their problems (quoin only)",
+                    "",
+                ),
                 leaf("hashkv", "Hash of the history of members", "").arg(value(
                     "rev",
                     "0",

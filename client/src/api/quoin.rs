@@ -1,11 +1,13 @@
-//! History, revert, listing and load statistics. Quoin only: etcd answers `Unimplemented`.
+//! History, revert, listing, load statistics and links. Quoin only: etcd answers `Unimplemented`.
 //!
 //! `proto/definitions/quoin.proto` documents the messages.
 
 use quoin_proto::quoinapipb::quoin_client::QuoinClient;
+use quoin_proto::quoinapipb::topology_client::TopologyClient;
 use quoin_proto::quoinapipb::{
-    DiffRequest, DiffResponse, HistoryRequest, HistoryResponse, ListRequest, ListResponse,
-    RevertRequest, RevertResponse, RevisionAtRequest, RevisionAtResponse, TopRequest, TopResponse,
+    DiffRequest, DiffResponse, HistoryRequest, HistoryResponse, LinksRequest, LinksResponse,
+    ListRequest, ListResponse, RevertRequest, RevertResponse, RevisionAtRequest,
+    RevisionAtResponse, TopRequest, TopResponse,
 };
 
 use super::call::{calls, send};
@@ -16,6 +18,12 @@ calls! { QuoinClient:
     Always revision_at = revision_at(RevisionAtRequest) -> RevisionAtResponse;
     /// The load of the whole cluster, whatever the namespace of this client.
     Always top = top(TopRequest) -> TopResponse;
+}
+
+calls! { TopologyClient:
+    /// The round trips, sync time and leader priority of the member that answers; it needs no
+    /// leader. To ask a certain member, use [`Client::with_endpoints`].
+    Always links = links(LinksRequest) -> LinksResponse;
 }
 
 impl Client {

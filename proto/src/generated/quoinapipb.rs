@@ -310,6 +310,54 @@ pub struct Stage {
     #[prost(double, tag = "2")]
     pub seconds: f64,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinksRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LinksResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_leader: bool,
+    #[prost(bool, tag = "4")]
+    pub is_learner: bool,
+    /// The values of the flags with these names.
+    #[prost(uint32, tag = "5")]
+    pub leader_priority: u32,
+    #[prost(uint64, tag = "6")]
+    pub heartbeat_interval_micros: u64,
+    #[prost(uint64, tag = "7")]
+    pub election_timeout_micros: u64,
+    /// Duration of the latest sync of the log, or the age of a write that hangs. Absent before the first.
+    #[prost(uint64, optional, tag = "8")]
+    pub sync_micros: ::core::option::Option<u64>,
+    /// One for every other member, ascending by id.
+    #[prost(message, repeated, tag = "9")]
+    pub peers: ::prost::alloc::vec::Vec<PeerLink>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PeerLink {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Empty if the peer has never started.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_learner: bool,
+    /// Absent while the peer is unreachable or not yet measured.
+    #[prost(uint64, optional, tag = "4")]
+    pub round_trip_micros: ::core::option::Option<u64>,
+    /// Why the last probe failed; empty if it did not.
+    #[prost(string, tag = "5")]
+    pub error: ::prost::alloc::string::String,
+    /// Why this member cannot dial the peer, while it uses a connection that the peer opened; else empty.
+    #[prost(string, tag = "6")]
+    pub dial_error: ::prost::alloc::string::String,
+    /// Set only by the leader: heartbeats arrive, but the stream of entries keeps breaking.
+    #[prost(bool, tag = "7")]
+    pub is_replication_failing: bool,
+}
 /// Generated client implementations.
 pub mod quoin_client {
     #![allow(
@@ -514,6 +562,111 @@ pub mod quoin_client {
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Quoin/Top");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Quoin", "Top"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated client implementations.
+pub mod topology_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// What a member measures of its network and its disk.
+    #[derive(Debug, Clone)]
+    pub struct TopologyClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> TopologyClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> TopologyClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            TopologyClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// The view of the member that is asked. Served without a leader, and by learners. Needs a user.
+        pub async fn links(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LinksRequest>,
+        ) -> std::result::Result<tonic::Response<super::LinksResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoinapipb.Topology/Links",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Topology", "Links"));
             self.inner.unary(req, path, codec).await
         }
     }

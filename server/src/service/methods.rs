@@ -54,6 +54,7 @@ pub(super) enum ServiceName {
     Health,
     Repair,
     Quoin,
+    Topology,
 }
 
 /// What a caller needs while authentication is enforced.
@@ -139,7 +140,9 @@ pub static METHODS: &[Method] = {
         DeleteRange, Grant, KeepAlive, Leases, Put, Range, Revert, TimeToLive, Txn, Watch,
     };
     use Permission::{PerMessage, PerRequest, Public, Root, User};
-    use ServiceName::{Auth, Cluster, Election, Health, Kv, Lease, Lock, Maintenance, Quoin, Repair};
+    use ServiceName::{
+        Auth, Cluster, Election, Health, Kv, Lease, Lock, Maintenance, Quoin, Repair, Topology,
+    };
     &[
         // A learner serves only serializable ranges; the handler rejects the others.
         method("/etcdserverpb.KV/Range", Range, PerRequest).reading().on_learner()
@@ -233,5 +236,8 @@ pub static METHODS: &[Method] = {
         method("/quoinapipb.Quoin/Revert", Revert, User).at(&["quoin/revert"]),
         tonic("/quoinapipb.Quoin/List", Quoin, PerRequest).reading().at(&["quoin/list"]),
         tonic("/quoinapipb.Quoin/Top", Quoin, Root).reading().on_learner().at(&["quoin/top"]),
+
+        tonic("/quoinapipb.Topology/Links", Topology, User)
+            .reading().on_learner().in_quarantine().at(&["quoin/links"]),
     ]
 };

@@ -25,7 +25,7 @@ use quoin_proto::server::{
         lease_server::LeaseServer, maintenance_server::MaintenanceServer,
     },
     health::health_server::HealthServer,
-    quoinapipb::quoin_server::QuoinServer,
+    quoinapipb::{quoin_server::QuoinServer, topology_server::TopologyServer},
     quoinrepairpb::repair_server::RepairServer,
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
@@ -55,6 +55,7 @@ use super::{
         maintenance::MaintenanceService,
         quoin::{QuoinService, Top},
         repair::RepairService,
+        topology::TopologyService,
         watch::WatchService,
     },
     loopback::{Answer, Dispatch},
@@ -90,6 +91,7 @@ struct Services {
     defrag_calls: DefragCalls,
     repair: Arc<RepairService>,
     quoin: Arc<QuoinService>,
+    topology: Arc<TopologyService>,
     context: Context,
     tasks: TaskSet,
     /// Largest message taken from a client, bytes.
@@ -132,6 +134,7 @@ impl Router {
                 context: context.clone(),
                 top,
             }),
+            topology: Arc::new(TopologyService::new(config, context.clone())),
             tasks: tasks.clone(),
             message_bytes_max: context.limits.request_bytes_max + MESSAGE_OVERHEAD_BYTES,
             trusts_certificates: config.tls.client.settings.client_cert_auth,
@@ -441,6 +444,7 @@ impl Router {
             ServiceName::Health => call!(HealthServer::from_arc(services.health.clone())),
             ServiceName::Quoin => call!(QuoinServer::from_arc(services.quoin.clone())),
             ServiceName::Repair => call!(RepairServer::from_arc(services.repair.clone())),
+            ServiceName::Topology => call!(TopologyServer::from_arc(services.topology.clone())),
         }
     }
 

@@ -44,6 +44,14 @@ impl Target {
 
 /// The endpoints to ask one by one: those given, or those of all members.
 pub(super) async fn endpoints(flags: Flags<'_>, client: &Client) -> Result<Vec<Target>, Failure> {
+    targets(flags, client, true).await
+}
+
+async fn targets(
+    flags: Flags<'_>,
+    client: &Client,
+    linearizable: bool,
+) -> Result<Vec<Target>, Failure> {
     let target = |endpoint, advertised_by| Target {
         endpoint,
         advertised_by,
@@ -56,9 +64,7 @@ pub(super) async fn endpoints(flags: Flags<'_>, client: &Client) -> Result<Vec<T
     }
     let login = client.login().await;
     login.map_err(|error| Failure::from(error).with_status(STATUS_ERROR))?;
-    let reply = client
-        .member_list(MemberListRequest { linearizable: true })
-        .await;
+    let reply = client.member_list(MemberListRequest { linearizable }).await;
     let reply = reply.map_err(|error| {
         let words = describe(&error);
         let text = format!("failed to fetch endpoints from etcd cluster member list: {words}");
@@ -165,7 +171,7 @@ async fn alarms(client: &Client) -> String {
 async fn status(flags: Flags<'_>) -> Result<(), Failure> {
     let printer = connect::printer(flags)?;
     let ask = async |member: Client| member.status(StatusRequest {}).await;
-    report_status(flags, ask, |list| {
+    report_status(flags, true, ask, |list| {
         printer.print(&Reply::EndpointStatus(list))
     })
     .await
@@ -175,7 +181,7 @@ async fn quoin_versions(flags: Flags<'_>) -> Result<(), Failure> {
     let printer = connect::printer(flags)?;
     let is_json = printer.is_json()?;
     let ask = async |member: Client| member.quoin_version().await;
-    report_status(flags, ask, |list| {
+    report_status(flags, true, ask, |list| {
         if is_json {
             let row = |(name, version)| json!({ "Endpoint": name, "QuoinVersion": version });
             return output::write_json(&list.into_iter().map(row).collect());
@@ -195,15 +201,17 @@ async fn quoin_versions(flags: Flags<'_>) -> Result<(), Failure> {
 }
 
 /// Asks each endpoint, prints the answers, and fails if an endpoint gave none.
-async fn report_status<T>(
+/// `linearizable` applies to the member list of `--cluster`.
+pub(super) async fn report_status<T>(
     flags: Flags<'_>,
+    linearizable: bool,
     ask: impl AsyncFn(Client) -> Result<T, Error>,
     print: impl FnOnce(Vec<(String, T)>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let client = connect::client(flags, Patience::Short).await?;
     let mut list = Vec::new();
     let (mut failed, mut suspects) = (false, Vec::new());
-    for target in endpoints(flags, &client).await? {
+    for target in targets(flags, &client, linearizable).await? {
         let ask = async { ask(target.client(&client).await?).await };
         let (result, endpoint) = (ask.await, target.endpoint);
         match result {

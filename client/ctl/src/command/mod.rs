@@ -17,6 +17,7 @@ mod export;
 mod get;
 mod history;
 mod lease;
+mod links;
 mod lock;
 mod member;
 mod migrate;
@@ -101,6 +102,7 @@ async fn run_below(group: &str, matches: &ArgMatches) -> Result<(), Failure> {
     match group {
         "lease" => lease::run(verb, flags).await,
         "member" => member::run(verb, flags).await,
+        "endpoint" if verb == "links" => links::run(flags).await,
         "endpoint" => endpoint::run(verb, flags).await,
         "alarm" => alarm::run(verb, flags).await,
         "snapshot" => snapshot::run(verb, flags).await,

@@ -14,5 +14,6 @@ mod quota;
 mod range_stream;
 pub(crate) mod repair;
 pub(crate) mod snapshot;
+pub(crate) mod topology;
 mod validate;
 pub(crate) mod watch;
