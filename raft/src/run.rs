@@ -16,7 +16,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 use openraft::{Raft, SnapshotPolicy};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::config::Config;
@@ -27,7 +27,7 @@ use crate::core::repair::Repair;
 use crate::core::{Core, DataMetrics, ReadRequest, membership};
 use crate::error::{Error, StopReason};
 use crate::leader_handler::LeaderHandler;
-use crate::leadership::{announce, disk_watch, election, heartbeats, link_watch, priority, probes};
+use crate::leadership::{announce, disk_watch, election, heartbeats, priority, probes, stall};
 use crate::log_store::LogStore;
 use crate::protocol::conversions::is_learner;
 use crate::protocol::quorum::reached_by_quorum;
@@ -127,6 +127,7 @@ pub(crate) async fn run<S: StateMachine>(start: Start<S>) {
         log_store,
         handler,
         contact: Contact::new(config.election_timeout),
+        heartbeat_slot: Arc::new(Semaphore::new(1)),
         followers,
         stages: Stages::new(config.snapshot_kept, config.blocking.clone()),
         transfers,
@@ -188,7 +189,7 @@ impl<S: StateMachine> Core<S> {
         tokio::spawn(purge_loop(Arc::clone(self)));
         tokio::spawn(disk_watch::watch(Arc::clone(self)));
         tokio::spawn(heartbeats::send(Arc::clone(self)));
-        tokio::spawn(link_watch::watch(Arc::clone(self)));
+        tokio::spawn(stall::watch(Arc::clone(self)));
         tokio::spawn(probes::run(Arc::clone(self)));
         tokio::spawn(announce::leaders(Arc::clone(&self.shared)));
         tokio::spawn(expire_loop(Arc::clone(self)));

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::conditions::Conditions;
 use crate::error::StopReason;
@@ -38,6 +39,8 @@ pub(crate) struct Shared {
     /// True once this member was in an applied membership and no longer is, or another one
     /// says so.
     pub(crate) left: watch::Sender<bool>,
+    /// The term for which this member lets another candidate go first, and until when.
+    deferred: Mutex<Option<(u64, Instant)>>,
     /// Whether this member stands for election.
     stands: AtomicBool,
     /// Members that were in an applied membership and no longer are.
@@ -69,6 +72,7 @@ impl Shared {
             applied_membership: RwLock::default(),
             is_learner: AtomicBool::new(false),
             left: watch::channel(removed.contains(&member_id)).0,
+            deferred: Mutex::new(None),
             stands: AtomicBool::new(stands),
             removed: Mutex::new(removed.into_iter().collect()),
             removals: watch::channel(()).0,
@@ -93,6 +97,20 @@ impl Shared {
 
     pub(crate) fn set_standing(&self, stands: bool) {
         self.stands.store(stands, Ordering::Release);
+    }
+
+    /// Only the first call for a term counts, because the other candidate may never win.
+    pub(crate) fn defer(&self, term: u64, until: Instant) {
+        let mut deferred = self.deferred.lock();
+        *deferred = deferred
+            .filter(|(last, _)| *last == term)
+            .or(Some((term, until)));
+    }
+
+    pub(crate) fn is_deferring(&self) -> bool {
+        self.deferred
+            .lock()
+            .is_some_and(|(_, until)| Instant::now() < until)
     }
 
     pub(crate) fn note_applied(&self, shown_index: u64) {

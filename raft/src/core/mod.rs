@@ -12,7 +12,7 @@ pub(crate) mod repair;
 use std::sync::Arc;
 
 use openraft::Raft;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::config::Config;
 use crate::core::applier::Applier;
@@ -38,6 +38,8 @@ pub(crate) struct Core<S: StateMachine> {
     pub(crate) handler: Arc<dyn LeaderHandler>,
     pub(crate) config: Config,
     pub(crate) contact: Contact,
+    /// Held while openraft has a heartbeat that is answered already, so that none pile up.
+    pub(crate) heartbeat_slot: Arc<Semaphore>,
     pub(crate) followers: Arc<Followers>,
     /// The snapshot that is being received.
     pub(crate) stages: Stages,

@@ -11,7 +11,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use super::Core;
 use crate::protocol::quorum::{is_quorum, reached_by_quorum};
-use crate::protocol::report::Report;
+use crate::protocol::report::{DEFAULT_PRIORITY, Report};
 use crate::protocol::rpc;
 use crate::protocol::types::{StoredMembership, Vote};
 use crate::replication::followers::Question;
@@ -40,6 +40,13 @@ impl<S: StateMachine> Core<S> {
         let question = Question::new(vote.leader_id.term);
         let (head, body) = rpc::encode_append(&rpc::empty_append(vote, None));
         let link = self.link(peer, Class::Control);
+        if link.is_connected() && !link.has_extensions() {
+            // An older peer queues each one behind its disk, so a silent one gets only openraft's.
+            let answered = self.followers.answered(peer, vote.leader_id.term);
+            if answered.is_none_or(|at| at.elapsed() > self.config.election_timeout * 2) {
+                return false;
+            }
+        }
         match link.call(Kind::Heartbeat, head, body).await {
             Ok(frame) if frame.kind == Kind::HeartbeatReply => {
                 let answer = rpc::decode_append_result(frame.payload);
@@ -81,17 +88,28 @@ impl<S: StateMachine> Core<S> {
         self.shared.conditions.round_trip_max(stored.voter_ids())
     }
 
+    /// A member's latest sync time, unless it does not answer.
+    pub(crate) fn sync_time(&self, member: u64) -> Option<Duration> {
+        match member == self.shared.member_id {
+            true => Some(self.log_store.sync_time()),
+            false => Some(self.shared.conditions.report(member)?.sync),
+        }
+    }
+
     /// The sync time of the slowest disk in the fastest quorum; without a quorum, of this one.
     pub(crate) fn quorum_sync_time(&self) -> Duration {
         let own = self.log_store.sync_time();
-        let sync = |id| match id == self.shared.member_id {
-            true => Some(Reverse(own)),
-            false => Some(Reverse(self.shared.conditions.report(id)?.sync)),
-        };
+        let sync = |id| self.sync_time(id).map(Reverse);
         reached_by_quorum(self.membership().membership(), sync).map_or(own, |time| time.0)
     }
 
-    /// A member's priority; that of one which does not answer is the lowest.
+    /// Candidates go in ascending order of this.
+    pub(crate) fn rank(&self, member: u64) -> (Reverse<u8>, u64) {
+        let priority = self.priority(member).unwrap_or(DEFAULT_PRIORITY);
+        (Reverse(priority), member)
+    }
+
+    /// A member's priority, unless it does not answer.
     pub(crate) fn priority(&self, member: u64) -> Option<u8> {
         match member == self.shared.member_id {
             true => Some(self.config.leader_priority),

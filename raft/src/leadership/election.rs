@@ -13,7 +13,6 @@
 //! A member whose state is in doubt does not stand, but its log may be the only complete one. So
 //! it campaigns after a long time without a leader, and hands over once another member has its log.
 
-use std::cmp::Reverse;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -149,8 +148,9 @@ impl<S: StateMachine> Timer<'_, S> {
         let stored = core.membership();
         let voters = stored.voter_ids();
         let successors: Vec<u64> = voters.filter(|id| Some(*id) != leader_of(vote)).collect();
-        let rank = |id: u64| (Reverse(core.priority(id).or(core.priority(own))), id);
-        let place = successors.iter().filter(|id| rank(**id) < rank(own));
+        let place = successors
+            .iter()
+            .filter(|id| core.rank(**id) < core.rank(own));
         // A turn lasts until the others have the candidate's request for their votes.
         let measured = core.round_trip() + core.quorum_sync_time();
         let turn = core.config.heartbeat_interval / 2 + measured.min(core.config.election_timeout);

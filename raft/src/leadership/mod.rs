@@ -4,6 +4,6 @@ pub(crate) mod announce;
 pub(crate) mod disk_watch;
 pub(crate) mod election;
 pub(crate) mod heartbeats;
-pub(crate) mod link_watch;
 pub(crate) mod priority;
 pub(crate) mod probes;
+pub(crate) mod stall;

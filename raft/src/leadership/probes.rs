@@ -7,6 +7,7 @@
 //! of its removal: each peer that applies it closes the connection and refuses the next one.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,6 +87,12 @@ async fn probe<S: StateMachine>(core: Arc<Core<S>>, peer: u64, urls: Arc<[String
         health.note(peer, &result, core.metrics());
         let pause = core.config.election_timeout;
         if result.is_ok() {
+            if trips.min() >= Some(FAR) {
+                let bulk = core.peers.link(peer, Class::Bulk, &urls);
+                if !bulk.is_connected() {
+                    let _ = TypeConfig::timeout(pause, bulk.ping()).await;
+                }
+            }
             TypeConfig::sleep(PAUSE_MIN).await;
             let _ = TypeConfig::timeout(pause, link.disconnected()).await;
         } else {
@@ -96,13 +103,15 @@ async fn probe<S: StateMachine>(core: Arc<Core<S>>, peer: u64, urls: Arc<[String
 }
 
 async fn round_trip(link: &Link) -> Result<(Duration, Report), LinkError> {
-    if !link.is_connected() {
-        // Dialling is not part of the round trip.
-        link.ping().await?;
+    let (mut report, began) = (pin!(ask_report(link)), TypeConfig::now());
+    // Dialling is not part of the round trip.
+    tokio::select! {
+        biased;
+        () = link.connected() => {}
+        report = &mut report => return Ok((began.elapsed(), report?)),
     }
     let sent = TypeConfig::now();
-    let report = ask_report(link).await?;
-    Ok((sent.elapsed(), report))
+    report.await.map(|report| (sent.elapsed(), report))
 }
 
 /// The results of the probes of one peer. Source of the messages: etcd 3.7.
@@ -150,6 +159,9 @@ impl Health {
     }
 }
 
+/// From this round trip on the connection for entries is kept open, which saves a new leader the
+/// trips of a dial.
+const FAR: Duration = Duration::from_millis(20);
 /// Shortest time between two probes, for a peer that keeps closing the connection.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// Failed probes before the first reminder: members of a new cluster do not start at once.

@@ -16,6 +16,8 @@ pub(crate) struct Report {
     pub(crate) is_leading: bool,
     /// It stands for election, reaches a quorum, and applies what is committed.
     pub(crate) is_ready: bool,
+    /// Without its leader, it reaches a quorum whose disks work.
+    pub(crate) has_other_quorum: bool,
     /// The latest sync time of its log.
     pub(crate) sync: Duration,
 }
@@ -26,12 +28,14 @@ impl Report {
         priority: DEFAULT_PRIORITY,
         is_leading: true,
         is_ready: true,
+        has_other_quorum: false,
         sync: Duration::ZERO,
     };
 
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(7);
+        let mut out = BytesMut::with_capacity(8);
         out.put_slice(&[self.priority, self.is_leading.into(), self.is_ready.into()]);
+        out.put_u8(self.has_other_quorum.into());
         out.put_u32_le(u32::try_from(self.sync.as_micros()).unwrap_or(u32::MAX));
         out.freeze()
     }
@@ -43,6 +47,7 @@ impl Report {
             priority: reader.byte()?,
             is_leading: reader.flag("leading")?,
             is_ready: reader.flag("ready")?,
+            has_other_quorum: reader.flag("other quorum")?,
             sync: Duration::from_micros(reader.word()?.into()),
         })
     }

@@ -280,7 +280,11 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        self.ask_vote(Kind::PreVote, &request, &option).await
+        let response = self.ask_vote(Kind::PreVote, &request, &option).await?;
+        if response.vote_granted && self.shared.is_deferring() {
+            return Err(NetworkError::from_string("another candidate goes first").into());
+        }
+        Ok(response)
     }
 
     async fn full_snapshot(

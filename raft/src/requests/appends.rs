@@ -68,8 +68,11 @@ pub(super) async fn heartbeat<S: StateMachine>(
 ) -> Result<AppendResult, String> {
     let names_no_entry = request.prev_log_id.is_none() && request.entries.is_empty();
     if names_no_entry && request.vote.leader_id.term >= core.log_store.latest_term() {
-        if request.leader_commit.is_some() || core.log_store.latest_vote() != Some(request.vote) {
-            tell(core, request);
+        let has_news =
+            request.leader_commit.is_some() || core.log_store.latest_vote() != Some(request.vote);
+        if has_news && let Ok(slot) = Arc::clone(&core.heartbeat_slot).try_acquire_owned() {
+            let (raft, request) = (core.raft.clone(), without_commit_if_paused(core, request));
+            tokio::spawn(async move { drop((raft.append_entries(request).await, slot)) });
         }
         return Ok(Ok(None));
     }
@@ -83,7 +86,7 @@ pub(super) async fn heartbeat<S: StateMachine>(
     result.ok_or("stopped")?.map_err(|error| error.to_string())
 }
 
-/// Gives openraft the vote and the commit index of a request without entries.
+/// Gives openraft a commit index. The leader's window bounds how many wait behind a hung disk.
 fn tell<S: StateMachine>(core: &Core<S>, request: AppendRequest) {
     // openraft reads the input in a task of its own, whether or not the answer is awaited.
     let input = stream::iter([without_commit_if_paused(core, request)]);

@@ -255,16 +255,21 @@ fn note_leader<S: StateMachine>(core: &Core<S>, peer: u64, vote: &Vote) -> Resul
 
 fn report<S: StateMachine>(core: &Core<S>) -> Report {
     let shared = &core.shared;
-    let is_reached = |id| id == shared.member_id || shared.conditions.report(id).is_some();
+    let (stored, leader) = (core.membership(), core.contact.leader());
+    let is_reached = |id| core.sync_time(id).is_some();
+    let works = |id| {
+        core.sync_time(id)
+            .is_some_and(|time| time < core.config.election_timeout)
+    };
     let committed = core.log_store.committed().map_or(0, |id| id.index);
     let is_applying = !shared.is_apply_paused.load(Ordering::Relaxed)
         && committed < shared.applied.load(Ordering::Acquire) + CAUGHT_UP_ENTRIES;
     Report {
         priority: core.config.leader_priority,
         is_leading: core.leading().is_some(),
-        is_ready: shared.stands()
-            && is_applying
-            && is_quorum(core.membership().membership(), is_reached),
+        is_ready: shared.stands() && is_applying && is_quorum(stored.membership(), is_reached),
+        has_other_quorum: leader.is_some()
+            && is_quorum(stored.membership(), |id| Some(id) != leader && works(id)),
         sync: core.log_store.sync_time(),
     }
 }

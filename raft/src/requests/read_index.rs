@@ -79,9 +79,10 @@ impl<S: StateMachine> Core<S> {
         let granted = asker.and_then(|(id, its_term)| (its_term <= term).then_some(id));
         let mut leadership = self.shared.leadership.subscribe();
         let deposed = async { drop(leadership.wait_for(|now| !now.is_leader).await) };
+        let asked = self.ask_quorum(granted, |peer| self.confirm(peer, vote));
         let is_confirmed = tokio::select! {
             biased;
-            is_confirmed = self.ask_quorum(granted, |peer| self.confirm(peer, vote)) => is_confirmed,
+            is_confirmed = asked => is_confirmed,
             () = deposed => false,
             () = tokio::time::sleep(self.config.election_timeout * 2) => false,
         };

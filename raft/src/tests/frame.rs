@@ -124,3 +124,16 @@ proptest! {
         let _ = frames_of(&bytes);
     }
 }
+
+#[test]
+fn an_answer_in_http_is_named_as_such() {
+    for start in [
+        &b"HTTP/1.1 400 Bad Request"[..],
+        b"<html>",
+        b"\0\0\x12\x04\0\0\0\0\0",
+    ] {
+        let (_, error) = frames_of(&[start, &[b' '; 24]].concat());
+        assert!(error.to_string().contains("reverse proxy"), "{error}");
+    }
+    assert!(matches!(frames_of(&[7; 24]).1, FrameError::HeaderChecksum));
+}

@@ -262,6 +262,7 @@ impl Task {
                 self.refuse(first, reason);
                 continue;
             }
+            let earlier_count = self.incoming.len();
             match self.connect().await {
                 Ok((framed, dial_error)) => {
                     self.failures = 0;
@@ -277,6 +278,11 @@ impl Task {
                 Err(reason) => {
                     self.shared.metrics.peer_failures.add(1);
                     self.refuse(first, &reason);
+                    for _ in 0..earlier_count {
+                        if let Ok(earlier) = self.incoming.try_recv() {
+                            self.refuse(earlier, &reason);
+                        }
+                    }
                     down = Some((TypeConfig::now() + self.backoff(), reason));
                 }
             }

@@ -124,7 +124,12 @@ impl AsyncRead for FirstRead {
             match alert {
                 Some(alert) => attempt.fail(alert, None),
                 None if buffer.filled().len() > before => attempt.succeed(),
-                None => attempt.fail(&HandshakeError::new(Cause::Closed, CLOSED_TEXT), None),
+                None => {
+                    attempt.fail(&HandshakeError::new(Cause::Closed, CLOSED_TEXT), None);
+                    // The kind of a refusal, after which the link asks for no callback.
+                    let refusal = io::Error::new(io::ErrorKind::InvalidData, CLOSED_TEXT);
+                    return Poll::Ready(Err(refusal));
+                }
             }
         }
         Poll::Ready(result)

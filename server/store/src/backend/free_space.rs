@@ -1,4 +1,4 @@
-//! What the volume has free, and who may not begin because it is too little.
+//! The free space of the backend's volume.
 
 use super::{ReadTransaction, error::Error, handle::Backend};
 

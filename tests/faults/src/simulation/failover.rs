@@ -128,3 +128,39 @@ fn every_call_on_every_one_of_three_members_takes_one_round_trip() {
         "{times:?}"
     );
 }
+
+/// The leader wakes up cut off, with answers from before its pause in its sockets.
+#[test]
+fn only_what_was_asked_after_a_read_began_confirms_it() {
+    let mut world = led(0);
+    pass(&mut world, 300);
+    let leader = world.leader().unwrap().id;
+    world.paused.insert(leader, (world.record.now() + 3000, 0));
+    pass(&mut world, 100);
+    let cut = world.pairs().filter(|(a, b)| [*a, *b].contains(&leader));
+    world.network.set_cut(cut.collect());
+    let node = world.members[&leader].node().unwrap().clone();
+    let (sender, mut read) = tokio::sync::oneshot::channel();
+    world.members[&leader].spawn(async move { drop(sender.send(node.read_index(1).await)) });
+    pass(&mut world, 5000);
+    assert_ne!(world.leader().unwrap().id, leader);
+    assert!(read.try_recv().is_err());
+    world.strike(Fault::Heal);
+    pass(&mut world, 4000);
+    assert_eq!(
+        read.try_recv().unwrap().unwrap().term,
+        leadership(&world, leader).1
+    );
+}
+
+#[test]
+fn a_leader_that_cannot_commit_through_its_one_follower_makes_way() {
+    let mut world = led(0);
+    pass(&mut world, 1500);
+    let leader = world.leader().unwrap().id;
+    let far = leader % 3 + 1;
+    world.network.set_cut([(leader, far), (far, leader)].into());
+    world.network.lose_large_packets(leader);
+    world.expect_service("behind a wrong MTU", Some(leader));
+    assert_eq!(world.record.violation(), None);
+}

@@ -117,17 +117,19 @@ pub(super) fn payload_seeds() -> Vec<Vec<u8>> {
         &crc32fast::hash(b"data").to_le_bytes(),
     ]
     .concat();
-    let all: [(u8, Vec<u8>); 24] = [
+    let all: [(u8, Vec<u8>); 26] = [
         (1, hello.concat()),
         (3, [&[2][..], text].concat()),
         (6, b"QUOINPR\x01\x01\0".to_vec()),
         (7, roster),
+        (9, [&[1, 0, 1, 1][..], &word].concat()),
         (10, append.clone()),
         (11, [&[0][..], &id].concat()),
         (11, [&[1][..], &id].concat()),
         (11, [&[2][..], &vote].concat()),
         (12, text.to_vec()),
         (13, append),
+        (15, [number, number].concat()),
         (20, vote_request.clone()),
         (21, vote_request),
         (22, [&vote[..], &id, &[1]].concat()),
