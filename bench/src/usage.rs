@@ -1,12 +1,12 @@
 //! What a process has spent, read from `/proc`.
 //!
-//! CPU time is exact to a clock tick (10 ms), which over seconds of load is
-//! far below the spread between rounds. Bytes written by a process are those
+//! CPU time comes from the process's CPU clock, because `/proc` rounds it to
+//! 10 ms, too coarse for a light load. Bytes written by a process are those
 //! of the pages it dirtied: kernels with large folios charge a whole folio for
 //! a small write into it, several times what reaches the disk. What does is
 //! read from the device, where it cannot be told who wrote.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, io, path::Path, time::Duration};
 
 use crate::{Error, Result};
 
@@ -33,11 +33,9 @@ impl Usage {
             let path = format!("/proc/{pid}/{file}");
             fs::read_to_string(&path).map_err(Error::io(path))
         };
-        let (stat, status, io) = (read("stat")?, read("status")?, read("io")?);
-        let ticks = cpu_ticks(&stat).unwrap_or(0);
-        let per_second = rustix::param::clock_ticks_per_second().max(1);
+        let (status, io) = (read("status")?, read("io")?);
         Ok(Self {
-            cpu: Duration::from_nanos(ticks * (1_000_000_000 / per_second)),
+            cpu: cpu_time(pid).map_err(Error::io(format!("CPU time of process {pid}")))?,
             resident_bytes: field(&status, "VmRSS:") * 1024,
             resident_bytes_peak: field(&status, "VmHWM:") * 1024,
             written_bytes: field(&io, "write_bytes:"),
@@ -70,7 +68,11 @@ const RESET_PEAK: &str = "5";
 pub fn flush(folder: &Path) -> Result<()> {
     let what = || folder.display().to_string();
     let file = fs::File::open(folder).map_err(Error::io(what()))?;
-    rustix::fs::syncfs(file).map_err(|error| Error::io(what())(error.into()))
+    #[cfg(target_os = "linux")]
+    let flushed = rustix::fs::syncfs(file);
+    #[cfg(not(target_os = "linux"))]
+    let flushed = rustix::fs::fsync(file).map(|()| rustix::fs::sync());
+    flushed.map_err(|error| Error::io(what())(error.into()))
 }
 
 /// Bytes written since boot to the device that holds `folder`, by anyone.
@@ -91,14 +93,15 @@ fn device_sectors(stat: &str) -> Option<u64> {
     stat.split_ascii_whitespace().nth(6)?.parse().ok()
 }
 
-/// `utime + stime`: the 12th and 13th fields after the name, which is in
-/// parentheses and may contain anything.
-fn cpu_ticks(stat: &str) -> Option<u64> {
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_ascii_whitespace().skip(11);
-    let user: u64 = fields.next()?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    Some(user + system)
+#[cfg(target_os = "linux")]
+fn cpu_time(pid: u32) -> io::Result<Duration> {
+    let pid = nix::unistd::Pid::from_raw(pid.cast_signed());
+    Ok(nix::time::clock_getcpuclockid(pid)?.now()?.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn cpu_time(_pid: u32) -> io::Result<Duration> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// The first number after `name`.
@@ -111,13 +114,6 @@ fn field(text: &str, name: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn cpu_time_is_found_behind_any_name() {
-        let stat = "7 (a ) b) S 1 2 3 4 5 6 7 8 9 10 31 11 0 0 20 0 5 0";
-        assert_eq!(cpu_ticks(stat), Some(42));
-        assert_eq!(cpu_ticks("7 (a"), None);
-    }
 
     #[test]
     fn fields_are_found_by_name() {
