@@ -13,12 +13,19 @@ use std::{
     collections::VecDeque,
     rc::Rc,
     sync::Arc,
+    thread,
     time::{Duration, Instant},
 };
 
-use tokio::{sync::Notify, time::MissedTickBehavior};
+use tokio::{
+    sync::{Notify, mpsc},
+    time::MissedTickBehavior,
+};
 
-use crate::recorder::{Control, Recorder};
+use crate::{
+    random::Random,
+    recorder::{Control, Recorder},
+};
 
 /// Requests due but not sent, per thread. On full, the arrival is an error:
 /// the server is far past saturation and a longer queue would only hide it.
@@ -44,6 +51,17 @@ pub enum Arrivals {
 pub struct Due {
     times: RefCell<VecDeque<Instant>>,
     arrived: Notify,
+}
+
+impl Due {
+    fn push(&self, time: Instant, recorder: &RefCell<Recorder>) {
+        let mut times = self.times.borrow_mut();
+        if times.len() >= DUE_MAX {
+            return recorder.borrow_mut().fail("more requests due than fit");
+        }
+        times.push_back(time);
+        self.arrived.notify_one();
+    }
 }
 
 impl Arrivals {
@@ -73,25 +91,47 @@ pub async fn pace(rate: f64, control: &Control, due: &Due, recorder: &RefCell<Re
     let mut owed = 0.0;
     while !control.is_stopped() {
         let tick = ticks.tick().await.into_std();
-        let late = tick.elapsed();
-        let time = if late > LATENESS_FORGIVEN {
-            tick
-        } else {
-            tick + late
-        };
+        let time = counted_from(tick);
         owed += rate * TICK.as_secs_f64();
-        let mut times = due.times.borrow_mut();
         while owed >= 1.0 {
             owed -= 1.0;
-            if times.len() >= DUE_MAX {
-                recorder.borrow_mut().fail("more requests due than fit");
-                continue;
-            }
-            times.push_back(time);
-            due.arrived.notify_one();
+            due.push(time, recorder);
         }
     }
     due.arrived.notify_waiters();
+}
+
+/// Like [`pace`], with independent random intervals. A thread keeps the time, because the
+/// timer would send all requests of a tick together.
+pub async fn pace_poisson(
+    rate: f64,
+    mut random: Random,
+    control: &Control,
+    due: &Due,
+    recorder: &RefCell<Recorder>,
+) {
+    let (tx, mut rx) = mpsc::channel(DUE_MAX);
+    thread::spawn(move || {
+        let mut time = Instant::now();
+        while tx.blocking_send(time).is_ok() {
+            time += Duration::from_secs_f64(random.exponential() / rate);
+            thread::sleep(time.saturating_duration_since(Instant::now()));
+        }
+    });
+    while let Some(time) = rx.recv().await.filter(|_| !control.is_stopped()) {
+        due.push(counted_from(time), recorder);
+    }
+    due.arrived.notify_waiters();
+}
+
+/// When the latency of a request begins that was due at `time`.
+fn counted_from(time: Instant) -> Instant {
+    let late = time.elapsed();
+    if late > LATENESS_FORGIVEN {
+        time
+    } else {
+        time + late
+    }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use crate::{
     Error, Result, compaction,
     compare::{costs, metric::Metric, sample::Sample, session, statistics::Spread},
     connection::Access,
+    field,
     flags::{Command, LoadFlags, RangeFlags, ReadyFlags, WatchFlags},
     load::{self, Options},
     overload,
@@ -70,6 +71,7 @@ pub fn run(command: Command) -> Result<()> {
         }
         Command::Ready(flags) => local(starts(flags))?,
         Command::Compare(flags) => local(session::run(flags.resolved()))?,
+        Command::Field(flags) => local(field::run(&flags))?,
         Command::Costs(flags) => local(costs::run(&flags))?,
         Command::Compaction(flags) => local(compaction::run(&flags))?,
         Command::Overload(flags) => local(overload::run(&flags))?,
@@ -139,6 +141,7 @@ fn options(flags: &LoadFlags) -> Options {
         connections_count: flags.connections.max(1),
         threads_count: flags.threads.max(1),
         rate: flags.rate,
+        is_poisson: false,
         warm_up: Duration::from_secs_f64(flags.warm_up.max(0.0)),
         duration: Some(Duration::from_secs_f64(flags.seconds.max(0.0))),
         pids: flags.pids.clone(),

@@ -36,6 +36,8 @@ pub enum Command {
     Ready(ReadyFlags),
     /// Compare Quoin with etcd on this machine and write a report.
     Compare(CompareFlags),
+    /// Compare Quoin with etcd over the delays of zones, regions and slow disks; needs Linux.
+    Field(FieldFlags),
     /// Measure the CPU that encryption, tracing, the audit log and `top` add to a call.
     Costs(CostsFlags),
     /// Put beside a compaction of a large history, and without.
@@ -206,6 +208,36 @@ pub struct ReadyFlags {
     /// Starts, each on an empty directory.
     #[arg(long, default_value_t = 10)]
     pub tries: usize,
+}
+
+/// Flags of `field`.
+#[derive(Args, Clone, Debug)]
+pub struct FieldFlags {
+    /// The etcd binary; without it, looked for in PATH and in the cache folder.
+    #[arg(long)]
+    pub etcd: Option<PathBuf>,
+    /// Run Quoin alone.
+    #[arg(long, conflicts_with_all = ["etcd", "baseline"])]
+    pub no_etcd: bool,
+    /// Compare with this Quoin binary instead of etcd.
+    #[arg(long, conflicts_with = "etcd", requires = "output")]
+    pub baseline: Option<PathBuf>,
+    /// The Quoin binary; without it, built first if necessary.
+    #[arg(long)]
+    pub quoin: Option<PathBuf>,
+    /// Run only the rows whose names start with this, such as regions-put, five, zones, disk or
+    /// far; may be repeated.
+    #[arg(long, value_delimiter = ',')]
+    pub only: Vec<String>,
+    /// Rounds; each runs both systems, in alternating order.
+    #[arg(long, default_value = "3")]
+    pub rounds: NonZero<usize>,
+    /// Seconds measured for each row in each round.
+    #[arg(long, default_value_t = 2.0)]
+    pub seconds: f64,
+    /// File of the report.
+    #[arg(long, default_value = "docs/benchmarks/field.md")]
+    pub output: PathBuf,
 }
 
 /// Flags of `costs`.

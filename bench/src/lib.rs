@@ -7,7 +7,8 @@
 //! runtimes; [`recorder`] keeps one histogram per thread. [`workload`] says
 //! what a client does, [`arrivals`] when. [`usage`] reads what each server
 //! process spent. [`compare`] starts two systems in turn and [`report`] writes
-//! what came out. [`overload`] runs heavy clients beside a light one.
+//! what came out. [`overload`] runs heavy clients beside a light one, and [`field`]
+//! everyday loads over delayed links and disks.
 
 pub mod arrivals;
 pub mod commands;
@@ -16,6 +17,7 @@ pub mod compare;
 pub mod connection;
 pub mod dataset;
 pub mod error;
+pub mod field;
 pub mod flags;
 pub mod load;
 pub mod machine;

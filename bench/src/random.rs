@@ -30,6 +30,11 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
+    /// An exponentially distributed number with a mean of one.
+    pub fn exponential(&mut self) -> f64 {
+        (u64::MAX as f64 / self.next_u64().max(1) as f64).ln()
+    }
+
     /// A number below `bound`, zero for a bound of zero.
     pub fn below(&mut self, bound: u64) -> u64 {
         let wide = u128::from(self.next_u64()) * u128::from(bound);
@@ -69,6 +74,14 @@ impl Values {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn exponential_numbers_have_their_mean_and_tail() {
+        let mut random = Random::new(1);
+        let numbers: Vec<f64> = (0..10_000).map(|_| random.exponential()).collect();
+        assert!((9_700.0..10_300.0).contains(&numbers.iter().sum::<f64>()));
+        assert!((400..600).contains(&numbers.iter().filter(|it| **it > 3.0).count()));
+    }
 
     #[test]
     fn numbers_stay_below_their_bound_and_reach_all_of_it() {

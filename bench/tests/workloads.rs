@@ -52,6 +52,7 @@ impl Server {
             connections_count: 4,
             threads_count: 2,
             rate: None,
+            is_poisson: false,
             warm_up: Duration::from_millis(50),
             duration: Some(Duration::from_millis(400)),
             pids: vec![cluster.process(0).unwrap().id()],

@@ -127,7 +127,7 @@ impl Deployment {
             duration = duration.min(STEP_MAX);
             warm_up = warm_up.min(STEP_MAX / 4);
         }
-        // A watch work uses so little CPU that a short time would count only a few clock ticks.
+        // A watch work uses so little CPU that a short time would measure mostly noise.
         if matches!(work.kind, Kind::Watch { .. }) {
             duration *= 2;
         }
@@ -138,6 +138,7 @@ impl Deployment {
             connections_count: work.connections_count,
             threads_count: 1,
             rate: work.rate,
+            is_poisson: false,
             warm_up,
             duration: Some(duration),
             pids: self.pids.clone(),

@@ -32,7 +32,7 @@ impl System {
     /// A binary is not there or does not run.
     pub fn both(flags: &CompareFlags) -> Result<[Self; 2]> {
         let other = match &flags.baseline {
-            Some(path) => Self::new("baseline", path.clone())?,
+            Some(path) => Self::baseline(path.clone())?,
             None => Self::etcd(flags.etcd.clone())?,
         };
         Ok([other, Self::quoin(flags.quoin.clone())?])
@@ -44,6 +44,14 @@ impl System {
     /// The binary is not there or does not run.
     pub fn etcd(binary: Option<PathBuf>) -> Result<Self> {
         Self::new(ETCD, binary.map_or_else(find_etcd, Ok)?)
+    }
+
+    /// Another build of Quoin to compare with.
+    ///
+    /// # Errors
+    /// The binary is not there or does not run.
+    pub fn baseline(binary: PathBuf) -> Result<Self> {
+        Self::new("baseline", binary)
     }
 
     /// False for Quoin and for a baseline, which take Quoin's own flags.

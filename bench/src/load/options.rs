@@ -19,6 +19,8 @@ pub struct Options {
     pub threads_count: usize,
     /// Requests per second of all clients; `None` is a closed loop.
     pub rate: Option<f64>,
+    /// With a rate, requests are due at random times instead of at even intervals.
+    pub is_poisson: bool,
     /// Time before measuring.
     pub warm_up: Duration,
     /// Measured time; `None` for a workload that ends by itself.
@@ -47,6 +49,7 @@ impl Options {
             connections_count,
             threads_count: 1,
             rate: None,
+            is_poisson: false,
             warm_up: Duration::ZERO,
             duration: None,
             pids: Vec::new(),

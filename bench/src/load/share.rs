@@ -12,7 +12,7 @@ use tokio::task::{JoinSet, LocalSet};
 
 use crate::{
     Error, Result,
-    arrivals::{Arrivals, Due, pace},
+    arrivals::{Arrivals, Due, pace, pace_poisson},
     connection::{Connection, Failure, Frames},
     load::{Client, Options},
     random::Random,
@@ -91,7 +91,12 @@ impl Share {
             }
             if let Some(rate) = self.options.rate {
                 let rate = rate / self.threads as f64;
-                pace(rate, &self.control, &due, &recorder).await;
+                if self.options.is_poisson {
+                    let random = Random::new(self.options.seed ^ self.thread as u64);
+                    pace_poisson(rate, random, &self.control, &due, &recorder).await;
+                } else {
+                    pace(rate, &self.control, &due, &recorder).await;
+                }
             }
         };
         let give_up = async {

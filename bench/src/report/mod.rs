@@ -7,6 +7,7 @@
 pub(crate) mod costs;
 pub mod page;
 pub mod series;
+pub(crate) mod text;
 
 mod axes;
 mod facts;
@@ -17,7 +18,6 @@ mod starts;
 mod svg;
 mod sweep;
 mod sweep_plot;
-mod text;
 mod verdicts;
 mod works;
 

@@ -3,7 +3,7 @@
 use crate::compare::statistics::Spread;
 
 /// What stands where nothing was measured.
-pub(super) const NOTHING: &str = "-";
+pub(crate) const NOTHING: &str = "-";
 
 /// A median with its spread.
 pub(super) fn value(spread: Option<Spread>) -> String {
@@ -20,12 +20,12 @@ pub(super) fn value(spread: Option<Spread>) -> String {
 }
 
 /// A median alone.
-pub(super) fn median(spread: Option<Spread>) -> String {
+pub(crate) fn median(spread: Option<Spread>) -> String {
     spread.map_or_else(|| NOTHING.to_owned(), |spread| number(spread.median))
 }
 
 /// A ratio with its spread.
-pub(super) fn ratio(spread: Option<Spread>) -> String {
+pub(crate) fn ratio(spread: Option<Spread>) -> String {
     decimals(spread, 2)
 }
 

@@ -6,7 +6,7 @@
 //! The value starts with the time of sending, and the latency of an event
 //! counts from there to its arrival. Writers follow the run's arrivals: with a
 //! fixed rate, systems are compared under the same load. What is counted are
-//! events.
+//! events, or puts in a load without streams.
 
 use std::{
     pin::pin,
@@ -44,7 +44,7 @@ const IDLE_LOOK: Duration = Duration::from_millis(100);
 pub struct Fan {
     /// Watchers of all streams together.
     pub watchers_count: usize,
-    /// Streams, each held by one client; at least one, at most one per watcher.
+    /// Streams, each held by one client; at most one per watcher.
     pub streams_count: usize,
     /// Different keys; every watcher watches one.
     pub keys_count: u64,
@@ -87,7 +87,7 @@ impl Watches {
     async fn write(self, mut client: Client) -> Result<(), Failure> {
         let keys = Keys::new(Prefix::Watched, self.fan.keys_count);
         client.begin().await;
-        while client.arrivals.next().await.is_some() {
+        while let Some(start) = client.arrivals.next().await {
             let key = keys.random(&mut client.random);
             let mut value = BytesMut::from(&self.values.value(&mut client.random)[..]);
             let mut stamp = &mut value[..];
@@ -95,6 +95,8 @@ impl Watches {
             let frame = put(&mut client.frames.borrow_mut(), &key, value.freeze());
             if let Err(failure) = client.connection.unary(Call::Put, frame).await {
                 client.refused(failure).await?;
+            } else if self.fan.streams_count == 0 {
+                client.complete(start);
             }
         }
         Ok(())

@@ -62,6 +62,16 @@ impl Cluster {
         Ok(())
     }
 
+    /// Makes peers dial a member at `port`, where the caller runs a relay. Call it before the
+    /// first member starts.
+    ///
+    /// # Errors
+    /// There is no such member.
+    pub fn advertise_peer_port(&mut self, position: usize, port: u16) -> Result<()> {
+        self.member_mut(position)?.wire_port = Some(port);
+        Ok(())
+    }
+
     /// Adds a member by a call to the one at `through`, and starts nothing;
     /// returns its position.
     ///

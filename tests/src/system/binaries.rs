@@ -72,6 +72,14 @@ pub fn interpose() -> Result<PathBuf> {
     )))
 }
 
+/// The program of `tests/interpose` that delays another one's syncs, built first if necessary.
+///
+/// # Errors
+/// It does not build or cannot be found.
+pub fn slow_syncs() -> Result<PathBuf> {
+    std::path::absolute(folder()?.join("slow-syncs")).map_err(Error::io("slow-syncs"))
+}
+
 /// Whether a server was built with failpoints: only then their names are in its binary.
 /// A bare name is looked up in `PATH`, as it is when the server is started.
 #[must_use]
