@@ -74,6 +74,7 @@ faults! {
     Bridge "bridge" Network "one link cut, the third member sees both ends";
     Deaf "deaf" Network "one member hears no peer, all hear it";
     Mute "mute" Network "no peer hears one member, it hears all";
+    OneWayDial "one-way-dial" Network "one member cannot dial its peers, or cannot be dialled";
     Halves "halves" Network "a minority and a majority that do not hear each other";
     Ring "ring" Network "every member hears its two neighbours only";
     Flap "flap" Network "one member cut off and joined again many times";
@@ -86,6 +87,7 @@ faults! {
     CutClients "cut-clients" Network "clients do not reach one member, its peers do";
     LoseAnswers "lose-answers" Network "requests go through, answers and connections are lost";
     SlowSync "slow-sync" Disk "syncs of one member take up to half a second";
+    AllDisksSlow "all-disks-slow" Disk "syncs of all members take 0.6 s";
     HungSync "hung-sync" Disk "syncs of one member do not return";
     SyncErrorOnce "sync-error-once" Disk "a sync of one member fails with EIO";
     SyncError "sync-error" Disk "all syncs of one member fail with EIO";
@@ -121,7 +123,9 @@ impl Fault {
             Group::Overload | Group::Membership => millis(2000, 5000),
             // Shorter than the silence after which members close a connection anyway.
             _ if self == Self::Discard => millis(200, 1500),
-            _ if self == Self::DiskFull => millis(3000, 7000),
+            _ if matches!(self, Self::DiskFull | Self::AllDisksSlow | Self::OneWayDial) => {
+                millis(3000, 7000)
+            }
             // A quarter of it is longer than two elections: until then a leader keeps
             // what a member lacks.
             _ if matches!(self, Self::SnapshotStorm | Self::KillSending) => millis(10_000, 14_000),

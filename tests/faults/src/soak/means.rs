@@ -4,7 +4,10 @@ use std::path::PathBuf;
 
 use quoin_tests::cluster::Options;
 
-use super::fault::{Fault, Group};
+use super::{
+    delays::Delays,
+    fault::{Fault, Group},
+};
 
 /// The server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,6 +38,8 @@ pub struct Means {
     pub tls: bool,
     /// Members encrypt their data directories, which are searched for plain text in the end.
     pub encrypted: bool,
+    /// Constant delays, of which a round's seed draws one; none if it is empty.
+    pub delays: Vec<Delays>,
     /// Further flags of every member.
     pub flags: Vec<String>,
     /// Environment variables of every member.
@@ -52,6 +57,7 @@ impl Default for Means {
             has_failpoints: quoin_failpoint::is_built_in(),
             tls: false,
             encrypted: false,
+            delays: Vec::new(),
             flags: Vec::new(),
             variables: Vec::new(),
         }
@@ -88,6 +94,7 @@ impl Means {
             | Fault::IsolateLeader
             | Fault::Deaf
             | Fault::Mute
+            | Fault::OneWayDial
             | Fault::Flap
             | Fault::Loss
             | Fault::Delay

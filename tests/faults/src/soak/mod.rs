@@ -12,6 +12,7 @@ pub mod addresses;
 pub mod admin;
 pub mod by_fault;
 pub mod client;
+pub mod delays;
 pub mod fault;
 pub mod late;
 pub mod live;

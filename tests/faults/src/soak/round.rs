@@ -20,6 +20,7 @@ use tokio::task::JoinSet;
 use super::{
     addresses::Addresses,
     client::{Caller, Shared},
+    delays::Delays,
     fault::Fault,
     late,
     live::Live,
@@ -140,6 +141,7 @@ async fn own_round(means: &Means, settings: &Settings, plan: &[Planned]) -> Resu
         round.shared.told.clone(),
     );
     let mut nemesis = Nemesis::new(cluster, means.clone(), recorder, told, addresses);
+    nemesis.set_delays(Delays::draw(settings.seed, &means.delays))?;
     let mut problems = Vec::new();
     problems.extend(nemesis.run(plan).await.err());
     let healed = Instant::now();

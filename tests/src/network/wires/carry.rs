@@ -92,7 +92,7 @@ async fn read(
 /// Does to a piece what `laid` says, except to hold it.
 fn meet(laid: &Laid, piece: &mut Piece, now: Instant, free_at: &mut Instant) {
     match laid.trouble {
-        Trouble::Hold => return,
+        Trouble::Hold | Trouble::Refuse => return,
         Trouble::Line(line) => {
             let mut free_after = free_at.saturating_duration_since(now);
             let takes = line.takes(piece.bytes.len(), &mut free_after);
@@ -142,6 +142,16 @@ async fn write(
             return;
         }
     }
+}
+
+/// Waits until connections that are dialled along `way` are refused, or the test is over.
+pub(super) async fn refused(mut troubles: Troubles, way: Way) {
+    let refuses = |laid: &&Arc<Laid>| laid.trouble == Trouble::Refuse && laid.ways.contains(&way);
+    let waiting = troubles.wait_for(|laid| {
+        let refusing = laid.iter().find(refuses);
+        refusing.inspect(|laid| laid.bite()).is_some()
+    });
+    let _over = waiting.await;
 }
 
 /// Waits until nothing holds these ways; false when the test is over. Whatever

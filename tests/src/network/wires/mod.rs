@@ -27,7 +27,7 @@ use tokio::{
 
 pub use self::trouble::{End, Laid, Line, RETRANSMISSION, Trouble, Way};
 use self::{
-    carry::{carry, whole},
+    carry::{carry, refused, whole},
     dialled::{Dialled, Processes},
 };
 use crate::{Error, Result, noise::Noise, ports};
@@ -121,7 +121,12 @@ impl Wires {
                     };
                     // Whoever is not found dials again.
                     if let Some(dialling) = dialling {
-                        wires.join(stream, dialling, position, member_port).await;
+                        let way = (dialling, End::Member(position));
+                        tokio::select! {
+                            biased;
+                            () = refused(wires.troubles.subscribe(), way) => {}
+                            () = wires.join(stream, dialling, position, member_port) => {}
+                        }
                     }
                 });
             }
@@ -218,6 +223,21 @@ mod tests {
     }
 
     const THERE: Way = (End::Member(0), End::Member(1));
+
+    #[tokio::test]
+    async fn a_refusal_closes_only_connections_dialled_in_its_direction() {
+        let wires = Wires::default();
+        let reverse = wires.trouble([(THERE.1, THERE.0)], Trouble::Refuse);
+        let (mut near, mut far) = ends(&wires).await;
+        far.write_all(b"two").await.unwrap();
+        assert_eq!(&heard(&mut near).await, b"two");
+        let address = near.peer_addr().unwrap();
+        let refusal = wires.trouble([THERE], Trouble::Refuse);
+        assert_eq!(near.read(&mut [0]).await.unwrap(), 0);
+        let mut again = TcpStream::connect(address).await.unwrap();
+        assert_eq!(again.read(&mut [0]).await.unwrap(), 0);
+        assert_eq!((reverse.bites(), refusal.bites()), (0, 2));
+    }
 
     #[tokio::test]
     async fn a_cut_wire_holds_bytes_until_it_is_mended() {

@@ -24,6 +24,9 @@ pub enum Trouble {
     /// Nothing arrives until it is over, as if packets were lost and sent again.
     /// Whoever dials meanwhile hears nothing either.
     Hold,
+    /// Connections that the way's first end dials are closed, open ones included. Those that
+    /// the second end dials carry bytes in both directions.
+    Refuse,
     /// All arrives, later.
     Line(Line),
     /// Of a piece only a part arrives, and the connection ends. In percent of all

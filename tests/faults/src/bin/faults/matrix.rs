@@ -7,11 +7,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use quoin_faults::{
     KEPT_FOLDER,
     soak::{
         client::PAUSE_MAX,
+        delays::Delays,
         fault::Fault,
         live::Live,
         outside, report,
@@ -273,6 +274,8 @@ impl Matrix {
         match &side.of_round {
             round::Target::Own(means) => {
                 command.push_str(&format!(" --nodes {}", self.nodes));
+                let delays = Delays::draw(seed, &means.delays).to_possible_value();
+                command.extend(delays.map(|it| format!(" --delays {}", it.get_name())));
                 command.push_str(if means.tls { " --tls" } else { "" });
                 command.push_str(if means.encrypted { " --encrypted" } else { "" });
             }
@@ -308,6 +311,21 @@ mod tests {
     fn matrix(arguments: &[&str]) -> Matrix {
         let all = ["soak"].iter().chain(arguments);
         <Arguments as clap::Parser>::parse_from(all).matrix
+    }
+
+    #[test]
+    fn the_command_of_a_round_names_the_delays_that_its_seed_drew() {
+        let side = Side {
+            target: Target::Quoin,
+            of_round: round::Target::Own(Means {
+                delays: vec![Delays::None, Delays::SlowDisks],
+                ..Means::default()
+            }),
+            may_disturb: false,
+        };
+        let command = |seed| matrix(&[]).command(seed, &side, Workload::Bank);
+        assert!(command(1).ends_with(" --delays none"));
+        assert!(command(2).ends_with(" --delays slow-disks"));
     }
 
     #[test]

@@ -5,10 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use quoin_faults::{
     record::{RecordTo, Verb},
     soak::{
+        delays::Delays,
         fault::Fault,
         means::{Means, Server},
         outside,
@@ -58,6 +59,10 @@ pub(crate) struct Soak {
     /// round. With --other-binary, that build must support encryption too.
     #[arg(long)]
     encrypted: bool,
+    /// Delays that all peer links and syncs have for a whole round, separated by commas: each
+    /// round's seed draws one of these; all if none is named. etcd's syncs are not delayed.
+    #[arg(long, value_delimiter = ',')]
+    delays: Vec<Delays>,
     #[command(flatten)]
     matrix: Matrix,
     #[command(flatten)]
@@ -114,6 +119,9 @@ impl Soak {
         if self.encrypted && self.target != Target::Quoin {
             return Err("--encrypted needs --target quoin".into());
         }
+        if !self.delays.is_empty() && matches!(self.target, Target::Urls(_)) {
+            return Err("--delays needs --target quoin or etcd".into());
+        }
         let matrix = self.matrix.allowed(&self.target, self.disturb)?;
         let entry = self.record.begin(Verb::Soak, self.target.name())?;
         let means = Means {
@@ -122,6 +130,10 @@ impl Soak {
             members_count: matrix.nodes,
             tls: self.tls,
             encrypted: self.encrypted,
+            delays: match self.delays.as_slice() {
+                [] => Delays::value_variants().to_vec(),
+                named => named.to_vec(),
+            },
             ..Means::default()
         };
         let side = Side {

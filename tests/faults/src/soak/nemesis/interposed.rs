@@ -33,6 +33,9 @@ const CALLS_MAX: usize = 200;
 /// Longest time that a slow sync takes more.
 const DELAY_MILLIS_MAX: usize = 500;
 
+/// A sync during `all-disks-slow`: two in a row outlast the default election timeout.
+const ALL_SLOW_MILLIS: u64 = 600;
+
 impl Nemesis {
     /// What is counted, or used up, is set here; the rest when the fault is open.
     pub(super) fn begin_interposed(&mut self, planned: &Planned, target: usize) -> Result<Begun> {
@@ -53,10 +56,19 @@ impl Nemesis {
         }
         remedies.push(Remedy::Interposed(target, planned.fault, before));
         Ok(Begun {
-            whom: format!("m{target}"),
+            whom: match planned.fault {
+                Fault::AllDisksSlow => "all".to_owned(),
+                _ => format!("m{target}"),
+            },
             remedies,
             proofs: Vec::new(),
         })
+    }
+
+    /// Applies the open faults to every member's disk and clock.
+    pub(super) fn interpose_all(&self) -> Result<()> {
+        self.positions()
+            .try_for_each(|member| self.interpose(member))
     }
 
     /// Makes a member's disk and clock what the open faults say.
@@ -78,7 +90,10 @@ impl Nemesis {
         control.hang_syncs(is_open(Fault::HungSync))?;
         let slow = open().filter(|open| open.planned.fault == Fault::SlowSync);
         let delay = slow.map(|open| 20 + bounded(open.planned.choice, DELAY_MILLIS_MAX));
-        control.delay_syncs(Duration::from_millis(delay.max().unwrap_or(0)))?;
+        let mut faults = self.open.values().map(|open| open.planned.fault);
+        let are_all_slow = faults.any(|fault| fault == Fault::AllDisksSlow);
+        let delay = delay.chain(are_all_slow.then_some(ALL_SLOW_MILLIS)).max();
+        control.delay_syncs(delay.map_or(self.delays.sync(), Duration::from_millis))?;
         control.shift_clock(open().map(|open| open.shift_nanoseconds).sum())
     }
 
@@ -107,11 +122,11 @@ impl Nemesis {
     ) -> Result<Option<String>> {
         // Those that hang go on with the next line; what was under way is felt then.
         let hanging_count = self.cluster.control(target)?.felt()?.syncs_hanging_count;
-        self.interpose(target)?;
+        self.interpose_all()?;
         let felt = self.cluster.control(target)?.felt()?;
         let times = |now: u64, before: u64| now.saturating_sub(before);
         let (count, what) = match fault {
-            Fault::SlowSync => (
+            Fault::SlowSync | Fault::AllDisksSlow => (
                 times(felt.syncs_delayed_count, before.syncs_delayed_count),
                 "syncs delayed",
             ),

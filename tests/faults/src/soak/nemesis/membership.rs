@@ -127,6 +127,7 @@ impl Nemesis {
         if is_learner {
             self.learners.insert(added);
         }
+        self.delay(added).ok()?;
         self.cluster.start_member(added).ok()?;
         Some(added)
     }

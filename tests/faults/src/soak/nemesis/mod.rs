@@ -5,6 +5,7 @@
 //! down or stopped is counted (`holds`), trouble on wires and loads are lifted one
 //! by one. Every fault shows that it had its effect, see [`Span::proof`].
 
+mod degraded;
 mod excused;
 mod failpoint;
 mod holds;
@@ -41,6 +42,7 @@ pub use self::{
 use super::{
     addresses::Addresses,
     admin,
+    delays::Delays,
     fault::{Fault, Group},
     means::Means,
     plan::{Moment, Planned, moments},
@@ -116,6 +118,8 @@ pub struct Nemesis {
     /// What must not happen, whatever is done to a cluster.
     pub problems: Vec<String>,
     means: Means,
+    /// What links and syncs take without any fault.
+    delays: Delays,
     recorder: Arc<Recorder>,
     told: Told,
     addresses: Addresses,
@@ -156,6 +160,7 @@ impl Nemesis {
             recoveries: Vec::new(),
             problems: Vec::new(),
             means,
+            delays: Delays::None,
             recorder,
             told,
             addresses,
@@ -243,7 +248,7 @@ impl Nemesis {
         }
         self.open.insert(position, open);
         if matches!(planned.fault.group(), Group::Clock | Group::Disk) {
-            self.interpose(member)?;
+            self.interpose_all()?;
         }
         Ok(())
     }
@@ -276,6 +281,7 @@ impl Nemesis {
         let Some(mut open) = self.open.remove(&position) else {
             return Ok(());
         };
+        self.check_available(open.planned.fault).await;
         self.prove_snapshots(&mut open);
         for remedy in std::mem::take(&mut open.remedies) {
             self.remedy(remedy, &mut open.proofs).await?;

@@ -41,6 +41,7 @@ impl Nemesis {
                 let says = own.into_iter().filter(|(from, _)| *from == member(target));
                 (one(), says.collect(), Trouble::Hold)
             }
+            Fault::OneWayDial => one_way_dial(planned.choice, target, own),
             Fault::Halves => {
                 let (few, rest) = halves(planned.choice, running);
                 let ways = few.iter().flat_map(|one| between(*one, rest.clone()));
@@ -121,6 +122,14 @@ pub(super) fn away(fault: Fault) -> Trouble {
         Fault::SnapshotStorm => Trouble::Swallow(100),
         _ => Trouble::Hold,
     }
+}
+
+/// Refuses the connections that a member dials, or those that its peers dial to it.
+fn one_way_dial(choice: usize, target: usize, mut ways: Vec<Way>) -> (String, Vec<Way>, Trouble) {
+    let is_outgoing = choice.is_multiple_of(2);
+    ways.retain(|(from, _)| (*from == member(target)) == is_outgoing);
+    let verb = if is_outgoing { "dial" } else { "be dialled" };
+    (format!("m{target} cannot {verb}"), ways, Trouble::Refuse)
 }
 
 /// Discards what a member is sent, what it sends, or both; whole pieces, or half of each.

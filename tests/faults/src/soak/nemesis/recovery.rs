@@ -89,9 +89,7 @@ impl Nemesis {
         let serving = serving.filter(|member| !self.learners.contains(member));
         let began = Instant::now();
         let probe = |url: String| async move {
-            while !answers(&url).await {
-                sleep(PAUSE).await;
-            }
+            wait_served(url, ATTEMPT).await;
             began.elapsed()
         };
         let probes = serving.map(|member| probe(self.cluster.url(member)));
@@ -143,8 +141,15 @@ impl Nemesis {
     }
 }
 
+/// Repeats a linearizable read until a member answers one within `attempt`.
+pub(super) async fn wait_served(url: String, attempt: Duration) {
+    while !answers(&url, attempt).await {
+        sleep(PAUSE).await;
+    }
+}
+
 /// Whether a member answers a linearizable read.
-async fn answers(url: &str) -> bool {
+async fn answers(url: &str, attempt: Duration) -> bool {
     let Ok(channel) = channel(url) else {
         return false;
     };
@@ -154,7 +159,7 @@ async fn answers(url: &str) -> bool {
         ..RangeRequest::default()
     };
     let mut client = KvClient::new(channel);
-    let answer = timeout(ATTEMPT, client.range(request)).await;
+    let answer = timeout(attempt, client.range(request)).await;
     matches!(answer, Ok(Ok(_)))
 }
 
