@@ -65,9 +65,9 @@ fn connect_one(config: &Config, target: Target) -> Endpoint {
     Endpoint { name, channel }
 }
 
-/// Bytes in flight on one stream: one large reply at 1 ms round trip fills
-/// 1 GB/s.
-const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
+/// Bytes in flight on one stream: the largest pair and its previous value arrive in one round
+/// trip. A watcher that nobody reads holds this much.
+const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// Bytes in flight on one connection: all that the protocol allows. What watchers that
 /// nobody reads have in flight counts, and once they had used it up, every other call
 /// would wait for them, renewals of leases too.

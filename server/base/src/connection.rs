@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::budget::Client;
 
 /// Bytes that one HTTP/2 stream may send before the server reads them, and so the most that a
-/// request holds while it waits for a budget. A larger request costs a round trip for each window.
+/// request holds while it waits for a budget. The listener extends it for an admitted request.
 pub const STREAM_WINDOW_BYTES: usize = 256 << 10;
 /// Bytes of a reply that h2 buffers before it asks for more.
 pub const SEND_BUFFER_BYTES: usize = 128 << 10;

@@ -6,7 +6,7 @@
 use std::convert::Infallible;
 use std::error::Error as StdError;
 use std::future::Future;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use quoin_base::{
 use super::{
     bind::Traffic,
     cork::cork,
-    frames::FRAME_BYTES_MAX,
+    frame_head::FRAME_BYTES_MAX,
     intake::{Intake, Pace},
     linger::{Linger, RequestBody},
     opening::{Opened, Stream},
@@ -174,7 +174,7 @@ async fn serve_http2<G: GrpcService>(
         let (grpc, info, linger) = (grpc.clone(), Arc::clone(&info), Arc::clone(&linger));
         let http = (!is_grpc(&request, traffic, info.is_tls)).then(|| Arc::clone(&http));
         // Boxed here, or hyper moves the call's whole state several times.
-        Box::pin(async move {
+        box_in_place(move || async move {
             Ok::<_, Infallible>(match http {
                 None => {
                     let request = request.map(|body| linger.wrap(body));
@@ -195,6 +195,16 @@ async fn serve_http2<G: GrpcService>(
         () = tasks.stopping() => connection.connection().as_mut().graceful_shutdown(),
     }
     connection.await
+}
+
+/// `Box::pin` builds a future on the stack and copies all its kilobytes, although only its captures
+/// are set yet. A function that is not inlined writes its result straight into the allocation.
+fn box_in_place<F>(make: impl FnOnce() -> F) -> Pin<Box<F>> {
+    #[inline(never)]
+    fn call<F>(make: impl FnOnce() -> F) -> F {
+        make()
+    }
+    Box::into_pin(Box::write(Box::new_uninit(), call(make)))
 }
 
 async fn serve_http1(

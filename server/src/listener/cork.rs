@@ -41,7 +41,7 @@ pub(super) struct Cork<T> {
 #[derive(Debug)]
 struct Shared<T> {
     io: T,
-    /// Not written yet; at most [`COLLECTED_BYTES_MAX`].
+    /// Not written yet; at most [`COLLECTED_BYTES_MAX`], and what was inserted.
     collected: Vec<u8>,
     /// The socket failed while nobody was there to be told.
     failed: Option<io::ErrorKind>,
@@ -58,6 +58,13 @@ pub(super) fn cork<T>(io: T) -> (Corked<T>, Cork<T>) {
         shared: Arc::clone(&shared),
     };
     (corked, Cork { shared })
+}
+
+impl<T> Corked<T> {
+    /// Collects a few bytes even if the buffer is full.
+    pub(super) fn insert(&self, bytes: &[u8]) {
+        self.shared.lock().collected.extend_from_slice(bytes);
+    }
 }
 
 impl<T: AsyncWrite + Unpin> Cork<T> {

@@ -3,33 +3,27 @@
 //! Two things change. A header block gets a valid `:authority` (see `authority`). An empty DATA
 //! frame that does not end its stream is hidden, because h2 closes a connection after 100 of them
 //! in its lifetime. Everything else passes in place, errors included, for h2 to judge; bytes are
-//! only copied when a read ends inside a frame header or a header block.
+//! only copied when a read ends inside a frame header or a header block, or when a frame waits
+//! for its window (see `uploads`).
 //! Source: RFC 9113, sections 3.4, 4.1, 5.5, 6.1, 6.2 and 6.10.
 
 use std::borrow::Cow;
 
 use bytes::BytesMut;
 
-use super::authority::AuthorityRewriter;
+use super::{
+    authority::AuthorityRewriter,
+    frame_head::{
+        CONTINUATION, DATA, END_HEADERS, END_STREAM, FRAME_BYTES_MAX, HEAD_BYTES, HEADERS, Head,
+        PADDED, PRIORITY, UNASSIGNED,
+    },
+    uploads::Uploads,
+};
 
-/// Largest HTTP/2 frame accepted; the protocol's minimum, as gRPC peers expect.
-pub(super) const FRAME_BYTES_MAX: u32 = 16 * 1024;
 /// Frames of one header block that are buffered, 128 KiB in all. h2 refuses the eighth.
 const BLOCK_FRAMES_MAX: usize = 8;
 const PREFACE_BYTES: usize = 24;
-const HEAD_BYTES: usize = 9;
 const PRIORITY_BYTES: usize = 5;
-
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
-const CONTINUATION: u8 = 9;
-/// A frame type without a meaning, which h2 ignores.
-const UNASSIGNED: u8 = 0xfa;
-
-const END_STREAM: u8 = 0x01;
-const END_HEADERS: u8 = 0x04;
-const PADDED: u8 = 0x08;
-const PRIORITY: u8 = 0x20;
 
 /// The filter of one connection, from its first byte.
 #[derive(Debug)]
@@ -38,16 +32,17 @@ pub(super) struct FrameFilter {
     pub(super) ready: BytesMut,
     /// Work since the caller last reset it, counted in frames.
     pub(super) cost: usize,
+    pub(super) uploads: Uploads,
     /// Bytes up to the next frame header.
     skip_bytes: usize,
-    /// An incomplete frame header or header block.
+    /// An incomplete frame header or header block, or the input from a waiting frame on.
     held: Vec<u8>,
     authority: AuthorityRewriter,
 }
 
 /// What to do with the frame, or the header block, at the front of the input.
 enum Step {
-    /// Wait for more input.
+    /// Wait for more input, or for the window.
     Wait,
     /// Pass this many bytes.
     Pass(usize),
@@ -55,19 +50,12 @@ enum Step {
     Replace(usize, Vec<u8>),
 }
 
-#[derive(Clone, Copy)]
-struct Head {
-    length: usize,
-    kind: u8,
-    flags: u8,
-    stream: [u8; 4],
-}
-
 impl FrameFilter {
     pub(super) fn new() -> Self {
         Self {
             ready: BytesMut::new(),
             cost: 0,
+            uploads: Uploads::default(),
             skip_bytes: PREFACE_BYTES,
             held: Vec::new(),
             authority: AuthorityRewriter::default(),
@@ -109,7 +97,7 @@ impl FrameFilter {
     }
 
     fn step(&mut self, bytes: &mut [u8]) -> Step {
-        let Some(head) = Head::read(bytes) else {
+        let Some(head) = Head::read(bytes).filter(|head| self.uploads.admits(*head)) else {
             return Step::Wait;
         };
         if head.kind == HEADERS {
@@ -154,18 +142,6 @@ impl FrameFilter {
             }
         }
         malformed
-    }
-}
-
-impl Head {
-    fn read(bytes: &[u8]) -> Option<Self> {
-        let [high, middle, low, kind, flags, stream @ ..] = *bytes.first_chunk::<HEAD_BYTES>()?;
-        Some(Self {
-            length: u32::from_be_bytes([0, high, middle, low]) as usize,
-            kind,
-            flags,
-            stream,
-        })
     }
 }
 

@@ -5,7 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use quoin_base::{connection::ConnectionInfo, task_set::TaskSet};
+use http_body_util::BodyExt as _;
+use quoin_base::{
+    connection::{ConnectionInfo, STREAM_WINDOW_BYTES},
+    task_set::TaskSet,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::time::{Instant, timeout};
 
@@ -14,10 +18,12 @@ use super::{
     authority::put_string,
     connection::{self, Handlers},
     filter_frames,
+    frame_head::Head,
     intake::{BLOCKED_FRAMES_MAX, TURN_FRAMES_MAX},
     opening::{Io, Opened},
     rewind::Rewind,
     tests::EchoHttp,
+    uploads::Uploads,
 };
 use crate::ops::{HttpResponse, full_body};
 
@@ -26,6 +32,7 @@ const HEADERS: u8 = 1;
 const RESET: u8 = 3;
 const SETTINGS: u8 = 4;
 const GOAWAY: u8 = 7;
+const WINDOW_UPDATE: u8 = 8;
 const CONTINUATION: u8 = 9;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
@@ -47,6 +54,7 @@ struct Client {
 
 impl Client {
     /// Connects to a service that answers with the authority, without reading the request.
+    /// For the path `/N` it first reads N frames, and never answers a longer request.
     async fn connect(concurrent_streams_max: u32, pipe_bytes: usize) -> Self {
         let (mut pipe, far) = tokio::io::duplex(pipe_bytes);
         let opening = [PREFACE, &frame(SETTINGS, 0, 0, b"")].concat();
@@ -56,12 +64,21 @@ impl Client {
             .unwrap();
         let held_max = Arc::new(AtomicUsize::new(0));
         let held = Arc::clone(&held_max);
-        let grpc = move |request: http::Request<RequestBody>, info: Arc<ConnectionInfo>| {
+        let grpc = move |mut request: http::Request<RequestBody>, info: Arc<ConnectionInfo>| {
             // Each stream has a reference from the moment that h2 hands it out.
             held.fetch_max(Arc::strong_count(&info), Ordering::Relaxed);
             async move {
                 if request.uri().path() == "/wait" {
                     std::future::pending::<()>().await;
+                }
+                if let Ok(frames_max) = request.uri().path()[1..].parse::<usize>() {
+                    let mut frames_count = 0;
+                    while request.frame().await.is_some() {
+                        frames_count += 1;
+                        if frames_count == frames_max {
+                            std::future::pending::<()>().await;
+                        }
+                    }
                 }
                 let authority = request.uri().authority().map(ToString::to_string);
                 HttpResponse::new(full_body(authority.unwrap_or_default()))
@@ -137,6 +154,35 @@ impl Client {
                 return Some(String::from_utf8(data).unwrap());
             }
         }
+    }
+
+    /// Opens a stream whose handler reads `frames_max` frames, and fills its first window.
+    async fn begin_upload(&mut self, frames_max: usize) {
+        let path = field(b"\x83\x86\x01\x01a\x04", &format!("/{frames_max}"));
+        let headers = self.open(END_HEADERS, &path);
+        self.send(&[frame(SETTINGS, 1, 0, b""), headers].concat())
+            .await;
+        self.upload(STREAM_WINDOW_BYTES).await;
+    }
+
+    async fn upload(&mut self, bytes: usize) {
+        self.send(&self.frame(DATA, 0, &[0; 16_384]).repeat(bytes / 16_384))
+            .await;
+    }
+
+    /// The sum of the last stream's window updates, until the server has nothing to do.
+    async fn granted_bytes(&mut self) -> usize {
+        let mut read = Vec::new();
+        timeout(IDLE, self.pipe.read_to_end(&mut read))
+            .await
+            .unwrap_err();
+        let head = self.frame(WINDOW_UPDATE, 0, &[0; 4]);
+        let updates = read
+            .windows(13)
+            .filter_map(|it| it.strip_prefix(&head[..9]));
+        updates
+            .map(|it| u32::from_be_bytes(it.try_into().unwrap()) as usize)
+            .sum()
     }
 
     /// Makes a call with these fields behind [`POST`].
@@ -327,4 +373,65 @@ async fn a_client_that_provokes_resets_and_reads_nothing_is_held_back() {
     let (mut reader, mut writer) = tokio::io::split(&mut client.pipe);
     let both = async { tokio::try_join!(writer.write_all(unsent), reader.read_exact(&mut resets)) };
     timeout(IDLE, both).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_is_read_takes_two_round_trips() {
+    for pipe_bytes in [1000, 16 << 20] {
+        let mut client = Client::connect(u32::MAX, pipe_bytes).await;
+        client.begin_upload(usize::MAX).await;
+        assert!(client.granted_bytes().await >= 10 << 20);
+        let began = Instant::now();
+        client.upload(10 << 20).await;
+        client.send(&client.frame(DATA, END_STREAM, b"")).await;
+        assert_eq!(client.reply().await.unwrap(), "a");
+        assert_eq!(began.elapsed(), Duration::ZERO);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_waits_for_admission_keeps_the_small_window() {
+    let mut client = Client::new().await;
+    client.begin_upload(1).await;
+    assert!(client.granted_bytes().await <= 16_384);
+    let began = Instant::now();
+    client.upload(2 * 16_384).await;
+    assert_eq!(client.reply().await, None);
+    client.assert_is_served().await;
+    assert_eq!(began.elapsed(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extended_request_that_is_no_longer_read_is_reset() {
+    let mut client = Client::new().await;
+    client.begin_upload(16).await;
+    assert!(client.granted_bytes().await >= 2 << 20);
+    client.upload(2 << 20).await;
+    assert_eq!(client.reply().await, None);
+    client.assert_is_served().await;
+}
+
+#[test]
+fn only_unanswered_requests_are_extended_wherever_the_writes_are_cut() {
+    let update = |stream| frame(WINDOW_UPDATE, 0, stream, &[0, 1, 0, 0]);
+    let written = [
+        frame(SETTINGS, 1, 0, b""),
+        update(1),
+        update(3),
+        update(5),
+        frame(HEADERS, END_HEADERS, 1, b"\x88"),
+        frame(DATA, 0, 1, &update(7)),
+        frame(RESET, 0, 5, &[0; 4]),
+    ];
+    for piece_bytes in 1..100 {
+        let (mut uploads, mut sent) = (Uploads::default(), Vec::new());
+        for stream in [1, 3, 5, 7] {
+            assert!(uploads.admits(Head::read(&frame(HEADERS, 0, stream, b"")).unwrap()));
+        }
+        for piece in written.concat().chunks(piece_bytes) {
+            uploads.note_written(piece);
+        }
+        uploads.extend(|bytes| sent.extend_from_slice(bytes));
+        assert_eq!(sent, frame(WINDOW_UPDATE, 0, 3, &[1, 0, 0, 0]));
+    }
 }

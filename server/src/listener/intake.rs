@@ -19,13 +19,17 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    time::{Sleep, sleep},
+};
 
-use super::frames::FrameFilter;
+use super::{cork::Corked, frames::FrameFilter};
 
 /// Frames read in one turn of the task: some 500 calls, whose replies leave in one write.
 pub(super) const TURN_FRAMES_MAX: usize = 1024;
@@ -41,12 +45,17 @@ pub(super) const BLOCKED_FRAMES_MAX: usize = 32 * 1024;
 /// Bytes that a slow client takes to be allowed one more frame. h2 writes queued resets in turn
 /// with data, so each frame read is matched by many resets written.
 const WRITTEN_BYTES_PER_FRAME: usize = 1024;
+/// Longest wait of a frame for its stream's window. Nothing behind it is read meanwhile, not even
+/// the end of the connection.
+const WINDOW_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A connection's socket behind the filter and the limits.
 #[derive(Debug)]
 pub(super) struct Intake<T> {
-    io: T,
+    io: Corked<T>,
     filter: FrameFilter,
+    /// Runs while a frame waits for its window.
+    stall: Option<Pin<Box<Sleep>>>,
     pace: Pace,
     /// Bytes read that `pace` has not counted yet.
     read_bytes: usize,
@@ -118,10 +127,11 @@ impl Pace {
 
 impl<T> Intake<T> {
     /// The owner of the connection calls [`Pace::end_turn`] whenever its task is about to sleep.
-    pub(super) fn new(io: T, pace: Pace) -> Self {
+    pub(super) fn new(io: Corked<T>, pace: Pace) -> Self {
         Self {
             io,
             filter: FrameFilter::new(),
+            stall: None,
             pace,
             read_bytes: 0,
             is_blocked: false,
@@ -146,7 +156,7 @@ impl<T> Intake<T> {
     }
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Intake<T> {
+impl<T: AsyncRead + AsyncWrite + Unpin> AsyncRead for Intake<T> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -157,12 +167,27 @@ impl<T: AsyncRead + Unpin> AsyncRead for Intake<T> {
             filter,
             pace,
             read_bytes,
+            stall,
+            is_blocked,
             ..
         } = self.get_mut();
+        if !*is_blocked {
+            filter.uploads.extend(|bytes| io.insert(bytes));
+        }
         let start = buffer.filled().len();
         while filter.ready.is_empty() {
             if !pace.admits_more(take(&mut filter.cost), take(read_bytes)) {
                 return Poll::Pending;
+            }
+            if filter.uploads.is_stalled() {
+                filter.push(&mut []);
+                if filter.ready.is_empty() {
+                    let timer = stall.get_or_insert_with(|| Box::pin(sleep(WINDOW_TIMEOUT)));
+                    ready!(timer.as_mut().poll(context));
+                    filter.uploads.give_up();
+                }
+                *stall = None;
+                continue;
             }
             ready!(Pin::new(&mut *io).poll_read(context, buffer))?;
             let fresh = &mut buffer.filled_mut()[start..];
@@ -186,12 +211,11 @@ impl<T: AsyncRead + Unpin> AsyncRead for Intake<T> {
 
 impl<T: AsyncWrite + Unpin> AsyncWrite for Intake<T> {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let result = Pin::new(&mut self.io).poll_write(context, bytes);
-        self.note_write(result)
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -200,6 +224,16 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Intake<T> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let result = Pin::new(&mut self.io).poll_write_vectored(context, slices);
+        if let Poll::Ready(Ok(mut count)) = result {
+            for slice in slices {
+                let written = &slice[..count.min(slice.len())];
+                count -= written.len();
+                if self.filter.uploads.note_written(written) {
+                    // The next read extends the window, or passes the frame that waited.
+                    context.waker().wake_by_ref();
+                }
+            }
+        }
         self.note_write(result)
     }
 
@@ -227,8 +261,8 @@ mod tests {
     fn a_client_that_takes_replies_slowly_is_still_read() {
         let (socket, mut client) = tokio::io::duplex(64 << 10);
         let pace = Pace::default();
-        let mut intake = Intake::new(socket, pace.clone());
-        let mut reply = vec![0; 65 << 10];
+        let mut intake = Intake::new(crate::listener::cork::cork(socket).0, pace.clone());
+        let mut reply = vec![0; 128 << 10];
         for _ in 0..BLOCKED_FRAMES_MAX / 16 {
             pace.begin_turn(LIGHT_TURN_BYTES_MAX);
             assert!(pace.admits_more(32, 0));

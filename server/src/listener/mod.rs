@@ -9,6 +9,7 @@ mod authority;
 mod bind;
 mod connection;
 mod cork;
+mod frame_head;
 mod frames;
 mod intake;
 mod linger;
@@ -18,6 +19,7 @@ mod schedule;
 mod serving;
 mod streams;
 mod turn;
+mod uploads;
 
 pub(crate) use bind::Socket;
 pub use bind::{BindError, Bound, BoundListeners, Traffic, bind_all};
