@@ -25,12 +25,12 @@ pub struct Config {
     pub directory: PathBuf,
     /// Owner of the log.
     pub log_id: LogIdentity,
-    /// Length of a full segment (64 MiB).
+    /// Length of the longest segment (64 MiB). A short log has shorter ones.
     pub segment_bytes: u64,
     /// Zeroed length of the very first segment (512 KiB): written during `open`,
-    /// so it is small; the next segment has full length.
+    /// so it is small; later segments have at least twice this length.
     pub first_segment_bytes: u64,
-    /// Purged segments kept for reuse (2); further ones are deleted.
+    /// Purged segments are kept for reuse up to the bytes of this many longest ones (2).
     pub spare_segments_count: usize,
     /// Bytes gathered into one write and one sync (1 MiB). A single larger
     /// record still goes out, alone.
@@ -71,6 +71,18 @@ impl Config {
         }
     }
 
+    /// Length of the next segment of a log whose segments take `log_bytes`. Powers of two keep
+    /// the length steady, so that purged segments can be reused.
+    pub(crate) fn next_segment_bytes(&self, log_bytes: u64) -> u64 {
+        let share = 1
+            << (log_bytes / SEGMENTS_PER_LOG)
+                .max(SEGMENT_BYTES_MIN)
+                .ilog2();
+        (2 * self.first_segment_bytes)
+            .max(share)
+            .min(self.segment_bytes)
+    }
+
     /// Refuses settings that cannot work.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let wrong = |what| Err(Error::Config { what });
@@ -90,6 +102,9 @@ impl Config {
     }
 }
 
+/// A log has at least this many segments before they get longer. Up to three segments' worth
+/// holds no entries: the purged part of the oldest, the rest of the newest, and the prepared one.
+pub(crate) const SEGMENTS_PER_LOG: u64 = 4;
 /// A header page and one page of frames.
 const SEGMENT_BYTES_MIN: u64 = 8 << 10;
 /// Offsets within a segment are 32 bits wide; the rest is room for one

@@ -255,10 +255,8 @@ impl State {
     /// Segments no entry is left in, removed from the map; never `current`.
     pub(crate) fn release_segments(&mut self, current: u64) -> Vec<Arc<Segment>> {
         let kept_from = self.table.first_sequence().unwrap_or(current).min(current);
-        let kept = self.segments.split_off(&kept_from);
-        std::mem::replace(&mut self.segments, kept)
-            .into_values()
-            .collect()
+        let released = self.segments.extract_if(..kept_from, |_, _| true);
+        released.map(|(_, segment)| segment).collect()
     }
 
     fn push_record(&mut self, header: RecordHeader, payload: &[u8]) -> u32 {

@@ -195,7 +195,7 @@ impl Writer {
         let next = if end > self.shared.config.segment_bytes {
             Some(self.shared.preallocator.take()?)
         } else if end > self.segment.extent() {
-            // A short first segment: go on in a full one if it is there.
+            // A short segment is extended if the next one is not ready.
             self.shared.preallocator.try_take()
         } else {
             None
@@ -283,7 +283,11 @@ impl Writer {
         if !self.is_next_requested && self.offset > self.segment.extent() / REQUEST_FRACTION {
             self.is_next_requested = true;
             let is_sparse = self.usual_frame_bytes >= SPARSE_FRAME_BYTES;
-            self.shared.preallocator.request(is_sparse);
+            let log_bytes = (self.shared.state.lock().segments.values())
+                .map(|it| it.extent())
+                .sum();
+            let length = self.shared.config.next_segment_bytes(log_bytes);
+            self.shared.preallocator.request(length, is_sparse);
         }
     }
 }

@@ -397,3 +397,52 @@ fn a_gathering_pause_changes_no_outcome() {
         assert_eq!(log.read(0..200, usize::MAX).unwrap(), entries(0..200, 1));
     });
 }
+
+#[test]
+fn the_files_grow_and_shrink_with_the_log_and_a_steady_log_creates_none() {
+    let storage = Arc::new(MemoryStorage::default());
+    let mut config = small_config("/log".as_ref());
+    (config.segment_bytes, config.spare_segments_count) = (1 << 20, 1);
+    let (log, _, pump) = Log::open_pumped(storage.clone(), config.clone(), || {}).unwrap();
+    let mut index = 0;
+    // Writes frames of 1 KiB, and purges all but a quarter of each `period`. Returns the KiB in
+    // files, and how many files were created so far.
+    let mut write = |count: u64, period: u64| {
+        for _ in 0..count {
+            index += 1;
+            let payload = vec![1; 960].into();
+            log.append(
+                &[Entry {
+                    payload,
+                    ..entry(index, 1)
+                }],
+                Box::new(|_| ()),
+            );
+            if index % period == 0 {
+                log.purge_to(Position {
+                    index: index - period / 4,
+                    term: 1,
+                });
+            }
+            assert!(pump.begin() && pump.finish());
+        }
+        let names = storage.list(&config.directory).unwrap();
+        let files = names
+            .iter()
+            .flat_map(|name| storage.open(&config.directory.join(name)));
+        let bytes: u64 = files.map(|file| file.length().unwrap()).sum();
+        (
+            bytes >> 10,
+            log.metrics().segments_created.load(Ordering::Relaxed),
+        )
+    };
+    assert_eq!(write(2, 1000), (8 + 16, 2));
+    let (_, created_count) = write(10_000, 1000);
+    let steady = write(10_000, 1000);
+    assert!(
+        steady.0 <= 2048 && steady.1 == created_count,
+        "{steady:?} {created_count}"
+    );
+    let (quiet, _) = write(5000, 20);
+    assert!(quiet <= 256, "{quiet}");
+}

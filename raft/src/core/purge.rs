@@ -2,20 +2,24 @@
 //!
 //! The log kept below a checkpoint is bounded by entries and by bytes. Entries after a snapshot
 //! that is being sent are exempt from the first bound, and [`crate::snapshot::retention`] raises
-//! the second for receivers that make progress.
+//! the second for receivers that make progress. Far less is kept while no member is likely
+//! to need it: see [`replicated`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::type_config::TypeConfigExt;
 
 use crate::core::{Core, DataMetrics};
+use crate::protocol::types::{LogId, TypeConfig};
 use crate::snapshot::retention::Review;
 use crate::state_machine::StateMachine;
 
 /// Runs as long as the member.
 pub(crate) async fn purge_loop<S: StateMachine>(core: Arc<Core<S>>) {
     let mut data = core.raft.data_metrics();
-    let mut last = None;
+    let mut last: Option<LogId> = None;
     loop {
         let changed = data.wait_until(|data| {
             if let Some(matched) = &data.replication {
@@ -24,7 +28,14 @@ pub(crate) async fn purge_loop<S: StateMachine>(core: Arc<Core<S>>) {
             }
             data.snapshot != last
         });
-        let changed = changed.await;
+        let Ok(changed) = TypeConfig::timeout(CHECKPOINT_INTERVAL, changed).await else {
+            let grown_bytes = core.log_store.bytes_after(last.map_or(0, |id| id.index));
+            if grown_bytes > short_bytes(&core) / 2 && core.raft.trigger().snapshot().await.is_err()
+            {
+                return;
+            }
+            continue;
+        };
         let Ok(checkpoint) = changed.map(|data| data.snapshot) else {
             return;
         };
@@ -62,9 +73,10 @@ fn purgeable<S: StateMachine>(
     available_bytes: u64,
 ) -> Option<u64> {
     let by_count = checkpoint.checked_sub(core.config.kept_entries_count);
+    let unneeded = by_count.max(replicated(core));
     let by_bytes = core.log_store.purge_below(core.config.kept_bytes_max);
     let sent = core.pins.oldest_index().unwrap_or(u64::MAX);
-    let wanted = by_count.map(|index| index.min(sent)).max(by_bytes)?;
+    let wanted = unneeded.map(|index| index.min(sent)).max(by_bytes)?;
     let matched = core
         .raft
         .data_metrics()
@@ -73,13 +85,32 @@ fn purgeable<S: StateMachine>(
         .clone();
     let limit = core.transfers.retention.purge_limit(&Review {
         log: &core.log_store,
-        ordinary: by_count.max(by_bytes)?.min(checkpoint),
+        ordinary: unneeded.max(by_bytes)?.min(checkpoint),
         matched: matched.unwrap_or_default(),
         kept_bytes_max: core.config.kept_bytes_max,
         available_bytes,
         timeout: core.config.snapshot_kept,
     });
     Some(wanted.min(limit))
+}
+
+/// While every peer answers its probes, the last entry before the newest [`short_bytes`]. Only the
+/// leader knows what its followers have, and keeps the rest too.
+fn replicated<S: StateMachine>(core: &Core<S>) -> Option<u64> {
+    let peers = core.metrics().peers();
+    if peers.iter().any(|(_, peer)| peer.active.value() == 0) {
+        return None;
+    }
+    let index = core.log_store.purge_below(short_bytes(core))?;
+    let data = core.raft.data_metrics();
+    let data = data.borrow_watched();
+    let mut matched = data.replication.iter().flat_map(|all| all.values());
+    matched.try_fold(index, |index, id| Some(index.min(id.as_ref()?.index)))
+}
+
+/// Bytes kept for a follower that is slightly behind when the leader changes.
+fn short_bytes<S: StateMachine>(core: &Core<S>) -> u64 {
+    (core.config.kept_bytes_max / 16).max(1 << 20)
 }
 
 /// Waits until the log is purged up to `index`, or openraft has ended. It purges all that it
@@ -99,3 +130,6 @@ async fn purged<S: StateMachine>(core: &Core<S>, data: &mut DataMetrics, index: 
     // Ends an append stream that openraft has given up on and that still reads below.
     core.followers.leave_behind(core.log_store.first_index());
 }
+
+/// A log that grows too slowly for the applier to ask for a checkpoint gets one after this time.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);

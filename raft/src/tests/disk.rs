@@ -75,6 +75,36 @@ async fn a_follower_with_a_hanging_disk_does_not_hold_the_log_back() {
     cluster.stop().await;
 }
 
+#[tokio::test]
+async fn the_log_is_short_unless_a_member_is_away() {
+    let tune =
+        |config: &mut Config| (config.kept_bytes_max, config.snapshot_count) = (16 << 20, 20);
+    let net = Net::Memory(MemoryNetwork::new());
+    let mut cluster = Cluster::start_on_faulty_disks(&net, 3, tune).await;
+    let leader = cluster.leader().await;
+    let (away, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let logs = [leader, other].map(|place| cluster.members[place].store.clone().unwrap());
+    let active_count = || -> u64 {
+        let peers = logs.iter().flat_map(|log| log.metrics().peers());
+        peers.map(|(_, peer)| peer.active.value()).sum()
+    };
+    let write = format!("k={}", "v".repeat(20_000));
+    until(|| active_count() == 4).await;
+    for _ in 0..150 {
+        cluster.propose(leader, &write).await;
+        cluster.members[away].read("k").await;
+    }
+    until(|| logs.iter().all(|log| log.first_index() > 0)).await;
+    cluster.members[away].stop().await;
+    until(|| active_count() == 2).await;
+    for _ in 0..150 {
+        cluster.propose(leader, &write).await;
+    }
+    assert!(logs.iter().all(|log| log.first_index() < 150));
+    drop(logs);
+    cluster.stop().await;
+}
+
 /// The leader asks on and on, and each answer waits for the disk.
 #[tokio::test]
 async fn heartbeats_do_not_pile_up_behind_a_hanging_disk() {

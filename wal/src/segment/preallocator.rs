@@ -7,6 +7,8 @@
 //! has its final name, a synced header and a synced directory entry before the
 //! writer gets it. Any I/O failure here poisons the log.
 //!
+//! The length of a new segment and the bytes of spares follow the length of the log.
+//!
 //! Order that recovery relies on: segments are retired oldest first, each
 //! rename synced before the next and before the file is written again.
 
@@ -18,7 +20,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use quoin_failpoint::failpoint;
 
 use super::{HEADER_BYTES, Name, Segment, encode_header};
-use crate::config::Config;
+use crate::config::{Config, SEGMENTS_PER_LOG};
 use crate::error::Error;
 use crate::metrics::{Metrics, add};
 use crate::storage::{Storage, StorageFile};
@@ -43,12 +45,14 @@ struct Plan {
     ready: VecDeque<Arc<Segment>>,
     /// The writer will soon need one.
     wanted: bool,
+    /// Length of a new file.
+    length: u64,
     /// A new file is not to be zeroed.
     is_sparse: bool,
     /// The writer waits for one.
     urgent: bool,
-    /// Numbers of spare files, at most `spare_segments_count`.
-    spares: Vec<u64>,
+    /// Number and length of each spare file. One found at open counts as a longest segment.
+    spares: Vec<(u64, u64)>,
     /// Purged segments to take back, oldest first.
     retired: VecDeque<Arc<Segment>>,
     failure: Option<Error>,
@@ -63,7 +67,7 @@ impl Plan {
         if self.wanted && self.ready.is_empty() {
             return Some(Work::Prepare {
                 sequence: self.next_sequence,
-                spare: self.spares.pop(),
+                spare: self.spares.pop().map(|(number, _)| number),
             });
         }
         // A reader may still hold the oldest one; then it waits for the
@@ -97,9 +101,13 @@ impl Preallocator {
             next_sequence,
             ready,
             wanted: false,
+            length: config.next_segment_bytes(0),
             is_sparse: false,
             urgent: false,
-            spares,
+            spares: spares
+                .iter()
+                .map(|it| (*it, config.segment_bytes))
+                .collect(),
             retired: VecDeque::new(),
             failure: None,
             stopping: false,
@@ -115,9 +123,9 @@ impl Preallocator {
     }
 
     /// Asks for a segment to be prepared unless one is ready; a sparse one is not zeroed.
-    pub(crate) fn request(&self, is_sparse: bool) {
+    pub(crate) fn request(&self, length: u64, is_sparse: bool) {
         let mut plan = self.plan.lock();
-        plan.is_sparse = is_sparse;
+        (plan.length, plan.is_sparse) = (length, is_sparse);
         if plan.ready.is_empty() {
             plan.wanted = true;
             self.changed.notify_all();
@@ -230,7 +238,7 @@ impl Preallocator {
         let segment = match spare {
             Some(number) => self.prepare_from_spare(sequence, number)?,
             None => {
-                let length = self.config.segment_bytes;
+                let length = self.plan.lock().length;
                 add(&self.metrics.segments_created, 1);
                 let is_sparse = self.plan.lock().is_sparse;
                 create_segment(
@@ -291,13 +299,23 @@ impl Preallocator {
         !plan.urgent && !plan.stopping
     }
 
+    /// Whether a purged segment of `extent` bytes suits the log's present length as a spare.
+    fn is_worth_keeping(&self, extent: u64) -> bool {
+        let (plan, config) = (self.plan.lock(), &self.config);
+        let log_bytes = plan.length * SEGMENTS_PER_LOG;
+        let shortest = config.next_segment_bytes(log_bytes / 2);
+        let spare_bytes: u64 = plan.spares.iter().map(|(_, bytes)| bytes).sum();
+        (shortest..=config.next_segment_bytes(log_bytes * 2)).contains(&extent)
+            && spare_bytes < log_bytes
+            && spare_bytes / config.segment_bytes < config.spare_segments_count as u64
+    }
+
     fn recycle(&self, segment: Arc<Segment>) -> Result<(), Error> {
         let sequence = segment.sequence;
-        let reusable = segment.extent() == self.config.segment_bytes;
+        let extent = segment.extent();
         let path = segment.path.clone();
         drop(segment);
-        let has_room = self.plan.lock().spares.len() < self.config.spare_segments_count;
-        if reusable && has_room {
+        if self.is_worth_keeping(extent) {
             failpoint!("wal-recycle-before-rename", |text| Err(Error::failpoint(
                 "rename", &path, text
             )));
@@ -307,7 +325,7 @@ impl Preallocator {
                 Name::Segment(sequence),
                 Name::Spare(sequence),
             )?;
-            self.plan.lock().spares.push(sequence);
+            self.plan.lock().spares.push((sequence, extent));
             return Ok(());
         }
         failpoint!("wal-recycle-before-remove", |text| Err(Error::failpoint(
