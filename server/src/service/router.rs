@@ -4,7 +4,7 @@
 //! where the client insists on one, then the caller's identity and permission. The frequent calls
 //! go straight to their handler, the others through tonic's generated services.
 
-use std::{collections::HashMap, convert::Infallible, future::Future, pin::Pin, sync::Arc};
+use std::{convert::Infallible, future::Future, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt, future::Either};
@@ -79,8 +79,8 @@ pub(crate) struct Router {
 
 #[derive(Debug)]
 struct Services {
-    /// The method table by path, each row with its counters.
-    routes: HashMap<&'static str, (&'static Method, Arc<MethodMetrics>)>,
+    /// The method table with each row's counters.
+    routes: Vec<(&'static Method, Arc<MethodMetrics>)>,
     kv: Arc<KvService>,
     watch: WatchService,
     lease: Arc<LeaseService>,
@@ -111,7 +111,7 @@ impl Router {
     ) -> Self {
         let route = |method: &'static Method| {
             let counters = context.metrics.grpc.method(method.path, method.call_type());
-            (method.path, (method, Arc::new(counters)))
+            (method, Arc::new(counters))
         };
         tasks.spawn_until_stopped("stalled clients", context.meter.clone().evict_stalled());
         let defrag_calls = DefragCalls::new(&config.feature_gates);
@@ -161,7 +161,7 @@ impl Router {
             return response;
         }
         let path = request.uri().path();
-        let Some((method, counters)) = self.services.routes.get(path) else {
+        let Some((method, counters)) = self.services.route(path) else {
             return unary::refusal(status::unknown_method(path));
         };
         let trusts_certificates = self.services.trusts_certificates;
@@ -458,7 +458,7 @@ impl Dispatch for Router {
     fn answer_internal(&self, request: Request<Body>, call: Call) -> Answer<'_> {
         Box::pin(async move {
             let path = request.uri().path();
-            let route = self.services.routes.get(path);
+            let route = self.services.route(path);
             let (method, _) = route.ok_or_else(|| status::unknown_method(path))?;
             self.serve(method, call, request).await
         })
@@ -474,6 +474,11 @@ impl Dispatch for Router {
 }
 
 impl Services {
+    /// The frequent methods come first in the table, so a search costs less than a hash.
+    fn route(&self, path: &str) -> Option<&(&'static Method, Arc<MethodMetrics>)> {
+        self.routes.iter().find(|(method, _)| method.path == path)
+    }
+
     /// Applies the method's row to a call, and records the caller's identity in it.
     ///
     /// A call with one request message is admitted when that message has arrived. A client could
@@ -541,7 +546,8 @@ impl Services {
         B: HttpBody<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
         M: Message + Default,
     {
-        let (framed, charge) = self.receive_framed(&seen.call, request.into_body()).await?;
+        let (body, meter) = (request.into_body(), || self.meter(&seen.call));
+        let (framed, charge) = unary::receive(body, self.message_bytes_max, meter).await?;
         let bytes = framed.len();
         let message = unary::decode(framed)?;
         seen.request(subject(&message), bytes);

@@ -7,8 +7,9 @@
 //!   that one connection takes about half of the lane and n connections leave 1/(n+1). A user
 //!   takes about 7/8. Source: Choudhury and Hahne, 1998, on shared-memory switches.
 
-use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
+use std::collections::{BTreeMap, BTreeSet};
 
+use hashbrown::{HashMap, hash_map::Entry};
 use tokio::sync::oneshot;
 
 use super::{Client, Usage};
@@ -22,7 +23,7 @@ pub(super) struct Lane {
     /// Bytes that a connection may hold even while the lane is full.
     guaranteed_bytes: usize,
     /// The clients that hold or wait for anything.
-    accounts: BTreeMap<Client, Account>,
+    accounts: HashMap<Client, Account>,
     /// Bytes held by each named user that holds any.
     users: BTreeMap<u64, usize>,
     /// The oldest waiting charge of each account.
@@ -154,6 +155,8 @@ impl Lane {
             }
             account.is_stalled = account.unsent_count > 0;
         }
+        // The map's order is random, which a simulation must not see.
+        stalled.sort_unstable();
         stalled
     }
 

@@ -21,7 +21,7 @@ use crate::connection::Connections;
 pub const SMALL_BYTES_MAX: usize = 32 << 10;
 
 /// The unit of fairness: budgets are shared between users, then between a user's connections.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Client {
     /// A hash of the user's name; 0 for an anonymous caller.
     pub user: u64,

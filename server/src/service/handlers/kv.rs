@@ -77,12 +77,14 @@ impl KvService {
             .begin_read(call, request, request.serializable)
             .await?;
         let reading = Instant::now();
-        let reply = self.range_reply(request);
+        let point = self.try_point_read(call, request);
+        let reply = point.ok_or_else(|| self.range_reply(request));
         // The revision is fixed now, so nothing written after this check can be returned.
         self.context.authorize_read(call, request)?;
         let result = match reply {
-            Ok(reply) => self.send(call, reply).await,
-            Err(status) => Err(status),
+            Ok(sent) => Ok(sent),
+            Err(Ok(reply)) => self.send(call, reply).await,
+            Err(Err(status)) => Err(status),
         };
         let metrics = &self.context.metrics;
         metrics.mvcc.range_total.inc();
@@ -96,6 +98,15 @@ impl KvService {
             .slow
             .range(call, request, result.as_ref().ok(), times, metrics);
         result
+    }
+
+    fn try_point_read(&self, call: &Call, request: &RangeRequest) -> Option<Sent> {
+        if !request.range_end.is_empty() {
+            return None;
+        }
+        let view = self.context.store.read();
+        let header = self.context.header.with_revision(view.revision());
+        keys_reply::try_point_read(view, &self.meter(call), apply::range_query(request), header)
     }
 
     fn range_reply(&self, request: &RangeRequest) -> Result<KeysReply, Status> {

@@ -4,6 +4,7 @@ use std::io;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use tracing::level_filters::LevelFilter;
 use tracing::subscriber::Interest;
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
@@ -45,15 +46,19 @@ impl LogLayer {
         }
     }
 
-    /// Whether events of this kind can ever be written. `fatal` and `panic`
-    /// lines are events of level error, so that this admits errors always.
-    fn admits(&self, metadata: &Metadata<'_>) -> bool {
-        let threshold = match self.level {
+    fn threshold(&self) -> Level {
+        match self.level {
             LogLevel::Debug => Level::DEBUG,
             LogLevel::Info => Level::INFO,
             LogLevel::Warn => Level::WARN,
             LogLevel::Error | LogLevel::Panic | LogLevel::Fatal => Level::ERROR,
-        };
+        }
+    }
+
+    /// Whether events of this kind can ever be written. `fatal` and `panic`
+    /// lines are events of level error, so that this admits errors always.
+    fn admits(&self, metadata: &Metadata<'_>) -> bool {
+        let threshold = self.threshold();
         if is_openraft(metadata.target()) && self.level != LogLevel::Debug {
             return false;
         }
@@ -68,6 +73,11 @@ impl LogLayer {
 }
 
 impl<S: Subscriber> Layer<S> for LogLayer {
+    /// Without the hint, every trace point of h2 and openraft loads its own cached interest.
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(self.threshold().into())
+    }
+
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
         if metadata.is_event() && self.admits(metadata) {
             Interest::always()

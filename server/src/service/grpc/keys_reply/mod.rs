@@ -2,7 +2,8 @@
 //!
 //! gRPC puts a message's length in front of it, so the pairs are read once to measure them. That
 //! pass keeps what it has encoded while the `replies` budget has room to spare. Otherwise a second
-//! pass reads the pairs again as the client's window takes them.
+//! pass reads the pairs again as the client's window takes them. A Range of one key usually needs
+//! neither pass.
 
 mod framing;
 mod pass;
@@ -10,4 +11,4 @@ mod send;
 #[cfg(test)]
 mod tests;
 
-pub(in crate::service) use send::{Sent, send};
+pub(in crate::service) use send::{Sent, send, try_point_read};

@@ -7,9 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quoin_base::budget::Charge;
-use quoin_proto::raw::response_op::Response;
+use quoin_proto::{
+    etcdserverpb::ResponseHeader,
+    raw::{RangeResponse, response_op::Response},
+};
 use quoin_state::proposal::{KeysReply, Reads};
-use quoin_store::mvcc::Store;
+use quoin_store::mvcc::{RangeQuery, ReadTransaction, Store};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
@@ -21,6 +24,7 @@ use super::{
 use crate::service::{
     Meter,
     grpc::{pieces::Pieces, reply::ReplyBody, unary},
+    offload::inline_time,
     status,
 };
 
@@ -67,6 +71,43 @@ pub(in crate::service) async fn send(
     };
     // Boxed, to keep the future of a plain put small.
     Box::pin(send_pairs(store, meter, reply.response, Arc::from(reads))).await
+}
+
+/// Answers a query for one key at once. `None` if it fails, or would have to wait for the thread,
+/// the disk or the budget; [`send`] handles those cases.
+pub(in crate::service) fn try_point_read(
+    view: ReadTransaction,
+    meter: &Meter,
+    query: RangeQuery,
+    header: ResponseHeader,
+) -> Option<Sent> {
+    if !inline_time::is_left_for_point_read() {
+        return None;
+    }
+    inline_time::counted(|| {
+        let (view, mut kvs, mut bytes_left) = (view.in_memory(), Vec::new(), usize::MAX);
+        let mut scan = view.scan(query).ok()?;
+        let totals = scan.read(&view, &mut bytes_left, |pair| kvs.push(pair.clone()));
+        let totals = totals.ok()??;
+        let bytes = Meter::reply_bytes(kvs.iter().map(Bytes::len).sum());
+        let charge = meter
+            .budgets
+            .replies
+            .try_acquire_spare(meter.client, bytes)?;
+        let response = RangeResponse {
+            header: Some(header),
+            kvs,
+            more: totals.more,
+            count: totals.count,
+        };
+        let message = unary::framed(&response);
+        Some(Sent {
+            pairs_count: response.kvs.len(),
+            keys_count: totals.count,
+            message_bytes: message.len() - unary::PREFIX_BYTES,
+            body: ReplyBody::whole(charge.attach(message)),
+        })
+    })
 }
 
 async fn send_pairs(

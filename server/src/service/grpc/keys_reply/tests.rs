@@ -18,7 +18,7 @@ use quoin_store::{
 };
 use tonic::{Code, Status};
 
-use super::{pass::CHUNK_BYTES, send};
+use super::{pass::CHUNK_BYTES, send, try_point_read};
 use crate::service::{Meter, grpc::reply::ReplyBody};
 
 struct Bed {
@@ -249,4 +249,26 @@ async fn a_revoked_reply_ends_with_an_error_and_a_step_under_way_keeps_its_histo
     assert_eq!(status.code(), Code::Unavailable);
     assert!(status.message().contains("held up a compaction"));
     assert!(bed.compact());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_point_read_equals_the_general_one_and_leaves_a_short_budget_to_it() {
+    let bed = Bed::new(1);
+    let point = |query| try_point_read(bed.store.read(), &bed.meter, query, Default::default());
+    let one = |number| RangeQuery::new(KeyRange::One(key(number)));
+    for bits in 0..16 {
+        let mut query = one(bits & 1);
+        (query.keys_only, query.count_only) = (bits & 2 > 0, bits & 4 > 0);
+        query.mod_revision.min = (bits & 8) as i64;
+        let body = point(query.clone()).unwrap().body;
+        assert!(bed.used_bytes() > body.message_bytes().unwrap());
+        let mut reply: raw::RangeResponse = received(body).await.unwrap();
+        reply.header.take().unwrap();
+        assert_eq!(
+            reply,
+            received(bed.range(1, query).await.unwrap()).await.unwrap()
+        );
+    }
+    let held: Vec<_> = (0..1000).map_while(|_| point(one(0))).collect();
+    assert!(held.len() < 100);
 }
