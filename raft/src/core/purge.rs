@@ -19,15 +19,16 @@ use crate::state_machine::StateMachine;
 /// Runs as long as the member.
 pub(crate) async fn purge_loop<S: StateMachine>(core: Arc<Core<S>>) {
     let mut data = core.raft.data_metrics();
+    let mut checkpoints = core.raft.watch_snapshot_progress();
     let mut last: Option<LogId> = None;
     loop {
-        let changed = data.wait_until(|data| {
-            if let Some(matched) = &data.replication {
-                let retention = &core.transfers.retention;
-                retention.release_caught_up(matched, data.last_applied);
+        let changed = async {
+            tokio::select! {
+                biased;
+                next = checkpoints.wait_until(|next| *next != last) => next.ok(),
+                () = release_caught_up(&core, &mut data) => None,
             }
-            data.snapshot != last
-        });
+        };
         let Ok(changed) = TypeConfig::timeout(CHECKPOINT_INTERVAL, changed).await else {
             let grown_bytes = core.log_store.bytes_after(last.map_or(0, |id| id.index));
             if grown_bytes > short_bytes(&core) / 2 && core.raft.trigger().snapshot().await.is_err()
@@ -36,7 +37,7 @@ pub(crate) async fn purge_loop<S: StateMachine>(core: Arc<Core<S>>) {
             }
             continue;
         };
-        let Ok(checkpoint) = changed.map(|data| data.snapshot) else {
+        let Some(checkpoint) = changed else {
             return;
         };
         last = checkpoint;
@@ -52,6 +53,24 @@ pub(crate) async fn purge_loop<S: StateMachine>(core: Arc<Core<S>>) {
             return;
         }
         purged(&core, &mut data, upto).await;
+    }
+}
+
+/// Ends reservations until openraft has ended. Its metrics change several times per entry, so they
+/// are followed only while there is a reservation.
+async fn release_caught_up<S: StateMachine>(core: &Core<S>, data: &mut DataMetrics) {
+    let retention = &core.transfers.retention;
+    loop {
+        let released = data.wait_until(|data| {
+            if let Some(matched) = &data.replication {
+                retention.release_caught_up(matched, data.last_applied);
+            }
+            retention.is_empty()
+        });
+        if released.await.is_err() {
+            return;
+        }
+        retention.reserved.notified().await;
     }
 }
 

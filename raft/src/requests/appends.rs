@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use tokio::sync::{mpsc, watch};
+use tokio::task::unconstrained;
 use tokio::time::timeout;
 
 use crate::core::Core;
@@ -86,11 +87,11 @@ pub(super) async fn heartbeat<S: StateMachine>(
     result.ok_or("stopped")?.map_err(|error| error.to_string())
 }
 
-/// Gives openraft a commit index. The leader's window bounds how many wait behind a hung disk.
+/// Gives openraft a commit index, without waiting for its answer. If its queue is full, the next
+/// append or heartbeat brings the commit.
 fn tell<S: StateMachine>(core: &Core<S>, request: AppendRequest) {
-    // openraft reads the input in a task of its own, whether or not the answer is awaited.
-    let input = stream::iter([without_commit_if_paused(core, request)]);
-    drop(core.raft.stream_append(input));
+    let request = without_commit_if_paused(core, request);
+    let _ = unconstrained(core.raft.append_entries(request)).now_or_never();
 }
 
 /// openraft queues a command for apply each time that more is committed. While apply waits for

@@ -25,7 +25,11 @@ type Instant = openraft::alias::InstantOf<TypeConfig>;
 
 /// The reservations of all receivers, by member id.
 #[derive(Default)]
-pub(crate) struct Retention(Mutex<BTreeMap<u64, Reservation>>);
+pub(crate) struct Retention {
+    reservations: Mutex<BTreeMap<u64, Reservation>>,
+    /// Notified when one is made.
+    pub(crate) reserved: tokio::sync::Notify,
+}
 
 /// What a purge is decided from.
 pub(crate) struct Review<'a> {
@@ -59,7 +63,7 @@ struct Reservation {
 impl Retention {
     /// Notes that `receiver` has written another chunk; `bytes` of `pinned` are sent.
     pub(super) fn note_progress(&self, receiver: u64, pinned: &Arc<Pinned>, bytes: u64) {
-        let mut all = self.0.lock();
+        let mut all = self.reservations.lock();
         let before = all.get(&receiver);
         let reservation = Reservation {
             pinned: Arc::downgrade(pinned),
@@ -70,6 +74,7 @@ impl Retention {
             has_warned: before.is_some_and(|it| it.has_warned),
         };
         all.insert(receiver, reservation);
+        self.reserved.notify_one();
     }
 
     /// Ends the reservations of receivers that have all that is applied here. A purge could not
@@ -80,16 +85,18 @@ impl Retention {
         applied: Option<LogId>,
     ) {
         let is_behind = |receiver: &u64| matched.get(receiver).is_none_or(|id| *id < applied);
-        self.0.lock().retain(|receiver, _| is_behind(receiver));
+        self.reservations
+            .lock()
+            .retain(|receiver, _| is_behind(receiver));
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.lock().is_empty()
+        self.reservations.lock().is_empty()
     }
 
     /// The last entry that the reservations allow to purge; ends those that are over.
     pub(crate) fn purge_limit(&self, review: &Review<'_>) -> u64 {
-        let mut all = self.0.lock();
+        let mut all = self.reservations.lock();
         all.retain(|receiver, reservation| reservation.renew(*receiver, review));
         // All snapshots are of one store, so a transfer that has just begun borrows the size.
         let snapshot_bytes = all.values().map(|it| it.snapshot_bytes).max().unwrap_or(0);
