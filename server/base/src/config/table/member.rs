@@ -153,7 +153,7 @@ pub(super) const STORAGE: &[Flag] = &[
         "wal-segment-bytes",
         Unsigned,
         "67108864",
-        "length of a file of the log, 8192 to 1073741824.",
+        "greatest length of a file of the log, 8192 to 1073741824.",
     ),
     quoin_only(
         "state-digest-interval",
