@@ -32,7 +32,7 @@ pub struct PeerLink {
     pub error: Option<String>,
     /// Why this member cannot dial the peer, while it uses a connection that the peer opened.
     pub dial_error: Option<String>,
-    /// On the leader: the peer answers heartbeats, but the stream of entries keeps breaking.
+    /// The peer answers small messages, but entries or large probes do not get through.
     pub is_replication_failing: bool,
 }
 
@@ -68,6 +68,8 @@ pub(crate) struct Peer {
     pub(crate) link: PeerLink,
     /// `None` while the peer does not answer.
     pub(crate) report: Option<Report>,
+    /// Large probes fail, and small ones do not.
+    pub(crate) loses_large: bool,
 }
 
 impl Conditions {
@@ -86,6 +88,16 @@ impl Conditions {
 
     pub(crate) fn report(&self, id: u64) -> Option<Report> {
         self.peers.lock().get(&id)?.report
+    }
+
+    pub(crate) fn loses_large(&self, id: u64) -> bool {
+        self.peers.lock().get(&id).is_some_and(|it| it.loses_large)
+    }
+
+    /// This member or a peer has a link that loses large packets.
+    pub(crate) fn is_loss_reported(&self) -> bool {
+        let has_loss = |it: &Peer| it.loses_large || it.report.is_some_and(|it| it.loses_large);
+        self.peers.lock().values().any(has_loss)
     }
 
     pub(crate) fn links(&self) -> Vec<PeerLink> {

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use quoin_proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
 use quoin_tests::{
     cluster::{Cluster, Options},
     interpose::{Control, Felt, SyncFailure},
@@ -211,22 +212,25 @@ async fn a_member_is_killed_behind_the_call_that_was_asked_for() {
 }
 
 #[tokio::test]
-async fn members_say_when_their_disks_are_too_slow_for_an_election() {
-    let flags = ["--heartbeat-interval=20", "--election-timeout=200"];
-    let mut cluster = Cluster::prepare(Options::new(2).interposed().flags(flags)).unwrap();
-    let delay = |cluster: &Cluster, ms| {
-        for member in 0..2 {
-            let control = cluster.control(member).unwrap();
-            control.delay_syncs(Duration::from_millis(ms)).unwrap();
-        }
-    };
-    delay(&cluster, 180);
-    cluster.start_all().unwrap();
-    let process = cluster.process(0).unwrap();
-    let said = process.wait_output("raise --election-timeout", wait::DEADLINE);
-    said.await.unwrap();
-    delay(&cluster, 0);
-    cluster.wait_ready().await.unwrap();
+async fn members_elect_and_renew_leases_while_every_sync_takes_most_of_an_election_timeout() {
+    let mut cluster = Cluster::start(Options::new(3).interposed()).await.unwrap();
+    let old = cluster.wait_leader().await.unwrap();
+    let survivor = (old + 1) % 3;
+    let mut lease = cluster.lease(survivor).unwrap();
+    let grant = LeaseGrantRequest { id: 7, ttl: 600 };
+    lease.lease_grant(grant).await.unwrap();
+    for member in 0..3 {
+        let control = cluster.control(member).unwrap();
+        control.delay_syncs(Duration::from_millis(600)).unwrap();
+    }
+    cluster.kill(old).unwrap();
+    assert_ne!(cluster.wait_leader().await.unwrap(), old);
+    put(&cluster, survivor, "a", "1").await;
+    let renewals = tokio_stream::iter([LeaseKeepAliveRequest { id: 7 }; 3]);
+    let mut renewed = lease.lease_keep_alive(renewals).await.unwrap().into_inner();
+    for _ in 0..3 {
+        assert_eq!(renewed.message().await.unwrap().unwrap().ttl, 600);
+    }
 }
 
 /// More puts than it takes to need the disk for something else.

@@ -354,7 +354,7 @@ pub struct PeerLink {
     /// Why this member cannot dial the peer, while it uses a connection that the peer opened; else empty.
     #[prost(string, tag = "6")]
     pub dial_error: ::prost::alloc::string::String,
-    /// Set only by the leader: heartbeats arrive, but the stream of entries keeps breaking.
+    /// Small messages arrive, but log entries or large probes do not.
     #[prost(bool, tag = "7")]
     pub is_replication_failing: bool,
 }

@@ -11,11 +11,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 use tokio::task::JoinHandle;
 
+use super::large_probes;
 use crate::conditions::Samples;
 use crate::core::Core;
 use crate::core::quorum::ask_report;
@@ -29,7 +31,7 @@ use crate::transport::{Class, Link, LinkError};
 pub(crate) async fn run<S: StateMachine>(core: Arc<Core<S>>) {
     let own = core.shared.member_id;
     let mut server = core.raft.server_metrics();
-    let mut probes = BTreeMap::<u64, JoinHandle<()>>::new();
+    let mut probes = BTreeMap::<u64, JoinHandle<_>>::new();
     loop {
         let stored = Arc::clone(&server.borrow_and_update().membership_config);
         let membership = stored.membership();
@@ -44,7 +46,8 @@ pub(crate) async fn run<S: StateMachine>(core: Arc<Core<S>>) {
             core.shared.conditions.track(peers().map(|(id, _)| *id));
             for (id, node) in peers() {
                 let urls = Arc::clone(&node.peer_urls);
-                let start = || tokio::spawn(probe(Arc::clone(&core), *id, urls));
+                let large = large_probes::run(Arc::clone(&core), *id, Arc::clone(&urls));
+                let start = || tokio::spawn(join(probe(Arc::clone(&core), *id, urls), large));
                 probes.entry(*id).or_insert_with(start);
             }
         }

@@ -17,7 +17,7 @@ pub(crate) async fn watch<S: StateMachine>(core: Arc<Core<S>>) {
         tokio::time::sleep(core.config.election_timeout / 2).await;
         let stored = core.membership();
         for (id, _) in stored.nodes() {
-            let is_failing = is_heard(&core, *id) && core.followers.is_failing(*id);
+            let is_failing = is_failing(&core, *id);
             let conditions = &core.shared.conditions;
             conditions.update(*id, |peer| peer.link.is_replication_failing = is_failing);
         }
@@ -53,13 +53,18 @@ fn is_heard<S: StateMachine>(core: &Core<S>, peer: u64) -> bool {
     answered.is_some_and(|at| at.elapsed() < core.config.election_timeout)
 }
 
+fn is_failing<S: StateMachine>(core: &Core<S>, peer: u64) -> bool {
+    core.shared.conditions.loses_large(peer)
+        || (is_heard(core, peer) && core.followers.is_failing(peer))
+}
+
 fn successor_if_stalled<S: StateMachine>(core: &Core<S>) -> Option<u64> {
     let (own, timeout) = (core.shared.member_id, core.config.election_timeout);
     let stored = core.membership();
     let voters = stored.membership();
     let answers = |id| id == own || is_heard(core, id);
     let is_hung = |id| core.sync_time(id) >= Some(timeout * HUNG_TIMEOUTS);
-    let stores = |id| answers(id) && !is_hung(id) && !core.followers.is_failing(id);
+    let stores = |id| answers(id) && !is_hung(id) && !is_failing(core, id);
     // A follower that is behind needs the leader's disk too.
     let is_stalled = is_quorum(voters, answers) && (is_hung(own) || !is_quorum(voters, stores));
     let could_lead = |id: &u64| {

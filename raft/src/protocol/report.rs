@@ -18,6 +18,8 @@ pub(crate) struct Report {
     pub(crate) is_ready: bool,
     /// Without its leader, it reaches a quorum whose disks work.
     pub(crate) has_other_quorum: bool,
+    /// One of its links loses large packets.
+    pub(crate) loses_large: bool,
     /// The latest sync time of its log.
     pub(crate) sync: Duration,
 }
@@ -29,18 +31,19 @@ impl Report {
         is_leading: true,
         is_ready: true,
         has_other_quorum: false,
+        loses_large: false,
         sync: Duration::ZERO,
     };
 
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(8);
+        let mut out = BytesMut::with_capacity(9);
         out.put_slice(&[self.priority, self.is_leading.into(), self.is_ready.into()]);
-        out.put_u8(self.has_other_quorum.into());
+        out.put_slice(&[self.has_other_quorum.into(), self.loses_large.into()]);
         out.put_u32_le(u32::try_from(self.sync.as_micros()).unwrap_or(u32::MAX));
         out.freeze()
     }
 
-    /// Ignores further bytes, which a later release may append.
+    /// Ignores further bytes, which are padding or fields of a later release.
     pub(crate) fn decode(payload: Bytes) -> Result<Self, CodecError> {
         let mut reader = Reader::new(payload);
         Ok(Self {
@@ -48,6 +51,7 @@ impl Report {
             is_leading: reader.flag("leading")?,
             is_ready: reader.flag("ready")?,
             has_other_quorum: reader.flag("other quorum")?,
+            loses_large: reader.flag("loss")?,
             sync: Duration::from_micros(reader.word()?.into()),
         })
     }

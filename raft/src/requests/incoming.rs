@@ -256,11 +256,9 @@ fn note_leader<S: StateMachine>(core: &Core<S>, peer: u64, vote: &Vote) -> Resul
 fn report<S: StateMachine>(core: &Core<S>) -> Report {
     let shared = &core.shared;
     let (stored, leader) = (core.membership(), core.contact.leader());
-    let is_reached = |id| core.sync_time(id).is_some();
-    let works = |id| {
-        core.sync_time(id)
-            .is_some_and(|time| time < core.config.election_timeout)
-    };
+    let loses_large = |id| shared.conditions.loses_large(id);
+    let is_reached = |id| core.sync_time(id).is_some() && !loses_large(id);
+    let works = |id| is_reached(id) && core.sync_time(id) < Some(core.config.election_timeout);
     let committed = core.log_store.committed().map_or(0, |id| id.index);
     let is_applying = !shared.is_apply_paused.load(Ordering::Relaxed)
         && committed < shared.applied.load(Ordering::Acquire) + CAUGHT_UP_ENTRIES;
@@ -270,6 +268,7 @@ fn report<S: StateMachine>(core: &Core<S>) -> Report {
         is_ready: shared.stands() && is_applying && is_quorum(stored.membership(), is_reached),
         has_other_quorum: leader.is_some()
             && is_quorum(stored.membership(), |id| Some(id) != leader && works(id)),
+        loses_large: stored.nodes().any(|(id, _)| loses_large(*id)),
         sync: core.log_store.sync_time(),
     }
 }
@@ -282,7 +281,13 @@ async fn answer<S: StateMachine>(
     let payload = frame.payload;
     let text = |error: &dyn std::fmt::Display| error.to_string();
     match frame.kind {
-        Kind::Probe => Ok((Kind::Report, report(core).encode())),
+        Kind::Probe => {
+            let padding = payload.slice(..payload.len().min(PADDING_BYTES_MAX));
+            Ok((
+                Kind::Report,
+                [report(core).encode(), padding].concat().into(),
+            ))
+        }
         Kind::Heartbeat => {
             let request = rpc::decode_append(payload).map_err(|error| text(&error))?;
             note_leader(core, peer, &request.vote)?;
@@ -427,3 +432,5 @@ async fn own_vote<S: StateMachine>(core: &Core<S>) -> Result<Vote, String> {
 const STREAMS_MAX: usize = 64;
 /// Requests per connection being answered; reading waits above it.
 const REQUESTS_MAX: usize = 4096;
+/// Bytes of a probe that its answer repeats.
+const PADDING_BYTES_MAX: usize = 16 << 10;

@@ -339,3 +339,25 @@ async fn a_peer_that_is_down_fails_fast() {
         assert!(matches!(error, Err(LinkError::NotSent(_))));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_http_server_that_waits_for_a_whole_request_is_named() {
+    let pair = memory();
+    let far = Arc::clone(&pair.far);
+    tokio::spawn(async move {
+        loop {
+            let mut connection = far.accept().await.unwrap().handshake.await.unwrap();
+            let mut request = Vec::new();
+            while !request.ends_with(b"\r\n\r\n") {
+                request.push(connection.reader.read_u8().await.unwrap());
+            }
+            let answer = b"HTTP/1.1 400 Bad Request\r\n\r\n";
+            connection.writer.write_all(answer).await.unwrap();
+        }
+    });
+    let dialled = link(&pair, CLUSTER, 1, 2).ping().await.unwrap_err();
+    let asked = ask_roster(&*pair.near, &pair.far_address, Duration::from_secs(1)).await;
+    for error in [dialled.to_string(), asked.unwrap_err().to_string()] {
+        assert!(error.contains("the answer is HTTP"), "{error}");
+    }
+}

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, timeout};
 
-use super::frame::FrameReader;
+use super::frame::{FrameError, FrameReader};
 use super::handshake::{HandshakeError, Hello, Reason, greet};
 use super::peers::Shared;
 use super::vectored::FrameWriter;
@@ -104,7 +104,7 @@ impl Dialer {
     async fn attempt(&mut self, url: &str, limit: Duration) -> Option<Result<Framed, DialError>> {
         let connecting = self.shared.transport.connect(url);
         match timeout(limit, connecting).await.ok()? {
-            Ok(connection) => timeout(limit, self.greet(url, connection)).await.ok(),
+            Ok(connection) => self.greet(url, connection, limit).await,
             Err(error) => {
                 let text = format!("connect to {url}: {error}");
                 Some(Err(match error.kind() {
@@ -115,10 +115,21 @@ impl Dialer {
         }
     }
 
-    async fn greet(&mut self, url: &str, connection: Connection) -> Result<Framed, DialError> {
+    async fn greet(
+        &mut self,
+        url: &str,
+        connection: Connection,
+        limit: Duration,
+    ) -> Option<Result<Framed, DialError>> {
         let mut framed = Framed::new(&self.shared, connection);
         let (reader, writer) = (&mut framed.reader, &mut framed.writer);
-        match greet(reader, writer, &self.hello, &self.shared.origin).await {
+        let greeting = greet(reader, writer, &self.hello, &self.shared.origin);
+        let greeted = match timeout(limit, greeting).await {
+            Ok(greeted) => greeted,
+            Err(_) if speaks_http(reader, writer, limit).await => Err(HandshakeError::Http),
+            Err(_) => return None,
+        };
+        Some(match greeted {
             Ok(has_extensions) => Ok(Framed {
                 has_extensions,
                 ..framed
@@ -127,6 +138,13 @@ impl Dialer {
                 Err(DialError::Unreachable(format!("{url}: {error}")))
             }
             Err(HandshakeError::Tls(error)) => Err(DialError::Refused(format!("{url}: {error}"))),
+            Err(HandshakeError::Http) => {
+                let error = format!("{url}: {}", FrameError::Http);
+                if self.refusal.replace(error.clone()).as_ref() != Some(&error) {
+                    tracing::warn!(error, "a peer URL does not lead to a member");
+                }
+                Err(DialError::Unreachable(error))
+            }
             Err(HandshakeError::Asked) => Err(DialError::Refused("asked for the members".into())),
             Err(HandshakeError::Refused(refusal)) => {
                 let before = self.refusal.replace(refusal.text.clone());
@@ -139,8 +157,18 @@ impl Dialer {
                 }
                 Err(DialError::Refused(format!("{url}: refused: {refusal}")))
             }
-        }
+        })
     }
+}
+
+/// Tests a connection that has not answered its first frame within `limit`, and spoils it. Many
+/// HTTP servers say nothing before the end of a line.
+pub(super) async fn speaks_http(reader: &mut Reader, writer: &mut Writer, limit: Duration) -> bool {
+    let answer = async {
+        writer.write_blank_line().await?;
+        reader.header().await
+    };
+    matches!(timeout(limit / 4, answer).await, Ok(Err(FrameError::Http)))
 }
 
 /// Limits of successive attempts, in connect timeouts. The long ones get through on a link that

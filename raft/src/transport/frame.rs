@@ -127,8 +127,8 @@ pub(crate) enum FrameError {
     #[error("header checksum does not match")]
     HeaderChecksum,
     #[error(
-        "the answer is HTTP, as from a reverse proxy or a client port; members speak their own \
-         protocol, so forward the peer URL as plain TCP to --listen-peer-urls"
+        "the answer is HTTP, as from a reverse proxy, a client port or an etcd; members speak \
+         their own protocol, so forward the peer URL as plain TCP to --listen-peer-urls"
     )]
     Http,
     #[error("payload checksum does not match")]

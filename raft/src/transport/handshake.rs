@@ -63,6 +63,8 @@ pub(crate) enum HandshakeError {
     Broken(String),
     /// The peer sent a TLS alert, as for a certificate that it does not accept.
     Tls(String),
+    /// The answer is that of an HTTP server.
+    Http,
     /// No member: it asked for the roster and was answered.
     Asked,
 }
@@ -162,6 +164,7 @@ where
         FrameError::Io(error) if error.kind() == std::io::ErrorKind::InvalidData => {
             HandshakeError::Tls(error.to_string())
         }
+        FrameError::Http => HandshakeError::Http,
         error => broken(error.to_string()),
     })?;
     match kind {

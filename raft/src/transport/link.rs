@@ -16,7 +16,7 @@
 //! reported as lost, because the peer may have acted on it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -53,6 +53,8 @@ pub(crate) struct Link {
     urls: Arc<Mutex<Vec<String>>>,
     connection: watch::Receiver<Option<Connected>>,
     expired: Arc<Notify>,
+    /// See [`Link::take_silence`].
+    was_silent: Arc<AtomicBool>,
 }
 
 /// What is known of the present connection.
@@ -70,6 +72,7 @@ impl Link {
         let urls = Arc::new(Mutex::new(urls));
         let (connected, connection) = watch::channel(None);
         let expired = Arc::new(Notify::new());
+        let was_silent = Arc::default();
         let task = Task {
             dialer: Dialer::new(Arc::clone(&shared), peer, class, false),
             shared,
@@ -82,6 +85,7 @@ impl Link {
             failures: 0,
             connected,
             expired: Arc::clone(&expired),
+            was_silent: Arc::clone(&was_silent),
         };
         tokio::spawn(task.run());
         Self {
@@ -90,6 +94,7 @@ impl Link {
             urls,
             connection,
             expired,
+            was_silent,
         }
     }
 
@@ -107,6 +112,11 @@ impl Link {
     /// Why the peer cannot be dialled, while the link uses a connection that the peer opened.
     pub(crate) fn dial_error(&self) -> Option<String> {
         self.connection.borrow().as_ref()?.dial_error.clone()
+    }
+
+    /// Whether a connection was dropped for its silence since the last call.
+    pub(crate) fn take_silence(&self) -> bool {
+        self.was_silent.swap(false, Ordering::Relaxed)
     }
 
     /// Resolves when there is a connection.
@@ -226,6 +236,7 @@ enum End {
     /// Every handle is gone.
     Unused,
     Broken(String),
+    Silent(Duration),
     /// A request missed its deadline.
     Expired(String),
 }
@@ -245,6 +256,8 @@ struct Task {
     connected: watch::Sender<Option<Connected>>,
     /// See [`Stream::expire`].
     expired: Arc<Notify>,
+    /// See [`Link::take_silence`].
+    was_silent: Arc<AtomicBool>,
 }
 
 impl Task {
@@ -304,6 +317,10 @@ impl Task {
         let (error, factor) = match end {
             End::Unused => return,
             End::Broken(error) => (error, 1),
+            End::Silent(time) => {
+                self.was_silent.store(true, Ordering::Relaxed);
+                (format!("nothing heard for {time:?}"), 1)
+            }
             End::Expired(error) => (error, self.patience_factor * 2),
         };
         self.patience_factor = factor.min(PATIENCE_FACTOR_MAX);
@@ -474,7 +491,7 @@ async fn watch_loop(
             return End::Expired(missed(kind));
         }
         match silence.look(timing, now != last, !pending.is_empty()) {
-            Verdict::Dead(silent) => return End::Broken(format!("nothing heard for {silent:?}")),
+            Verdict::Dead(silent) => return End::Silent(silent),
             Verdict::Fine if !pending.awaits_answer() => {}
             // Also while other answers come: the ping shows whether a frame was lost.
             Verdict::Fine | Verdict::Ping => ping.notify_one(),

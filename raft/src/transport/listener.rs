@@ -105,6 +105,7 @@ async fn admit<S: Service>(
                 Err(refusal.text)
             }
             Ok(Err(HandshakeError::Broken(error) | HandshakeError::Tls(error))) => Err(error),
+            Ok(Err(HandshakeError::Http)) => Err(FrameError::Http.to_string()),
             Ok(Err(HandshakeError::Asked)) => Err("asked for the members".into()),
             Err(_) => Err("no hello in time".into()),
         }

@@ -9,17 +9,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use openraft::type_config::TypeConfigExt;
+use tokio::time::{Instant, timeout_at};
 
 use super::Transport;
-use super::frame::{FrameReader, Kind, OutFrame};
+use super::dial::speaks_http;
+use super::frame::{FrameError, FrameReader, Kind, OutFrame};
 use super::handshake::{Identity, MAGIC, Refusal, VERSION};
 use super::vectored::FrameWriter;
 use crate::member::Member;
 use crate::metrics::Metrics;
 use crate::protocol::entry_codec::{CodecError, Reader, put_member, take_member};
 use crate::protocol::entry_pool::EntryPool;
-use crate::protocol::types::TypeConfig;
 
 /// The members of a cluster as one of them knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,25 +53,28 @@ pub async fn ask_roster(
     url: &str,
     limit: Duration,
 ) -> Result<Roster, RosterError> {
-    match TypeConfig::timeout(limit, ask(transport, url)).await {
-        Ok(answer) => answer,
-        Err(_) => Err(RosterError(format!("no answer within {limit:?}"))),
-    }
-}
-
-async fn ask(transport: &dyn Transport, url: &str) -> Result<Roster, RosterError> {
+    let deadline = Instant::now() + limit;
+    let late = || RosterError(format!("no answer within {limit:?}"));
     let failed = |error: &dyn std::fmt::Display| RosterError(error.to_string());
-    let connection = transport.connect(url).await;
+    let connection = timeout_at(deadline, transport.connect(url)).await;
+    let connection = connection.map_err(|_| late())?;
     let connection = connection.map_err(|error| failed(&error))?;
     let metrics = Metrics::shared();
     let pool = EntryPool::new(Arc::clone(&metrics));
     let mut reader = FrameReader::new(connection.reader, pool);
     let mut writer = FrameWriter::new(connection.writer, metrics);
     let question = OutFrame::new(Kind::AskRoster, 0, encode_question());
-    let sent = writer.write(&[question]).await;
-    sent.map_err(|error| failed(&error))?;
     reader.expect_up_to(ROSTER_BYTES_MAX);
-    let frame = reader.next().await.map_err(|error| failed(&error))?;
+    let answer = async {
+        writer.write(&[question]).await?;
+        reader.next().await
+    };
+    let frame = match timeout_at(deadline, answer).await {
+        Ok(frame) => frame,
+        Err(_) if speaks_http(&mut reader, &mut writer, limit).await => Err(FrameError::Http),
+        Err(_) => return Err(late()),
+    };
+    let frame = frame.map_err(|error| failed(&error))?;
     match frame.kind {
         Kind::Roster => Ok(Roster {
             origin: frame.id,

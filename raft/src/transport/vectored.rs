@@ -20,6 +20,12 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         Self { output, metrics }
     }
 
+    /// Ends what an HTTP server takes for a request. No frame can follow.
+    pub(crate) async fn write_blank_line(&mut self) -> io::Result<()> {
+        self.output.write_all(b"\r\n\r\n").await?;
+        self.output.flush().await
+    }
+
     /// Writes all frames, completely, in order.
     ///
     /// # Errors

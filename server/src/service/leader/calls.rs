@@ -258,7 +258,10 @@ impl LeaderCalls {
             }
         }
         if self.lessor.leads_in(term) && self.lessor.contains(request.id) {
-            timeout(limit, leading.leadership_gate.pass()).await
+            // On a long link the first round is only late, and ends before a new one would.
+            let confirmed = pin!(leading.leadership_gate.pass());
+            let first = futures_util::future::select(passed, confirmed);
+            Ok(timeout(limit, first).await?.factor_first().0)
         } else {
             timeout(limit, passed).await
         }

@@ -164,3 +164,27 @@ fn a_leader_that_cannot_commit_through_its_one_follower_makes_way() {
     world.expect_service("behind a wrong MTU", Some(leader));
     assert_eq!(world.record.violation(), None);
 }
+
+#[test]
+fn a_leader_that_loses_forwarded_writes_makes_way_and_returns_only_after_the_repair() {
+    let settings = super::Settings {
+        is_calm: true,
+        situation: Some(super::Situation::Priorities),
+        ..Default::default()
+    };
+    let mut world = World::new(0, &settings).unwrap();
+    world.members.values_mut().for_each(|member| member.start());
+    world.clients.end();
+    let is_preferred = |world: &World| world.members[&3].is_leader();
+    assert!(world.run_until(30_000, is_preferred));
+    pass(&mut world, 1500);
+    world.network.lose_large_packets(3);
+    let client = world.members[&2].running().unwrap().client(Some("root"));
+    world.members[&2].spawn(async move { assert!(!field::write(&client).await) });
+    pass(&mut world, 25_000);
+    assert!(world.members[&2].is_leader());
+    assert!(!world.run_until(world.record.now() + 25_000, is_preferred));
+    world.strike(Fault::Heal);
+    assert!(world.run_until(world.record.now() + 25_000, is_preferred));
+    assert_eq!(world.record.violation(), None);
+}

@@ -56,7 +56,7 @@ fn link(member: &LinksResponse, peer: &PeerLink) -> Vec<Finding> {
     if peer.is_replication_failing {
         found.push(Finding {
             kind: "entries-lost",
-            problem: format!("heartbeats from {from} reach {to}, but log entries do not"),
+            problem: format!("small messages pass between {from} and {to}, but large ones do not"),
             next: "check the MTU between them, for example with 'tracepath'".to_owned(),
         });
     }

@@ -122,7 +122,7 @@ pub(super) fn payload_seeds() -> Vec<Vec<u8>> {
         (3, [&[2][..], text].concat()),
         (6, b"QUOINPR\x01\x01\0".to_vec()),
         (7, roster),
-        (9, [&[1, 0, 1, 1][..], &word].concat()),
+        (9, [&[1, 0, 1, 1, 0][..], &word].concat()),
         (10, append.clone()),
         (11, [&[0][..], &id].concat()),
         (11, [&[1][..], &id].concat()),
