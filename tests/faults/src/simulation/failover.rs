@@ -188,3 +188,20 @@ fn a_leader_that_loses_forwarded_writes_makes_way_and_returns_only_after_the_rep
     assert!(world.run_until(world.record.now() + 25_000, is_preferred));
     assert_eq!(world.record.violation(), None);
 }
+
+/// Its successor is elected at once, so for most of an election timeout there are two.
+#[test]
+fn a_replaced_leader_that_does_not_know_it_serves_no_read() {
+    let mut world = led(0);
+    pass(&mut world, 300);
+    let old = world.leader().unwrap().id;
+    let others = || (1..=3).filter(|id| *id != old);
+    others().for_each(|id| world.refuse(old, id, true));
+    let is_replaced = |world: &World| others().any(|id| world.members[&id].is_leader());
+    assert!(world.run_until(world.record.now() + 500, is_replaced));
+    let node = world.members[&old].node().unwrap().clone();
+    let (sender, mut read) = tokio::sync::oneshot::channel();
+    world.members[&old].spawn(async move { drop(sender.send(node.read_index(1).await)) });
+    pass(&mut world, 200);
+    assert!(world.members[&old].is_leader() && read.try_recv().is_err());
+}
