@@ -32,8 +32,8 @@ impl<'a> Meter<'a> {
         for frame in frames {
             self.frames_count += 1;
             bytes += (HEADER_BYTES + frame.payload_bytes()) as u64;
-            if is_numbered(frame.kind) && !ignores_loss() {
-                frame.id = self.frames_count;
+            if is_numbered(frame.kind) {
+                frame.id = if ignores_loss() { 0 } else { self.frames_count };
             }
         }
         self.metrics

@@ -13,7 +13,7 @@ const WITH_USERS: u64 = 1;
 /// A seed with encryption in which a revert meets a change.
 const WITH_REVERTS: u64 = 9;
 /// A seed in which unnoticed lost frames stall a follower. Few seeds do, and each takes seconds.
-const STALLS: u64 = 25;
+const STALLS: u64 = 120;
 
 fn run(seed: u64, settings: &Settings) -> Outcome {
     run_apart(Path::new(env!("CARGO_BIN_EXE_faults")), seed, settings).unwrap()
