@@ -1,4 +1,4 @@
-//! What this member has measured of its links, and what its peers report of themselves.
+//! The round trip to each peer and its latest report, as the probes have recorded them.
 //!
 //! Timeouts, windows and the choice of a leader follow these figures. No guarantee does.
 
@@ -88,6 +88,11 @@ impl Conditions {
 
     pub(crate) fn report(&self, id: u64) -> Option<Report> {
         self.peers.lock().get(&id)?.report
+    }
+
+    /// Every peer has answered its last probe.
+    pub(crate) fn all_peers_answer(&self) -> bool {
+        self.peers.lock().values().all(|it| it.report.is_some())
     }
 
     pub(crate) fn loses_large(&self, id: u64) -> bool {

@@ -105,7 +105,7 @@ pub(crate) async fn hand_over<S: StateMachine>(
     let is_fit =
         |member| !core.handler.is_unfit(member) && core.link(member, Class::Control).is_connected();
     // openraft's heartbeats are answered after a sync, so a hung disk counts as silence here.
-    let recent = core.config.election_timeout + (core.round_trip() + core.quorum_sync_time()) * 3;
+    let recent = core.config.election_timeout + core.quorum_delay() * 3;
     let priority = |member| is_fit(member).then(|| core.priority(member).unwrap_or(0));
     let target =
         best_target(&metrics, target, own, recent, priority).ok_or(TransferError::NoTarget)?;

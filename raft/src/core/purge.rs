@@ -116,8 +116,7 @@ fn purgeable<S: StateMachine>(
 /// While every peer answers its probes, the last entry before the newest [`short_bytes`]. Only the
 /// leader knows what its followers have, and keeps the rest too.
 fn replicated<S: StateMachine>(core: &Core<S>) -> Option<u64> {
-    let peers = core.metrics().peers();
-    if peers.iter().any(|(_, peer)| peer.active.value() == 0) {
+    if !core.shared.conditions.all_peers_answer() {
         return None;
     }
     let index = core.log_store.purge_below(short_bytes(core))?;

@@ -1,4 +1,4 @@
-//! Questions to a quorum that wait for no disk, and how slow a quorum is.
+//! Confirms a leader with a quorum without waiting for disks, and derives a quorum's delays.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -42,8 +42,8 @@ impl<S: StateMachine> Core<S> {
         let link = self.link(peer, Class::Control);
         if link.is_connected() && !link.has_extensions() {
             // An older peer queues each one behind its disk, so a silent one gets only openraft's.
-            let answered = self.followers.answered(peer, vote.leader_id.term);
-            if answered.is_none_or(|at| at.elapsed() > self.config.election_timeout * 2) {
+            let limit = self.config.election_timeout * 2;
+            if self.followers.is_overdue(peer, vote.leader_id.term, limit) {
                 return false;
             }
         }
@@ -101,6 +101,11 @@ impl<S: StateMachine> Core<S> {
         let own = self.log_store.sync_time();
         let sync = |id| self.sync_time(id).map(Reverse);
         reached_by_quorum(self.membership().membership(), sync).map_or(own, |time| time.0)
+    }
+
+    /// The time that a quorum takes at present to answer a request that needs a sync.
+    pub(crate) fn quorum_delay(&self) -> Duration {
+        self.round_trip() + self.quorum_sync_time()
     }
 
     /// Candidates go in ascending order of this.

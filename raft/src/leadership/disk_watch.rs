@@ -24,7 +24,7 @@ use crate::state_machine::StateMachine;
 /// Looks per election timeout at what the disk is doing.
 const LOOKS_PER_TIMEOUT: u32 = 4;
 
-/// Runs as long as the member.
+/// Runs as long as the member. Each look also refreshes [`crate::Node::commit_delay`].
 pub(crate) async fn watch<S: StateMachine>(core: Arc<Core<S>>) {
     let bound = core.config.election_timeout;
     let mut is_stalled = false;

@@ -152,7 +152,7 @@ impl<S: StateMachine> Timer<'_, S> {
             .iter()
             .filter(|id| core.rank(**id) < core.rank(own));
         // A turn lasts until the others have the candidate's request for their votes.
-        let measured = core.round_trip() + core.quorum_sync_time();
+        let measured = core.quorum_delay();
         let turn = core.config.heartbeat_interval / 2 + measured.min(core.config.election_timeout);
         let turns = |count: usize| turn * u32::try_from(count).unwrap_or(1);
         (turns(place.count()), turns(successors.len().max(1)))

@@ -43,11 +43,10 @@ async fn beat<S: StateMachine>(core: &Core<S>, vote: Vote) {
     }
     // Fails only once consensus has stopped.
     let _ = core.raft.trigger().heartbeat().await;
+    let limit = core.config.heartbeat_interval * 2;
     let mut answers = FuturesUnordered::new();
     for (peer, _) in core.membership().nodes() {
-        let answered = core.followers.answered(*peer, vote.leader_id.term);
-        let is_overdue =
-            answered.is_none_or(|at| at.elapsed() > core.config.heartbeat_interval * 2);
+        let is_overdue = core.followers.is_overdue(*peer, vote.leader_id.term, limit);
         if is_overdue && *peer != core.shared.member_id {
             answers.push(core.confirm(*peer, vote));
         }

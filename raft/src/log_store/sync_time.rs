@@ -1,7 +1,7 @@
-//! How long the log's disk takes for a sync.
+//! Estimates the sync time of the log's disk.
 //!
-//! The samples are means over the WAL's histogram, taken when somebody asks, so an append pays
-//! nothing for them. Each saved vote adds one, so an election has a fresh figure.
+//! Each query samples the mean of the new syncs in the WAL's histogram, so an append does no extra
+//! work. `save_vote` adds its own duration, so an election has a fresh figure.
 
 use std::time::Duration;
 

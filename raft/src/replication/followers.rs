@@ -1,9 +1,9 @@
 //! What a leader must know of its followers that openraft does not.
 //!
-//! Who follows still: openraft learns that only from answers that wait for the follower's disk.
-//! Here the answers to empty heartbeats count too.
+//! The leader records each follower's latest answer, also to empty heartbeats. openraft counts only
+//! answers that wait for the follower's disk.
 //!
-//! Who gets no entries: a link can carry heartbeats and lose everything large.
+//! The leader records broken append streams, because a link can carry heartbeats and lose entries.
 //!
 //! Who is too slow: openraft keeps the entries that are on their way to a follower, however
 //! long it takes them, and the log would grow without bound for a disk that hangs.
@@ -82,6 +82,12 @@ impl Followers {
     pub(crate) fn answered(&self, peer: u64, term: u64) -> Option<Instant> {
         let question = self.peers.lock().get(&peer)?.answered?;
         (question.term == term).then_some(question.sent)
+    }
+
+    /// Whether `peer` has answered no request that the leader of `term` sent within `limit`.
+    pub(crate) fn is_overdue(&self, peer: u64, term: u64, limit: Duration) -> bool {
+        self.answered(peer, term)
+            .is_none_or(|at| at.elapsed() > limit)
     }
 
     /// `peer` has acknowledged entries.

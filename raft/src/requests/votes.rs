@@ -43,7 +43,7 @@ pub(super) async fn pre_vote<S: StateMachine>(
     let is_granted = is_open && request.last_log_id >= last;
     if is_granted && core.rank(candidate.voted_for) < core.rank(core.shared.member_id) {
         // Two candidates that granted each other's pre-vote would split the vote.
-        let measured = (core.round_trip() + core.quorum_sync_time()) * 2;
+        let measured = core.quorum_delay() * 2;
         let time = core.config.heartbeat_interval + measured.min(core.config.election_timeout * 2);
         core.shared
             .defer(candidate.term, tokio::time::Instant::now() + time);
