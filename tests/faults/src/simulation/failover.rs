@@ -180,8 +180,10 @@ fn a_leader_that_loses_forwarded_writes_makes_way_and_returns_only_after_the_rep
     pass(&mut world, 1500);
     world.network.lose_large_packets(3);
     let client = world.members[&2].running().unwrap().client(Some("root"));
-    world.members[&2].spawn(async move { assert!(!field::write(&client).await) });
+    let (sender, mut is_written) = tokio::sync::oneshot::channel();
+    world.members[&2].spawn(async move { sender.send(field::write(&client).await).unwrap() });
     pass(&mut world, 25_000);
+    assert_eq!(is_written.try_recv(), Ok(false));
     assert!(world.members[&2].is_leader());
     assert!(!world.run_until(world.record.now() + 25_000, is_preferred));
     world.strike(Fault::Heal);

@@ -94,8 +94,8 @@ impl World {
         }
     }
 
-    /// Every member but `except` must answer a large write and a linearizable read. One that is
-    /// excepted gets the write first, so that it is in that member's log.
+    /// Every member but `except` must answer a large write and a linearizable read. The excepted
+    /// member gets the write too, so that a leader has a large entry to replicate.
     pub(super) fn expect_service(&mut self, what: &str, except: Option<u64>) {
         let deadline = self.record.now() + PROGRESS_MAX;
         self.run_until(deadline, |world| {
