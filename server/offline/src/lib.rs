@@ -9,6 +9,7 @@
 //! one etcd's directory in place. Used by `quoinctl` and `main`; everything blocks.
 
 mod adopt;
+pub mod archive;
 mod directory;
 mod error;
 mod etcd;

@@ -67,6 +67,16 @@ impl Scratch {
         })
     }
 
+    /// The path of a file in the directory. Its writer must seal it with [`Self::key`].
+    pub(crate) fn path_of(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    /// The key that exists only in this process.
+    pub(crate) fn key(&self) -> &KeyFile {
+        &self.key
+    }
+
     /// Makes a store of an etcd's file, and opens it as the member `founder`.
     pub(crate) fn unpack(
         &self,

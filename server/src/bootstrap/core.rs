@@ -25,7 +25,9 @@ use quoin_state::{
 };
 use tokio::sync::{Semaphore, watch};
 
+use super::archive;
 use super::{agreement, identity::Identity, leadership, stores::Stores};
+use crate::duties::archive::{Archive, ArchiveTarget};
 use crate::{
     duties::{self, InitialCheck},
     service::{
@@ -41,6 +43,7 @@ pub(super) struct Core {
     pub(super) hub: Hub,
     pub(super) registry: Registry,
     pub(super) top: Top,
+    pub(super) archive: Option<Arc<Archive>>,
     /// Comes before serving, where it was asked for.
     pub(super) initial_check: Option<InitialCheck>,
     /// A background duty failed in a way that must stop the process.
@@ -53,6 +56,7 @@ pub(super) struct Plan {
     budgets: Budgets,
     pub(super) peer_calls: PeerCalls,
     observers: Arc<Observers>,
+    archive: Option<Arc<Archive>>,
     /// There was a state when this member started.
     has_run: bool,
 }
@@ -65,6 +69,7 @@ impl Plan {
         stores: &Stores,
         metrics: Arc<Metrics>,
         observers: Observers,
+        target: Option<ArchiveTarget>,
     ) -> Self {
         let owner = quoin_store::backend::Identity {
             cluster_id: identity.cluster_id,
@@ -107,6 +112,7 @@ impl Plan {
                 runtime: tokio::runtime::Handle::current(),
             },
             observers: Arc::new(observers),
+            archive: archive::prepare(config, &stores.store, target),
             has_run: parts.applied.index() > 0,
             parts,
             budgets,
@@ -142,6 +148,8 @@ impl Plan {
             config.election_timeout,
         ));
         let failure = spawn_duties(config, &context, &tasks);
+        let archiving = duties::archive::run(archive::member(&context), self.archive.clone());
+        tasks.spawn_until_stopped("archive", archiving);
         let hub = self.parts.hub.clone();
         tasks.spawn_until_stopped("watch hub", async move { hub.run().await });
         let top = Top::new(context.clone(), self.parts.hub.clone());
@@ -149,6 +157,7 @@ impl Plan {
         self.peer_calls.top.get_or_init(|| top.clone());
         Core {
             top,
+            archive: self.archive,
             initial_check: agreement::initial_check(config, &context, self.has_run),
             context,
             tasks,
@@ -231,6 +240,7 @@ impl Plan {
                 Arc::clone(&self.observers),
             )),
             observers: Arc::clone(&self.observers),
+            archive: self.archive.as_deref().map(Archive::status),
             snapshot_places: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
         }
     }

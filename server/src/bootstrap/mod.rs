@@ -7,6 +7,7 @@
 //! leader and a quorum.
 
 mod agreement;
+mod archive;
 mod backend_upkeep;
 mod budget_metrics;
 mod core;
@@ -34,5 +35,5 @@ pub use quoin_offline::identity_error::IdentityError;
 pub use server::{Embedding, start_embedded};
 pub use server::{MemberEnd, Server, start};
 #[doc(hidden)]
-pub use simulated::{Ground, Observer, Seen, SimulatedMember};
+pub use simulated::{ArchiveTarget, Ground, Observer, Seen, SimulatedMember};
 pub use start_error::StartError;

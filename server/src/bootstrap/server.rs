@@ -38,6 +38,7 @@ use super::{
     stores,
     tls::Tls,
 };
+use crate::duties::archive::Archive;
 use crate::{
     console::Console,
     duties::{self, InitialCheck},
@@ -50,6 +51,9 @@ use crate::{
 
 /// How long a stopping member waits for its last audit lines and spans to be written.
 const OBSERVERS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a stopping leader waits for its last changes to be archived.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running member. Dropping it without [`Server::shutdown`] stops nothing
 /// in order; the log makes that safe, as it does a crash.
@@ -67,6 +71,7 @@ pub struct Server {
     client_http: Arc<dyn HttpHandler>,
     metrics_http: Arc<dyn HttpHandler>,
     hub: Hub,
+    archive: Option<Arc<Archive>>,
     _metrics: super::metrics::Registration,
     /// Comes before serving, where it was asked for.
     initial_check: Option<InitialCheck>,
@@ -138,6 +143,7 @@ async fn open_and_start(
     check_finished(&config)?;
     let tls = Tls::load(&config)?;
     let encryption = Encryption::load(&config)?;
+    let target = super::archive::target(&config)?;
     let network = PeerNetwork::new(peer, tls.peer(&[]));
     create_directories(&config)?;
     let keyring = encryption.as_ref().map(|it| Arc::clone(&it.keyring));
@@ -159,7 +165,14 @@ async fn open_and_start(
     if config.force_new_cluster && !log_store.is_new() {
         raft_config.refused_members = forced::leave_alone(&identity, &log_store, &stores)?;
     }
-    let plan = Plan::new(&config, &identity, &stores, Arc::clone(&metrics), observers);
+    let plan = Plan::new(
+        &config,
+        &identity,
+        &stores,
+        Arc::clone(&metrics),
+        observers,
+        target,
+    );
     let handler = Arc::new(plan.peer_calls.clone());
     let applier = plan.applier(&stores);
     let mut transport: Arc<dyn Transport> = Arc::new(peer::EtcdDetector::new(network.transport()));
@@ -267,6 +280,7 @@ fn assemble(
         tasks,
         hub,
         registry,
+        archive,
         top,
         initial_check,
         failure,
@@ -289,6 +303,9 @@ fn assemble(
     let registration = super::metrics::connect(metrics, &context, &registry, &hub);
     super::budget_metrics::connect(metrics, &context.meter.budgets);
     export_audit_losses(metrics, &context.observers);
+    if let Some(status) = &context.archive {
+        super::archive::export_metrics(metrics, status);
+    }
     super::backend_upkeep::export_scrub(metrics, &context.backend);
     let probe: Arc<dyn ops::Probe> = Arc::new(probe);
     let router = Router::new(config, context.clone(), &hub, top, &tasks);
@@ -316,6 +333,7 @@ fn assemble(
         client_http,
         metrics_http: Arc::new(metrics_http),
         hub,
+        archive,
         _metrics: registration,
         initial_check,
         defrag_bytes_min: config.backend.bootstrap_defrag_bytes_min,
@@ -458,6 +476,10 @@ impl Server {
             );
         }
         if !patience.is_zero() {
+            if let Some(archive) = &self.archive {
+                let flushed = archive.flush(self.context.store.read().position());
+                let _ = timeout(ARCHIVE_TIMEOUT.min(patience), flushed).await;
+            }
             self.hand_over(patience).await;
         }
         self.tasks.stop();

@@ -26,6 +26,7 @@ use super::{
     start_error::StartError,
     stores::{self, Stores},
 };
+pub use crate::duties::archive::ArchiveTarget;
 use crate::{
     duties,
     service::{Call, Loopback, Observers, Router},
@@ -90,6 +91,17 @@ impl SimulatedMember {
     /// # Errors
     /// As of a member that faces the world.
     pub async fn start(ground: Ground) -> Result<Self, StartError> {
+        Self::start_archiving(ground, None).await
+    }
+
+    /// Like [`Self::start`]; if the flags have `--archive`, `target` stands for its URL.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn start_archiving(
+        ground: Ground,
+        target: Option<ArchiveTarget>,
+    ) -> Result<Self, StartError> {
         let Ground {
             config,
             mut raft,
@@ -117,7 +129,14 @@ impl SimulatedMember {
             return Err(StartError::Removed);
         }
         raft.stands = !stores.quarantine.is_active();
-        let plan = Plan::new(&config, &identity, &stores, metrics, Observers::default());
+        let plan = Plan::new(
+            &config,
+            &identity,
+            &stores,
+            metrics,
+            Observers::default(),
+            target,
+        );
         let handler = Arc::new(plan.peer_calls.clone());
         let machine = Observed {
             applier: plan.applier(&stores),
@@ -177,6 +196,12 @@ impl SimulatedMember {
         ids.sort_unstable();
         let info = |id| lessor.info(id).map(|info| (id, info.ttl, info.keys));
         ids.into_iter().filter_map(info).collect()
+    }
+
+    /// Its view of the archive, if it has one.
+    #[must_use]
+    pub fn archive_status(&self) -> Option<quoin_archive::Status> {
+        Some(self.core.context.archive.as_ref()?.borrow().clone())
     }
 
     /// Active alarms in words.

@@ -21,6 +21,9 @@ pub enum StartError {
     /// A certificate, key, CA bundle or revocation list cannot be used.
     #[error(transparent)]
     Tls(#[from] quoin_tls::LoadError),
+    /// The archive's settings or credentials can never work.
+    #[error("--archive")]
+    Archive(#[source] io::Error),
     /// A directory cannot be created.
     #[error("cannot create {path}")]
     Directory {
@@ -139,7 +142,7 @@ impl StartError {
             Self::Backend(_) | Self::Store(_) | Self::SmallState(_) => "failed to load the state",
             Self::NotForced { .. } => "failed to force a new cluster",
             Self::Encryption(_) | Self::NotEncrypted { .. } => "failed to set up encryption",
-            Self::Observers(_) => "failed to set up the audit log or tracing",
+            Self::Observers(_) | Self::Archive(_) => "failed to set up the audit log or tracing",
             Self::AuthToken(_) => "failed to load the keys of --auth-token",
         }
     }

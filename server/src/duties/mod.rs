@@ -1,12 +1,13 @@
 //! What a member does by itself, besides answering requests.
 //!
 //! Leader only: expiring leases, compacting automatically, deciding the
-//! feature level, marking time, asking for comparisons of the state. Every member: publishing
-//! its own attributes, and acting on comparisons. All of it goes through the log
+//! feature level, marking time, archiving, asking for comparisons of the state. Every member:
+//! publishing its own attributes, and acting on comparisons. All of it goes through the log
 //! like a client's request, so a duty carried out twice, or by a leader that was
 //! just deposed, does no harm.
 
 mod agreement;
+pub(crate) mod archive;
 mod auth_warning;
 mod auto_compaction;
 mod hashing;

@@ -373,7 +373,10 @@ pub(crate) fn apply(error: &ApplyError) -> Status {
             quoin_state::apply::Key(key)
         )),
         ApplyError::RevertTooLarge => revert_too_large(),
-        ApplyError::Unknown | ApplyError::NotInMemory | ApplyError::Store { .. } => internal(error),
+        ApplyError::Superseded
+        | ApplyError::Unknown
+        | ApplyError::NotInMemory
+        | ApplyError::Store { .. } => internal(error),
     }
 }
 

@@ -4,10 +4,14 @@
 //! literal. These settings are stored in a private field of its `feature_gates` instead, and so
 //! pass from `load` to `bootstrap::start` in every existing program.
 
+use super::archive::ArchiveConfig;
+
 /// Further settings of one member; later releases add fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ExtendedConfig {
     /// Leadership moves to the healthy voter with the highest priority.
     pub leader_priority: u8,
+    /// `None` without `--archive`.
+    pub archive: Option<ArchiveConfig>,
 }

@@ -5,6 +5,8 @@
 //! rest of the server receives it as an argument and reads no environment.
 //! A setting either acts or is named in the one warning of `no_effect`.
 
+mod archive;
+mod archive_url;
 mod auth_token;
 mod default_host;
 mod describe;
@@ -33,6 +35,8 @@ mod url;
 mod verify;
 mod yaml;
 
+pub use archive::ArchiveConfig;
+pub use archive_url::{ArchiveLocation, ArchiveUrl, ArchiveUrlError, BucketLocation};
 pub use auth_token::{AuthToken, JwtOptions};
 pub use describe::start_line;
 pub use extended::ExtendedConfig;

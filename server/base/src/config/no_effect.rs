@@ -63,6 +63,7 @@ fn is_default(flag: &Flag, value: &str) -> bool {
 fn missing_prerequisite(name: &str, values: &Values, gates: &FeatureGates) -> Option<&'static str> {
     let has = |name| !values.text(name).is_empty();
     let (acts, reason) = match name {
+        _ if name.starts_with("archive-") => (has("archive"), "needs archive"),
         "auth-token" => (
             !values.text(name).starts_with("simple,"),
             "simple tokens have no options",

@@ -149,6 +149,8 @@ pub(super) fn file_key(path: &str) -> Option<&'static Flag> {
 pub(super) fn shown_value(flag: &str, value: &str) -> String {
     match (flag, value.split_once(':')) {
         ("discovery-password", _) => REDACTED.to_owned(),
+        // A valid URL has no credentials.
+        ("archive", _) if value.parse::<super::ArchiveUrl>().is_err() => REDACTED.to_owned(),
         ("discovery-user", Some((name, _))) => format!("{name}:{REDACTED}"),
         _ => value.to_owned(),
     }

@@ -164,6 +164,7 @@ pub(super) fn resolve(
 fn extended(values: &Values) -> Result<ExtendedConfig, String> {
     Ok(ExtendedConfig {
         leader_priority: byte(values, "leader-priority")?,
+        archive: super::archive::resolve(values)?,
     })
 }
 

@@ -1,10 +1,7 @@
 //! Takes committed entries, carries their commands out, tells who waits.
 
-use std::{sync::Arc, time::Duration};
-
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use quoin_base::telemetry::metrics::Metrics;
 use quoin_failpoint::{failpoint, planted};
 use quoin_proto::{
     etcdserverpb::{
@@ -17,13 +14,10 @@ use quoin_proto::{
     },
 };
 use quoin_raft::{Committed, LogId, Payload, StateMachineError};
-use quoin_store::{
-    backend::{self, Table},
-    mvcc::WriteTransaction,
-};
+use quoin_store::{backend::Table, mvcc::WriteTransaction};
 
 use super::{
-    CompactionWatch, State, authorize, kv, long, revert, snapshot,
+    Parts, State, archive, authorize, kv, long, revert, snapshot,
     tally::{SlowApplies, Stopwatch, Tally},
     txn,
 };
@@ -32,53 +26,11 @@ use crate::{
     alarm, cluster,
     lease::{GrantError, LeaseRow, Lessor},
     proposal::{
-        Applied, ApplyError, Envelope, Outcome, Passage, Registry, Reply,
-        frame::{FrameError, FrameReader, has_auth_command, has_revert},
+        ApplyError, Envelope, Outcome, Passage, Reply,
+        frame::{FrameError, FrameReader, has_auth_command, may_be_bulk},
     },
-    watch::{self, Hub, Published},
+    watch::Published,
 };
-
-/// The applier's outputs and local settings; the services share them.
-#[derive(Debug, Clone)]
-pub struct Parts {
-    /// The id of the cluster.
-    pub cluster_id: u64,
-    /// The id of this member.
-    pub member_id: u64,
-    /// Receives the events.
-    pub hub: Hub,
-    /// Receives the outcomes of this member's proposals.
-    pub registry: Registry,
-    /// Publishes the applied position.
-    pub applied: Applied,
-    /// Publishes the progress of compactions.
-    pub compaction: CompactionWatch,
-    /// `--quota-backend-bytes` resolved; decides answers and alarms only.
-    pub quota_bytes: Option<u64>,
-    /// The member's metrics.
-    pub metrics: Arc<Metrics>,
-    /// `--warning-apply-duration`.
-    pub warn_apply_above: Duration,
-}
-
-impl Parts {
-    /// Parts at the position of `state`, with default limits, no quota and no warnings.
-    pub fn new(state: &State, owner: backend::Identity, metrics: Arc<Metrics>) -> Self {
-        let applied = state.backend.read().applied();
-        let (index, term) = applied.map_or((0, 0), |at| (at.index, at.term));
-        Self {
-            cluster_id: owner.cluster_id,
-            member_id: owner.member_id,
-            hub: Hub::new(Arc::new(state.store.clone()), watch::Config::new(1 << 20)),
-            registry: Registry::new(owner.member_id, 1, Duration::MAX),
-            applied: Applied::new(index, term),
-            compaction: CompactionWatch::new(state.store.compact_revision()),
-            quota_bytes: None,
-            metrics,
-            warn_apply_above: Duration::MAX,
-        }
-    }
-}
 
 /// Implements the state machine of this member.
 #[derive(Debug)]
@@ -225,24 +177,22 @@ impl Applier {
         envelope: &Envelope,
         stopwatch: &mut Stopwatch<'_>,
     ) -> Reply {
-        match (&envelope.request, &envelope.auth) {
-            (Some(request), _) => {
-                let outcome = self.apply_command(context, envelope, request);
-                stopwatch.lap(&self.parts.metrics, request, &outcome);
-                outcome
-            }
-            (None, Some(auth)) => {
-                let outcome = authorize::apply(&self.state, context, envelope.caller(), auth);
-                stopwatch.restart();
-                outcome
-            }
-            (None, None) => {
-                let request = envelope.revert.as_ref().ok_or(ApplyError::Unknown)?;
-                let outcome = revert::apply(&self.state, context, envelope.caller(), request);
-                stopwatch.restart();
-                outcome
-            }
+        if let Some(request) = &envelope.request {
+            let outcome = self.apply_command(context, envelope, request);
+            stopwatch.lap(&self.parts.metrics, request, &outcome);
+            return outcome;
         }
+        let outcome = if let Some(command) = &envelope.auth {
+            authorize::apply(&self.state, context, envelope.caller(), command)
+        } else if let Some(request) = &envelope.revert {
+            revert::apply(&self.state, context, envelope.caller(), request)
+        } else if let Some(command) = &envelope.archive {
+            archive::apply(context.tx, self.parts.cluster_id, context.term, command)
+        } else {
+            Err(ApplyError::Unknown)
+        };
+        stopwatch.restart();
+        outcome
     }
 
     fn apply_command(
@@ -456,6 +406,7 @@ impl Applier {
         if let Some(value) = alarms.quarantine(request.member_id, request.index) {
             let key = alarm::row_key(&subject);
             context.tx.put_row(Table::Alarm, &key, &value);
+            archive::distrust(context.tx, self.parts.cluster_id, request.member_id);
         }
         Ok(Outcome::Done)
     }
@@ -565,7 +516,7 @@ impl quoin_raft::StateMachine for Applier {
     fn is_long(&self, entry: &Committed) -> bool {
         let state = &self.state;
         matches!(&entry.payload, Payload::Normal(frame)
-            if has_revert(frame)
+            if may_be_bulk(frame)
                 || long::is_long(frame, &state.store, &state.lessor)
                 || (has_auth_command(frame) && state.auth.state().is_large()))
     }

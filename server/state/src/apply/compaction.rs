@@ -25,6 +25,19 @@ use super::PinLimit;
 pub struct CompactionWatch {
     scheduled: Arc<watch::Sender<i64>>,
     finished: Arc<watch::Sender<i64>>,
+    pressure: Arc<watch::Sender<HoldPressure>>,
+}
+
+/// How urgently this member's compaction needs the archive's history hold to move.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum HoldPressure {
+    /// No compaction waits for the hold.
+    #[default]
+    None,
+    /// One waits, within the limit.
+    Waiting,
+    /// The held history is over the limit, or a caller needs the space now.
+    OverLimit,
 }
 
 impl CompactionWatch {
@@ -33,6 +46,7 @@ impl CompactionWatch {
         Self {
             scheduled: Arc::new(watch::Sender::new(compact_revision)),
             finished: Arc::new(watch::Sender::new(-1)),
+            pressure: Arc::default(),
         }
     }
 
@@ -55,6 +69,16 @@ impl CompactionWatch {
     #[cfg(test)]
     pub(super) fn scheduled(&self) -> i64 {
         *self.scheduled.borrow()
+    }
+
+    /// Follows the pressure on the history hold.
+    pub fn hold_pressure(&self) -> watch::Receiver<HoldPressure> {
+        self.pressure.subscribe()
+    }
+
+    pub(super) fn set_hold_pressure(&self, pressure: HoldPressure) {
+        self.pressure
+            .send_if_modified(|old| std::mem::replace(old, pressure) != pressure);
     }
 
     /// Whether a call waits in [`Self::finished`].
@@ -128,7 +152,10 @@ async fn carry_out(
         }
         match progress {
             CompactionProgress::Idle => return,
-            CompactionProgress::Waiting => limit.wait_for_readers(store, watch).await,
+            CompactionProgress::Waiting => {
+                limit.wait_for_readers(store, watch).await;
+                watch.set_hold_pressure(HoldPressure::None);
+            }
             CompactionProgress::Working { removed_count } => {
                 removed += removed_count;
                 tokio::time::sleep(pace.pause).await;

@@ -7,11 +7,13 @@
 //! its log id become visible, and later durable, in one step.
 
 mod applier;
+mod archive;
 mod authorize;
 mod brief;
 mod compaction;
 mod kv;
 mod long;
+mod parts;
 mod pin_limit;
 mod query;
 mod revert;
@@ -20,10 +22,11 @@ mod state;
 mod tally;
 mod txn;
 
-pub use applier::{Applier, Parts};
+pub use applier::Applier;
 pub use brief::{Brief, Key};
-pub use compaction::{CompactionWatch, Pace, run_compactions};
+pub use compaction::{CompactionWatch, HoldPressure, Pace, run_compactions};
 pub use long::{LONG_READ_KEYS_COUNT, is_long_range, is_long_txn};
+pub use parts::Parts;
 pub use pin_limit::PinLimit;
 pub use query::range_query;
 pub use snapshot::SmallStateError;

@@ -3,7 +3,7 @@
 //! A reply that is read as the client takes it holds an `mvcc::HistoryPin`, and history piles up
 //! behind that pin. Nobody knows how much of the new data a compaction would remove, so all growth
 //! of the store during the wait counts. A reader beside few writes therefore keeps its pin for as
-//! long as it makes progress.
+//! long as it makes progress. The archive's history hold has the same limit.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use quoin_base::blocking;
 use quoin_store::{backend::Backend, mvcc::Store};
 use tokio::time::{Instant, timeout};
 
-use super::CompactionWatch;
+use super::{CompactionWatch, HoldPressure};
 use crate::alarm::Alarms;
 
 /// What the limit is derived from.
@@ -31,6 +31,14 @@ impl PinLimit {
     /// Waits until no reader holds up the compaction, and revokes pins that exceed the limit.
     pub(super) async fn wait_for_readers(&self, store: &Store, watch: &CompactionWatch) {
         let (began, before) = (Instant::now(), self.backend.sizes());
+        let report = |is_over| {
+            watch.set_hold_pressure(match (store.is_compaction_held(), is_over) {
+                (false, _) => HoldPressure::None,
+                (true, false) => HoldPressure::Waiting,
+                (true, true) => HoldPressure::OverLimit,
+            })
+        };
+        report(false);
         let is_released = async || timeout(CHECK_INTERVAL, store.views_gone()).await.is_ok();
         if is_released().await {
             return;
@@ -47,6 +55,7 @@ impl PinLimit {
             let growth_bytes = in_use_bytes.saturating_sub(before.in_use_bytes);
             let is_needed = watch.is_awaited() || self.alarms.no_space();
             let is_over = growth_bytes > growth_bytes_max || is_needed && began.elapsed() >= GRACE;
+            report(is_over);
             if is_over && store.revoke_pins() {
                 tracing::warn!(
                     waited = ?began.elapsed(),

@@ -19,6 +19,8 @@ pub enum Feature {
     DeepTxn,
     /// The revert command.
     Revert,
+    /// The commands of the archive, with the history hold, and those with foreign changes.
+    Archive,
 }
 
 impl Feature {
@@ -28,6 +30,7 @@ impl Feature {
             Self::Auth => "auth",
             Self::DeepTxn => "deep-txn",
             Self::Revert => "revert",
+            Self::Archive => "archive",
         }
     }
 
@@ -37,13 +40,20 @@ impl Feature {
             Self::Auth => "users, roles and authentication",
             Self::DeepTxn => "transactions nested more than 48 deep",
             Self::Revert => "reverts",
+            Self::Archive => "the archive",
         }
     }
 }
 
 /// The attributes by which a member announces the features of this release.
 pub fn announcement(member_id: u64) -> MemberAttributes {
-    let names = [Feature::Auth, Feature::DeepTxn, Feature::Revert].map(Feature::name);
+    let names = [
+        Feature::Auth,
+        Feature::DeepTxn,
+        Feature::Revert,
+        Feature::Archive,
+    ]
+    .map(Feature::name);
     MemberAttributes {
         member_id: !member_id,
         name: format!("{PREFIX}{}", names.join(",")),

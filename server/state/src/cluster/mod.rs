@@ -5,6 +5,7 @@
 //! themselves, and the feature level of the cluster. Both change through
 //! apply only.
 
+mod archive_mark;
 mod features;
 pub mod origin;
 mod reconfiguration;
@@ -23,6 +24,8 @@ use quoin_proto::{
     quoinpb::{MemberAttributes, MemberRecord},
 };
 
+pub(crate) use archive_mark::ARCHIVE_ROW;
+pub use archive_mark::{ArchiveCommand, ArchiveMark, ArchiveStep};
 pub use features::{Feature, announcement};
 pub use reconfiguration::{Candidate, Reconfiguration, ReconfigurationError, Rules, View};
 pub use time_marks::{TimeMark, unix_milliseconds};

@@ -110,6 +110,11 @@ impl Timeline {
         self.0.iter().rev().map(age_of).collect()
     }
 
+    /// All marks, some of them more than once.
+    pub fn into_marks(self) -> Vec<TimeMark> {
+        self.0
+    }
+
     /// The highest revision that is marked.
     pub fn last_revision(&self) -> Option<i64> {
         self.0.iter().map(|mark| mark.revision).max()

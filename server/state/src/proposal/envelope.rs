@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quoin_proto::{quoinapipb::RevertRequest, quoinpb::command::Request};
 
 use crate::auth::{Action, AuthCommand, Caller, Identity};
+use crate::cluster::ArchiveCommand;
 
 /// Most keys that one revert changes. Apply enforces this and the next, so every release must.
 pub const REVERT_KEYS_MAX: usize = 100_000;
@@ -15,7 +16,7 @@ pub const REVERT_BYTES_MAX: usize = 32 << 20;
 /// Longest encoded revert: the bytes above with the framing of each pair, well within a peer frame.
 pub const REVERT_MESSAGE_BYTES_MAX: usize = REVERT_BYTES_MAX + 32 * REVERT_KEYS_MAX;
 
-/// One command of a batch frame. It holds one of `request`, `auth` and `revert`.
+/// One command of a batch frame. It holds `request` or one of the boxed messages.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Envelope {
     #[prost(
@@ -37,6 +38,8 @@ pub struct Envelope {
     pub(crate) auth: Option<Box<AuthCommand>>,
     #[prost(message, optional, boxed, tag = "104")]
     pub(crate) revert: Option<Box<RevertRequest>>,
+    #[prost(message, optional, boxed, tag = "105")]
+    pub(crate) archive: Option<Box<ArchiveCommand>>,
 }
 
 impl Envelope {
@@ -72,6 +75,14 @@ impl Envelope {
         Self {
             revert: Some(Box::new(request)),
             ..Self::of(identity)
+        }
+    }
+
+    /// A step of the archive.
+    pub fn archive(command: ArchiveCommand) -> Self {
+        Self {
+            archive: Some(Box::new(command)),
+            ..Self::default()
         }
     }
 

@@ -20,6 +20,9 @@ const VERSION: u8 = 1;
 const VERSION_AUTH: u8 = 2;
 /// The version of a frame with a revert, for the same reason. It may have auth commands too.
 const VERSION_REVERT: u8 = 3;
+
+/// The version of a frame with a command of the feature `archive`, and perhaps any other.
+const VERSION_ARCHIVE: u8 = 4;
 /// Version, origin, batch, count.
 const HEADER_BYTES: usize = 1 + 8 + 8 + 4;
 /// Length prefix of a command.
@@ -39,7 +42,7 @@ pub struct BatchId {
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// Written by a newer build, or damaged.
-    #[error("batch frame has version {found}, this build reads versions up to {VERSION_REVERT}")]
+    #[error("batch frame has version {found}, this build reads versions up to {VERSION_ARCHIVE}")]
     Version {
         /// The version found.
         found: u8,
@@ -84,7 +87,8 @@ impl FrameBuilder {
     pub fn push(&mut self, command: &Envelope, encoded_bytes: usize) {
         let frame = self.buffer.bytes_mut();
         match frame.first_mut() {
-            Some(version) if command.revert.is_some() => *version = VERSION_REVERT,
+            Some(version) if command.archive.is_some() => *version = VERSION_ARCHIVE,
+            Some(version) if command.revert.is_some() => *version = VERSION_REVERT.max(*version),
             Some(version) if command.auth.is_some() => *version = VERSION_AUTH.max(*version),
             _ => {}
         }
@@ -121,7 +125,7 @@ impl FrameReader {
     pub fn open(mut frame: Bytes) -> Result<Self, FrameError> {
         need(&frame, HEADER_BYTES)?;
         let version = frame.get_u8();
-        if !(VERSION..=VERSION_REVERT).contains(&version) {
+        if !(VERSION..=VERSION_ARCHIVE).contains(&version) {
             return Err(FrameError::Version { found: version });
         }
         let id = BatchId {
@@ -166,14 +170,14 @@ impl Iterator for FrameReader {
     }
 }
 
-/// Whether an encoded frame holds an auth command, and no revert.
+/// Whether an encoded frame holds an auth command, and none of a later version.
 pub(crate) fn has_auth_command(frame: &[u8]) -> bool {
     frame.first() == Some(&VERSION_AUTH)
 }
 
-/// Whether an encoded frame holds a revert.
-pub(crate) fn has_revert(frame: &[u8]) -> bool {
-    frame.first() == Some(&VERSION_REVERT)
+/// Whether an encoded frame may hold a command that changes many keys, as a revert does.
+pub(crate) fn may_be_bulk(frame: &[u8]) -> bool {
+    frame.first() >= Some(&VERSION_REVERT)
 }
 
 fn next_command(rest: &mut Bytes) -> Result<Envelope, FrameError> {

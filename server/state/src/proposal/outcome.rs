@@ -109,6 +109,9 @@ pub enum ApplyError {
     /// A revert is over its limits.
     #[error("the revert is too large")]
     RevertTooLarge,
+    /// A command of the archive is from an earlier term or timeline.
+    #[error("the leader or the timeline has changed")]
+    Superseded,
     /// The caller lacks a permission, or an auth command breaks a rule.
     #[error(transparent)]
     Auth(#[from] crate::auth::Error),

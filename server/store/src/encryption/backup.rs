@@ -39,7 +39,7 @@ pub struct BackupWriter<W> {
 
 /// Reads a backup as if it were not sealed.
 #[derive(Debug)]
-pub(crate) struct BackupReader {
+pub struct BackupReader {
     file: File,
     key: Option<Subkey>,
     /// Of the plain content.
@@ -71,9 +71,18 @@ impl<W: Write> BackupWriter<W> {
     ///
     /// # Errors
     /// It cannot be written.
-    pub fn finish(mut self) -> io::Result<()> {
+    pub fn finish(self) -> io::Result<()> {
+        self.into_inner().map(drop)
+    }
+
+    /// Like [`Self::finish`], and returns the output.
+    ///
+    /// # Errors
+    /// The last chunk cannot be written.
+    pub fn into_inner(mut self) -> io::Result<W> {
         self.write_chunk()?;
-        self.out.flush()
+        self.out.flush()?;
+        Ok(self.out)
     }
 
     fn write_chunk(&mut self) -> io::Result<()> {
@@ -109,7 +118,7 @@ impl BackupReader {
     ///
     /// # Errors
     /// The file is sealed and cut off, or the key is missing or wrong.
-    pub(crate) fn open(file: File, path: &Path, keys: Option<&KeyFile>) -> Result<Self, Error> {
+    pub fn open(file: File, path: &Path, keys: Option<&KeyFile>) -> Result<Self, Error> {
         let length = file.metadata().map_err(Error::io("look at", path))?.len();
         let mut header = [0; HEADER_BYTES];
         if length >= HEADER_BYTES as u64 {
@@ -139,6 +148,22 @@ impl BackupReader {
         let cut = |_| Error::unreadable(path, "it is cut off or damaged; use another backup");
         reader.chunk(whole_count).map_err(cut)?;
         Ok(reader)
+    }
+
+    /// Whether a file that begins with `start` is sealed.
+    pub fn is_sealed(start: &[u8]) -> bool {
+        start.starts_with(MAGIC)
+    }
+
+    /// The plain content from its first byte on.
+    pub fn into_stream(self) -> impl io::Read {
+        io::BufReader::with_capacity(
+            4 * CHUNK_BYTES,
+            Stream {
+                reader: self,
+                offset: 0,
+            },
+        )
     }
 
     /// Bytes of the plain content.
@@ -174,5 +199,20 @@ impl BackupReader {
             let text = format!("the sealed chunk at byte {offset} is damaged; use another backup");
             io::Error::new(io::ErrorKind::InvalidData, text)
         })
+    }
+}
+
+struct Stream {
+    reader: BackupReader,
+    offset: u64,
+}
+
+impl io::Read for Stream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = (self.reader.length - self.offset).min(buffer.len() as u64) as usize;
+        self.reader
+            .read_exact_at(&mut buffer[..count], self.offset)?;
+        self.offset += count as u64;
+        Ok(count)
     }
 }

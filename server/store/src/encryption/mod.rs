@@ -14,8 +14,7 @@ mod secret;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use backup::BackupReader;
-pub use backup::BackupWriter;
+pub use backup::{BackupReader, BackupWriter};
 pub use error::Error;
 pub use key_file::{KeyFile, create_key_file, rotate_key_file};
 pub use keyring::Keyring;

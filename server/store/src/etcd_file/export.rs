@@ -102,6 +102,18 @@ impl Export {
         save_image(&|builder| self.fill(builder), out)
     }
 
+    /// The second pass of [`Self::save`].
+    ///
+    /// # Errors
+    /// As [`Self::save`].
+    pub fn save_measured(
+        &self,
+        layout: &Layout,
+        out: &mut dyn io::Write,
+    ) -> Result<u64, ExportError> {
+        save_measured_image(layout, &|builder| self.fill(builder), out)
+    }
+
     /// Everything, in bucket order.
     fn fill(&self, out: &mut Builder<'_>) -> Result<(), ExportError> {
         out.bucket(ALARM)?;
@@ -225,10 +237,17 @@ pub(super) fn save_image(
     fill: &dyn Fn(&mut Builder<'_>) -> Result<(), ExportError>,
     out: &mut dyn io::Write,
 ) -> Result<u64, ExportError> {
-    let layout = bbolt::measure(fill)?;
+    save_measured_image(&bbolt::measure(fill)?, fill, out)
+}
+
+fn save_measured_image(
+    layout: &Layout,
+    fill: &dyn Fn(&mut Builder<'_>) -> Result<(), ExportError>,
+    out: &mut dyn io::Write,
+) -> Result<u64, ExportError> {
     let mut hasher = Sha256::new();
     let mut written = Ok(());
-    let image = bbolt::write(&layout, fill, &mut |bytes| {
+    let image = bbolt::write(layout, fill, &mut |bytes| {
         hasher.update(bytes);
         written = out.write_all(bytes);
         match written {
@@ -243,7 +262,11 @@ pub(super) fn save_image(
     Ok(layout.image_bytes() + hash.len() as u64)
 }
 
-fn put_record(revision: Revision, encoded: &[u8], out: &mut Builder<'_>) -> Result<(), WriteError> {
+pub(super) fn put_record(
+    revision: Revision,
+    encoded: &[u8],
+    out: &mut Builder<'_>,
+) -> Result<(), WriteError> {
     let key = revision.to_key();
     if record::is_tombstone(encoded) {
         let mut marked = key.to_vec();

@@ -54,7 +54,7 @@ pub struct Import {
     /// Ids of the old cluster's members, in hexadecimal.
     pub old_member_ids: Vec<String>,
     /// Rows of the small tables, in table and key order.
-    rows: Vec<(Table, Bytes, Bytes)>,
+    pub(super) rows: Vec<(Table, Bytes, Bytes)>,
 }
 
 impl Import {

@@ -17,13 +17,15 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use quoin_base::revision::Revision;
-use quoin_failpoint::failpoint;
+use quoin_failpoint::{failpoint, planted};
 
 use super::Error;
 use super::compaction_hash::{CompactionHasher, HASHES_KEPT};
+use super::hold::{HOLD_ROW, held_revision};
 use super::index_key::IndexKey;
 use super::store::{NEVER_COMPACTED, Published, Shared};
 use super::tree_index::CHUNK_KEYS;
+use crate::backend::Table;
 
 /// What a step did and whether another one is due.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -42,7 +44,7 @@ pub enum CompactionProgress {
         /// Changes removed by this step.
         removed_count: usize,
     },
-    /// A view of an older revision is still open, or the state is being replaced;
+    /// A view of an older revision is still open, history is held, or the state is being replaced;
     /// [`super::Store::views_gone`] tells when to go on.
     Waiting,
 }
@@ -75,6 +77,15 @@ struct Active {
 }
 
 impl Active {
+    fn must_wait(&self, shared: &Shared) -> bool {
+        shared.epochs.has_view_below(self.compact_revision) || self.is_held(shared)
+    }
+
+    fn is_held(&self, shared: &Shared) -> bool {
+        held_revision(shared.backend.read().row(Table::Meta, HOLD_ROW)) < self.compact_revision
+            && !planted!("archive-hold-ignored")
+    }
+
     /// Does a piece of the hash; true if there is more to do.
     fn hash_some(&mut self, shared: &Shared, published: &Published) -> bool {
         let Some(hasher) = &mut self.hasher else {
@@ -120,7 +131,7 @@ pub(super) fn step(shared: &Shared, keys_max: usize) -> CompactionProgress {
             hasher: (previous < scheduled).then(|| CompactionHasher::new(previous, scheduled)),
         }
     });
-    if shared.epochs.has_view_below(active.compact_revision) {
+    if active.must_wait(shared) {
         return CompactionProgress::Waiting;
     }
     if active.hash_some(shared, &published) {
@@ -164,14 +175,22 @@ pub(super) fn step(shared: &Shared, keys_max: usize) -> CompactionProgress {
     }
 }
 
+/// Whether the compaction under way waits for the history hold.
+pub(super) fn is_held(shared: &Shared) -> bool {
+    let compactor = shared.compactor.lock();
+    compactor
+        .active
+        .as_ref()
+        .is_some_and(|active| active.is_held(shared))
+}
+
 /// Resolves once no view holds up the compaction that is under way.
 pub(super) async fn views_gone(shared: &Shared) {
     let is_held_up = || {
         let compactor = shared.compactor.lock();
         let active = compactor.active.as_ref();
         let is_replaced = shared.published.load().held.is_some();
-        is_replaced
-            || active.is_some_and(|active| shared.epochs.has_view_below(active.compact_revision))
+        is_replaced || active.is_some_and(|active| active.must_wait(shared))
     };
     std::future::poll_fn(|context| {
         shared.epochs.wake_at_end(context.waker());

@@ -95,6 +95,11 @@ impl Epochs {
         self.ended.wake();
     }
 
+    /// Wakes the waiting task, because the history hold has moved.
+    pub(super) fn wake(&self) {
+        self.ended.wake();
+    }
+
     /// Whether a view exists that may read below `compact_revision`.
     pub(super) fn has_view_below(&self, compact_revision: i64) -> bool {
         let mut superseded = self.superseded.lock();

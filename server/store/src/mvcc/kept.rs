@@ -34,7 +34,7 @@ pub(crate) struct KeptHistory {
 impl KeptHistory {
     pub(crate) fn new(view: ReadTransaction) -> Self {
         Self {
-            records: view.records.clone(),
+            records: view.records.clone().without_caching(),
             stored_revision: view.stored_revision(),
             _reader: Arc::clone(&view._reader),
             view: RefCell::new(Some(view)),

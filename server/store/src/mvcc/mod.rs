@@ -8,6 +8,7 @@
 //!
 //! Entry points: [`Store`], [`ReadTransaction`], [`WriteTransaction`].
 
+pub mod change_set;
 mod error;
 mod event;
 mod key_info;
@@ -27,7 +28,10 @@ mod compaction;
 mod compaction_hash;
 mod count;
 mod epoch;
+mod feed;
 mod hash;
+mod hold;
+mod journal;
 mod kept;
 mod listing;
 mod past;
@@ -45,7 +49,9 @@ pub use changes::{Changes, ChangesQuery};
 pub use compaction::{CompactionProgress, compacted_row};
 pub use error::Error;
 pub use event::{Commit, Event, EventKind, REVISION_EVENTS_MAX};
+pub use feed::{Feed, FeedError};
 pub use hash::HashKv;
+pub use journal::Journal;
 pub(crate) use kept::KeptHistory;
 pub use key_info::KeyInfo;
 pub use listing::VisitEntry;

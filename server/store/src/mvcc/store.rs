@@ -14,16 +14,18 @@
 //! beside it. Lock order: `compactor`, then the index or the epochs.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
 use quoin_base::key_range::KeyRange;
 
+use super::change_set::Position;
 use super::compaction::{self, Compactor};
 use super::epoch::{Epoch, Epochs};
 use super::generation::Change;
+use super::journal::Journal;
 use super::tree_index::TreeIndex;
 use super::{
     CompactionProgress, Error, HashKv, RangeQuery, ReadTransaction, WriteTransaction, count,
@@ -54,6 +56,7 @@ impl Store {
                 compaction_hashes: Mutex::default(),
                 finished_compact_revision: AtomicI64::new(NEVER_COMPACTED),
                 readers: Arc::default(),
+                journal: OnceLock::new(),
             }),
         })
     }
@@ -91,6 +94,13 @@ impl Store {
         self.shared
             .finished_compact_revision
             .store(NEVER_COMPACTED, Ordering::Release);
+        if let Some(journal) = self.journal() {
+            let index = self.applied().map_or(0, |applied| applied.index);
+            journal.restart(Position {
+                revision: published.revision,
+                index,
+            });
+        }
         let before = self.shared.published.swap(Arc::new(published));
         // Wakes who waits in `views_gone`, so it comes after the swap.
         epochs.forget();
@@ -179,6 +189,27 @@ impl Store {
         self.shared.epochs.revoke_pins()
     }
 
+    /// Whether the compaction under way waits for the history hold.
+    #[doc(hidden)]
+    pub fn is_compaction_held(&self) -> bool {
+        compaction::is_held(&self.shared)
+    }
+
+    /// Begins to journal the changes of rows. No writer may be open.
+    #[doc(hidden)]
+    pub fn start_journal(&self, bytes_max: usize) {
+        let floor = self.read().position();
+        self.shared
+            .journal
+            .get_or_init(|| Journal::new(floor, bytes_max));
+    }
+
+    /// `None` before [`Self::start_journal`].
+    #[doc(hidden)]
+    pub fn journal(&self) -> Option<&Journal> {
+        self.shared.journal.get()
+    }
+
     /// Keys alive at the newest revision.
     pub fn keys_count(&self) -> usize {
         self.shared.published.load().index.read().alive_count()
@@ -221,6 +252,8 @@ pub(super) struct Shared {
     pub(super) finished_compact_revision: AtomicI64,
     /// Every read transaction holds a reference, so that they can be counted.
     pub(super) readers: Arc<()>,
+    /// Set only in a store that feeds an archive.
+    pub(super) journal: OnceLock<Journal>,
 }
 
 impl Shared {

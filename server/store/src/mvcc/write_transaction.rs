@@ -18,9 +18,11 @@ use quoin_base::{key_range::KeyRange, revision::Revision};
 use quoin_failpoint::planted;
 
 use super::{
-    Commit, Error, Event, EventKind, HistoryPin, KeyInfo, REVISION_EVENTS_MAX, Scan, compaction,
-    count,
+    Commit, Error, Event, EventKind, HistoryPin, KeyInfo, REVISION_EVENTS_MAX, Scan,
+    change_set::{self, DATA_TABLES, Effect, Position, Row},
+    compaction, count,
     generation::Change,
+    hold::{HOLD_ROW, held_revision},
     range::{self, RangeQuery, RangeResult, RecordSource},
     record::{self, Fields, Record},
     store::Shared,
@@ -64,6 +66,9 @@ pub struct WriteTransaction {
     events: Vec<Event>,
     /// How many changes that request has made.
     changes_count: i64,
+    /// Changes for the journal: the revision, whether the same request made it, and the effect.
+    journaled: Vec<(i64, bool, Effect)>,
+    has_moved_hold: bool,
 }
 
 impl WriteTransaction {
@@ -80,6 +85,8 @@ impl WriteTransaction {
             compact_revision,
             events: Vec::new(),
             changes_count: 0,
+            journaled: Vec::new(),
+            has_moved_hold: false,
         }
     }
 
@@ -347,19 +354,39 @@ impl WriteTransaction {
             });
         }
         self.compact_revision = revision;
+        self.journal(|| Effect::Compaction(revision));
         let value = compaction::row_value(revision);
         self.batch
             .put_row(Table::Meta, compaction::SCHEDULED_ROW, &value);
         Ok(())
     }
 
+    /// The revision after which no member has removed a record. It never goes down.
+    #[doc(hidden)]
+    pub fn history_floor(&self) -> i64 {
+        held_revision(self.row(Table::Meta, HOLD_ROW)).min(self.compact_revision)
+    }
+
+    /// Keeps compaction from removing the records after `revision`, as far as they are above the
+    /// floor. `None` ends the hold.
+    #[doc(hidden)]
+    pub fn hold_history(&mut self, revision: Option<i64>) {
+        self.has_moved_hold = true;
+        match revision.map(|revision| revision.max(self.history_floor())) {
+            Some(held) => self.put_row(Table::Meta, HOLD_ROW, &held.to_be_bytes()),
+            None => self.delete_row(Table::Meta, HOLD_ROW),
+        }
+    }
+
     /// Sets a row of a small table.
     pub fn put_row(&mut self, table: Table, key: &[u8], value: &[u8]) {
+        self.journal_row(table, key, Some(value));
         self.batch.put_row(table, key, value);
     }
 
     /// Removes a row of a small table; absent is fine.
     pub fn delete_row(&mut self, table: Table, key: &[u8]) {
+        self.journal_row(table, key, None);
         self.batch.delete_row(table, key);
     }
 
@@ -389,9 +416,36 @@ impl WriteTransaction {
         debug_assert!(self.events.is_empty(), "every request has ended");
         let revision = self.current();
         self.undo.forget();
+        let applied: Applied = applied.into();
+        if let Some(journal) = self.shared.journal.get() {
+            for (revision, is_of_revision, effect) in self.journaled {
+                let index = if is_of_revision { 0 } else { applied.index };
+                journal.append(change_set::Change::new(
+                    Position { revision, index },
+                    effect,
+                ));
+            }
+        }
         let digest = self.batch.commit(applied, revision);
         self.shared.publish(revision, self.compact_revision);
+        if self.has_moved_hold {
+            self.shared.epochs.wake();
+        }
         digest
+    }
+
+    fn journal_row(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
+        if DATA_TABLES.contains(&table) {
+            let copy = Bytes::copy_from_slice;
+            self.journal(|| Effect::Row(Row::new(table, copy(key), value.map(copy))));
+        }
+    }
+
+    fn journal(&mut self, effect: impl FnOnce() -> Effect) {
+        if self.shared.journal.get().is_some() {
+            self.journaled
+                .push((self.current(), !self.events.is_empty(), effect()));
+        }
     }
 
     /// Names the next change of the request under way.

@@ -112,4 +112,16 @@ pub const PLANTS: &[Listed] = &[
         "auth-read-unchecked",
         "a read needs a user, but no permission",
     ),
+    plant(
+        "archive-hold-ignored",
+        "compaction removes records that the archive still needs",
+    ),
+    plant(
+        "archive-tables-not-resent",
+        "a leader whose journal is too short archives no leases and users",
+    ),
+    plant(
+        "archive-expires-kept-base",
+        "expiry deletes the base that the retention needs",
+    ),
 ];

@@ -405,6 +405,20 @@ pub const POINTS: &[Listed] = &[
         "offline-adopt-before-clean-up",
         "the staging directory of an adoption is removed",
     ),
+    // the archive
+    fallible(
+        "archive-before-object",
+        "a base or a segment becomes visible",
+    ),
+    fallible("archive-before-head", "a timeline's head is replaced"),
+    point(
+        "archive-before-mark",
+        "the leader commits how far it has uploaded",
+    ),
+    point(
+        "archive-expiry-before-segments",
+        "the segments of expired bases are deleted",
+    ),
     // conversion to encryption
     point(
         "bootstrap-encrypt-before-state",

@@ -275,3 +275,30 @@ pub(super) const REQUESTS: &[Flag] = &[
         "Serve the JSON gateway.",
     ),
 ];
+
+pub(super) const ARCHIVE: &[Flag] = &[
+    quoin_only(
+        "archive",
+        Text,
+        "",
+        "Back up continuously to file:///PATH or s3://BUCKET/PREFIX, the same on all members.",
+    ),
+    quoin_only(
+        "archive-interval",
+        Duration,
+        "10s",
+        "How often the leader uploads changes; a disaster loses about this much.",
+    ),
+    quoin_only(
+        "archive-base-interval",
+        Duration,
+        "24h",
+        "How often the leader uploads the whole state.",
+    ),
+    quoin_only(
+        "archive-retention",
+        Duration,
+        "336h",
+        "How far back the archive reaches; 0 deletes nothing.",
+    ),
+];

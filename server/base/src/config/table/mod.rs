@@ -81,6 +81,10 @@ pub(crate) const SECTIONS: &[Section] = &[
         flags: member::STORAGE,
     },
     Section {
+        title: "Continuous backup",
+        flags: member::ARCHIVE,
+    },
+    Section {
         title: "Requests",
         flags: member::REQUESTS,
     },

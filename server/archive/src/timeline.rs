@@ -1,0 +1,197 @@
+//! One history of one cluster in an archive: its folder, its head and its objects.
+
+use std::{io, ops::RangeInclusive, sync::Arc};
+
+use quoin_failpoint::{failpoint, planted};
+use quoin_store::mvcc::change_set::Position;
+
+use crate::object::{parse_time, sortable, time_text};
+use crate::{Error, Head, Kind, Object, Storage};
+
+/// A head of this format has about 200.
+const HEAD_BYTES_MAX: usize = 16 << 10;
+
+/// The most that one request of S3 deletes.
+const DELETED_AT_ONCE: usize = 1000;
+
+/// A timeline's folder. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Timeline {
+    storage: Arc<dyn Storage>,
+    id: Arc<str>,
+}
+
+impl Timeline {
+    /// Touches no object.
+    pub fn new(storage: Arc<dyn Storage>, id: &str) -> Self {
+        Self {
+            storage,
+            id: id.into(),
+        }
+    }
+
+    /// An id for a timeline that begins at `time`. Ids sort by that time.
+    pub fn new_id(time: i64) -> String {
+        format!("{}-{:08x}", time_text(time), rand::random::<u32>())
+    }
+
+    /// The timelines in `storage`, oldest first. Other folders are ignored.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn all(storage: &Arc<dyn Storage>) -> Result<Vec<Self>, Error> {
+        let mut ids = storage
+            .folders()
+            .map_err(Error::storage("list", "the archive"))?;
+        ids.retain(|id| time_of_id(id).is_some());
+        ids.sort();
+        Ok(ids
+            .iter()
+            .map(|id| Self::new(Arc::clone(storage), id))
+            .collect())
+    }
+
+    /// The name of the folder.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// The time at which the timeline began, in milliseconds since 1970.
+    pub fn began(&self) -> i64 {
+        time_of_id(&self.id).unwrap_or_default()
+    }
+
+    /// The directory or bucket of the whole archive.
+    pub fn storage(&self) -> &dyn Storage {
+        &*self.storage
+    }
+
+    /// The name of `object` in the storage.
+    pub fn name_of(&self, object: &Object) -> String {
+        format!(
+            "{}/{}/{}",
+            self.id,
+            object.kind.folder(),
+            object.file_name()
+        )
+    }
+
+    /// The name of the head in the storage.
+    pub fn head_name(&self) -> String {
+        format!("{}/timeline.json", self.id)
+    }
+
+    /// `None` if the head is missing or damaged. Read it before a listing, which then has every
+    /// object up to its end.
+    ///
+    /// # Errors
+    /// The storage failed, or the format is a later one.
+    pub fn head(&self) -> Result<Option<Head>, Error> {
+        let (name, mut buffer) = (self.head_name(), vec![0; HEAD_BYTES_MAX]);
+        let mut room = &mut buffer[..];
+        match self.storage.read(&name, &mut room) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound || room.is_empty() => {
+                return Ok(None);
+            }
+            read => read.map_err(Error::storage("read", &name))?,
+        }
+        let length = HEAD_BYTES_MAX - room.len();
+        let timeline = self.id().to_owned();
+        Head::decode(&self.id, &buffer[..length])
+            .map_err(|format| Error::Format { timeline, format })
+    }
+
+    /// Replaces the head.
+    ///
+    /// # Errors
+    /// The storage failed; the head is the old or the new one.
+    pub fn write_head(&self, head: Head) -> Result<(), Error> {
+        let name = self.head_name();
+        let write = || {
+            failpoint!("archive-before-head", |text| Err(io::Error::other(text)));
+            let mut upload = self.storage.create(&name)?;
+            upload.write_all(&head.encode(&self.id)?)?;
+            upload.finish()
+        };
+        write().map_err(Error::storage("write", &name))
+    }
+
+    /// Whether `object` is still there.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn has(&self, object: &Object) -> Result<bool, Error> {
+        let name = self.name_of(object);
+        self.storage
+            .exists(&name)
+            .map_err(Error::storage("look for", &name))
+    }
+
+    /// All bases, oldest first.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn bases(&self) -> Result<Vec<Object>, Error> {
+        self.list(Kind::Base, Position::default()..=Position::MAX, &|_| true)
+    }
+
+    /// The segments that have changes after `from` and up to `to`, oldest first.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn segments(&self, from: Position, to: Position) -> Result<Vec<Object>, Error> {
+        let overlaps = |segment: &Object| segment.to > from && segment.from < to;
+        self.list(Kind::Segment, from..=Position::MAX, &overlaps)
+    }
+
+    /// Deletes the objects that the base at `start` makes obsolete, and returns their number. Bases
+    /// go first, so after an interruption no base has lost its segments.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn expire(&self, start: Position) -> Result<usize, Error> {
+        let ends = Position::default()..=start;
+        let is_older = |base: &Object| base.to < start || planted!("archive-expires-kept-base");
+        let bases = self.list(Kind::Base, ends.clone(), &is_older)?;
+        self.delete(&bases)?;
+        failpoint!("archive-expiry-before-segments");
+        let segments = self.list(Kind::Segment, ends, &|_| true)?;
+        self.delete(&segments)?;
+        Ok(bases.len() + segments.len())
+    }
+
+    fn delete(&self, objects: &[Object]) -> Result<(), Error> {
+        objects.chunks(DELETED_AT_ONCE).try_for_each(|some| {
+            let names: Vec<_> = some.iter().map(|object| self.name_of(object)).collect();
+            let deleted = self.storage.delete(&names);
+            deleted.map_err(Error::storage("delete expired objects of", &self.id))
+        })
+    }
+
+    fn list(
+        &self,
+        kind: Kind,
+        ends: RangeInclusive<Position>,
+        is_wanted: &dyn Fn(&Object) -> bool,
+    ) -> Result<Vec<Object>, Error> {
+        let folder = format!("{}/{}", self.id, kind.folder());
+        // A name goes on with '_' after its position, which sorts before '~'.
+        let (after, before) = (sortable(*ends.start()), sortable(*ends.end()) + "~");
+        let mut objects = Vec::new();
+        let listed = self
+            .storage
+            .list(&folder, (&after, &before), &mut |name, bytes| {
+                let object = Object::parse(kind, name, bytes);
+                objects.extend(object.filter(|it| ends.contains(&it.to) && is_wanted(it)));
+            });
+        listed.map_err(Error::storage("list", &folder))?;
+        objects.sort_unstable();
+        Ok(objects)
+    }
+}
+
+fn time_of_id(id: &str) -> Option<i64> {
+    let (text, random) = id.split_once('-')?;
+    u32::from_str_radix(random, 16).ok()?;
+    parse_time(text).filter(|time| time_text(*time) == text)
+}

@@ -1,0 +1,98 @@
+//! Why an archive cannot give a state.
+
+use chrono::{DateTime, SecondsFormat};
+use quoin_store::{encryption, etcd_file::ExportError};
+
+use crate::OfflineError;
+
+/// A failure to read an archive. The archive is never changed.
+#[derive(Debug, thiserror::Error)]
+pub enum ArchiveError {
+    /// The storage failed, or the format is a later one.
+    #[error(transparent)]
+    Archive(#[from] quoin_archive::Error),
+    /// The working directory failed.
+    #[error(transparent)]
+    Work(#[from] OfflineError),
+    /// An object is sealed, and no key was given.
+    #[error(transparent)]
+    Key(encryption::Error),
+    /// The snapshot file cannot be written.
+    #[error(transparent)]
+    Export(#[from] ExportError),
+    /// One object cannot be used.
+    #[error(transparent)]
+    Object(#[from] Fault),
+    /// No timeline has an object.
+    #[error("there is no archive at this URL; give the one of the members' --archive")]
+    Empty,
+    /// The timeline that was asked for is not there.
+    #[error("the archive has no timeline {0:?}; `quoinctl archive list` shows them")]
+    NoTimeline(String),
+    /// Several histories could be meant.
+    #[error(
+        "the archive has histories that do not continue each other; compare them with `quoinctl \
+         archive list`, and choose with --timeline: {}", .0.join(", ")
+    )]
+    Ambiguous(Vec<String>),
+    /// The objects do not lead to the target.
+    #[error("{}; {}", join(faults), advice(*reachable))]
+    Unreachable {
+        /// The causes.
+        faults: Vec<Fault>,
+        /// The last revision before the target whose objects were read and found whole.
+        reachable: Option<i64>,
+    },
+}
+
+/// A reason why a timeline lacks some positions.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Fault {
+    /// An object is cut, altered, gone since the listing, or sealed with an unknown key.
+    #[error("{name} cannot be used: {reason}")]
+    Damaged {
+        /// The object.
+        name: String,
+        /// The reader's complaint.
+        reason: String,
+    },
+    /// Objects that were uploaded are not there.
+    #[error("objects are missing between revisions {0} and {1}")]
+    Missing(i64, i64),
+    /// The oldest base that has not expired is not there.
+    #[error("the base at revision {0} is missing")]
+    MissingBase(i64),
+    /// The cluster could not archive these changes, and went on with a new base.
+    #[error("the cluster left a gap between revisions {0} and {1}")]
+    Gap(i64, i64),
+    /// Without the head, missing objects at the end would go unnoticed.
+    #[error("{0} is missing or damaged, so it is unknown where the archive ends")]
+    NoHead(String),
+    /// The target is before the oldest base.
+    #[error("the archive begins at revision {revision}, at {}", time_text(*time))]
+    Begins {
+        /// The base's revision.
+        revision: i64,
+        /// The base's time.
+        time: i64,
+    },
+    /// The target is after the last object.
+    #[error("the archive ends at revision {0}")]
+    Ends(i64),
+}
+
+fn join(faults: &[Fault]) -> String {
+    Vec::from_iter(faults.iter().map(Fault::to_string)).join("; ")
+}
+
+fn advice(reachable: Option<i64>) -> String {
+    match reachable {
+        Some(revision) => format!("the last revision that can be reached is {revision}"),
+        None => "no revision up to the target can be reached".to_owned(),
+    }
+}
+
+fn time_text(time: i64) -> String {
+    let time = DateTime::from_timestamp_millis(time).unwrap_or_default();
+    time.to_rfc3339_opts(SecondsFormat::Millis, true)
+}

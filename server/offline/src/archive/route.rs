@@ -1,0 +1,100 @@
+//! Finds the base and the segments that lead to a target, or as near to it as possible.
+
+use quoin_archive::{Object, chain};
+use quoin_store::mvcc::change_set::{Effect, Position};
+
+use super::error::{ArchiveError, Fault};
+use super::{catalog::Catalog, choice::Target, reader::Reader};
+
+/// The objects to read.
+#[derive(Debug)]
+pub(super) struct Route {
+    pub(super) base: Object,
+    /// They may overlap, and the last may go beyond `end`.
+    pub(super) segments: Vec<Object>,
+    /// The target's position, or the last one before it that the objects reach.
+    pub(super) end: Position,
+    /// Set if `end` is not the target, or may not be.
+    pub(super) shortfall: Option<Fault>,
+}
+
+impl Route {
+    /// `usable` is `listed` without the objects that were found damaged. The error is
+    /// `Unreachable` if no base precedes the target.
+    pub(super) fn plan(
+        listed: &Catalog,
+        usable: &Catalog,
+        reader: &Reader,
+        target: Target,
+    ) -> Result<Self, ArchiveError> {
+        let (goal, doubt) = match target {
+            Target::Latest => (listed.end(), listed.missing_head()),
+            Target::Revision(revision) => (first_position_of(usable, revision), None),
+            Target::Time(time) => position_at(listed, usable, reader, time)?,
+        };
+        let Some(&base) = usable.bases.iter().rfind(|base| base.to <= goal) else {
+            let oldest = usable.bases.first();
+            let begins = oldest.map(|base| Fault::Begins {
+                revision: base.to.revision,
+                time: base.time,
+            });
+            let faults = listed.missing_start().into_iter().chain(begins).collect();
+            return Err(ArchiveError::Unreachable {
+                faults,
+                reachable: None,
+            });
+        };
+        let segments = chain(&usable.segments, base.to, goal);
+        let end = goal.min(segments.last().unwrap_or(&base).to);
+        let hole = || listed.fault_after(end).unwrap_or(Fault::Ends(end.revision));
+        let shortfall = (end < goal).then(hole).or(doubt);
+        Ok(Self {
+            base,
+            segments,
+            end,
+            shortfall,
+        })
+    }
+}
+
+/// A span may begin some entries after the request that made its first revision.
+fn first_position_of(catalog: &Catalog, revision: i64) -> Position {
+    let position = Position::of_revision(revision);
+    let span = catalog
+        .spans()
+        .into_iter()
+        .find(|span| span.last.to >= position);
+    let start = span.map(|span| span.first.to);
+    start
+        .filter(|start| start.revision == revision)
+        .unwrap_or(position)
+}
+
+/// The last position known at `time`, and a fault if the archive may lack a later one.
+fn position_at(
+    listed: &Catalog,
+    usable: &Catalog,
+    reader: &Reader,
+    time: i64,
+) -> Result<(Position, Option<Fault>), ArchiveError> {
+    let Some(last) = listed.objects().filter(|object| object.time <= time).max() else {
+        return Ok((Position::default(), None));
+    };
+    let mut position = last.to;
+    if last.time == time {
+        return Ok((position, None));
+    }
+    let mut segments = usable.segments.iter();
+    let Some(next) = segments.rfind(|it| it.from <= position && position < it.to) else {
+        return Ok((
+            position,
+            listed.fault_after(position).or(listed.missing_head()),
+        ));
+    };
+    reader.segment(next, &mut |at, effect| {
+        if matches!(effect, Effect::Time(stamped) if stamped <= time) {
+            position = position.max(at);
+        }
+    })?;
+    Ok((position, None))
+}

@@ -1,0 +1,120 @@
+//! Connects the continuous backup to a member: its storage, its key, its task and its metrics.
+
+use std::sync::Arc;
+
+use quoin_archive::{SEGMENT_BYTES, Status, storage};
+use quoin_base::config::ServerConfig;
+use quoin_base::telemetry::metrics::{Metrics, SourceKind};
+use quoin_state::cluster::unix_milliseconds;
+use quoin_store::{encryption::KeyFile, mvcc::Store};
+use tokio::sync::watch;
+
+use super::StartError;
+use crate::duties::archive::{Archive, ArchiveTarget, Member};
+use crate::service::Context;
+
+/// The journal's share of `--memory-limit`, and its cap: some 250,000 changes of leases.
+const JOURNAL_DIVISOR: u64 = 64;
+const JOURNAL_BYTES_MAX: u64 = 32 << 20;
+
+/// A metric's kind, name, help and value.
+type Family = (SourceKind, &'static str, &'static str, fn(&Status) -> f64);
+
+const FAMILIES: [Family; 7] = [
+    (
+        SourceKind::Gauge,
+        "quoin_archive_lag_seconds",
+        "Age of the oldest change that is not archived; 0 if there is none.",
+        |status| status.lag.as_secs_f64(),
+    ),
+    (
+        SourceKind::Gauge,
+        "quoin_archive_revision",
+        "Newest revision that the archive can restore.",
+        |status| status.revision as f64,
+    ),
+    (
+        SourceKind::Counter,
+        "quoin_archive_gaps_total",
+        "Times that this cluster could not continue its archive without a new base.",
+        |status| status.gaps_count as f64,
+    ),
+    (
+        SourceKind::Counter,
+        "quoin_archive_failures_total",
+        "Failed attempts of this member to upload, list or expire.",
+        |status| status.failures_count as f64,
+    ),
+    (
+        SourceKind::Counter,
+        "quoin_archive_bases_total",
+        "Bases that this member has uploaded.",
+        |status| status.bases_count as f64,
+    ),
+    (
+        SourceKind::Counter,
+        "quoin_archive_segments_total",
+        "Segments that this member has uploaded.",
+        |status| status.segments_count as f64,
+    ),
+    (
+        SourceKind::Counter,
+        "quoin_archive_uploaded_bytes_total",
+        "Bytes of the bases and segments that this member has uploaded.",
+        |status| status.uploaded_bytes as f64,
+    ),
+];
+
+/// The real storage, key and clock; `None` without `--archive`. Sends no request.
+pub(super) fn target(config: &ServerConfig) -> Result<Option<ArchiveTarget>, StartError> {
+    let Some(archive) = &config.extended().archive else {
+        return Ok(None);
+    };
+    let key_file = config.encryption_key_file.clone();
+    Ok(Some(ArchiveTarget {
+        storage: storage::open(&archive.url).map_err(StartError::Archive)?,
+        // Read for each object, so that a rotation takes effect.
+        key: Arc::new(move || key_file.as_deref().map(KeyFile::read).transpose()),
+        clock: Arc::new(unix_milliseconds),
+        segment_bytes: SEGMENT_BYTES,
+        journal_bytes: JOURNAL_BYTES_MAX.min(config.memory.limit_bytes / JOURNAL_DIVISOR) as usize,
+    }))
+}
+
+/// Starts the journal, before Raft applies anything.
+pub(super) fn prepare(
+    config: &ServerConfig,
+    store: &Store,
+    target: Option<ArchiveTarget>,
+) -> Option<Arc<Archive>> {
+    let (settings, target) = config.extended().archive.clone().zip(target)?;
+    store.start_journal(target.journal_bytes);
+    Some(Arc::new(Archive::new(
+        settings,
+        target,
+        config.force_new_cluster,
+    )))
+}
+
+pub(super) fn member(context: &Context) -> Member {
+    Member {
+        cluster_id: context.header.cluster_id,
+        member_id: context.header.member_id,
+        store: context.store.clone(),
+        backend: context.backend.clone(),
+        cluster: context.cluster.clone(),
+        quarantine: context.quarantine.clone(),
+        compaction: context.compaction.clone(),
+        node: context.node.clone(),
+        proposer: context.proposer.clone(),
+        gate: context.gate.clone(),
+        leader: context.leader.clone(),
+    }
+}
+
+pub(super) fn export_metrics(metrics: &Metrics, status: &watch::Receiver<Status>) {
+    for (kind, name, help, read) in FAMILIES {
+        let status = status.clone();
+        metrics.add_source(kind, name, help, &[], move || read(&status.borrow()));
+    }
+}

@@ -1,0 +1,111 @@
+//! The leader's knowledge of its timeline: the newest base, and how far segments lead from it.
+
+use std::time::Duration;
+
+use quoin_archive::{Error, Head, Object, Timeline};
+use quoin_store::mvcc::change_set::Position;
+
+/// A base is due once its segments have this many times its size, and `SEGMENTS_BYTES_MIN`. So a
+/// restore reads a bounded multiple of the state, and bases are a small part of the uploads.
+const SEGMENTS_PER_BASE: u64 = 4;
+const SEGMENTS_BYTES_MIN: u64 = 1 << 30;
+
+/// A base and the unbroken segments after it.
+#[derive(Clone, Debug)]
+pub(super) struct Chain {
+    pub(super) timeline: Timeline,
+    /// The head as this leader last read or wrote it.
+    pub(super) head: Head,
+    pub(super) base: Object,
+    /// The last segment, or else the base.
+    pub(super) last: Object,
+    /// The size of the segments after the base.
+    pub(super) segments_bytes: u64,
+}
+
+/// The result of listing a timeline from its newest base on.
+#[derive(Debug)]
+pub(super) struct Survey {
+    pub(super) head: Option<Head>,
+    bases: Vec<Object>,
+    segments: Vec<Object>,
+}
+
+impl Chain {
+    pub(super) fn new(timeline: Timeline, head: Head, base: Object) -> Self {
+        Self {
+            timeline,
+            head,
+            base,
+            last: base,
+            segments_bytes: 0,
+        }
+    }
+
+    pub(super) fn push(&mut self, segment: Object) {
+        self.last = segment;
+        self.segments_bytes += segment.bytes;
+    }
+
+    /// Whether the storage still has the base and this leader's head. It does not after the archive
+    /// was wiped or unmounted, or when another writer is at work. Blocks.
+    pub(super) fn is_in_place(&self) -> Result<bool, Error> {
+        Ok(self.timeline.head()? == Some(self.head) && self.timeline.has(&self.base)?)
+    }
+
+    /// Measures the base's age at the last change, so that an idle cluster writes no base.
+    pub(super) fn needs_base(&self, interval: Duration) -> bool {
+        let bytes_max = SEGMENTS_BYTES_MIN.max(self.base.bytes.saturating_mul(SEGMENTS_PER_BASE));
+        let age = Duration::from_millis(self.last.time.abs_diff(self.base.time));
+        self.last.to > self.base.to && (age >= interval || self.segments_bytes > bytes_max)
+    }
+}
+
+impl Survey {
+    /// Blocks.
+    pub(super) fn take(timeline: &Timeline) -> Result<Self, Error> {
+        let (head, bases) = (timeline.head()?, timeline.bases()?);
+        let newest = bases.last().map(|base| base.to).unwrap_or_default();
+        Ok(Self {
+            head,
+            bases,
+            segments: timeline.segments(newest, Position::MAX)?,
+        })
+    }
+
+    /// The furthest position that any writer has reached.
+    pub(super) fn furthest(&self) -> Option<Position> {
+        let last = self.segments.last().or(self.bases.last());
+        last.map(|object| object.to)
+            .max(self.head.and_then(|head| head.end))
+    }
+
+    /// The oldest base to keep: the newest from before the retention, or else the same as before.
+    pub(super) fn start(&self, now: i64, retention: Option<Duration>) -> Option<Position> {
+        let is_old = |base: &&Object| {
+            let age = Duration::from_millis(u64::try_from(now - base.time).unwrap_or(0));
+            retention.is_some_and(|retention| age >= retention)
+        };
+        let newest_old = self
+            .bases
+            .iter()
+            .take_while(is_old)
+            .last()
+            .map(|base| base.to);
+        let recorded = self.head.and_then(|head| head.start);
+        let start = recorded
+            .or(self.bases.first().map(|base| base.to))
+            .max(newest_old);
+        // Expiry must leave a base, even if the recorded one is lost.
+        start.min(self.bases.last().map(|base| base.to))
+    }
+
+    /// `None` if there is no base.
+    pub(super) fn into_chain(self, timeline: Timeline, head: Head) -> Option<Chain> {
+        let mut chain = Chain::new(timeline, head, *self.bases.last()?);
+        for segment in quoin_archive::chain(&self.segments, chain.base.to, Position::MAX) {
+            chain.push(segment);
+        }
+        Some(chain)
+    }
+}

@@ -1,0 +1,20 @@
+//! Why a round of the archive failed. The leader logs it and tries again.
+
+use quoin_state::proposal::{ProposalError, ReadError};
+use quoin_store::encryption;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Error {
+    #[error(transparent)]
+    Archive(#[from] quoin_archive::Error),
+    #[error(transparent)]
+    Key(#[from] encryption::Error),
+    #[error("cannot commit the archive's progress")]
+    Proposal(#[from] ProposalError),
+    #[error("cannot confirm the leadership")]
+    Barrier(#[from] ReadError),
+    #[error("member {0:x} runs a release without the archive; upgrade it")]
+    Outdated(u64),
+    #[error("cannot start a thread")]
+    Thread,
+}

@@ -1,0 +1,102 @@
+//! The settings and the state that the archive's tasks share within one process.
+
+use std::sync::{Arc, atomic::AtomicBool};
+
+use parking_lot::Mutex;
+use quoin_archive::{Kind, Object, Status, Storage};
+use quoin_base::{config::ArchiveConfig, error_chain::error_chain};
+use quoin_store::encryption::{self, KeyFile};
+use quoin_store::mvcc::change_set::Position;
+use tokio::sync::{Notify, watch};
+
+use super::{backlog::Backlog, error::Error};
+
+/// The archive's surroundings, which a simulation replaces.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct ArchiveTarget {
+    /// The directory or bucket.
+    pub storage: Arc<dyn Storage>,
+    /// Returns the keys for the next object. May block.
+    pub key: Arc<dyn Fn() -> Result<Option<KeyFile>, encryption::Error> + Send + Sync>,
+    /// Returns the milliseconds since 1970.
+    pub clock: Arc<dyn Fn() -> i64 + Send + Sync>,
+    /// The size at which a segment ends.
+    pub segment_bytes: usize,
+    /// The limit of the store's journal.
+    pub journal_bytes: usize,
+}
+
+/// A member's archive.
+#[derive(Debug)]
+pub(crate) struct Archive {
+    pub(super) config: ArchiveConfig,
+    pub(super) target: ArchiveTarget,
+    pub(super) status: watch::Sender<Status>,
+    pub(super) backlog: Mutex<Backlog>,
+    /// Makes the leader begin its next round early.
+    pub(super) wake: Notify,
+    /// After a successful round, the position of the store when that began. `None` after a failed
+    /// one, and while this member does not lead.
+    pub(super) caught_up: watch::Sender<Option<Position>>,
+    /// Set until this process has begun a timeline, if its history may have forked.
+    pub(super) must_branch: AtomicBool,
+}
+
+impl Archive {
+    pub(crate) fn new(config: ArchiveConfig, target: ArchiveTarget, must_branch: bool) -> Self {
+        Self {
+            status: watch::Sender::new(Status {
+                url: config.url.to_string(),
+                ..Status::default()
+            }),
+            config,
+            target,
+            backlog: Mutex::default(),
+            wake: Notify::new(),
+            caught_up: watch::Sender::new(None),
+            must_branch: must_branch.into(),
+        }
+    }
+
+    /// The status, which is at most a second old.
+    pub(crate) fn status(&self) -> watch::Receiver<Status> {
+        self.status.subscribe()
+    }
+
+    /// If this member leads and its storage works, waits until it has archived up to `position`.
+    pub(crate) async fn flush(&self, position: Position) {
+        self.wake.notify_one();
+        let mut caught_up = self.caught_up.subscribe();
+        // The sender lives in `self`, so the channel cannot close.
+        let _ = caught_up
+            .wait_for(|at| at.is_none_or(|at| at >= position))
+            .await;
+    }
+
+    pub(super) fn now(&self) -> i64 {
+        (self.target.clock)()
+    }
+
+    pub(super) fn count_upload(&self, object: &Object) {
+        self.status.send_modify(|status| {
+            status.uploaded_bytes += object.bytes;
+            match object.kind {
+                Kind::Base => status.bases_count += 1,
+                Kind::Segment => status.segments_count += 1,
+            }
+        });
+    }
+
+    /// Counts a failed attempt, and returns its text.
+    pub(super) fn count_failure(&self, error: &Error) -> String {
+        self.status.send_modify(|status| status.failures_count += 1);
+        error_chain(error)
+    }
+}
+
+impl std::fmt::Debug for ArchiveTarget {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("ArchiveTarget").finish_non_exhaustive()
+    }
+}

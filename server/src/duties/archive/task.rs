@@ -1,0 +1,43 @@
+//! Runs the archive's tasks, and the leader's for as long as its term lasts.
+
+use std::{future::pending, sync::Arc};
+
+use quoin_state::proposal::LeaderView;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::{hold, member::Member, monitor, rounds, shared::Archive, upkeep, worker::Worker};
+
+/// Runs until dropped. `archive` is `None` without `--archive`.
+pub(crate) async fn run(member: Member, archive: Option<Arc<Archive>>) {
+    let member = Arc::new(member);
+    let archiving = async {
+        let Some(archive) = &archive else {
+            return pending().await;
+        };
+        tokio::join!(monitor::run(&member, archive), lead(&member, archive))
+    };
+    tokio::join!(hold::run(&member, archive.as_deref()), archiving);
+}
+
+async fn lead(member: &Arc<Member>, archive: &Arc<Archive>) {
+    let mut leader = member.leader.clone();
+    let leads = |view: &LeaderView| view.leader == Some(member.member_id);
+    while let Ok(term) = leader.wait_for(leads).await.map(|view| view.term) {
+        let worker = Worker {
+            member: Arc::clone(member),
+            archive: Arc::clone(archive),
+            deposed: CancellationToken::new(),
+        };
+        let _stops_threads = worker.deposed.drop_guard_ref();
+        let chain = watch::Sender::new(None);
+        tokio::select! {
+            biased;
+            _ = leader.wait_for(|view| !leads(view) || view.term != term) => {}
+            () = rounds::run(&worker, term, &chain) => {}
+            () = upkeep::run(&worker, &chain) => {}
+        }
+        archive.caught_up.send_replace(None);
+        archive.status.send_modify(|status| status.failure = None);
+    }
+}

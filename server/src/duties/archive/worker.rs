@@ -1,0 +1,181 @@
+//! The leader's blocking work, on threads of low priority that end with its term.
+
+use std::time::{Duration, Instant};
+use std::{cell::Cell, io, sync::Arc};
+
+use quoin_archive::{Object, Stamp, Timeline, Writer};
+use quoin_base::blocking;
+use quoin_store::mvcc::{Feed, ReadTransaction, change_set::Position};
+use quoin_store::{backend, bbolt::Layout, etcd_file::Export};
+use tokio_util::sync::CancellationToken;
+
+use super::{error::Error, member::Member, shared::Archive};
+
+/// Segments of one round. The leader commits its progress between rounds.
+const SEGMENTS_MAX: usize = 8;
+
+/// While clients write, a base pauses for as long as its last step took, up to this.
+const PAUSE_MAX: Duration = Duration::from_millis(2);
+
+/// Clients count as writing for this long after a new revision.
+const BUSY_TIME: Duration = Duration::from_millis(100);
+
+const ROOM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs work for one term. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(super) struct Worker {
+    pub(super) member: Arc<Member>,
+    pub(super) archive: Arc<Archive>,
+    pub(super) deposed: CancellationToken,
+}
+
+/// A state after the first pass of its export. It no longer delays compaction.
+#[derive(Debug)]
+pub(super) struct Measured {
+    export: Export,
+    layout: Layout,
+    records: backend::ReadTransaction,
+}
+
+/// Slows a base down while clients write, and abandons it when it would harm the member.
+struct Throttle {
+    worker: Worker,
+    /// The view whose blocks the base keeps on disk.
+    records: backend::ReadTransaction,
+    step_began: Cell<Instant>,
+    /// The store's revision after the last step.
+    revision: Cell<i64>,
+    busy_until: Cell<Instant>,
+    room_checked: Cell<Instant>,
+}
+
+impl Worker {
+    /// Runs `work` on a thread.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(Self) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let worker = self.clone();
+        let done = blocking::run_at_low_priority("archive", move || work(worker));
+        done.await.ok_or(Error::Thread)?
+    }
+
+    /// Uploads the changes of `feed` after `from`, or the first few segments of them.
+    pub(super) async fn upload_segments(
+        &self,
+        timeline: Timeline,
+        feed: Feed,
+        mut from: Position,
+        stamps: Vec<Stamp>,
+    ) -> Result<Vec<Object>, Error> {
+        self.run(move |worker| {
+            let mut segments = Vec::new();
+            while from < feed.end() && segments.len() < SEGMENTS_MAX {
+                let write = |writer: Writer<'_>| writer.segment(&feed, from, &stamps);
+                let segment = worker.upload(&timeline, &|| worker.check_term(), write)?;
+                from = segment.to;
+                segments.push(segment);
+            }
+            Ok(segments)
+        })
+        .await
+    }
+
+    /// The first pass of a base, which does not touch the storage.
+    pub(super) async fn measure(&self, view: ReadTransaction) -> Result<Measured, Error> {
+        let members = self.member.cluster.members(self.member.node.membership());
+        self.run(move |worker| {
+            let records = view.backend().clone();
+            let throttle = Throttle::new(worker, records.clone());
+            let export = Export::new(view, members).cancelled_by(move || throttle.step().is_err());
+            let layout = export.measure().map_err(quoin_archive::Error::from)?;
+            // The writer throttles the second pass.
+            Ok(Measured {
+                export: export.cancelled_by(|| false),
+                layout,
+                records,
+            })
+        })
+        .await
+    }
+
+    /// The second pass. Returns `base` with its size.
+    pub(super) async fn upload_base(
+        &self,
+        timeline: Timeline,
+        base: Object,
+        state: Measured,
+    ) -> Result<Object, Error> {
+        let (revision, bytes) = (base.to.revision, state.layout.image_bytes());
+        tracing::info!(revision, bytes, "uploading a base to the archive");
+        self.run(move |worker| {
+            let (began, throttle) = (Instant::now(), Throttle::new(worker.clone(), state.records));
+            let write = |writer: Writer<'_>| writer.base(base, &state.export, &state.layout);
+            let base = worker.upload(&timeline, &|| throttle.step(), write)?;
+            tracing::info!(revision, took = ?began.elapsed(), "uploaded a base to the archive");
+            Ok(base)
+        })
+        .await
+    }
+
+    fn upload(
+        &self,
+        timeline: &Timeline,
+        pace: &dyn Fn() -> io::Result<()>,
+        write: impl FnOnce(Writer<'_>) -> Result<Object, quoin_archive::Error>,
+    ) -> Result<Object, Error> {
+        let target = &self.archive.target;
+        let key = (target.key)()?;
+        let object = write(Writer {
+            timeline,
+            key: key.as_ref(),
+            segment_bytes: target.segment_bytes,
+            pace,
+        })?;
+        self.archive.count_upload(&object);
+        Ok(object)
+    }
+
+    fn check_term(&self) -> io::Result<()> {
+        if self.deposed.is_cancelled() || self.member.quarantine.is_active() {
+            return Err(io::Error::other("this member no longer leads"));
+        }
+        Ok(())
+    }
+}
+
+impl Throttle {
+    fn new(worker: Worker, records: backend::ReadTransaction) -> Self {
+        let now = Instant::now();
+        Self {
+            revision: worker.member.store.revision().into(),
+            worker,
+            records,
+            step_began: now.into(),
+            busy_until: now.into(),
+            room_checked: now.into(),
+        }
+    }
+
+    fn step(&self) -> io::Result<()> {
+        let (member, now) = (&self.worker.member, Instant::now());
+        if now - self.room_checked.get() >= ROOM_CHECK_INTERVAL {
+            self.room_checked.set(now);
+            if member.backend.lacks_room_for(&self.records) {
+                return Err(io::Error::other(
+                    "it kept more old data than the volume has free",
+                ));
+            }
+        }
+        let revision = member.store.revision();
+        if self.revision.replace(revision) != revision {
+            self.busy_until.set(now + BUSY_TIME);
+        }
+        if now < self.busy_until.get() {
+            std::thread::sleep(PAUSE_MAX.min(now - self.step_began.get()));
+        }
+        self.step_began.set(Instant::now());
+        self.worker.check_term()
+    }
+}
