@@ -4,6 +4,7 @@
 //! settings are in docs/testing.md.
 #![expect(clippy::unwrap_used, reason = "a failing test is its error path")]
 
+mod archive;
 mod audit;
 mod authentication;
 mod back_to_etcd;

@@ -3,9 +3,10 @@
 //! Each folder imports only from those before it: `system` (binaries, processes, ports,
 //! deadlines), `network` (TLS, DNS, proxies that fail), [`interpose`] (disks and clocks that
 //! fail), [`cluster`] (members that know each other), `clients` (loads and their histories),
-//! [`conformance`] (calls recorded from etcd) and [`upgrade`] (data of older builds).
+//! [`conformance`] (calls recorded from etcd), [`upgrade`] (data of older builds) and [`archive`].
 //! The library reports through [`Error`] and never panics; the suites do that.
 
+pub mod archive;
 mod clients;
 pub mod cluster;
 pub mod conformance;

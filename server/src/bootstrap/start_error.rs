@@ -142,7 +142,8 @@ impl StartError {
             Self::Backend(_) | Self::Store(_) | Self::SmallState(_) => "failed to load the state",
             Self::NotForced { .. } => "failed to force a new cluster",
             Self::Encryption(_) | Self::NotEncrypted { .. } => "failed to set up encryption",
-            Self::Observers(_) | Self::Archive(_) => "failed to set up the audit log or tracing",
+            Self::Archive(_) => "failed to set up the archive",
+            Self::Observers(_) => "failed to set up the audit log or tracing",
             Self::AuthToken(_) => "failed to load the keys of --auth-token",
         }
     }

@@ -1,0 +1,254 @@
+//! The leader's side of the continuous backup: disasters, outages of the storage, forks, expiry.
+
+use std::{fs, path::PathBuf, process::Command, sync::Arc};
+
+use quoin_archive::{Storage, storage};
+use quoin_offline::archive::{Catalog, Fault};
+use quoin_proto::etcdserverpb::{CompactionRequest, PutRequest};
+use quoin_tests::cluster::{Cluster, Options, files_under};
+use quoin_tests::{archive::Disaster, http, wait};
+use tempfile::TempDir;
+
+use crate::support::{CALM, incompressible, put, put_request};
+
+/// An archive behind a link, which a test can point at a file to make every operation fail.
+struct Place(TempDir);
+
+impl Place {
+    fn new() -> Self {
+        let place = Self(tempfile::tempdir().unwrap());
+        fs::create_dir(place.path("works")).unwrap();
+        fs::write(place.path("fails"), "").unwrap();
+        place.switch_to("works");
+        place
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn switch_to(&self, name: &str) {
+        std::os::unix::fs::symlink(name, self.path("next")).unwrap();
+        fs::rename(self.path("next"), self.path("link")).unwrap();
+    }
+
+    fn url(&self) -> String {
+        format!("file://{}", self.path("link").display())
+    }
+
+    async fn cluster(&self, members_count: usize, flags: &[&str]) -> Cluster {
+        let archive = [
+            format!("--archive={}", self.url()),
+            "--archive-interval=200ms".into(),
+        ];
+        let cluster = Cluster::start(Options::new(members_count).flags(archive).flags(flags))
+            .await
+            .unwrap();
+        wait_metric(&cluster, "quoin_archive_revision", 1).await;
+        cluster
+    }
+
+    fn catalogs(&self) -> Vec<Catalog> {
+        let storage: Arc<dyn Storage> = storage::open(&self.url().parse().unwrap()).unwrap();
+        Catalog::read_all(&storage).unwrap()
+    }
+
+    /// The first and last revision of each span of each timeline.
+    fn spans(&self) -> Vec<Vec<(i64, i64)>> {
+        let revisions = |catalog: &Catalog| {
+            catalog
+                .spans()
+                .iter()
+                .map(|it| (it.first.to.revision, it.last.to.revision))
+                .collect()
+        };
+        self.catalogs().iter().map(revisions).collect()
+    }
+}
+
+/// Waits until every running member reports at least `least`.
+async fn wait_metric(cluster: &Cluster, name: &str, least: i64) {
+    for member in cluster.running() {
+        let port = cluster.member(member).unwrap().client_port;
+        let reached = wait::until(name, wait::DEADLINE, async || {
+            match http::metric(port, name).await {
+                Ok(value) if value >= least as f64 => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        });
+        reached.await.unwrap();
+    }
+}
+
+async fn put_archived(cluster: &Cluster) -> i64 {
+    let revision = put(cluster, 0, "key", "archived").await;
+    wait_metric(cluster, "quoin_archive_revision", revision).await;
+    revision
+}
+
+/// Writes versions that the compaction then makes obsolete.
+async fn overwrite_and_compact(cluster: &Cluster, physical: bool) -> i64 {
+    put(cluster, 0, "key", "obsolete").await;
+    let revision = put(cluster, 0, "key", "kept").await;
+    cluster
+        .kv(0)
+        .unwrap()
+        .compact(CompactionRequest { revision, physical })
+        .await
+        .unwrap();
+    revision
+}
+
+async fn restart(cluster: &mut Cluster) {
+    for member in cluster.running() {
+        cluster.terminate(member).await.unwrap();
+    }
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_destroyed_cluster_comes_back_from_its_archive() {
+    let place = Place::new();
+    // The default interval leaves 5 s of the allowed loss, too little beside other tests.
+    let interval = std::env::var("QUOIN_DISASTER_INTERVAL").unwrap_or("1s".into());
+    let flags = [
+        format!("--archive-interval={interval}"),
+        "--archive-base-interval=8s".into(),
+    ];
+    let disaster = Disaster {
+        url: place.url(),
+        options: Options::new(3).encrypted().flags(flags),
+    };
+    disaster.run(async { Ok(()) }).await.unwrap();
+    for file in files_under(&place.path("works")) {
+        let content = fs::read(&file).unwrap();
+        assert_eq!(
+            memchr::memmem::find(&content, b"overwritten"),
+            None,
+            "{file:?} is plain"
+        );
+    }
+}
+
+#[tokio::test]
+async fn held_history_outlasts_an_outage_with_a_compaction_and_restarts() {
+    let place = Place::new();
+    let mut cluster = place.cluster(3, &CALM).await;
+    place.switch_to("fails");
+    overwrite_and_compact(&cluster, false).await;
+    wait_metric(&cluster, "quoin_archive_lag_seconds", 1).await;
+    restart(&mut cluster).await;
+    place.switch_to("works");
+    let revision = put_archived(&cluster).await;
+    assert_eq!(place.spans(), [[(1, revision)]]);
+    wait_metric(&cluster, "etcd_debugging_mvcc_db_compaction_keys_total", 1).await;
+}
+
+#[tokio::test]
+async fn a_physical_compaction_ends_the_hold_and_a_base_closes_the_gap() {
+    let place = Place::new();
+    let mut cluster = place.cluster(1, &[]).await;
+    let before = put_archived(&cluster).await;
+    place.switch_to("fails");
+    let after = overwrite_and_compact(&cluster, true).await;
+    wait_metric(&cluster, "quoin_archive_gaps_total", 1).await;
+    let member = cluster.process(0).unwrap();
+    member
+        .wait_output("the archive has a gap", wait::DEADLINE)
+        .await
+        .unwrap();
+    place.switch_to("works");
+    wait_metric(&cluster, "quoin_archive_revision", after).await;
+    let last = put_archived(&cluster).await;
+    assert_eq!(place.spans(), [[(1, before), (after, last)]]);
+    assert_eq!(place.catalogs()[0].faults(), [Fault::Gap(before, after)]);
+}
+
+#[tokio::test]
+async fn held_history_is_released_before_it_fills_the_quota() {
+    let place = Place::new();
+    let cluster = place.cluster(1, &["--quota-backend-bytes=8000000"]).await;
+    place.switch_to("fails");
+    overwrite_and_compact(&cluster, false).await;
+    // The limit counts from the moment at which the compaction begins to wait.
+    wait_metric(&cluster, "quoin_archive_lag_seconds", 1).await;
+    for seed in 0..40 {
+        let request = PutRequest {
+            value: incompressible(seed, 100_000).into(),
+            ..put_request("key", "")
+        };
+        cluster.kv(0).unwrap().put(request).await.unwrap();
+    }
+    wait_metric(&cluster, "quoin_archive_gaps_total", 1).await;
+    wait_metric(&cluster, "etcd_debugging_mvcc_db_compaction_keys_total", 1).await;
+}
+
+#[tokio::test]
+async fn a_compaction_makes_the_leader_upload_at_once() {
+    let place = Place::new();
+    let cluster = place.cluster(1, &["--archive-interval=1h"]).await;
+    let revision = overwrite_and_compact(&cluster, false).await;
+    wait_metric(&cluster, "etcd_debugging_mvcc_db_compaction_keys_total", 1).await;
+    assert_eq!(place.spans(), [[(1, revision)]]);
+}
+
+#[tokio::test]
+async fn a_rolled_back_or_forced_member_begins_a_new_timeline() {
+    let place = Place::new();
+    let mut cluster = place.cluster(1, &[]).await;
+    let (data, copy) = (cluster.member(0).unwrap().data.clone(), place.path("copy"));
+    cluster.terminate(0).await.unwrap();
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .args([&data, &copy])
+            .status()
+            .unwrap()
+            .success()
+    );
+    restart(&mut cluster).await;
+    let lost = put_archived(&cluster).await;
+    cluster.terminate(0).await.unwrap();
+
+    // The other history overtakes the archived one before the leader can look.
+    place.switch_to("fails");
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&copy, &data).unwrap();
+    restart(&mut cluster).await;
+    let forked = overwrite_and_compact(&cluster, false).await;
+    place.switch_to("works");
+    wait_metric(&cluster, "quoin_archive_revision", forked).await;
+    assert_eq!(place.spans(), [[(1, lost)], [(forked, forked)]]);
+
+    cluster.set_flags(0, &["--force-new-cluster"]).unwrap();
+    restart(&mut cluster).await;
+    put_archived(&cluster).await;
+    assert_eq!(place.spans().len(), 3);
+}
+
+#[tokio::test]
+async fn expiry_leaves_an_unbroken_span() {
+    let place = Place::new();
+    let mut cluster = place
+        .cluster(
+            1,
+            &["--archive-base-interval=300ms", "--archive-retention=1s"],
+        )
+        .await;
+    put_archived(&cluster).await;
+    let mut first = files_under(&place.path("works"));
+    first.retain(|file| !file.ends_with("timeline.json"));
+    let expired = wait::until("expiry", wait::DEADLINE, async || {
+        let revision = put_archived(&cluster).await;
+        first
+            .iter()
+            .all(|file| !file.exists())
+            .then_some(revision)
+            .ok_or("old objects")
+    });
+    let revision = expired.await.unwrap();
+    cluster.kill_all().unwrap();
+    assert_eq!(place.catalogs()[0].faults(), []);
+    assert!(matches!(place.spans()[0][..], [(2.., last)] if last == revision));
+}
