@@ -1,8 +1,10 @@
 //! The places that hold an archive, behind one blocking trait.
 
+mod directory;
 mod interface;
 mod memory;
 mod open;
+mod watchdog;
 
 pub use interface::{Storage, Upload};
 pub use memory::Memory;
