@@ -75,25 +75,28 @@ impl Dialer {
         self.shared.timing.connect_timeout * factor + self.took
     }
 
-    /// Tries the URLs in turn; the error is that of the last one.
+    /// Tries the URLs in turn; the error is the first refusal, or else that of the last one.
     pub(super) async fn dial(&mut self, urls: &[String]) -> Result<Framed, DialError> {
         let peer = self.hello.to;
         let mut error = DialError::Unreachable(format!("member {peer:x} has no address"));
         let (limit, mut is_late) = (self.limit(), false);
         for url in urls {
             let began = Instant::now();
-            match self.attempt(url, limit).await {
+            let failure = match self.attempt(url, limit).await {
                 Some(Ok(framed)) => {
                     self.took = began.elapsed().min(self.shared.timing.dead_after);
                     (self.timeouts_count, self.refusal) = (0, None);
                     return Ok(framed);
                 }
-                Some(Err(failure)) => error = failure,
+                Some(Err(failure)) => failure,
                 None => {
                     is_late = true;
                     let text = format!("connect to {url}: no answer within {limit:.1?}");
-                    error = DialError::Unreachable(text);
+                    DialError::Unreachable(text)
                 }
+            };
+            if !matches!(error, DialError::Refused(_)) {
+                error = failure;
             }
         }
         self.timeouts_count += usize::from(is_late);
@@ -174,3 +177,36 @@ pub(super) async fn speaks_http(reader: &mut Reader, writer: &mut Writer, limit:
 /// Limits of successive attempts, in connect timeouts. The long ones get through on a link that
 /// is slower than measured; the short ones find the end of a partition soon.
 const LIMIT_FACTORS: [u32; 4] = [1, 2, 1, 3];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::{Accepted, Transport, contract};
+    use futures_util::future::{BoxFuture, FutureExt, err, pending};
+
+    /// The URL `untrusted` fails as a bad certificate does, and every other is unreachable.
+    struct Failing;
+
+    impl Transport for Failing {
+        fn connect(&self, url: &str) -> BoxFuture<'static, io::Result<Connection>> {
+            match url {
+                "untrusted" => err(io::ErrorKind::InvalidData.into()).boxed(),
+                _ => err(io::ErrorKind::ConnectionRefused.into()).boxed(),
+            }
+        }
+
+        fn accept(&self) -> BoxFuture<'_, io::Result<Accepted>> {
+            pending().boxed()
+        }
+    }
+
+    #[tokio::test]
+    async fn an_unreachable_url_does_not_hide_a_refusal() {
+        let peers = contract::patient_peers(Arc::new(Failing));
+        let mut dialer = Dialer::new(Arc::clone(peers.shared()), 2, Class::Control, false);
+        for urls in [["untrusted", "down"], ["down", "untrusted"]] {
+            let dialled = dialer.dial(&urls.map(String::from)).await;
+            assert!(matches!(dialled, Err(DialError::Refused(_))), "{urls:?}");
+        }
+    }
+}
