@@ -1,0 +1,158 @@
+//! The operations of a [`Storage`] as S3 requests.
+
+use std::{fmt, io, ops::ControlFlow, sync::Arc};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::{GetOptions, ListResult, ObjectStore, ObjectStoreExt, path::Path};
+use quoin_base::config::BucketLocation;
+
+use super::driver::{Driver, TIMEOUT};
+use super::{client, transport::Download, upload::ObjectUpload};
+use crate::storage::{Storage, Upload};
+
+/// A quarter of S3's limit, so that a server which deletes one by one answers within the timeout.
+const DELETED_AT_ONCE: usize = 250;
+
+pub(in crate::storage) struct Bucket {
+    driver: Arc<Driver>,
+    /// Empty, or ends with a slash.
+    prefix: String,
+}
+
+impl Bucket {
+    pub(in crate::storage) fn open(
+        location: &BucketLocation,
+        variables: &[(String, String)],
+    ) -> io::Result<Self> {
+        let client = client::build(location, variables).map_err(io::Error::other)?;
+        let slash = if location.prefix.is_empty() { "" } else { "/" };
+        Ok(Self {
+            driver: Arc::new(Driver::new(client)),
+            prefix: location.prefix.clone() + slash,
+        })
+    }
+
+    fn key(&self, name: &str) -> io::Result<Path> {
+        Path::parse(self.prefix.clone() + name).map_err(io::Error::other)
+    }
+
+    /// Visits the pages of the names that are `start` and a rest which sorts after `after`.
+    fn pages(
+        &self,
+        start: &str,
+        after: &str,
+        visit: &mut dyn FnMut(ListResult) -> ControlFlow<()>,
+    ) -> io::Result<()> {
+        let prefix = self.prefix.clone() + start;
+        let mut offset = (!after.is_empty()).then(|| prefix.clone() + after);
+        let mut token = None;
+        loop {
+            let options = PaginatedListOptions {
+                offset: offset.take(),
+                delimiter: Some("/".into()),
+                page_token: token.clone(),
+                ..PaginatedListOptions::default()
+            };
+            let prefix = prefix.clone();
+            let page = self.driver.call(TIMEOUT, |s3| async move {
+                s3.list_paginated(Some(&prefix), options).await
+            })?;
+            let next = page.page_token.filter(|next| !next.is_empty());
+            if visit(page.result).is_break() || next.is_none() {
+                return Ok(());
+            }
+            if next == token {
+                return Err(io::Error::other("S3 repeats a page of the listing"));
+            }
+            token = next;
+        }
+    }
+}
+
+impl Storage for Bucket {
+    fn create(&self, name: &str) -> io::Result<Box<dyn Upload>> {
+        let driver = Arc::clone(&self.driver);
+        Ok(Box::new(ObjectUpload::new(driver, self.key(name)?)))
+    }
+
+    fn read(&self, name: &str, out: &mut dyn io::Write) -> io::Result<()> {
+        let (key, mut options) = (self.key(name)?, GetOptions::default());
+        options.extensions.insert(Download);
+        let mut body = self.driver.call(TIMEOUT, |s3| async move {
+            Ok(s3.get_opts(&key, options).await?.into_stream())
+        })?;
+        loop {
+            let next = |_| async move { Ok(body.try_next().await?.zip(Some(body))) };
+            let Some((chunk, rest)) = self.driver.call(TIMEOUT, next)? else {
+                return Ok(());
+            };
+            out.write_all(&chunk)?;
+            body = rest;
+        }
+    }
+
+    fn exists(&self, name: &str) -> io::Result<bool> {
+        let key = self.key(name)?;
+        let mut is_there = self
+            .driver
+            .call(TIMEOUT, |s3| async move { Ok(s3.head(&key).await.is_ok()) })?;
+        if !is_there {
+            // A failed HEAD has no body that tells a missing key from a missing bucket.
+            let key = self.key(name)?;
+            self.pages(name, "", &mut |page| {
+                is_there |= page.objects.iter().any(|object| object.location == key);
+                ControlFlow::Continue(())
+            })?;
+        }
+        Ok(is_there)
+    }
+
+    fn list(
+        &self,
+        folder: &str,
+        (after, before): (&str, &str),
+        visit: &mut dyn FnMut(&str, u64),
+    ) -> io::Result<()> {
+        let start = format!("{}{folder}/", self.prefix);
+        self.pages(&format!("{folder}/"), after, &mut |page| {
+            let mut flow = ControlFlow::Continue(());
+            for object in page.objects {
+                // The empty object that some tools create for a folder has no such rest.
+                match object.location.as_ref().strip_prefix(&start) {
+                    Some(name) if name >= before => flow = ControlFlow::Break(()),
+                    Some(name) if name > after => visit(name, object.size),
+                    _ => {}
+                }
+            }
+            flow
+        })
+    }
+
+    fn folders(&self) -> io::Result<Vec<String>> {
+        let mut folders = Vec::new();
+        self.pages("", "", &mut |page| {
+            let names = page.common_prefixes.iter().filter_map(Path::filename);
+            folders.extend(names.map(str::to_owned));
+            ControlFlow::Continue(())
+        })?;
+        Ok(folders)
+    }
+
+    fn delete(&self, names: &[String]) -> io::Result<()> {
+        names.chunks(DELETED_AT_ONCE).try_for_each(|names| {
+            let keys: io::Result<Vec<_>> = names.iter().map(|name| self.key(name)).collect();
+            let keys = stream::iter(keys?).map(Ok).boxed();
+            self.driver.call(TIMEOUT, |s3| {
+                s3.delete_stream(keys).map_ok(drop).try_collect()
+            })
+        })
+    }
+}
+
+/// Leaves out the client, which holds credentials.
+impl fmt::Debug for Bucket {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_tuple("Bucket").field(&self.prefix).finish()
+    }
+}
