@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use tokio::task::LocalSet;
 
 use crate::{
-    Error, Result, compaction,
+    Error, Result, archive, compaction,
     compare::{costs, metric::Metric, sample::Sample, session, statistics::Spread},
     connection::Access,
     field,
@@ -73,6 +73,7 @@ pub fn run(command: Command) -> Result<()> {
         Command::Compare(flags) => local(session::run(flags.resolved()))?,
         Command::Field(flags) => local(field::run(&flags))?,
         Command::Costs(flags) => local(costs::run(&flags))?,
+        Command::Archive(flags) => local(archive::run(&flags))?,
         Command::Compaction(flags) => local(compaction::run(&flags))?,
         Command::Overload(flags) => local(overload::run(&flags))?,
     }

@@ -2,7 +2,8 @@
 
 use std::{net::SocketAddr, num::NonZero, path::PathBuf};
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, ValueEnum};
+use quoin_server::config::ArchiveUrl;
 
 /// Load generator for endpoints of the etcd v3 API.
 #[derive(Debug, Parser)]
@@ -40,6 +41,8 @@ pub enum Command {
     Field(FieldFlags),
     /// Measure the CPU that encryption, tracing, the audit log and `top` add to a call.
     Costs(CostsFlags),
+    /// Measure what --archive costs a cluster, and the speed of `quoinctl archive extract`.
+    Archive(ArchiveFlags),
     /// Put beside a compaction of a large history, and without.
     Compaction(CompactionFlags),
     /// Run heavy clients beside a light one, on Quoin and etcd; fails if Quoin misses a bound.
@@ -252,6 +255,48 @@ pub struct CostsFlags {
     /// File of the report.
     #[arg(long, default_value = "docs/benchmarks/costs.md")]
     pub output: PathBuf,
+}
+
+/// Flags of `archive`.
+#[derive(Args, Clone, Debug)]
+pub struct ArchiveFlags {
+    /// The Quoin binary; without it, built first if necessary.
+    #[arg(long)]
+    pub quoin: Option<PathBuf>,
+    /// The quoinctl binary; without it, built first if necessary.
+    #[arg(long)]
+    pub quoinctl: Option<PathBuf>,
+    /// Archive below this URL, and leave the objects there; without it, in a temporary folder.
+    #[arg(long)]
+    pub url: Option<ArchiveUrl>,
+    /// Run only these parts; may be repeated.
+    #[arg(long, value_delimiter = ',')]
+    pub only: Vec<ArchivePart>,
+    /// Rounds of the parts cpu and latency.
+    #[arg(long, default_value = "3")]
+    pub rounds: NonZero<usize>,
+    /// Puts per second of the part latency.
+    #[arg(long, default_value = "1000")]
+    pub rate: NonZero<u32>,
+    /// Size and length of every load, as a multiple of the usual ones; 0.001 to 100.
+    #[arg(long, default_value_t = 1.0, value_parser = scale)]
+    pub scale: f64,
+    /// File of the report.
+    #[arg(long, default_value = "docs/benchmarks/archive.md")]
+    pub output: PathBuf,
+}
+
+/// The parts of `archive`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum ArchivePart {
+    /// CPU per put, plain and sealed.
+    Cpu,
+    /// p99 of puts, also during bases.
+    Latency,
+    /// Speed and memory of `quoinctl archive extract`.
+    Extract,
+    /// Objects written without changes.
+    Idle,
 }
 
 /// Flags of `compaction`.

@@ -8,8 +8,9 @@
 //! what a client does, [`arrivals`] when. [`usage`] reads what each server
 //! process spent. [`compare`] starts two systems in turn and [`report`] writes
 //! what came out. [`overload`] runs heavy clients beside a light one, and [`field`]
-//! everyday loads over delayed links and disks.
+//! everyday loads over delayed links and disks. [`archive`] measures the continuous backup.
 
+pub mod archive;
 pub mod arrivals;
 pub mod commands;
 pub mod compaction;

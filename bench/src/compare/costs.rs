@@ -47,10 +47,10 @@ use crate::{
 const MEMBERS_COUNT: usize = 3;
 const CLIENTS_COUNT: usize = 1000;
 const CONNECTIONS_COUNT: usize = 100;
-const VALUE_BYTES: usize = 256;
+pub(crate) const VALUE_BYTES: usize = 256;
 
 /// Puts of one slice: about half a second on two processors.
-const SLICE_PUTS_COUNT: u64 = 10_000;
+pub(crate) const SLICE_PUTS_COUNT: u64 = 10_000;
 
 /// Slices of each cluster in one round.
 const SLICES_COUNT: usize = 10;
@@ -80,9 +80,9 @@ enum Setup {
 
 /// What one cluster did in the slices of a round.
 #[derive(Clone, Copy, Debug, Default)]
-struct Tally {
+pub(crate) struct Tally {
     puts_count: u64,
-    errors_count: u64,
+    pub(crate) errors_count: u64,
     busy: Duration,
 }
 
@@ -178,12 +178,20 @@ impl Setup {
     }
 }
 
+impl Tally {
+    /// CPU per put of a cluster that used `cpu_seconds` in a round, less its idle use.
+    pub(crate) fn put_micros(self, cpu_seconds: f64, round: Duration, idle_share: f64) -> f64 {
+        let idle = round.saturating_sub(self.busy).as_secs_f64() * idle_share;
+        (cpu_seconds - idle) * 1e6 / self.puts_count as f64
+    }
+}
+
 fn audit_log(member: &Member) -> PathBuf {
     member.log.with_extension("audit")
 }
 
 /// The share of one processor that an idle cluster uses, as the mean of all clusters.
-fn idle_share(clusters: &[Deployment]) -> Result<f64> {
+pub(crate) fn idle_share(clusters: &[Deployment]) -> Result<f64> {
     thread::sleep(REST);
     let before: f64 = cpu_seconds(clusters)?.iter().sum();
     thread::sleep(IDLE);
@@ -193,14 +201,12 @@ fn idle_share(clusters: &[Deployment]) -> Result<f64> {
 
 fn round(clusters: &[Deployment], idle_share: f64, number: usize) -> Result<Round> {
     let (started, before) = (Instant::now(), cpu_seconds(clusters)?);
-    let tallies = put_slices(clusters, number)?;
+    let tallies = put_slices(clusters, number, SLICE_PUTS_COUNT)?;
     thread::sleep(REST);
     let (elapsed, after) = (started.elapsed(), cpu_seconds(clusters)?);
     let put_micros = |setup: Setup| {
         let position = setup as usize;
-        let tally = tallies[position];
-        let idle = elapsed.saturating_sub(tally.busy).as_secs_f64() * idle_share;
-        (after[position] - before[position] - idle) * 1e6 / tally.puts_count as f64
+        tallies[position].put_micros(after[position] - before[position], elapsed, idle_share)
     };
     let call_micros = put_micros(Setup::Baseline);
     let added_by = |setup: Setup| Cost {
@@ -226,7 +232,11 @@ fn round(clusters: &[Deployment], idle_share: f64, number: usize) -> Result<Roun
 }
 
 /// Gives every cluster the slices of round `number`.
-fn put_slices(clusters: &[Deployment], number: usize) -> Result<Vec<Tally>> {
+pub(crate) fn put_slices(
+    clusters: &[Deployment],
+    number: usize,
+    slice_puts_count: u64,
+) -> Result<Vec<Tally>> {
     let keys = Keys::new(Prefix::Written, KEYS_WRITTEN_COUNT);
     let count = clusters.len();
     let mut tallies = vec![Tally::default(); count];
@@ -236,7 +246,7 @@ fn put_slices(clusters: &[Deployment], number: usize) -> Result<Vec<Tally>> {
         let stride = 1 + turn % (count - 1);
         for step in 0..count {
             let position = (turn + step * stride) % count;
-            let puts = Puts::new(keys, VALUE_BYTES, false).limited(SLICE_PUTS_COUNT);
+            let puts = Puts::new(keys, VALUE_BYTES, false).limited(slice_puts_count);
             let outcome = load::run(&options(&clusters[position], turn), &Workload::Put(puts))?;
             let tally = &mut tallies[position];
             tally.puts_count += outcome.recorder.operations_count;
@@ -274,13 +284,13 @@ fn recording(call_micros: f64, calls_per_second: f64) -> Cost {
     }
 }
 
-fn options(cluster: &Deployment, seed: usize) -> Options {
+pub(crate) fn options(cluster: &Deployment, seed: usize) -> Options {
     let endpoints = cluster.endpoints.clone();
     Options::to_the_end(endpoints, CLIENTS_COUNT, CONNECTIONS_COUNT, seed as u64)
 }
 
 /// The CPU time of each cluster's members together, since their start.
-fn cpu_seconds(clusters: &[Deployment]) -> Result<Vec<f64>> {
+pub(crate) fn cpu_seconds(clusters: &[Deployment]) -> Result<Vec<f64>> {
     let of = |cluster: &Deployment| -> Result<f64> {
         let usages = cluster.usages()?;
         Ok(usages.iter().map(|usage| usage.cpu.as_secs_f64()).sum())

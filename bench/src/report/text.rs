@@ -48,7 +48,7 @@ fn decimals(spread: Option<Spread>, count: usize) -> String {
 }
 
 /// Three significant digits or so.
-pub(super) fn number(value: f64) -> String {
+pub(crate) fn number(value: f64) -> String {
     match value.abs() {
         large if large >= 100.0 => format!("{value:.0}"),
         medium if medium >= 10.0 => format!("{value:.1}"),
