@@ -6,6 +6,7 @@
 //! [`fuzz`] generates input for parsers. [`planted`] tests the checkers with deliberate bugs, and
 //! [`record`] keeps the results of long runs. The reference is docs/fault-tools.md.
 
+mod archive;
 pub mod checker;
 pub mod failpoints;
 pub mod fuzz;

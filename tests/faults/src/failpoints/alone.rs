@@ -26,7 +26,7 @@ const VALUE_BYTES: usize = 64 << 10;
 
 /// The cluster of one case. It outlives the scene, so that it can be kept if that fails.
 pub(super) struct OwnCluster {
-    engine_flag: String,
+    pub(super) engine_flag: String,
     /// The one that was made last.
     pub(super) cluster: Option<Cluster>,
 }

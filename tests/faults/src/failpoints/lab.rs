@@ -61,14 +61,16 @@ pub struct Played {
 }
 
 impl Lab {
-    /// Starts members and load.
-    pub(super) async fn open(members_count: usize, engine: &str) -> Result<Self> {
-        let engine = format!("--backend-engine={engine}");
-        let options = Options::new(members_count)
+    /// The members of every lab.
+    pub(super) fn options() -> Options {
+        Options::new(3)
             .wired()
             .flags(FLAGS)
-            .flags([engine])
-            .flags([format!("--wal-segment-bytes={SEGMENT_BYTES}")]);
+            .flags([format!("--wal-segment-bytes={SEGMENT_BYTES}")])
+    }
+
+    /// Starts members and load.
+    pub(super) async fn open(options: Options) -> Result<Self> {
         let cluster = Cluster::start(options).await?;
         let counters = Counters::start(&cluster.urls(), VALUE_BYTES);
         counters.wait_acknowledged(PUTS_AFTER).await?;

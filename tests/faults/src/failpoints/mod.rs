@@ -6,6 +6,7 @@
 //! acknowledged, and hold the same.
 
 mod alone;
+mod archiving;
 mod churn;
 mod conversion;
 mod counters;
@@ -85,7 +86,7 @@ pub async fn run(cases: &[Case], engine: &str, mut told: impl FnMut(&Outcome)) -
 async fn play_in_lab(lab: &mut Option<Lab>, engine: &str, case: &Case) -> Result<Played, String> {
     let mut open = match lab.take().filter(Lab::is_young) {
         Some(lab) => lab,
-        None => Lab::open(3, engine)
+        None => Lab::open(Lab::options().flags([format!("--backend-engine={engine}")]))
             .await
             .map_err(|error| error.to_string())?,
     };

@@ -39,10 +39,13 @@ pub enum Scene {
     Adoption,
     /// A member with plain data starts with a key for the first time.
     Encryption,
+    /// The leader of three uploads to an archive and expires its objects.
+    Archive,
 }
 
 /// The points that are not met in [`Scene::Steady`], by the beginning of their names.
-const SCENES: [(&str, Scene); 28] = [
+const SCENES: [(&str, Scene); 29] = [
+    ("archive-", Scene::Archive),
     ("wal-open-", Scene::Start),
     ("wal-close-", Scene::Stop),
     ("wal-extend-", Scene::Founding),
@@ -95,6 +98,7 @@ pub(super) async fn play_alone(own: &mut OwnCluster, case: &Case) -> Option<Resu
         Scene::Offline => super::alone::offline(own, case).await,
         Scene::Adoption => super::conversion::adoption(own, case).await,
         Scene::Encryption => super::conversion::encryption(own, case).await,
+        Scene::Archive => super::archiving::archive(own, case).await,
         _ => return None,
     })
 }

@@ -1,8 +1,8 @@
 //! Clients of a simulated cluster: what they share, and their clock.
 //!
 //! Their calls enter any member through its method table. What they
-//! ask is in `asking` (keys), `leases`, `watching`, `tenants` and `reverts`; what they were told
-//! is judged at the end of the run (`judge`), and some of it at once (`oracle`).
+//! ask is in `asking` (keys), `leases`, `watching`, `tenants`, `reverts` and `foreign`; what they
+//! were told is judged at the end of the run (`judge`), and some of it at once (`oracle`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 
-use super::Plant;
 use super::asking::Asker;
 use super::hosts::Hosts;
 use super::leases::{Holder, LeaseRun};
@@ -23,6 +22,7 @@ use super::reverts::Reverter;
 use super::stepped::SteppedRuntime;
 use super::tenants::Tenants;
 use super::watching::{Watched, Watcher};
+use super::{Plant, foreign, process};
 use crate::checker::operation::{Key, Operation};
 
 /// All clients, on a runtime of their own.
@@ -132,6 +132,10 @@ impl Clients {
             let (shared, random) = (Arc::clone(&shared), random.fork());
             askers.push(tasks.spawn(Reverter { shared, random }.run()));
         }
+        // Outside a process that simulates, these long entries would be applied on real threads.
+        if (5..9).contains(&(seed % FOREIGN_SEEDS)) && process::time().is_some() {
+            askers.push(tasks.spawn(foreign::run(Arc::clone(&shared), random.fork())));
+        }
         Ok(Self {
             runtime,
             askers,
@@ -185,3 +189,5 @@ impl Clients {
 const AUTHENTICATED_SEEDS: u64 = 3;
 /// One seed in so many reads the past and reverts (`reverts`).
 const REVERTING_SEEDS: u64 = 2;
+/// Four of so many seeds apply foreign changes (`foreign`); two of those have an archive.
+const FOREIGN_SEEDS: u64 = 11;

@@ -179,6 +179,7 @@ impl SimulatedMember {
         let eye = Eye {
             member: id,
             oracle: around.oracle.clone(),
+            archive: around.archive.clone(),
         };
         let ground = Ground {
             config: around.server_config(id)?,
@@ -190,10 +191,11 @@ impl SimulatedMember {
             metrics: Arc::clone(&around.metrics),
             observer: Arc::new(eye),
         };
+        let target = around.archive.map(|archive| archive.target.clone());
         let started = Arc::new(Mutex::new(None));
         let result = Arc::clone(&started);
         tasks.spawn(async move {
-            let running = Running::start(ground).await;
+            let running = Running::start_archiving(ground, target).await;
             *result.lock() = Some(running.map_err(|error| why(&error)));
         });
         Ok(Process {

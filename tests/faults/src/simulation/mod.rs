@@ -14,6 +14,7 @@
 //! sled, and the threads of log and checkpoints, which pumps stand for.
 
 mod apart;
+mod archive;
 mod asking;
 mod changes;
 mod churn;
@@ -22,6 +23,7 @@ mod disk;
 #[cfg(test)]
 mod failover;
 mod field;
+mod foreign;
 mod hosts;
 mod judge;
 mod leases;
@@ -51,6 +53,9 @@ use serde::{Deserialize, Serialize};
 
 pub use apart::run_apart;
 pub use situation::Situation;
+
+/// Of all simulated clusters.
+const CLUSTER_ID: u64 = 7;
 
 /// A fault of the simulation itself, to prove that it would be seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, clap::ValueEnum)]

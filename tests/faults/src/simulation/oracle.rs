@@ -24,6 +24,7 @@ use quoin_server::backend::Digest;
 use quoin_server::bootstrap::{Observer, Seen};
 use quoin_server::mvcc::Store;
 
+use super::archive::SimulatedArchive;
 use super::changes::Changes;
 use super::record::Record;
 
@@ -86,6 +87,7 @@ pub(super) fn content(payload: &[u8]) -> u64 {
 pub(super) struct Eye {
     pub(super) member: u64,
     pub(super) oracle: Oracle,
+    pub(super) archive: Option<Arc<SimulatedArchive>>,
 }
 
 impl Observer for Eye {
@@ -95,6 +97,9 @@ impl Observer for Eye {
 
     fn applied(&self, at: LogId, content: &[u8], state: &Seen<'_>) {
         self.oracle.applied(self.member, at, content, state);
+        if let Some(archive) = &self.archive {
+            archive.applied(at.index, content, state.store);
+        }
     }
 }
 

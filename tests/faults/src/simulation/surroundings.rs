@@ -9,12 +9,13 @@ use quoin_server::backend::{self, SimulatedEngine};
 use quoin_server::config::{self, ServerConfig};
 use quoin_server::telemetry::metrics::Metrics;
 
-use super::Plant;
+use super::archive::SimulatedArchive;
 use super::hosts::Hosts;
 use super::network::Network;
 use super::oracle::Oracle;
 use super::random::Random;
 use super::record::Record;
+use super::{CLUSTER_ID, Plant};
 
 /// What all members share.
 #[derive(Clone)]
@@ -28,6 +29,7 @@ pub(super) struct Surroundings {
     pub(super) metrics: Arc<Metrics>,
     /// Encrypts every member's log and state.
     pub(super) cipher: Option<Arc<dyn Cipher>>,
+    pub(super) archive: Option<Arc<SimulatedArchive>>,
     /// The members differ in their leader priority.
     pub(super) has_priorities: bool,
     sizes: Sizes,
@@ -84,6 +86,7 @@ impl Surroundings {
             engine,
             metrics: Arc::new(Metrics::new(false).map_err(std::io::Error::other)?),
             cipher: None,
+            archive: None,
             has_priorities: false,
             sizes,
         })
@@ -148,6 +151,7 @@ impl Surroundings {
                 self.sizes.hash_interval
             ));
         }
+        flags.extend(self.archive.iter().flat_map(|it| it.flags.clone()));
         match config::load(&flags, &[]) {
             Ok(loaded) => Ok(loaded.config),
             Err(error) => Err(format!("{error:?}")),
@@ -168,7 +172,5 @@ impl Surroundings {
     }
 }
 
-/// Of all simulated clusters.
-const CLUSTER_ID: u64 = 7;
 /// Nothing is ever there.
 const DATA_DIRECTORY: &str = "/simulated";

@@ -14,6 +14,7 @@ use quoin_raft::StopReason;
 use quoin_raft::storage::Loss;
 use quoin_server::encryption::{KeyFile, Keyring};
 
+use super::archive::SimulatedArchive;
 use super::changes::Changes;
 use super::clients::Clients;
 use super::judge::{Times, judge};
@@ -87,6 +88,15 @@ impl World {
         if seed % ENCRYPTED_SEEDS < 3 {
             around.cipher = Some(Arc::new(Keyring::new(&KeyFile::ephemeral())));
             record.count("encrypted");
+        }
+        // Outside a process that simulates, the archive's work would run on real threads.
+        if (3..7).contains(&(seed % ARCHIVED_SEEDS)) && process::time().is_some() {
+            let archive = around
+                .archive
+                .insert(Arc::new(SimulatedArchive::draw(seed, &record)));
+            if settings.is_calm {
+                archive.heal();
+            }
         }
         let count = random.pick(&[1, 3, 3, 3, 3, 4, 5, 5]).unwrap_or(3);
         let drawn = Situation::OF_THE_FIELD.get((seed % FIELD_SEEDS) as usize);
@@ -189,7 +199,10 @@ impl World {
         if settings.situation == Some(Situation::LatePut) {
             self.begin_late_put();
         }
-        self.run_until(ended + RECOVERY_MAX, Self::is_settled);
+        self.run_until(ended + RECOVERY_MAX, |world| {
+            let archive = world.around.archive.as_ref();
+            world.is_settled() && archive.is_none_or(|archive| archive.settled(calm).is_ok())
+        });
         if self.record.violation().is_none() {
             if self.is_settled() {
                 self.judge(calm);
@@ -222,6 +235,9 @@ impl World {
             }
         }
         self.network.deliver(now);
+        if let Some(archive) = &self.around.archive {
+            archive.step(now);
+        }
         self.come_and_go(now);
         let mut ran: Vec<u64> = self.members.keys().copied().collect();
         self.random.shuffle(&mut ran);
@@ -353,6 +369,9 @@ impl World {
         self.record.note("calm", &[]);
         self.next_fault = u64::MAX;
         self.strike(Fault::Heal);
+        if let Some(archive) = &self.around.archive {
+            archive.heal();
+        }
         self.network.set_weather(Weather {
             latency_max: 2,
             lost: 0,
@@ -468,6 +487,9 @@ impl World {
         if let Err(broken) = judge(&self.clients.shared, times, is_searched) {
             self.record.violated(|| broken);
         }
+        if let Some(archive) = &self.around.archive {
+            archive.judge(calm);
+        }
     }
 
     fn outcome(self) -> Outcome {
@@ -507,6 +529,8 @@ const FIELD_SEEDS: u64 = 23;
 const SCATTERED_SEEDS: u64 = 4;
 /// In the first three of so many seeds the members encrypt their logs and states.
 const ENCRYPTED_SEEDS: u64 = 7;
+/// Four of so many seeds have an archive.
+const ARCHIVED_SEEDS: u64 = 11;
 /// In one seed of so many the leader keeps changing while the clients end (`churn`).
 const CHURNED_SEEDS: u64 = 5;
 /// Milliseconds after which the oracle forgets what no member can hold any more.

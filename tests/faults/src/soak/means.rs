@@ -38,6 +38,8 @@ pub struct Means {
     pub tls: bool,
     /// Members encrypt their data directories, which are searched for plain text in the end.
     pub encrypted: bool,
+    /// Members write an archive, which must restore their state in the end.
+    pub archive: bool,
     /// Constant delays, of which a round's seed draws one; none if it is empty.
     pub delays: Vec<Delays>,
     /// Further flags of every member.
@@ -57,6 +59,7 @@ impl Default for Means {
             has_failpoints: quoin_failpoint::is_built_in(),
             tls: false,
             encrypted: false,
+            archive: false,
             delays: Vec::new(),
             flags: Vec::new(),
             variables: Vec::new(),

@@ -39,7 +39,7 @@ use super::{
         informer::{self, Informed},
     },
 };
-use crate::{Error, Result, checker::operation::Operation};
+use crate::{Error, Result, archive::ArchiveDirectory, checker::operation::Operation};
 
 /// Watches of everything.
 const WATCHES_COUNT: usize = 3;
@@ -52,6 +52,9 @@ const CACHES_FROM: u32 = 901;
 
 /// Until a cluster without faults must be whole again.
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
+
+/// Between two bases of an archive, so that a round has several and expires some.
+const BASE_SECONDS: u64 = 5;
 
 /// What a round is made of.
 #[derive(Clone, Debug)]
@@ -128,7 +131,12 @@ pub async fn carry_out(settings: &Settings, plan: &[Planned]) -> Result<Outcome>
 }
 
 async fn own_round(means: &Means, settings: &Settings, plan: &[Planned]) -> Result<Outcome> {
-    let cluster = Cluster::start(means.options(settings.seed)).await?;
+    let archive = means.archive.then(ArchiveDirectory::create).transpose()?;
+    let flags = archive
+        .iter()
+        .flat_map(|archive| archive.flags(BASE_SECONDS));
+    let options = means.options(settings.seed).flags(flags);
+    let cluster = Cluster::start(options).await?;
     if means.encrypted {
         plaintext::write_canary(&cluster).await?;
     }
@@ -140,7 +148,7 @@ async fn own_round(means: &Means, settings: &Settings, plan: &[Planned]) -> Resu
         Arc::clone(&round.shared.recorder),
         round.shared.told.clone(),
     );
-    let mut nemesis = Nemesis::new(cluster, means.clone(), recorder, told, addresses);
+    let mut nemesis = Nemesis::new(cluster, means.clone(), recorder, told, addresses.clone());
     nemesis.set_delays(Delays::draw(settings.seed, &means.delays))?;
     let mut problems = Vec::new();
     problems.extend(nemesis.run(plan).await.err());
@@ -150,6 +158,14 @@ async fn own_round(means: &Means, settings: &Settings, plan: &[Planned]) -> Resu
     let spans = std::mem::take(&mut nemesis.spans);
     let mut outcome = round.end(healed, settings, spans).await;
     outcome.recoveries = nemesis.recoveries.clone();
+    if let Some(archive) = archive {
+        let url = addresses.all().pop().unwrap_or_default();
+        let problem = archive.check(&mut nemesis.cluster, &url).await.err();
+        outcome
+            .verdict
+            .violations
+            .extend(problem.map(|error| error.to_string()));
+    }
     outcome.logs = nemesis.cluster.logs();
     let violations = &mut outcome.verdict.violations;
     violations.append(&mut nemesis.problems);

@@ -278,6 +278,7 @@ impl Matrix {
                 command.extend(delays.map(|it| format!(" --delays {}", it.get_name())));
                 command.push_str(if means.tls { " --tls" } else { "" });
                 command.push_str(if means.encrypted { " --encrypted" } else { "" });
+                command.push_str(if means.archive { " --archive" } else { "" });
             }
             round::Target::Outside(outside) => {
                 if side.may_disturb {

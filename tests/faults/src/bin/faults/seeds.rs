@@ -90,8 +90,14 @@ impl Totals {
 }
 
 /// Kinds of events that are no faults.
-const ORDINARY: [&str; 31] = [
+const ORDINARY: [&str; 39] = [
     "apply",
+    "archive",
+    "archive-expiry",
+    "archive-gap",
+    "archive-object",
+    "archive-restore",
+    "archive-restore-keys",
     "arrive",
     "calm",
     "compact",
@@ -99,6 +105,8 @@ const ORDINARY: [&str; 31] = [
     "delete",
     "disk",
     "encrypted",
+    "foreign-applied",
+    "foreign-refused",
     "grant",
     "heal",
     "install",

@@ -59,6 +59,10 @@ pub(crate) struct Soak {
     /// round. With --other-binary, that build must support encryption too.
     #[arg(long)]
     encrypted: bool,
+    /// Starts the members with an archive in a temporary directory. After each round it must
+    /// verify, and its latest state must equal the cluster's.
+    #[arg(long)]
+    archive: bool,
     /// Delays that all peer links and syncs have for a whole round, separated by commas: each
     /// round's seed draws one of these; all if none is named. etcd's syncs are not delayed.
     #[arg(long, value_delimiter = ',')]
@@ -119,6 +123,9 @@ impl Soak {
         if self.encrypted && self.target != Target::Quoin {
             return Err("--encrypted needs --target quoin".into());
         }
+        if self.archive && self.target != Target::Quoin {
+            return Err("--archive needs --target quoin".into());
+        }
         if !self.delays.is_empty() && matches!(self.target, Target::Urls(_)) {
             return Err("--delays needs --target quoin or etcd".into());
         }
@@ -130,6 +137,7 @@ impl Soak {
             members_count: matrix.nodes,
             tls: self.tls,
             encrypted: self.encrypted,
+            archive: self.archive,
             delays: match self.delays.as_slice() {
                 [] => Delays::value_variants().to_vec(),
                 named => named.to_vec(),

@@ -14,6 +14,7 @@ mod log;
 mod peer_stream;
 mod peers;
 mod plants;
+mod segment;
 mod state;
 mod tokens;
 
@@ -28,6 +29,7 @@ pub fn all() -> Vec<Target> {
         peer_stream::TARGETS,
         state::TARGETS,
         files::TARGETS,
+        segment::TARGETS,
         etcd_log::TARGETS,
         configuration::TARGETS,
         listener::TARGETS,
