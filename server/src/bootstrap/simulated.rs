@@ -8,16 +8,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use quoin_base::{config::ServerConfig, telemetry::metrics::Metrics};
+use quoin_base::{budget::Client, config::ServerConfig, telemetry::metrics::Metrics};
 use quoin_proto::quoinpb::MemberAttributes;
 use quoin_raft::{
     Committed, LogId, LogStore, Node, Payload, SnapshotSink, SnapshotSource, StateMachine,
     StateMachineError, transport::Transport,
 };
 use quoin_state::apply::Applier;
+use quoin_state::proposal::{Envelope, ProposalError};
 use quoin_store::{
     backend::{self, Backend, Digest, Pump},
     mvcc::Store,
+    mvcc::change_set::{Change, Position},
 };
 
 use super::{
@@ -230,6 +232,24 @@ impl SimulatedMember {
             Arc::new(self.router.clone()),
             user.map(Call::as_user).unwrap_or_default(),
         )
+    }
+
+    /// Proposes another cluster's changes after the position `after`: see [`Envelope::changes`].
+    /// The future does not keep the member alive.
+    ///
+    /// # Errors
+    /// Apply refused them and changed nothing, or the proposal failed.
+    pub fn apply_changes(
+        &self,
+        after: Position,
+        changes: Vec<Change>,
+    ) -> BoxFuture<'static, Result<(), ProposalError>> {
+        let proposer = self.core.context.proposer.clone();
+        Box::pin(async move {
+            let command = Envelope::changes(after, changes);
+            let (reply, _times) = proposer.submit(Client::INTERNAL, command).await?;
+            Ok(reply.map(drop)?)
+        })
     }
 
     /// Asks for a defragmentation, for nobody.

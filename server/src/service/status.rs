@@ -374,6 +374,8 @@ pub(crate) fn apply(error: &ApplyError) -> Status {
         )),
         ApplyError::RevertTooLarge => revert_too_large(),
         ApplyError::Superseded
+        | ApplyError::ForeignGap { .. }
+        | ApplyError::ForeignMismatch { .. }
         | ApplyError::Unknown
         | ApplyError::NotInMemory
         | ApplyError::Store { .. } => internal(error),

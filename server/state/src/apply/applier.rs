@@ -17,7 +17,7 @@ use quoin_raft::{Committed, LogId, Payload, StateMachineError};
 use quoin_store::{backend::Table, mvcc::WriteTransaction};
 
 use super::{
-    Parts, State, archive, authorize, kv, long, revert, snapshot,
+    Parts, State, archive, authorize, foreign, kv, long, revert, snapshot,
     tally::{SlowApplies, Stopwatch, Tally},
     txn,
 };
@@ -188,6 +188,8 @@ impl Applier {
             revert::apply(&self.state, context, envelope.caller(), request)
         } else if let Some(command) = &envelope.archive {
             archive::apply(context.tx, self.parts.cluster_id, context.term, command)
+        } else if let Some(command) = &envelope.changes {
+            foreign::apply(&self.state, context, command)
         } else {
             Err(ApplyError::Unknown)
         };

@@ -11,6 +11,7 @@ mod archive;
 mod authorize;
 mod brief;
 mod compaction;
+mod foreign;
 mod kv;
 mod long;
 mod parts;

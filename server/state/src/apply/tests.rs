@@ -1,5 +1,10 @@
 //! The applier over stores in memory: what an entry does and what it announces.
 
+#[path = "archive_tests.rs"]
+mod archive;
+#[path = "foreign_tests.rs"]
+mod foreign;
+
 use std::{
     sync::{Arc, mpsc},
     time::Duration,

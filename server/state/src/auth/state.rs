@@ -8,7 +8,7 @@ use bytes::Bytes;
 use prost::Message;
 use quoin_base::key_range::{KeyRange, KeyRangeUnion, RangeEnd};
 use quoin_proto::authpb::{Permission, Role, User, permission::Type};
-use quoin_store::backend::{AUTH_ENFORCED_ROW, ReadTransaction, Table};
+use quoin_store::backend::{AUTH_ENFORCED_ROW, Table};
 
 use super::{
     Error,
@@ -105,9 +105,12 @@ impl State {
     ///
     /// # Errors
     /// A row of the table returned does not decode.
-    pub(super) fn load(read: &ReadTransaction) -> Result<Self, (Table, prost::DecodeError)> {
-        let switch = |key| read.row(Table::Auth, key).map(|value| value != [0][..]);
-        let revision = read.row(Table::Auth, REVISION_ROW);
+    pub(super) fn load(
+        rows: impl Fn(Table) -> Vec<(Bytes, Bytes)>,
+    ) -> Result<Self, (Table, prost::DecodeError)> {
+        let settings = BTreeMap::from_iter(rows(Table::Auth));
+        let switch = |key: &[u8]| settings.get(key).map(|value| *value != [0][..]);
+        let revision = settings.get(REVISION_ROW);
         let revision = revision.and_then(|value| value.first_chunk().copied());
         let mut state = Self {
             is_enabled: switch(ENABLED_ROW).unwrap_or(false),
@@ -115,17 +118,30 @@ impl State {
             revision: revision.map_or(1, u64::from_be_bytes).max(1),
             ..Self::default()
         };
-        for (name, value) in read.rows(Table::AuthRoles) {
+        for (name, value) in rows(Table::AuthRoles) {
             let role = Role::decode(value).map_err(|error| (Table::AuthRoles, error))?;
             state.roles.insert(name, Arc::new(role));
         }
         let mut users = Vec::new();
-        for (_name, value) in read.rows(Table::AuthUsers) {
+        for (_name, value) in rows(Table::AuthUsers) {
             let user = User::decode(value).map_err(|error| (Table::AuthUsers, error))?;
             users.push(Arc::new(user));
         }
         state.insert_users(users);
         Ok(state)
+    }
+
+    /// Whether a row from another cluster is one that auth commands or an import could leave.
+    pub(crate) fn accepts_row(table: Table, key: &[u8], value: Bytes) -> bool {
+        match (table, key) {
+            (Table::AuthUsers, _) => {
+                User::decode(value).is_ok_and(|user| user.name == key && user.roles.is_sorted())
+            }
+            (Table::AuthRoles, _) => Role::decode(value).is_ok_and(|role| role.name == key),
+            (_, ENABLED_ROW | AUTH_ENFORCED_ROW) => matches!(value[..], [0 | 1]),
+            (_, REVISION_ROW) => value.len() == size_of::<u64>(),
+            _ => true,
+        }
     }
 
     /// Adds or replaces users and merges their permissions, once per distinct set of roles.

@@ -12,6 +12,7 @@ use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
 use quoin_base::config::{AuthToken, ServerConfig};
 use quoin_store::backend::{ReadTransaction, Table};
+use quoin_store::mvcc::WriteTransaction;
 use tokio::sync::watch;
 
 use super::{
@@ -256,8 +257,30 @@ impl AuthStore {
     /// # Errors
     /// A row of the table returned does not decode.
     pub(crate) fn reload(&self, read: &ReadTransaction) -> Result<(), (Table, prost::DecodeError)> {
-        let state = State::load(read)?;
+        let state = State::load(|table| read.rows(table))?;
         self.shared.tokens.clear();
+        self.publish(state);
+        Ok(())
+    }
+
+    /// Replaces the state by the rows of `tx`. Drops the simple tokens that the commands behind
+    /// those rows would have dropped.
+    ///
+    /// # Errors
+    /// As [`Self::reload`].
+    pub(crate) fn follow(&self, tx: &WriteTransaction) -> Result<(), (Table, prost::DecodeError)> {
+        let state = State::load(|table| tx.rows(table))?;
+        if !state.is_enforced() {
+            self.shared.tokens.clear();
+        }
+        for (name, old) in &self.state().users {
+            if !state
+                .user(name)
+                .is_ok_and(|new| new.password == old.user.password)
+            {
+                self.shared.tokens.remove_user(name);
+            }
+        }
         self.publish(state);
         Ok(())
     }

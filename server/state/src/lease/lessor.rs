@@ -79,6 +79,29 @@ impl Lessor {
         Ok(())
     }
 
+    /// Makes one lease what [`Lessor::recover`] would make of `row`. No key is deleted.
+    pub(crate) fn follow(&self, row: &LeaseRow) -> Result<(), RecoverError> {
+        let (id, stored) = row.decode()?;
+        let inner = &mut *self.inner.lock();
+        let keys = match inner.leases.remove(&id) {
+            Some(mut old) => {
+                inner.timers.remove(id, &mut old);
+                old.keys
+            }
+            None => inner.orphans.remove(&id).unwrap_or_default(),
+        };
+        if let Some(stored) = stored {
+            let mut lease = Lease::new(stored.ttl.clamp(1, TTL_SECONDS_MAX));
+            lease.set_checkpoint(stored.remaining_ttl, inner.clock.read(Instant::now()));
+            lease.keys = keys;
+            inner.timers.restart(id, &mut lease);
+            inner.leases.insert(id, lease);
+        } else if !keys.is_empty() {
+            inner.orphans.insert(id, keys);
+        }
+        Ok(())
+    }
+
     /// The TTL to propose for one that a client asks for: raised to the minimum,
     /// which follows from this member's election timeout. Members may have
     /// different ones, so it is applied here, before the log, and not at apply.

@@ -18,7 +18,7 @@ pub struct LeaseRow {
 
 impl LeaseRow {
     /// The row of a lease.
-    pub(super) fn of(id: i64, ttl: i64, remaining_ttl: i64) -> Self {
+    pub(crate) fn of(id: i64, ttl: i64, remaining_ttl: i64) -> Self {
         let record = LeaseRecord {
             id,
             ttl,
@@ -36,6 +36,13 @@ impl LeaseRow {
             key: key_of(id),
             value: None,
         }
+    }
+
+    /// The lease's id, and its record unless the row is a removal.
+    pub(crate) fn decode(&self) -> Result<(i64, Option<LeaseRecord>), RecoverError> {
+        let id = self.key[..].try_into().map_err(|_| RecoverError)?;
+        let record = self.value.as_ref().map(|value| decode(&self.key, value));
+        Ok((i64::from_be_bytes(id), record.transpose()?))
     }
 }
 

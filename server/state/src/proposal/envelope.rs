@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use quoin_proto::{quoinapipb::RevertRequest, quoinpb::command::Request};
+use quoin_store::mvcc::change_set::{Change, Position};
 
 use crate::auth::{Action, AuthCommand, Caller, Identity};
 use crate::cluster::ArchiveCommand;
@@ -15,6 +16,8 @@ pub const REVERT_KEYS_MAX: usize = 100_000;
 pub const REVERT_BYTES_MAX: usize = 32 << 20;
 /// Longest encoded revert: the bytes above with the framing of each pair, well within a peer frame.
 pub const REVERT_MESSAGE_BYTES_MAX: usize = REVERT_BYTES_MAX + 32 * REVERT_KEYS_MAX;
+/// Longest encoded command with foreign changes: a revert's revision with each record's numbers.
+pub const CHANGES_MESSAGE_BYTES_MAX: usize = REVERT_BYTES_MAX + 80 * REVERT_KEYS_MAX;
 
 /// One command of a batch frame. It holds `request` or one of the boxed messages.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -40,6 +43,17 @@ pub struct Envelope {
     pub(crate) revert: Option<Box<RevertRequest>>,
     #[prost(message, optional, boxed, tag = "105")]
     pub(crate) archive: Option<Box<ArchiveCommand>>,
+    #[prost(message, optional, boxed, tag = "106")]
+    pub(crate) changes: Option<Box<ForeignChanges>>,
+}
+
+/// See [`Envelope::changes`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct ForeignChanges {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) changes: Vec<Change>,
+    #[prost(message, required, tag = "2")]
+    pub(crate) after: Position,
 }
 
 impl Envelope {
@@ -82,6 +96,18 @@ impl Envelope {
     pub fn archive(command: ArchiveCommand) -> Self {
         Self {
             archive: Some(Box::new(command)),
+            ..Self::default()
+        }
+    }
+
+    /// All changes of another cluster from `after` up to some position, which must be whole.
+    ///
+    /// `after` is the position of the previous command's last change, or an earlier one. In the
+    /// first command, and after a client's write, it must have the store's revision. Apply checks
+    /// no permission, and every member must have `Feature::Archive`.
+    pub fn changes(after: Position, changes: Vec<Change>) -> Self {
+        Self {
+            changes: Some(Box::new(ForeignChanges { changes, after })),
             ..Self::default()
         }
     }

@@ -87,7 +87,9 @@ impl FrameBuilder {
     pub fn push(&mut self, command: &Envelope, encoded_bytes: usize) {
         let frame = self.buffer.bytes_mut();
         match frame.first_mut() {
-            Some(version) if command.archive.is_some() => *version = VERSION_ARCHIVE,
+            Some(version) if command.archive.is_some() || command.changes.is_some() => {
+                *version = VERSION_ARCHIVE
+            }
             Some(version) if command.revert.is_some() => *version = VERSION_REVERT.max(*version),
             Some(version) if command.auth.is_some() => *version = VERSION_AUTH.max(*version),
             _ => {}

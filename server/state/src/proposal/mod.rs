@@ -26,7 +26,11 @@ mod window;
 
 pub use applied::Applied;
 pub use coalescing::Coalescing;
-pub use envelope::{Envelope, REVERT_BYTES_MAX, REVERT_KEYS_MAX, REVERT_MESSAGE_BYTES_MAX};
+pub(crate) use envelope::ForeignChanges;
+pub use envelope::{
+    CHANGES_MESSAGE_BYTES_MAX, Envelope, REVERT_BYTES_MAX, REVERT_KEYS_MAX,
+    REVERT_MESSAGE_BYTES_MAX,
+};
 pub use lost::failing_lost_entries;
 pub use outcome::{ApplyError, Outcome, Reply};
 pub use proposer::{LeaderView, Limits, ProposalError, ProposeFn, Proposer, Refusal};

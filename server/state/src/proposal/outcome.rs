@@ -2,6 +2,7 @@
 
 use prost::Message;
 use quoin_proto::{etcdserverpb::AlarmMember, raw::response_op::Response};
+use quoin_store::mvcc::change_set::Position;
 
 use super::KeysReply;
 
@@ -112,6 +113,20 @@ pub enum ApplyError {
     /// A command of the archive is from an earlier term or timeline.
     #[error("the leader or the timeline has changed")]
     Superseded,
+    /// Foreign changes do not begin where the store is.
+    #[error("the changes do not continue from revision {}", reached.revision)]
+    ForeignGap {
+        /// The next command must have the changes after this position.
+        reached: Position,
+    },
+    /// A foreign change is malformed, or follows from another state than this one.
+    #[error("revision {revision} cannot be applied: {reason}")]
+    ForeignMismatch {
+        /// The source's revision.
+        revision: i64,
+        /// The check that failed.
+        reason: &'static str,
+    },
     /// The caller lacks a permission, or an auth command breaks a rule.
     #[error(transparent)]
     Auth(#[from] crate::auth::Error),

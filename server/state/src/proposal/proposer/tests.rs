@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use quoin_proto::etcdserverpb::PutRequest;
+use quoin_store::mvcc::change_set::{Change, Effect, Position};
 
 use super::*;
 use crate::proposal::{Passage, frame::FrameReader};
@@ -65,6 +66,21 @@ fn bed(verdict: impl Fn(usize) -> Result<(), Refusal> + Send + Sync + 'static) -
         leader,
         sizes,
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn foreign_changes_have_a_limit_of_their_own() {
+    let bed = bed(|_| Ok(()));
+    let submit = |bytes| {
+        let change = Change::new(Position::MAX, Effect::Record(vec![0; bytes].into()));
+        bed.proposer.submit(
+            Client::INTERNAL,
+            Envelope::changes(Position::default(), vec![change]),
+        )
+    };
+    assert!(submit(limits().request_bytes_max).await.is_ok());
+    let refusal = submit(crate::proposal::CHANGES_MESSAGE_BYTES_MAX).await;
+    assert!(matches!(refusal, Err(ProposalError::TooLarge { .. })));
 }
 
 #[tokio::test]
