@@ -24,3 +24,6 @@ pub use status::Status;
 pub use storage::Storage;
 pub use timeline::Timeline;
 pub use writer::{SEGMENT_BYTES, Stamp, Writer};
+
+#[cfg(test)]
+mod segment_tests;

@@ -3,6 +3,7 @@
 mod changes;
 mod compaction;
 mod count;
+mod feed;
 mod harness;
 mod hash;
 mod install;
