@@ -17,10 +17,7 @@ use std::{
 use quoin_tests::{binaries, http, process::Process};
 use serde_json::Value;
 
-use super::{
-    languages::folder,
-    programs::{self, STEP_DEADLINE, Tell, find_folder, output, same, spawn, wait_for},
-};
+use super::programs::{self, STEP_DEADLINE, Tell, find_or_install, output, same, spawn, wait_for};
 use crate::{Error, Result};
 
 /// The flag with which `interop` runs itself inside the namespace; its value is the server.
@@ -32,7 +29,7 @@ pub const MOVE_FLAG: &str = "kubeadm-move";
 /// The node's address, from the range for documentation, on the namespace's loopback device.
 const ADDRESS: &str = "192.0.2.10";
 
-/// Installed when Kubernetes is not in `PATH`.
+/// Installed when Kubernetes (1.31 or later) is not in `PATH`.
 const PACKAGES: [&str; 2] = ["kubernetes-server=1.34", "kubernetes-client=1.34"];
 
 /// Runs the case on `server`, or on Quoin, in a child with its own network and process ids.
@@ -181,25 +178,8 @@ fn set_up_network() -> Result<()> {
 
 /// The folder with kubeadm, kube-apiserver and kubectl; installs them if necessary.
 fn kubernetes() -> Result<PathBuf> {
-    let prefix = folder().join("kubernetes");
     let programs = ["kubeadm", "kube-apiserver", "kubectl"];
-    if let Some(found) = find_folder(&programs, vec![prefix.join("bin")]) {
-        return Ok(found);
-    }
-    let mut install = Command::new("micromamba");
-    install.args([
-        "create",
-        "--yes",
-        "--quiet",
-        "--channel=conda-forge",
-        "--prefix",
-    ]);
-    programs::run(install.arg(&prefix).args(PACKAGES)).map_err(|error| {
-        let advice = "put a folder with kubeadm, kube-apiserver and kubectl (1.31 or later) into \
-                      PATH, or let micromamba install them";
-        Error::malformed(advice, error.to_string())
-    })?;
-    Ok(prefix.join("bin"))
+    find_or_install("kubernetes", &programs, &PACKAGES)
 }
 
 /// A control plane node without a kubelet.

@@ -6,7 +6,7 @@
 //! prints against the reference server, reading and writing (`ctl`) and taking care
 //! of the cluster (`care`). `etcd_files` carries a store from the reference server to
 //! Quoin and back. `kubeadm`, `patroni` and `grpc_proxy` run whole programs on top of it, and
-//! `prometheus` evaluates alerts on its metrics.
+//! `prometheus` evaluates alerts on its metrics. `s3` keeps its archive in SeaweedFS.
 
 pub mod care;
 pub mod ctl;
@@ -18,5 +18,6 @@ pub mod normalise;
 pub mod patroni;
 pub mod programs;
 pub mod prometheus;
+pub mod s3;
 
 use quoin_tests::{Error, Result};

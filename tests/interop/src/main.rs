@@ -14,7 +14,7 @@ use std::{
 
 use clap::{Parser, ValueEnum};
 use quoin_interop::{
-    care, ctl, etcd_files, grpc_proxy, kubeadm, languages::Language, patroni, prometheus,
+    care, ctl, etcd_files, grpc_proxy, kubeadm, languages::Language, patroni, prometheus, s3,
 };
 use quoin_tests::{
     Error, Result,
@@ -66,7 +66,7 @@ fn case_names() -> Vec<&'static str> {
     [
         &languages[..],
         &NEED_REFERENCE,
-        &["etcd-releases", "patroni", "kubeadm", "prometheus"],
+        &["etcd-releases", "patroni", "kubeadm", "prometheus", "s3"],
     ]
     .concat()
 }
@@ -205,6 +205,9 @@ async fn main() -> Result<ExitCode> {
     }
     if wanted("prometheus") {
         rows.push(Row::of("prometheus", prometheus::run(target.clone(), &tell)).await);
+    }
+    if wanted("s3") && arguments.target == Target::Quoin {
+        rows.push(Row::of("s3", s3::run(&tell)).await);
     }
     for (name, secured_by) in [("patroni", None), ("patroni-tls", Some(etcdctl.as_path()))] {
         if wanted(name) {

@@ -36,6 +36,22 @@ pub(super) fn find_folder(programs: &[&str], fallbacks: Vec<PathBuf>) -> Option<
     folders.find(|folder| programs.iter().all(|name| folder.join(name).is_file()))
 }
 
+/// The folder that has all `programs`. If `PATH` has none, installs `packages` of conda-forge.
+pub(super) fn find_or_install(name: &str, programs: &[&str], packages: &[&str]) -> Result<PathBuf> {
+    let prefix = folder().join(name);
+    if let Some(found) = find_folder(programs, vec![prefix.join("bin")]) {
+        return Ok(found);
+    }
+    let mut install = Command::new("micromamba");
+    install.args(["create", "--yes", "--quiet", "--channel=conda-forge"]);
+    run(install.arg("--prefix").arg(&prefix).args(packages)).map_err(|error| {
+        let (programs, packages) = (programs.join(", "), packages.join(", "));
+        let advice = format!("put {programs} into PATH, or let micromamba install {packages}");
+        Error::malformed(advice, error.to_string())
+    })?;
+    Ok(prefix.join("bin"))
+}
+
 /// Installs a case's `requirements.txt` into a virtual environment; returns its `bin` folder.
 pub(super) fn install_python(case: &str, pip_flags: &[&str]) -> Result<PathBuf> {
     let target = folder().join(case);

@@ -50,6 +50,9 @@ impl Prometheus {
         let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/alerts.yml");
         let mut check = Command::new(programs.join("promtool"));
         run(check.args(["check", "rules"]).arg(&rules))?;
+        let mut test = Command::new(programs.join("promtool"));
+        test.current_dir(env!("CARGO_MANIFEST_DIR"));
+        run(test.args(["test", "rules", "src/prometheus/archive_alerts.yml"]))?;
         let rules = fs::read_to_string(&rules).map_err(Error::io("docs/alerts.yml"))?;
         let targets = cluster
             .urls()

@@ -1,0 +1,31 @@
+# For `promtool test rules`: the archive's alerts with their real windows, one sample a minute.
+rule_files: [../../../../docs/alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'quoin_archive_lag_seconds{job="outage"}', values: 0+60x20}
+      - {series: 'etcd_server_has_leader{job="outage"}', values: 1+0x20}
+      - {series: 'quoin_archive_failures_total{job="outage"}', values: 0+20x20}
+      - {series: 'quoin_archive_gap_open{job="open"}', values: 1+0x20}
+      - {series: 'quoin_archive_gaps_total{job="closed"}', values: 0+0x70 1+0x80}
+      # None of these may fire.
+      - {series: 'quoin_archive_lag_seconds{job="cut-off"}', values: 0+60x20}
+      - {series: 'etcd_server_has_leader{job="cut-off"}', values: 0+0x20}
+      - {series: 'quoin_archive_lag_seconds{job="healthy"}', values: 10+0x20}
+      - {series: 'etcd_server_has_leader{job="healthy"}', values: 1+0x20}
+      - {series: 'quoin_archive_failures_total{job="brief"}', values: 0+0x17 20+0x5}
+      - {series: 'quoin_archive_gaps_total{job="restart"}', values: 2+0x70 0 2+0x80}
+    promql_expr_test:
+      - expr: &firing count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="quoinArchiveLags", job="outage"}', value: 1}
+          - {labels: '{alertname="quoinArchiveFails", job="outage"}', value: 1}
+          - {labels: '{alertname="quoinArchiveGap", job="open"}', value: 1}
+      - expr: *firing
+        eval_time: 75m
+        exp_samples:
+          - {labels: '{alertname="quoinArchiveGap", job="closed"}', value: 1}
+      - expr: *firing
+        eval_time: 131m
+        exp_samples: []
