@@ -89,6 +89,11 @@ impl EtcdSource {
             HashCheck::IfPresent if file.has_hash() => file.verify_hash()?,
             HashCheck::IfPresent | HashCheck::Skipped => {}
         }
+        Self::of(file)
+    }
+
+    /// For a file whose hash the caller has checked.
+    pub(crate) fn of(file: EtcdFile) -> Result<Self, ImportError> {
         let import = Import::read(&file)?;
         Ok(Self { file, import })
     }

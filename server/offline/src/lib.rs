@@ -25,6 +25,7 @@ mod place;
 mod plan;
 mod progress;
 mod recover;
+mod replay;
 mod restarted;
 mod scratch;
 mod state;

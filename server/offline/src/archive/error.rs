@@ -23,6 +23,9 @@ pub enum ArchiveError {
     /// One object cannot be used.
     #[error(transparent)]
     Object(#[from] Fault),
+    /// The pairs of a range, or the versions of a key, exceed their limit in memory.
+    #[error("the pairs take more than 1 GiB; choose a longer prefix, or a lower --limit")]
+    TooLarge,
     /// No timeline has an object.
     #[error("there is no archive at this URL; give the one of the members' --archive")]
     Empty,
@@ -55,6 +58,19 @@ pub enum Fault {
         name: String,
         /// The reader's complaint.
         reason: String,
+    },
+    /// Objects that are whole contradict each other.
+    #[error(
+        "the changes after the base at revision {from} lead to other {part} than the base at \
+         revision {to} has"
+    )]
+    Mismatch {
+        /// The revision of the base that was replayed.
+        from: i64,
+        /// The revision of the next base.
+        to: i64,
+        /// The part of the state that differs.
+        part: &'static str,
     },
     /// Objects that were uploaded are not there.
     #[error("objects are missing between revisions {0} and {1}")]

@@ -144,6 +144,11 @@ impl Reader {
         let _ = fs::remove_file(self.download_path(object));
     }
 
+    /// Another working directory, inside that of the downloads.
+    pub(super) fn new_scratch(&self) -> Result<Scratch, OfflineError> {
+        Scratch::create(&self.scratch.path_of(""))
+    }
+
     /// Makes the object a local file, and returns the key that opens it.
     fn fetch(
         &self,
