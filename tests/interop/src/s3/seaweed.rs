@@ -113,6 +113,16 @@ impl Seaweed {
     }
 }
 
+impl Drop for Seaweed {
+    /// Removes the sockets that `weed` creates outside its folder.
+    fn drop(&mut self) {
+        for (service, [_, grpc]) in SERVICES.iter().zip(&self.ports) {
+            let port = grpc.port();
+            let _ = fs::remove_file(format!("/tmp/seaweedfs-{service}-grpc-{port}.sock"));
+        }
+    }
+}
+
 /// The environment of a client. It hides the developer's own AWS settings, and the CA roots.
 pub(super) fn variables(secret: &str) -> Vec<(String, String)> {
     let variables = [

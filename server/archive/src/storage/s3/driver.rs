@@ -77,8 +77,8 @@ fn start() -> io::Result<(Handle, oneshot::Sender<()>)> {
             match builder.enable_all().build() {
                 Ok(runtime) => {
                     let _ = handle_tx.send(Ok(runtime.handle().clone()));
-                    // `object_store` panics if a deletion's answer names an unknown key. That must end
-                    // the request's task, and not the member.
+                    // `object_store` panics if a deletion's answer names an unknown key. That
+                    // must end the request's task, and not the member.
                     let _ = contained::run(|| runtime.block_on(stop_rx));
                 }
                 Err(error) => drop(handle_tx.send(Err(error))),
