@@ -160,3 +160,30 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: a {{ $labels.side }} certificate expires in {{ $value | humanize }} days."
+
+      # Keep the threshold well above --archive-interval. A member without a leader is left out,
+      # because it does not learn of uploads.
+      - alert: quoinArchiveLags
+        expr: max by (job) (quoin_archive_lag_seconds and etcd_server_has_leader == 1) > 60
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: the archive is {{ $value | humanizeDuration }} behind. See the leader's log."
+
+      # The count is replicated. increase() would read a member that replays its log as a new gap.
+      - alert: quoinArchiveGap
+        expr: >
+          max by (job) (quoin_archive_gap_open) == 1
+          or max by (job) (quoin_archive_gaps_total) > max by (job) (quoin_archive_gaps_total offset 1h)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: some revisions cannot be restored. Run `quoinctl archive list`."
+
+      # Also finds bases and expiry that fail while segments succeed, which causes no lag.
+      - alert: quoinArchiveFails
+        expr: sum by (job) (increase(quoin_archive_failures_total[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: requests to the archive keep failing. See the leader's log."

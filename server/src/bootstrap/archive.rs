@@ -20,7 +20,7 @@ const JOURNAL_BYTES_MAX: u64 = 32 << 20;
 /// A metric's kind, name, help and value.
 type Family = (SourceKind, &'static str, &'static str, fn(&Status) -> f64);
 
-const FAMILIES: [Family; 7] = [
+const FAMILIES: [Family; 8] = [
     (
         SourceKind::Gauge,
         "quoin_archive_lag_seconds",
@@ -32,6 +32,12 @@ const FAMILIES: [Family; 7] = [
         "quoin_archive_revision",
         "Newest revision that the archive can restore.",
         |status| status.revision as f64,
+    ),
+    (
+        SourceKind::Gauge,
+        "quoin_archive_gap_open",
+        "1 until a new base has closed the last gap, else 0.",
+        |status| status.is_in_gap.into(),
     ),
     (
         SourceKind::Counter,

@@ -6,6 +6,7 @@
 //! scenario here. Some scenarios use failpoints, which only debug builds have.
 #![cfg(debug_assertions)]
 
+mod archive;
 mod budgets;
 mod logs;
 mod observer;
@@ -29,6 +30,7 @@ async fn every_exported_metric_moves_or_is_a_checked_constant() {
     tokio::join!(
         Box::pin(one_member::requests(&observer)),
         Box::pin(one_member::storage(&observer)),
+        Box::pin(archive::its_objects_are_lost(&observer)),
         Box::pin(budgets::a_client_stalls(&observer)),
         Box::pin(logs::an_output_is_full(&observer)),
         Box::pin(outages::members_fail(&observer)),
