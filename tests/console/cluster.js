@@ -2,7 +2,15 @@
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { closeSync, mkdtempSync, openSync, rmSync } from "node:fs";
+import {
+  closeSync,
+  mkdtempSync,
+  openSync,
+  readdirSync,
+  rmSync,
+  symlinkSync,
+  unlinkSync,
+} from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -26,6 +34,7 @@ export async function eventually(check, milliseconds = 20_000) {
 
 export class Cluster {
   directory = mkdtempSync(join(tmpdir(), "quoin-console-"));
+  archive = join(this.directory, "archive");
   members = [];
   token = "";
 
@@ -41,7 +50,7 @@ export class Cluster {
     await Promise.all(this.members.map((member) => this.launch(member)));
   }
 
-  async launch(member) {
+  async launch(member, { archives = true } = {}) {
     const flags = {
       name: member.name,
       "data-dir": join(this.directory, member.name),
@@ -53,6 +62,7 @@ export class Cluster {
       "bcrypt-cost": 4,
       // So that the page Top has slow calls to show.
       "warning-unary-request-duration": "5ms",
+      ...(archives && { archive: `file://${this.archive}`, "archive-interval": "1s" }),
     };
     const args = Object.entries(flags).map(([name, value]) => `--${name}=${value}`);
     const log = openSync(join(this.logs, `${member.name}.log`), "a");
@@ -64,6 +74,17 @@ export class Cluster {
 
   async kill({ process }) {
     if (process?.kill("SIGKILL")) await once(process, "exit");
+  }
+
+  /** Replaces the archive's bases with a dangling link. Returns a function that removes it. */
+  loseBases() {
+    const timeline = readdirSync(this.archive).find((name) => !name.startsWith("."));
+    const bases = join(this.archive, timeline, "base");
+    for (const member of this.members) member.process.kill("SIGSTOP");
+    rmSync(bases, { recursive: true, force: true });
+    symlinkSync("nowhere", bases);
+    for (const member of this.members) member.process.kill("SIGCONT");
+    return () => unlinkSync(bases);
   }
 
   async call(route, request = {}, member = this.members[0]) {

@@ -124,6 +124,34 @@ check("a page of another origin cannot write", async () => {
   assert.equal((await cluster.call("kv/deleterange", request)).deleted, "1");
 });
 
+check("the archive shows its revision, its lag, a gap, and that it is off", async () => {
+  const card = page.locator("section", { has: page.getByRole("heading", { name: "Archive" }) });
+  const shows = (pattern) =>
+    eventually(async () => assert.match(await card.textContent(), pattern));
+  await open("cluster");
+  await shows(RegExp(`keeping up.*revision${await cluster.put("archived", "")}Oldest.*None.*0$`));
+  const repair = cluster.loseBases();
+  const { header } = await cluster.call("kv/deleterange", { key: base64("archived") });
+  await shows(/open gap.*\d s ago/);
+  await shot("archive-gap");
+  repair();
+  await shows(RegExp(`keeping up.*revision${header.revision}Oldest.*None.*1$`));
+
+  const late = "# TYPE \nquoin_archive_revision 9\nquoin_archive_lag_seconds 61\n";
+  await page.route("**/metrics", (route) => route.fulfill({ body: late }));
+  await shows(/behind.*1 min 1 s ago/);
+  await page.route("**/metrics", (route) => route.fulfill({ status: 404 }));
+  await shows(/unknown/);
+  await page.unroute("**/metrics");
+
+  await cluster.kill(cluster.members[2]);
+  await cluster.launch(cluster.members[2], { archives: false });
+  await open("cluster", cluster.members[2]);
+  await shows(/off.*without --archive/);
+  await cluster.kill(cluster.members[2]);
+  await cluster.launch(cluster.members[2]);
+});
+
 check("users and roles are added and changed", async () => {
   await open("users");
   await see("Authentication is off");

@@ -1,6 +1,7 @@
-// The page Cluster: members, leader, lag, alarms and plots.
+// The page Cluster: members, leader, lag, alarms, the archive and plots.
 
-import { badge, card, facts, h, note, problem, refresh, table } from "./dom.js";
+import { archiveCard, readArchive } from "./archive.js";
+import { badge, card, facts, h, note, poll, problem, refresh, table } from "./dom.js";
 import { count, duration, id, rate, size } from "./format.js";
 import { alarms, monitor, nameOf } from "./monitor.js";
 import { plot, swatch } from "./plot.js";
@@ -11,13 +12,20 @@ import { showText } from "./show.js";
 
 /** @type {import("./main.js").Page} */
 export function clusterPage(main, signal) {
+  /** @type {import("./archive.js").Archive | null | undefined} */
+  let archive;
   const draw = () => {
     if (!monitor.members.length) return;
     const warnings = alarms().map((alarm) => problem(`Alarm: ${alarm}`));
-    refresh(main, warnings, summary(), members(), session.isRoot && plots());
+    const backup = archive !== undefined && archiveCard(archive);
+    refresh(main, warnings, summary(), members(), backup, session.isRoot && plots());
   };
   monitor.addEventListener("change", draw, { signal });
   draw();
+  poll(2000, signal, async () => {
+    archive = await readArchive();
+    if (!signal.aborted) draw();
+  });
 }
 
 /** @param {keyof Member} name */
