@@ -91,7 +91,7 @@ impl NewDirectory {
 
     /// The parent for a `Scratch` on the same volume, which the caller drops before
     /// [`Self::finish`].
-    pub(crate) fn scratch(&self) -> PathBuf {
+    pub fn scratch(&self) -> PathBuf {
         self.member.path().to_owned()
     }
 

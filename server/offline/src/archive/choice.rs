@@ -3,6 +3,8 @@
 //! The newest is not always right: members that lost their disks and started empty also begin a
 //! timeline. So the newest is taken only if it continues every other candidate.
 
+use quoin_store::mvcc::change_set::Position;
+
 use super::{catalog::Catalog, error::ArchiveError};
 
 /// A point to restore.
@@ -12,6 +14,8 @@ pub enum Target {
     Latest,
     /// The state right after the request that made this revision.
     Revision(i64),
+    /// Exactly this position, so that several restores get the same leases and users too.
+    Position(Position),
     /// The last state known at this time, in milliseconds since 1970.
     Time(i64),
 }
@@ -49,7 +53,7 @@ pub fn choose(
 fn may_have(catalog: &Catalog, target: Target) -> bool {
     match target {
         Target::Latest => true,
-        Target::Revision(revision) => {
+        Target::Revision(revision) | Target::Position(Position { revision, .. }) => {
             (first_revision(catalog)..=catalog.end().revision).contains(&revision)
         }
         Target::Time(time) => catalog.timeline.began() <= time,

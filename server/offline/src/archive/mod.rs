@@ -7,13 +7,24 @@
 mod catalog;
 mod choice;
 mod error;
+mod pairs;
 mod past;
 mod reader;
+mod replica;
 mod route;
 mod rows;
+mod source;
+mod verify;
+mod versions;
 
 pub use catalog::{Catalog, Span};
 pub use choice::{Target, choose};
 pub use error::{ArchiveError, Fault};
 pub use past::Past;
+pub use quoin_store::mvcc::change_set::Position;
 pub use reader::Reader;
+pub use verify::{Verified, verify};
+pub use versions::Versions;
+
+#[cfg(test)]
+mod tests;

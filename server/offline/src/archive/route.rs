@@ -30,6 +30,7 @@ impl Route {
         let (goal, doubt) = match target {
             Target::Latest => (listed.end(), listed.missing_head()),
             Target::Revision(revision) => (first_position_of(usable, revision), None),
+            Target::Position(position) => (position, None),
             Target::Time(time) => position_at(listed, usable, reader, time)?,
         };
         let Some(&base) = usable.bases.iter().rfind(|base| base.to <= goal) else {
