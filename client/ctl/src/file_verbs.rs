@@ -14,10 +14,13 @@ pub(crate) fn snapshot() -> Command {
         leaf("status", "What a file holds", "file").args([lock_timeout(), key_file(OPENS)]),
         leaf(
             "restore",
-            "Make the data directory of a member of a new cluster from a file",
-            "file",
+            "Make the data directory of a member of a new cluster from a file or an archive",
+            "file, or the archive's URL or directory",
         )
         .args(new_member())
+        .args(crate::archive_verbs::point(
+            "place for an archive's working copies; in --data-dir by default",
+        ))
         .arg(lock_timeout())
         .arg(switch(
             "skip-hash-check",

@@ -2,6 +2,7 @@
 
 use clap::{Arg, Command};
 
+use crate::archive_verbs::past;
 use crate::file_verbs::key_file;
 use crate::verbs::{leaf, switch, value};
 
@@ -9,19 +10,20 @@ const PAST: &str = "a revision, a time (2026-01-31T14:05:00Z, '2026-01-31 14:05'
     an age such as 10m or 2d) or a backup file";
 
 pub(crate) fn commands() -> [Command; 4] {
-    let sealed = || key_file("key of a sealed backup");
+    let sealed = || key_file("key of a sealed backup or archive");
     [
-        leaf("history", "The changes of a key, newest first", "key").arg(value(
-            "limit",
-            "20",
-            "most changes; 0 is all",
-        )),
-        leaf("diff", "What has changed below a prefix", "prefix").args([
-            value("from", "", PAST),
-            value("to", "", "a revision or a time; now by default"),
-            switch("keys-only", "without values"),
-            sealed(),
-        ]),
+        leaf("history", "The changes of a key, newest first", "key")
+            .arg(value("limit", "20", "most changes; 0 is all"))
+            .arg(key_file("key of a sealed archive"))
+            .args(past()),
+        leaf("diff", "What has changed below a prefix", "prefix")
+            .args([
+                value("from", "", PAST),
+                value("to", "", "a revision or a time; now by default"),
+                switch("keys-only", "without values"),
+                sealed(),
+            ])
+            .args(past()),
         leaf(
             "revert",
             "Give keys their earlier values, in one revision",
@@ -37,7 +39,8 @@ pub(crate) fn commands() -> [Command; 4] {
                 "put a key whose lease is gone without one, not leave it",
             ),
             sealed(),
-        ]),
+        ])
+        .args(past()),
         leaf(
             "top",
             "The hottest keys, clients and users of the cluster, live",

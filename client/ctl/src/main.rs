@@ -5,6 +5,7 @@
 //! [`output`]. Everything that fails becomes one [`failure::Failure`] and ends
 //! here.
 
+mod archive_verbs;
 mod command;
 mod connect;
 mod diagnosis;

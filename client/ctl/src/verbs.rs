@@ -331,6 +331,7 @@ fn cluster_commands() -> Vec<Command> {
         ]),
         leaf("move-leader", "Hand the leadership over", "member id"),
         crate::file_verbs::snapshot(),
+        crate::archive_verbs::archive(),
         group("downgrade", "Going back to an earlier release").subcommands([
             leaf("validate", "Check that it is possible", "version"),
             leaf("enable", "Start", "version"),

@@ -4,13 +4,14 @@ use std::collections::HashSet;
 use std::path::Path;
 
 use bytes::Bytes;
-use quoin_base::error_chain::error_chain;
+use quoin_base::{error_chain::error_chain, key_range::KeyRange};
 use quoin_client::proto::etcdserverpb::{LeaseLeasesRequest, RangeRequest};
 use quoin_client::proto::quoinapipb::{Change, DiffRequest};
 use quoin_client::{Client, Get, KeyValue};
 use quoin_offline::EtcdFile;
 use serde_json::json;
 
+use super::archive::{ArchivedPast, Pairs, State};
 use super::moment::Moment;
 use super::{encryption, range};
 use crate::connect::{self, Patience};
@@ -30,10 +31,13 @@ pub(super) struct Comparison {
     /// 0 for a backup.
     pub(super) from_revision: i64,
     pub(super) to_revision: i64,
+    /// The past is from a backup or an archive, so `from_revision` means nothing to the cluster.
+    pub(super) is_saved: bool,
 }
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
-    let ([prefix], Some(past)) = (&flags.arguments()[..], Moment::of_flag(flags, "from")?) else {
+    let ([prefix], Some(past)) = (&flags.arguments()[..], Moment::of_past_flag(flags, "from")?)
+    else {
         return Err(Failure::arguments(
             "diff expects one prefix, and --from=<revision, time or backup file>",
         ));
@@ -42,19 +46,16 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         connect::printer(flags)?.is_json()?,
         flags.switch("keys-only")?,
     );
-    let later = Moment::of_flag(flags, "to")?;
+    let later = Moment::of_past_flag(flags, "to")?;
     let client = connect::client(flags, Patience::Short).await?;
     let (key, range_end) = range(prefix.clone(), None, true, false);
-    let mut request = DiffRequest {
+    let request = DiffRequest {
         key,
         range_end,
         keys_only,
         ..DiffRequest::default()
     };
-    if let Some(later) = later {
-        request.to_revision = later.revision(&client).await?;
-    }
-    let mut found = compare(flags, &client, &past, request).await?;
+    let mut found = compare(flags, &client, &past, later.as_ref(), request).await?;
     if keys_only {
         let sides = found
             .changes
@@ -85,21 +86,79 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     output::write(text.as_bytes())
 }
 
-/// Compares `past` with the `to_revision` of `request`, in its range.
+/// Compares `past` with `later` or else the present, in the range of `request`.
 pub(super) async fn compare(
     flags: Flags<'_>,
     client: &Client,
     past: &Moment,
+    later: Option<&Moment>,
+    request: DiffRequest,
+) -> Result<Comparison, Failure> {
+    let archive = ArchivedPast::open(flags, client, request.key.clone()).await?;
+    let state = async |moment: &Moment, is_later_end: bool| match (moment, &archive) {
+        (Moment::Archived(target), Some(archive)) => {
+            let range = KeyRange::new(request.key.clone(), request.range_end.clone());
+            archive.state(client, *target, range, is_later_end).await
+        }
+        (Moment::Backup(path), _) if !is_later_end => read_backup(flags, path, &request),
+        _ => moment
+            .revision(client)
+            .await
+            .map(State::Cluster)
+            .map_err(advised),
+    };
+    let after = match later {
+        Some(later) => state(later, true).await?,
+        None => State::Cluster(0),
+    };
+    let before = state(past, false).await?;
+    let _progress = Progress::start("comparing");
+    let is_saved = matches!(before, State::Saved(..));
+    let (mut changes, from_revision, to_revision) = match (before, after) {
+        (State::Cluster(from_revision), State::Cluster(to_revision)) => {
+            let request = DiffRequest {
+                from_revision,
+                to_revision,
+                ..request
+            };
+            return compare_revisions(client, request).await.map_err(advised);
+        }
+        (State::Saved(saved, from), State::Cluster(to)) => {
+            let (changes, to) = compare_with_cluster(client, saved, to, request).await?;
+            (changes, from, to)
+        }
+        (State::Cluster(from), State::Saved(saved, to)) => {
+            let (changes, from) = compare_with_cluster(client, saved, from, request).await?;
+            let reversed = changes.into_iter().map(|it| change(it.after, it.before));
+            (reversed.collect(), from, to)
+        }
+        (State::Saved(mut saved, from), State::Saved(later, to)) => {
+            let mut changes = Vec::from_iter(
+                later
+                    .into_values()
+                    .filter_map(|it| take_change(&mut saved, it)),
+            );
+            changes.extend(deletions(saved));
+            (changes, from, to)
+        }
+    };
+    changes.sort_by_key(key_of);
+    mark_lost_leases(client, &mut changes).await;
+    Ok(Comparison {
+        changes,
+        from_revision,
+        to_revision,
+        is_saved,
+    })
+}
+
+async fn compare_revisions(
+    client: &Client,
     mut request: DiffRequest,
 ) -> Result<Comparison, Failure> {
-    let _progress = Progress::start("comparing");
-    if let Moment::Backup(path) = past {
-        return compare_backup(flags, client, path, request).await;
-    }
-    request.from_revision = past.revision(client).await?;
     let mut changes = Vec::new();
     loop {
-        let page = client.diff(request.clone()).await.map_err(advised)?;
+        let page = client.diff(request.clone()).await?;
         changes.extend(page.changes);
         (request.key, request.to_revision) = (page.next_key, page.to_revision);
         if request.key.is_empty() {
@@ -107,17 +166,14 @@ pub(super) async fn compare(
                 changes,
                 from_revision: request.from_revision,
                 to_revision: request.to_revision,
+                is_saved: false,
             });
         }
     }
 }
 
-async fn compare_backup(
-    flags: Flags<'_>,
-    client: &Client,
-    path: &Path,
-    request: DiffRequest,
-) -> Result<Comparison, Failure> {
+fn read_backup(flags: Flags<'_>, path: &Path, request: &DiffRequest) -> Result<State, Failure> {
+    let _progress = Progress::start("comparing");
     let key = encryption::key(flags)?;
     let read = || {
         let file = EtcdFile::open_with(path, key.as_ref())?;
@@ -126,20 +182,25 @@ async fn compare_backup(
         }
         file.pairs(request.key.clone(), request.range_end.clone())
     };
-    let mut saved = read().map_err(|error| Failure::new(STATUS_ERROR, error_chain(&error)))?;
+    let saved = read().map_err(|error| Failure::new(STATUS_ERROR, error_chain(&error)))?;
+    Ok(State::Saved(saved, 0))
+}
+
+/// The changes from `saved` to the cluster at `revision`, and the revision that was read.
+async fn compare_with_cluster(
+    client: &Client,
+    mut saved: Pairs,
+    revision: i64,
+    request: DiffRequest,
+) -> Result<(Vec<Change>, i64), Failure> {
     let mut next = RangeRequest {
         key: request.key,
         range_end: request.range_end,
-        revision: request.to_revision,
+        revision,
         limit: PAGE_PAIRS,
         ..RangeRequest::default()
     };
     let mut changes = Vec::new();
-    let change = |before, after| Change {
-        before,
-        after,
-        lease_gone: false,
-    };
     loop {
         let page = client.get(Get::from(next.clone())).await?;
         if next.revision == 0 {
@@ -148,25 +209,35 @@ async fn compare_backup(
         if let Some(last) = page.kvs.last() {
             next.key = [&last.key[..], b"\0"].concat().into();
         }
-        for after in page.kvs {
-            let before = saved.remove(&after.key);
-            let is_same = |it: &KeyValue| it.value == after.value && it.lease == after.lease;
-            if !before.as_ref().is_some_and(is_same) {
-                changes.push(change(before, Some(after)));
-            }
-        }
+        changes.extend(
+            page.kvs
+                .into_iter()
+                .filter_map(|it| take_change(&mut saved, it)),
+        );
         if !page.more {
-            break;
+            changes.extend(deletions(saved));
+            return Ok((changes, next.revision));
         }
     }
-    changes.extend(saved.into_values().map(|before| change(Some(before), None)));
-    changes.sort_by_key(key_of);
-    mark_lost_leases(client, &mut changes).await;
-    Ok(Comparison {
-        changes,
-        from_revision: 0,
-        to_revision: next.revision,
-    })
+}
+
+/// Removes the key of `after` from `saved`, and returns its change if the two differ.
+fn take_change(saved: &mut Pairs, after: KeyValue) -> Option<Change> {
+    let before = saved.remove(&after.key);
+    let is_same = |it: &KeyValue| it.value == after.value && it.lease == after.lease;
+    (!before.as_ref().is_some_and(is_same)).then(|| change(before, Some(after)))
+}
+
+fn deletions(saved: Pairs) -> impl Iterator<Item = Change> {
+    saved.into_values().map(|before| change(Some(before), None))
+}
+
+fn change(before: Option<KeyValue>, after: Option<KeyValue>) -> Change {
+    Change {
+        before,
+        after,
+        lease_gone: false,
+    }
 }
 
 /// For the preview alone; the revert decides at its place in the log. A user who may not list all
@@ -188,10 +259,10 @@ pub(super) fn key_of(change: &Change) -> Bytes {
     pair.map(|pair| pair.key.clone()).unwrap_or_default()
 }
 
-fn advised(error: quoin_client::Error) -> Failure {
-    let mut failure = Failure::from(error);
-    if failure.text.ends_with("has been compacted") {
-        failure.diagnosis = "Next: give a backup file in place of the revision or time".to_owned();
+fn advised(mut failure: Failure) -> Failure {
+    if failure.text.ends_with("has been compacted") || failure.text.contains("no time mark") {
+        let next = "Next: give a backup file in place of the revision or time, or --archive=URL";
+        next.clone_into(&mut failure.diagnosis);
     }
     failure
 }

@@ -100,7 +100,7 @@ fn one_file(flags: Flags<'_>, complaint: &str) -> Result<PathBuf, Failure> {
 }
 
 /// What is to be made, and how it differs from the file.
-struct Target {
+pub(super) struct Target {
     /// Flags of the server that describe it.
     flags: Vec<String>,
     data_directory: String,
@@ -113,7 +113,7 @@ struct Target {
 }
 
 impl Target {
-    fn read(flags: Flags<'_>) -> Result<Self, Failure> {
+    pub(super) fn read(flags: Flags<'_>) -> Result<Self, Failure> {
         let skipped = flags.text("bump-revision");
         let skipped_revisions = skipped.parse().map_err(|_| {
             let text = format!("invalid argument \"{skipped}\" for \"--bump-revision\" flag");
@@ -168,19 +168,34 @@ impl Target {
         path: &Path,
         check: HashCheck,
     ) -> Result<(Import, i64, Option<String>), Failure> {
-        let founder = Founder::from_flags(&self.flags).map_err(|error| failure(&error))?;
+        let founder = self.founder()?;
         let mut source = EtcdSource::open_with(path, check, self.key.as_ref())
             .map_err(|error| failure(&error))?;
         let wal = source.check_wal(self.etcd_wal_directory.as_deref());
         let wal = wal.map_err(|error| failure(&error))?;
         let note = wal.map(|wal| self.judge_wal(path, wal)).transpose()?;
+        let revision = self.make_from(&mut source, &founder)?;
+        Ok((source.import().clone(), revision, note))
+    }
+
+    /// Checks the flags that describe the member.
+    pub(super) fn founder(&self) -> Result<Founder, Failure> {
+        Founder::from_flags(&self.flags).map_err(|error| failure(&error))
+    }
+
+    /// Makes the directory from an open file, and returns the newest revision.
+    pub(super) fn make_from(
+        &self,
+        source: &mut EtcdSource,
+        founder: &Founder,
+    ) -> Result<i64, Failure> {
         if self.accepts_no_auth {
             source.waive_auth();
         }
         let made = source.make(founder.clone(), self.changes);
         let made = made.map_err(|error| failure(&error))?;
-        self.tell(source.import(), &founder);
-        Ok((source.import().clone(), made.revision, note))
+        self.tell(source.import(), founder);
+        Ok(made.revision)
     }
 
     /// Like [`Self::make`], from the freshest of `sources` with its log replayed. Prints what
@@ -190,7 +205,7 @@ impl Target {
         sources: &[(PathBuf, Option<PathBuf>)],
         check: HashCheck,
     ) -> Result<(Import, i64, Option<String>), Failure> {
-        let founder = Founder::from_flags(&self.flags).map_err(|error| failure(&error))?;
+        let founder = self.founder()?;
         let plan = EtcdPlan::examine(sources, check, self.key.as_ref())
             .map_err(|error| failure(&error))?;
         crate::output::write((plan.report().join("\n") + "\n").as_bytes())?;
@@ -225,7 +240,7 @@ impl Target {
     /// The flags of a member that joined name only those before it, as kubeadm writes them.
     /// Moving to fewer members is legitimate too, so this is no refusal.
     fn warn_of_fewer_members(&self, old_count: usize) -> Result<(), Failure> {
-        let founder = Founder::from_flags(&self.flags).map_err(|error| failure(&error))?;
+        let founder = self.founder()?;
         let count = founder.members().count();
         if count >= old_count {
             return Ok(());

@@ -5,7 +5,7 @@
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use quoin_offline::{EtcdFile, ExportError, Source, StateExport, Unfinished};
+use quoin_offline::{BackupWriter, EtcdFile, KeyFile, Source, StateExport, Unfinished};
 
 use super::etcd_file::failure;
 use super::recover::{aside, reporter};
@@ -13,6 +13,7 @@ use super::{encryption, snapshot};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::output::size;
+use crate::progress::Progress;
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let path = flags.text("to-etcd");
@@ -43,7 +44,9 @@ async fn from_member(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> {
         let saved = EtcdFile::open(part.as_ref());
         std::fs::remove_file(&part).map_err(|error| snapshot::file(part.as_ref(), &error))?;
         let saved = saved.map_err(|error| failure(&error))?;
-        write(&path, |out| saved.save_portable(out))?;
+        write(&path, None, |out| {
+            saved.save_portable(out).map_err(|error| failure(&error))
+        })?;
         let path = path.display();
         let text = format!(
             "Exported to {path}. Make an etcd of it: etcdutl snapshot restore {path} --data-dir \
@@ -74,7 +77,9 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
         for damage in &state.damage {
             crate::complain(&format!("damaged: {damage}"));
         }
-        let bytes = write(&path, |out| state.write_portable(out))?;
+        let bytes = write(&path, None, |out| {
+            state.write_portable(out).map_err(|error| failure(&error))
+        })?;
         let mut text = format!(
             "Exported to {}: revision {}, {}\n",
             path.display(),
@@ -99,19 +104,22 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
 }
 
 /// Writes under a temporary name and renames what is whole and on disk.
-fn write(
+pub(super) fn write<T>(
     path: &Path,
-    save: impl FnOnce(&mut dyn Write) -> Result<u64, ExportError>,
-) -> Result<u64, Failure> {
+    key: Option<&KeyFile>,
+    save: impl FnOnce(&mut dyn Write) -> Result<T, Failure>,
+) -> Result<T, Failure> {
     let part = PathBuf::from(part_of(path));
     let file = snapshot::create(&part).map_err(|error| snapshot::file(&part, &error))?;
     let unfinished = Unfinished::new(part);
-    let mut out = BufWriter::new(&file);
-    let bytes = save(&mut out).map_err(|error| failure(&error))?;
-    let synced = out.flush().and_then(|()| file.sync_all());
+    let out = BackupWriter::new(BufWriter::new(&file), key);
+    let mut out = out.map_err(|error| snapshot::file(path, &error))?;
+    let saved = save(&mut out)?;
+    let _progress = Progress::start("syncing the file");
+    let synced = out.finish().and_then(|()| file.sync_all());
     let renamed = synced.and_then(|()| snapshot::rename(unfinished, path));
     renamed.map_err(|error| snapshot::file(path, &error))?;
-    Ok(bytes)
+    Ok(saved)
 }
 
 fn part_of(path: &Path) -> String {

@@ -1,13 +1,29 @@
 //! history
 
+use bytes::Bytes;
+use quoin_client::Client;
 use quoin_client::proto::quoinapipb::{HistoryRequest, Version};
 use serde_json::json;
 
+use super::archive::ArchivedPast;
 use super::moment::time_text;
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::output::{self, pair_json, plain};
+
+/// The changes of a key.
+#[derive(Default)]
+struct History {
+    /// Newest first.
+    versions: Vec<Version>,
+    /// The limit ended the search.
+    more: bool,
+    /// The cluster's compact revision; `None` if the cluster was not asked.
+    compacted: Option<i64>,
+    /// Ranges of revisions in which neither the cluster nor the archive has every change.
+    hidden: Vec<(i64, i64)>,
+}
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let [key] = &flags.arguments()[..] else {
@@ -18,22 +34,26 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let printer = connect::printer(flags)?;
     let (is_json, limit) = (printer.is_json()?, flags.integer("limit")?);
     let client = connect::client(flags, Patience::Short).await?;
-    let mut request = HistoryRequest {
-        key: key.clone().into(),
-        before_revision: 0,
-        limit,
+    let key = Bytes::copy_from_slice(key);
+    let archive = ArchivedPast::open(flags, &client, key.clone()).await?;
+    let mut history = match &archive {
+        Some(archive) if !archive.joins_cluster()? => History::default(),
+        _ => History::of_cluster(&client, key.clone(), limit).await?,
     };
-    let mut versions = Vec::new();
-    let (more, compacted) = loop {
-        let page = client.history(request.clone()).await?;
-        versions.extend(page.versions);
-        request.limit = limit.saturating_sub(versions.len() as i64);
-        if !page.more || (limit > 0 && request.limit <= 0) {
-            break (page.more, page.compact_revision);
-        }
-        let last = versions.last().and_then(|last| last.kv.as_ref());
-        request.before_revision = last.map_or(1, |last| last.mod_revision);
-    };
+    if let Some(archive) = &archive {
+        history.extend(archive, key.clone(), limit).await?;
+    }
+    let History {
+        versions,
+        more,
+        compacted,
+        hidden,
+    } = history;
+    for (first, last) in &hidden {
+        crate::complain(&format!(
+            "Changes from revision {first} to {last} may be missing: the archive lacks them."
+        ));
+    }
     if is_json {
         let versions = versions.iter().map(|it| {
             json!({
@@ -44,22 +64,29 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
             })
         });
         let versions: Vec<_> = versions.collect();
-        return output::write_json(
-            &json!({"versions": versions, "more": more, "compact_revision": compacted}),
-        );
+        let mut fields = json!({"versions": versions, "more": more, "compact_revision": compacted});
+        if archive.is_some() {
+            fields["hidden"] = json!(hidden);
+        }
+        return output::write_json(&fields);
     }
     if versions.is_empty() {
-        let since = match compacted {
-            1.. => format!(" since the compaction at revision {compacted}"),
-            _ => String::new(),
-        };
-        return Err(Failure::new(
-            STATUS_ERROR,
-            format!(
-                "{} has no history{since}; `quoinctl diff` takes a prefix",
-                plain(key)
+        let (since, next) = match compacted {
+            _ if archive.is_some() => (" in the archive".to_owned(), ""),
+            Some(compacted @ 1..) => (
+                format!(" since the compaction at revision {compacted}"),
+                "Next: --archive=URL searches the continuous backup too",
             ),
-        ));
+            _ => (String::new(), ""),
+        };
+        let text = format!(
+            "{} has no history{since}; `quoinctl diff` takes a prefix",
+            plain(&key)
+        );
+        return Err(Failure {
+            diagnosis: next.to_owned(),
+            ..Failure::new(STATUS_ERROR, text)
+        });
     }
     let rows: Vec<_> = versions.into_iter().map(row).collect();
     output::write(
@@ -68,9 +95,56 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
             .as_bytes(),
     )?;
     if more {
-        crate::complain("There are older changes; --limit=0 shows all.");
+        let are = if archive.is_some() { "may be" } else { "are" };
+        crate::complain(&format!("There {are} older changes; --limit=0 shows all."));
     }
     Ok(())
+}
+
+impl History {
+    async fn of_cluster(client: &Client, key: Bytes, limit: i64) -> Result<Self, Failure> {
+        let mut request = HistoryRequest {
+            key,
+            before_revision: 0,
+            limit,
+        };
+        let mut history = Self::default();
+        loop {
+            let page = client.history(request.clone()).await?;
+            history.versions.extend(page.versions);
+            (history.more, history.compacted) = (page.more, Some(page.compact_revision));
+            request.limit = limit.saturating_sub(history.versions.len() as i64);
+            if !page.more || (limit > 0 && request.limit <= 0) {
+                return Ok(history);
+            }
+            request.before_revision = history.oldest_revision().unwrap_or(1);
+        }
+    }
+
+    /// Adds the changes that the cluster has compacted, or all if it was not asked.
+    async fn extend(
+        &mut self,
+        archive: &ArchivedPast,
+        key: Bytes,
+        limit: i64,
+    ) -> Result<(), Failure> {
+        let before_oldest = self.oldest_revision().map_or(i64::MAX, |oldest| oldest - 1);
+        let last = self.compacted.map(|compacted| compacted.min(before_oldest));
+        let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0);
+        let wanted_count = limit
+            .unwrap_or(usize::MAX)
+            .saturating_sub(self.versions.len());
+        let older = archive.versions(key, last, wanted_count).await?;
+        // Finding out whether there is one more could take a search of the whole archive.
+        self.more |= older.found.len() == wanted_count && last.is_none_or(|last| last > 1);
+        self.versions.extend(older.found);
+        self.hidden = older.hidden;
+        Ok(())
+    }
+
+    fn oldest_revision(&self) -> Option<i64> {
+        Some(self.versions.last()?.kv.as_ref()?.mod_revision)
+    }
 }
 
 fn row(version: Version) -> Vec<String> {

@@ -1,6 +1,7 @@
 //! The verbs, one file each (`member` and `lease` with the verbs below them).
 
 mod alarm;
+mod archive;
 mod auth;
 mod check;
 mod compaction;
@@ -51,8 +52,15 @@ pub(crate) use version::VERSION;
 
 /// Whether the verb makes working copies or partial files.
 pub(crate) fn writes_files(matches: &ArgMatches) -> bool {
-    let verbs = ["export", "hashkv", "import", "recover", "snapshot"];
-    (matches.subcommand_name()).is_some_and(|verb| verbs.contains(&verb))
+    let verbs = [
+        "archive", "export", "hashkv", "import", "recover", "snapshot",
+    ];
+    matches
+        .subcommand()
+        .is_some_and(|(verb, below)| match verb {
+            "history" | "diff" | "revert" => Flags(below).is_given("archive"),
+            _ => verbs.contains(&verb),
+        })
 }
 
 /// Runs what the command line says.
@@ -105,6 +113,8 @@ async fn run_below(group: &str, matches: &ArgMatches) -> Result<(), Failure> {
         "endpoint" if verb == "links" => links::run(flags).await,
         "endpoint" => endpoint::run(verb, flags).await,
         "alarm" => alarm::run(verb, flags).await,
+        "archive" => archive::run(verb, flags).await,
+        "snapshot" if verb == "restore" => restore(flags).await,
         "snapshot" => snapshot::run(verb, flags).await,
         "downgrade" => downgrade::run(verb, flags).await,
         "auth" => auth::run(verb, flags).await,
@@ -116,6 +126,16 @@ async fn run_below(group: &str, matches: &ArgMatches) -> Result<(), Failure> {
             "unknown command \"{group} {verb}\""
         ))),
     }
+}
+
+/// `snapshot restore` takes an archive or a file.
+async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
+    if flags.texts().iter().any(|place| archive::is_archive(place)) {
+        return archive::restore(flags).await;
+    }
+    archive::refuse_flags(flags, &["to", "timeline", "work-dir"])?;
+    let _progress = Progress::start("restoring");
+    etcd_file::restore(flags).await
 }
 
 /// What lock and watch run. It has no input, as with etcdctl: that of this process belongs

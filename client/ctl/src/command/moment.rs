@@ -7,9 +7,16 @@ use chrono::{DateTime, Local, NaiveDate, NaiveDateTime, NaiveTime, SecondsFormat
 use quoin_base::config::parse_unsigned_duration;
 use quoin_client::Client;
 use quoin_client::proto::quoinapipb::RevisionAtRequest;
+use quoin_offline::archive::{Position, Target};
 
 use crate::failure::Failure;
 use crate::flags::Flags;
+
+/// Milliseconds by which the clock that gave a time may be ahead of this one.
+const CLOCK_SKEW_MAX: i64 = 5000;
+
+const UNKNOWN_FORM: &str = "neither a revision, nor a time such as 2026-01-31T14:05:00Z, 14:05, \
+    10m or 2d, nor a file that exists";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Moment {
@@ -17,6 +24,8 @@ pub(super) enum Moment {
     /// Milliseconds since 1970.
     Time(i64),
     Backup(PathBuf),
+    /// A point to look up in an archive.
+    Archived(Target),
 }
 
 impl Moment {
@@ -29,7 +38,15 @@ impl Moment {
         let moment = Self::parse(text, Local::now());
         moment
             .map(Some)
-            .map_err(|reason| Failure::arguments(format!("--{name} {text:?}: {reason}")))
+            .map_err(|reason| refusal(name, text, reason))
+    }
+
+    /// Like [`Self::of_flag`], in a verb that has `--archive`.
+    pub(super) fn of_past_flag(flags: Flags<'_>, name: &str) -> Result<Option<Self>, Failure> {
+        if !flags.is_given("archive") || !flags.is_given(name) {
+            return Self::of_flag(flags, name);
+        }
+        target_of(flags, name).map(|target| Some(Self::Archived(target)))
     }
 
     fn parse(text: &str, now: DateTime<Local>) -> Result<Self, &'static str> {
@@ -63,10 +80,7 @@ impl Moment {
             Some(Some(time)) => Ok(Self::Time(time.timestamp_millis())),
             Some(None) => Err("the clocks changed at that time; add the offset, as in RFC 3339"),
             None if PathBuf::from(text).exists() => Ok(Self::Backup(text.into())),
-            None => Err(
-                "neither a revision, nor a time such as 2026-01-31T14:05:00Z, 14:05, 10m \
-                         or 2d, nor a file that exists",
-            ),
+            None => Err(UNKNOWN_FORM),
         }
     }
 
@@ -82,11 +96,47 @@ impl Moment {
                 ));
                 Ok(revision)
             }
-            Self::Backup(_) => Err(Failure::arguments(
+            Self::Backup(_) | Self::Archived(_) => Err(Failure::arguments(
                 "a backup can only be --from of diff, or --to of revert",
             )),
         }
     }
+}
+
+/// `--to` of a verb that restores from an archive.
+pub(super) fn target(flags: Flags<'_>) -> Result<Target, Failure> {
+    target_of(flags, "to")
+}
+
+fn target_of(flags: Flags<'_>, name: &str) -> Result<Target, Failure> {
+    let (text, now) = (flags.text(name), Local::now());
+    if text == "latest" {
+        return Ok(Target::Latest);
+    }
+    if let Some((revision, index)) = text.split_once('.')
+        && let (Ok(revision @ 1..), Ok(index)) = (revision.parse(), index.parse())
+    {
+        return Ok(Target::Position(Position { revision, index }));
+    }
+    let latest = now.timestamp_millis() + CLOCK_SKEW_MAX;
+    let target = match Moment::parse(text, now) {
+        Ok(Moment::Revision(revision)) => Ok(Target::Revision(revision)),
+        Ok(Moment::Time(time)) if time <= latest => Ok(Target::Time(time)),
+        Ok(Moment::Time(_)) => Err("that is in the future; `latest` is the end of the archive"),
+        Ok(_) | Err(UNKNOWN_FORM) => Err(
+            "neither a revision, nor a time such as 2026-01-31T14:05:00Z, 14:05 or 10m, nor latest",
+        ),
+        Err(reason) => Err(reason),
+    };
+    target.map_err(|reason| refusal(name, text, reason))
+}
+
+/// Does not repeat a URL, which may hold a secret.
+fn refusal(name: &str, text: &str, reason: &str) -> Failure {
+    Failure::arguments(match text.contains("://") {
+        true => format!("--{name} takes no URL; history, diff and revert take one as --archive"),
+        false => format!("--{name} {text:?}: {reason}"),
+    })
 }
 
 /// `10m`, `2d`, `1d12h`, `5 m ago`: a duration of Go, after any days of 24 hours.

@@ -35,9 +35,9 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
 }
 
 /// Runs what reads disks for long.
-pub(super) async fn aside(
-    work: impl FnOnce() -> Result<(), Failure> + Send + 'static,
-) -> Result<(), Failure> {
+pub(super) async fn aside<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|error| Failure::new(STATUS_ERROR, error.to_string()))?
 }

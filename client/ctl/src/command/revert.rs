@@ -22,7 +22,7 @@ const BYTES_MAX: usize = 32 << 20;
 const SHOWN_COUNT: usize = 20;
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
-    let ([key], Some(past)) = (&flags.arguments()[..], Moment::of_flag(flags, "to")?) else {
+    let ([key], Some(past)) = (&flags.arguments()[..], Moment::of_past_flag(flags, "to")?) else {
         return Err(Failure::arguments(
             "revert expects one key or prefix, and --to=<revision, time or backup file>",
         ));
@@ -40,7 +40,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         keys_only: true,
         ..DiffRequest::default()
     };
-    let found = compare(flags, &client, &past, look).await?;
+    let found = compare(flags, &client, &past, None, look).await?;
     check_size(&found.changes)?;
     let (text, has_work) = preview(&found.changes, without_lost_leases);
     match is_json {
@@ -78,21 +78,24 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let progress = Progress::start("reverting");
     let reply = client.revert(request).await?;
     drop(progress);
-    report(is_json, &reply)
+    report(is_json, &reply)?;
+    if flags.is_given("archive") && !is_json {
+        crate::complain("That revision is the cluster's: undo without --archive and --timeline.");
+    }
+    Ok(())
 }
 
 fn request_for(found: Comparison) -> RevertRequest {
     let mut request = RevertRequest {
         seen_revision: found.to_revision,
-        to_revision: found.from_revision,
         ..RevertRequest::default()
     };
-    // Members have the values of a revision, but not those of a backup.
-    for change in found
-        .changes
-        .into_iter()
-        .filter(|_| found.from_revision == 0)
-    {
+    // Members have the values of their own revisions, but not those of a backup or an archive.
+    if !found.is_saved {
+        request.to_revision = found.from_revision;
+        return request;
+    }
+    for change in found.changes {
         match change.before {
             Some(KeyValue {
                 key, value, lease, ..

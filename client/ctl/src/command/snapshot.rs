@@ -26,14 +26,10 @@ use crate::progress::{Progress, Unit};
 /// Length of the SHA-256 at the end of the file.
 const HASH_BYTES: usize = 32;
 
-/// `snapshot` with the verb below it.
+/// `snapshot save` or `status`.
 pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
     match verb {
         "status" => etcd_file::status(flags).await,
-        "restore" => {
-            let _progress = Progress::start("restoring");
-            etcd_file::restore(flags).await
-        }
         _ => run_save(flags).await,
     }
 }

@@ -1,0 +1,202 @@
+//! An archive as the past of the connected cluster, for history, diff and revert.
+//!
+//! After a restore, one revision number can mean different states in the archive and in the
+//! cluster. So a state of the archive leaves this module as pairs, and the cluster's own history
+//! only continues the timeline that the cluster writes.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quoin_base::key_range::KeyRange;
+use quoin_client::proto::etcdserverpb::{RangeRequest, ResponseHeader};
+use quoin_client::proto::quoinapipb::RevisionAtRequest;
+use quoin_client::{Client, Error, Get, KeyValue};
+use quoin_offline::archive::{ArchiveError, Catalog, Position, Target, Versions, choose};
+use tonic::Code;
+
+use super::point::{Point, is_after_end};
+use super::source::{Source, refuse_flags};
+use crate::command::{etcd_file::failure, recover::aside};
+use crate::failure::Failure;
+use crate::flags::Flags;
+
+/// The pairs of a range, by key.
+pub(crate) type Pairs = BTreeMap<Bytes, KeyValue>;
+
+/// One end of a comparison.
+#[derive(Debug)]
+pub(crate) enum State {
+    /// A revision of the cluster; 0 is the newest.
+    Cluster(i64),
+    /// Pairs from an archive with their revision there, or from a backup with 0.
+    Saved(Pairs, i64),
+}
+
+/// The archive of `--archive`, as it relates to the cluster.
+#[derive(Debug)]
+pub(crate) struct ArchivedPast {
+    source: Source,
+    catalogs: Vec<Catalog>,
+    /// Read after the listing, so no object of this cluster is beyond its revision.
+    cluster: ResponseHeader,
+}
+
+impl ArchivedPast {
+    /// Lists the archive; `None` without `--archive`. The user must be allowed to read `key`.
+    pub(crate) async fn open(
+        flags: Flags<'_>,
+        client: &Client,
+        key: Bytes,
+    ) -> Result<Option<Self>, Failure> {
+        if !flags.is_given("archive") {
+            return refuse_flags(flags, &["timeline", "work-dir"]).map(|()| None);
+        }
+        let source = Source::new(flags, flags.text("archive"))?;
+        let (catalogs, source) = aside(move || Ok((source.catalogs()?, source))).await?;
+        let request = RangeRequest {
+            key,
+            count_only: true,
+            ..RangeRequest::default()
+        };
+        let cluster = client
+            .get(Get::from(request))
+            .await?
+            .header
+            .unwrap_or_default();
+        Ok(Some(Self {
+            source,
+            catalogs,
+            cluster,
+        }))
+    }
+
+    /// The state of `range` at `target`; says on stderr where it is from. The cluster continues
+    /// the timeline that it writes, and any timeline for the later end of a diff.
+    pub(crate) async fn state(
+        &self,
+        client: &Client,
+        target: Target,
+        range: KeyRange,
+        is_later_end: bool,
+    ) -> Result<State, Failure> {
+        let catalog = self.choose(target)?;
+        if is_after_end(catalog, target)
+            && (is_later_end || self.is_current(catalog))
+            && let Some(revision) = revision_in_cluster(client, target).await?
+            && (revision > catalog.end().revision || !self.is_current(catalog))
+        {
+            crate::complain(&format!(
+                "Using revision {revision} of the cluster, because the archive ends before it."
+            ));
+            return Ok(State::Cluster(revision));
+        }
+        let (source, chosen) = (self.source.clone(), catalog.clone());
+        let read = move || {
+            Point::read(&source, &chosen, target, |past, told| {
+                past.pairs(&range, told)
+            })
+        };
+        let (point, pairs) = aside(read).await?;
+        crate::complain(&format!("Using {point}."));
+        if !self.is_current(catalog) {
+            crate::complain("That timeline is of another cluster, or from before a restore.");
+        }
+        Ok(State::Saved(pairs, point.position.revision))
+    }
+
+    /// Whether the cluster's history continues the timeline that [`Self::versions`] searches.
+    pub(crate) fn joins_cluster(&self) -> Result<bool, Failure> {
+        Ok(self.is_current(self.searched()?))
+    }
+
+    /// The newest changes of `key`, up to the revision `last` or else the timeline's end.
+    pub(crate) async fn versions(
+        &self,
+        key: Bytes,
+        last: Option<i64>,
+        count_max: usize,
+    ) -> Result<Versions, Failure> {
+        let (source, catalog) = (self.source.clone(), self.searched()?.clone());
+        let id = catalog.timeline.id();
+        if !self.is_current(&catalog) {
+            crate::complain(&format!(
+                "Showing timeline {id} alone, because this cluster does not write it."
+            ));
+        } else if self.catalogs.len() > 1 {
+            crate::complain(&format!(
+                "Using timeline {id}; --timeline shows the changes in another."
+            ));
+        }
+        let last = last.unwrap_or(catalog.end().revision);
+        aside(move || {
+            source.read(&catalog.timeline, |reader, told| {
+                Versions::read(&catalog, reader, &key, last, count_max, told)
+            })
+        })
+        .await
+    }
+
+    fn searched(&self) -> Result<&Catalog, Failure> {
+        let current = self.current().filter(|it| self.source.includes(it));
+        current.map_or_else(|| self.choose(Target::Latest), Ok)
+    }
+
+    fn choose(&self, target: Target) -> Result<&Catalog, Failure> {
+        if let Some(current) = self.current().filter(|it| self.source.includes(it))
+            && matches!(target, Target::Time(time) if time >= current.timeline.began())
+        {
+            return Ok(current);
+        }
+        // The revisions that the cluster has not uploaded yet belong to its timeline too.
+        let mut all = self.catalogs.clone();
+        let current = all.iter_mut().find(|it| self.is_current(it));
+        if let Some(head) = current.and_then(|it| it.head.as_mut()) {
+            head.end = Some(Position::of_revision(self.cluster.revision));
+        }
+        let chosen =
+            choose(all.clone(), self.source.timeline.as_deref(), target).or_else(|error| {
+                let ArchiveError::Ambiguous(ids) = &error else {
+                    return Err(error);
+                };
+                all.retain(|it| {
+                    self.has_cluster_id(it) && ids.iter().any(|id| id == it.timeline.id())
+                });
+                choose(all, None, target).map_err(|_| error)
+            });
+        let chosen = chosen.map_err(|error| failure(&error))?;
+        let listed = self
+            .catalogs
+            .iter()
+            .find(|it| it.timeline.id() == chosen.timeline.id());
+        listed.ok_or_else(|| failure(&ArchiveError::Empty))
+    }
+
+    /// The timeline that the cluster writes: the newest with its id, unless that is ahead of it.
+    fn current(&self) -> Option<&Catalog> {
+        let newest = self.catalogs.iter().rfind(|it| self.has_cluster_id(it));
+        newest.filter(|it| it.end().revision <= self.cluster.revision)
+    }
+
+    fn is_current(&self, catalog: &Catalog) -> bool {
+        self.current()
+            .is_some_and(|it| it.timeline.id() == catalog.timeline.id())
+    }
+
+    fn has_cluster_id(&self, catalog: &Catalog) -> bool {
+        catalog
+            .head
+            .is_some_and(|head| head.cluster_id == self.cluster.cluster_id)
+    }
+}
+
+/// `None` for a time outside the cluster's marks, and for a target that only an archive has.
+async fn revision_in_cluster(client: &Client, target: Target) -> Result<Option<i64>, Error> {
+    match target {
+        Target::Revision(revision) => Ok(Some(revision)),
+        Target::Time(time) => match client.revision_at(RevisionAtRequest { time }).await {
+            Err(Error::Server(refusal)) if refusal.code == Code::OutOfRange => Ok(None),
+            found => Ok(Some(found?.revision)),
+        },
+        Target::Latest | Target::Position(_) => Ok(None),
+    }
+}

@@ -1,0 +1,118 @@
+//! Reads the state at a target, and describes the point that was reached.
+
+use quoin_offline::archive::{ArchiveError, Catalog, Past, Position, Target};
+use serde_json::{Value, json};
+
+use super::source::{Source, Told};
+use crate::command::moment::time_text;
+use crate::failure::Failure;
+
+/// More than a week of 1,500 writes a second.
+const BUMP: i64 = 1_000_000_000;
+
+/// A state that was read.
+#[derive(Debug)]
+pub(super) struct Point {
+    pub(super) timeline: String,
+    pub(super) position: Position,
+    time: i64,
+    /// The target was a time after the timeline's last object.
+    is_after_end: bool,
+    rows_revision: Option<i64>,
+    bypassed: Vec<String>,
+}
+
+impl Point {
+    /// Passes the state at `target` to `work`, and prints warnings about its keys. Blocks.
+    pub(super) fn read<T>(
+        source: &Source,
+        catalog: &Catalog,
+        target: Target,
+        work: impl FnOnce(&Past<'_>, Told<'_>) -> Result<T, ArchiveError>,
+    ) -> Result<(Self, T), Failure> {
+        source.read(&catalog.timeline, |reader, told| {
+            let past = Past::read(catalog, reader, target, told)?;
+            let point = Self {
+                timeline: catalog.timeline.id().to_owned(),
+                position: past.position(),
+                time: past.time,
+                is_after_end: is_after_end(catalog, target),
+                rows_revision: past.rows_revision,
+                bypassed: past.bypassed.iter().map(ToString::to_string).collect(),
+            };
+            for fault in &point.bypassed {
+                crate::complain(&format!("Warning: {fault}. Other objects made up for it."));
+            }
+            if point.is_after_end {
+                crate::complain(&format!(
+                    "Warning: the archive ends at {}, before the time that was asked for. Any \
+                     change in between is missing; an idle cluster has none.",
+                    time_text(point.time)
+                ));
+            }
+            Ok((point, work(&past, told)?))
+        })
+    }
+
+    /// Warns if only the keys are exact.
+    pub(super) fn warn_of_rows(&self) {
+        if let Some(revision) = self.rows_revision {
+            crate::complain(&format!(
+                "Warning: the keys are exact, but users, roles and leases are those of revision \
+                 {revision}: the archive does not know when they changed around this point."
+            ));
+        }
+    }
+
+    /// A `--bump-revision` that passes every timeline's end by at least half of [`BUMP`]. It is a
+    /// round number, so that it stays the same while the archive grows.
+    pub(super) fn bump(&self, catalogs: &[Catalog]) -> i64 {
+        let last = catalogs
+            .iter()
+            .map(|it| it.end().revision)
+            .max()
+            .unwrap_or(0);
+        (last - self.position.revision).saturating_add(BUMP + BUMP / 2) / BUMP * BUMP
+    }
+
+    /// The fields of the JSON output.
+    pub(super) fn json(&self) -> Value {
+        json!({
+            "timeline": self.timeline,
+            "revision": self.position.revision,
+            "time": time_text(self.time),
+            "to": position_text(self.position),
+            "after_end": self.is_after_end,
+            "rows_revision": self.rows_revision,
+            "bypassed": self.bypassed,
+        })
+    }
+}
+
+impl std::fmt::Display for Point {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (revision, time) = (self.position.revision, time_text(self.time));
+        write!(
+            out,
+            "revision {revision} of timeline {}, reached by {time}",
+            self.timeline
+        )
+    }
+}
+
+/// Whether `target` is a revision or time that the timeline has not reached.
+pub(super) fn is_after_end(catalog: &Catalog, target: Target) -> bool {
+    match target {
+        Target::Revision(revision) => revision > catalog.end().revision,
+        Target::Time(time) => catalog.objects().all(|object| object.time < time),
+        Target::Latest | Target::Position(_) => false,
+    }
+}
+
+/// The `--to` that names exactly this position.
+pub(super) fn position_text(position: Position) -> String {
+    match position.index {
+        0 => position.revision.to_string(),
+        index => format!("{}.{index}", position.revision),
+    }
+}

@@ -1,0 +1,73 @@
+//! snapshot restore of an archive: an extract to a temporary file, and the usual restore of that.
+
+use quoin_offline::{NewDirectory, archive::choose};
+
+use super::point::{Point, position_text};
+use super::source::Source;
+use crate::command::etcd_file::{self, failure};
+use crate::command::{moment, recover::aside};
+use crate::failure::Failure;
+use crate::flags::Flags;
+use crate::progress::Progress;
+use crate::{connect, output};
+
+/// Makes a member's data directory from the archive that is the argument.
+pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
+    let mut source = Source::of_argument(flags, "snapshot restore")?;
+    let (target, is_json) = (moment::target(flags)?, connect::printer(flags)?.is_json()?);
+    let member = etcd_file::Target::read(flags)?;
+    if flags.switch("skip-hash-check")? {
+        crate::complain("Warning: --skip-hash-check has no effect on an archive.");
+    }
+    let point = aside(move || {
+        let founder = member.founder()?;
+        // The claim refuses a directory that is taken before any download, and gives the working
+        // copies a place on the member's volume.
+        let claim = NewDirectory::create(founder.clone()).map_err(|error| failure(&error))?;
+        let work = source
+            .work_directory
+            .get_or_insert_with(|| claim.scratch())
+            .clone();
+        let catalogs = source.catalogs()?;
+        let catalog = choose(catalogs.clone(), source.timeline.as_deref(), target);
+        let catalog = catalog.map_err(|error| failure(&error))?;
+        let (point, mut file) = Point::read(&source, &catalog, target, |past, told| {
+            let (id, to) = (catalog.timeline.id(), position_text(past.position()));
+            past.to_source(&work, &format!("timeline-{id}-to-{to}"), told)
+        })?;
+        drop(claim);
+        let _progress = Progress::start_logged("making the member");
+        let (revision, last) = (
+            member.make_from(&mut file, &founder)?,
+            catalog.end().revision,
+        );
+        if revision <= last {
+            crate::complain(&format!(
+                "Warning: the new cluster starts at revision {revision}, and the old one reached \
+                 at least {last}. If clients cache what they read, restore all members with \
+                 --bump-revision={} --mark-compacted.",
+                point.bump(&catalogs)
+            ));
+        }
+        Ok(point)
+    })
+    .await?;
+    point.warn_of_rows();
+    if is_json {
+        return output::write_json(&point.json());
+    }
+    let bump = match flags.switch("mark-compacted")? {
+        true => format!(
+            " --bump-revision={} --mark-compacted",
+            flags.text("bump-revision")
+        ),
+        false => String::new(),
+    };
+    let text = format!(
+        "Restored {point}.\nEvery other member needs exactly this state. Restore each with:\n  \
+         --timeline={} --to={}{bump}\n",
+        point.timeline,
+        position_text(point.position),
+    );
+    output::write(text.as_bytes())
+}

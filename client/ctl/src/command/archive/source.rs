@@ -1,0 +1,176 @@
+//! The archive that a command line names, and the next step after each of its errors.
+
+use std::path::{Path, PathBuf};
+
+use quoin_archive::{Timeline, storage};
+use quoin_base::config::ArchiveUrl;
+use quoin_offline::KeyFile;
+use quoin_offline::archive::{ArchiveError, Catalog, Reader};
+
+use crate::command::{encryption, etcd_file::failure};
+use crate::failure::Failure;
+use crate::flags::Flags;
+use crate::progress::Progress;
+
+/// An archive, and the flags for reading it.
+#[derive(Clone, Debug)]
+pub(super) struct Source {
+    pub(super) url: ArchiveUrl,
+    pub(super) timeline: Option<String>,
+    pub(super) key: Option<KeyFile>,
+    /// `None` stands for the temporary directory.
+    pub(super) work_directory: Option<PathBuf>,
+}
+
+impl Source {
+    /// `place` is a URL or a directory. No error repeats it, because it may hold a secret.
+    pub(super) fn new(flags: Flags<'_>, place: &str) -> Result<Self, Failure> {
+        let url = match std::path::absolute(place).ok().filter(|path| path.is_dir()) {
+            Some(path) => format!("file://{}", path.display())
+                .replace('%', "%25")
+                .replace('?', "%3F")
+                .parse(),
+            None if place.contains("://") => place.parse::<ArchiveUrl>(),
+            None => {
+                return Err(Failure::arguments(
+                    "the archive must be file:///PATH, s3://BUCKET/PREFIX or an existing directory",
+                ));
+            }
+        };
+        Ok(Self {
+            url: url.map_err(|error| Failure::arguments(error.to_string()))?,
+            timeline: flags
+                .is_given("timeline")
+                .then(|| flags.text("timeline").to_owned()),
+            key: encryption::key(flags)?,
+            work_directory: Some(flags.text("work-dir"))
+                .filter(|it| !it.is_empty())
+                .map(PathBuf::from),
+        })
+    }
+
+    /// The archive that is the only argument of `verb`.
+    pub(super) fn of_argument(flags: Flags<'_>, verb: &str) -> Result<Self, Failure> {
+        match &flags.texts()[..] {
+            [place] => Self::new(flags, place),
+            _ => Err(Failure::arguments(format!(
+                "{verb} expects one argument, the archive's URL"
+            ))),
+        }
+    }
+
+    /// Lists all timelines, oldest first. Blocks.
+    pub(super) fn catalogs(&self) -> Result<Vec<Catalog>, Failure> {
+        let _progress = Progress::start_logged("listing the archive");
+        let storage = storage::open(&self.url).map_err(|error| failure(&error))?;
+        let catalogs = Catalog::read_all(&storage).map_err(|error| failure(&error))?;
+        match &self.timeline {
+            _ if catalogs.is_empty() => Err(failure(&ArchiveError::Empty)),
+            Some(id) if !catalogs.iter().any(|it| self.includes(it)) => {
+                Err(failure(&ArchiveError::NoTimeline(id.clone())))
+            }
+            _ => Ok(catalogs),
+        }
+    }
+
+    /// Whether `--timeline` names this one, or none.
+    pub(super) fn includes(&self, catalog: &Catalog) -> bool {
+        self.timeline
+            .as_ref()
+            .is_none_or(|id| id == catalog.timeline.id())
+    }
+
+    /// Runs `work` with a reader of `timeline`, and shows the steps that it reports. Blocks.
+    pub(super) fn read<T>(
+        &self,
+        timeline: &Timeline,
+        work: impl FnOnce(&Reader, Told<'_>) -> Result<T, ArchiveError>,
+    ) -> Result<T, Failure> {
+        let directory = self
+            .work_directory
+            .clone()
+            .unwrap_or_else(std::env::temp_dir);
+        let reader = Reader::new(timeline.clone(), self.key.clone(), &directory);
+        let reader = reader.map_err(|error| self.advised(&error.into(), timeline))?;
+        let progress = Progress::start_logged("reading the archive");
+        let done = work(&reader, &mut |step| progress.show(step));
+        if let (_, count @ 1..) = reader.sealed_and_plain_counts()
+            && self.key.is_some()
+        {
+            crate::complain(&format!(
+                "Warning: {count} of the objects are not sealed, so the key does not vouch for \
+                 them. A member without a key wrote them, or they were replaced."
+            ));
+        }
+        done.map_err(|error| self.advised(&error, timeline))
+    }
+
+    /// The URL as a word of a shell command.
+    pub(super) fn word(&self) -> String {
+        shell_word(&self.url.to_string())
+    }
+
+    fn advised(&self, error: &ArchiveError, timeline: &Timeline) -> Failure {
+        let list = format!(
+            "`quoinctl archive list {}` shows what the archive has",
+            self.word()
+        );
+        let diagnosis = match error {
+            ArchiveError::Unreachable {
+                reachable: Some(revision),
+                ..
+            } => format!(
+                "Next: ask for that revision, as in --to={revision} --timeline={}; {list}",
+                timeline.id()
+            ),
+            ArchiveError::Unreachable { .. } => format!("Next: {list}"),
+            ArchiveError::Object(_) => format!(
+                "Next: `quoinctl archive verify {}` checks all objects",
+                self.word()
+            ),
+            ArchiveError::Work(_) => "Next: give a writable --work-dir with room".to_owned(),
+            _ => String::new(),
+        };
+        Failure {
+            diagnosis,
+            ..failure(error)
+        }
+    }
+}
+
+/// Takes the reports of a long step.
+pub(super) type Told<'a> = &'a mut dyn FnMut(&quoin_offline::Progress);
+
+/// Whether an argument that may also be a snapshot file means an archive.
+pub(crate) fn is_archive(place: &str) -> bool {
+    if !Path::new(place).exists() {
+        return place.contains("://") || place.starts_with("s3:");
+    }
+    let mut entries = std::fs::read_dir(place).into_iter().flatten().flatten();
+    entries.any(|entry| {
+        ["timeline.json", "base"]
+            .iter()
+            .any(|name| entry.path().join(name).exists())
+    })
+}
+
+/// Fails if one of these flags is given. For a command that reads no archive.
+pub(crate) fn refuse_flags(flags: Flags<'_>, names: &[&str]) -> Result<(), Failure> {
+    match names.iter().find(|name| flags.is_given(name)) {
+        Some(name) => Err(Failure::arguments(format!(
+            "--{name} applies only to an archive, and none is given"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// `text`, quoted if a shell would change it.
+pub(super) fn shell_word(text: &str) -> String {
+    match text
+        .chars()
+        .all(|it| it.is_ascii_alphanumeric() || "/:._-%".contains(it))
+    {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}

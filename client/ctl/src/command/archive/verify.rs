@@ -1,0 +1,85 @@
+//! archive verify: reads every object, and lists what is whole.
+
+use quoin_offline::archive::{Catalog, Fault, Span, verify};
+use serde_json::json;
+
+use super::list::{is_gap, timeline_json, timeline_text};
+use super::source::Source;
+use crate::command::recover::aside;
+use crate::failure::{Failure, STATUS_ERROR};
+use crate::flags::Flags;
+use crate::{connect, output};
+
+pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
+    let source = Source::of_argument(flags, "archive verify")?;
+    let printer = connect::printer(flags)?;
+    let is_json = printer.is_json()?;
+    aside(move || {
+        let (mut timelines, mut complaints) = (Vec::new(), Vec::new());
+        for catalog in source.catalogs()?.iter().filter(|it| source.includes(it)) {
+            let found = source.read(&catalog.timeline, |reader, told| {
+                verify(catalog, reader, told)
+            })?;
+            let damage = found.faults.iter().find(|fault| !is_gap(fault));
+            complaints.extend(damage.map(|fault| complaint(catalog, &found.spans, fault)));
+            if is_json {
+                let mut fields = timeline_json(catalog, &found.spans, &found.faults);
+                fields["objects"] = json!(found.objects_count);
+                fields["changes"] = json!(found.changes_count);
+                fields["compared_bases"] = json!(found.compared_bases_count);
+                timelines.push(fields);
+            } else {
+                let text = format!(
+                    "{}Objects read: {}, changes: {}, bases compared with a replay: {}\n\n",
+                    timeline_text(printer, catalog, &found.spans, &found.faults),
+                    found.objects_count,
+                    found.changes_count,
+                    found.compared_bases_count,
+                );
+                output::write(text.as_bytes())?;
+            }
+        }
+        if is_json {
+            output::write_json(&json!({"timelines": timelines, "whole": complaints.is_empty()}))?;
+        } else if complaints.is_empty() {
+            output::write(b"No object is missing or damaged.\n")?;
+        }
+        if complaints.is_empty() {
+            return Ok(());
+        }
+        let diagnosis = format!(
+            "Next: if the cluster runs, take a backup with `quoinctl snapshot save FILE`; \
+             `quoinctl archive extract {} FILE --to=REVISION` reaches the listed revisions",
+            source.word()
+        );
+        Err(Failure {
+            diagnosis,
+            ..Failure::new(STATUS_ERROR, complaints.join("\n"))
+        })
+    })
+    .await
+}
+
+/// Names `fault`, and the end of the last span that begins before it.
+fn complaint(catalog: &Catalog, spans: &[Span], fault: &Fault) -> String {
+    let place = match fault {
+        Fault::Damaged { name, .. } => {
+            let object = catalog
+                .objects()
+                .find(|it| catalog.timeline.name_of(it) == *name);
+            object.map_or(i64::MAX, |object| object.from.revision)
+        }
+        Fault::Missing(revision, _)
+        | Fault::MissingBase(revision)
+        | Fault::Mismatch { from: revision, .. } => *revision,
+        _ => i64::MAX,
+    };
+    let reach = match spans.iter().rfind(|span| span.first.to.revision <= place) {
+        Some(span) => format!(
+            "from before it, the last revision that can be reached is {}",
+            span.last.to.revision
+        ),
+        None => "no revision before it can be reached".to_owned(),
+    };
+    format!("timeline {}: {fault}; {reach}", catalog.timeline.id())
+}
