@@ -5,6 +5,8 @@
 #![expect(clippy::unwrap_used, reason = "a failing test is its error path")]
 
 mod archive;
+mod archive_cli;
+mod archive_recorded;
 mod audit;
 mod authentication;
 mod back_to_etcd;
