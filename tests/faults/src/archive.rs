@@ -1,6 +1,6 @@
 //! The archive of a cluster of real processes, and the check that it restores that cluster.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use quoin_offline::archive::Catalog;
 use quoin_proto::etcdserverpb::{HashKvRequest, maintenance_client::MaintenanceClient};
@@ -11,8 +11,12 @@ use quoin_tests::{
 };
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{Error, Result};
+
+const ATTEMPT_MAX: Duration = Duration::from_secs(120);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 type Attempt<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -48,16 +52,14 @@ impl ArchiveDirectory {
     pub(crate) async fn check(self, cluster: &mut Cluster, member_url: &str) -> Result<()> {
         let key = cluster.key_file().map(PathBuf::from);
         let checked = async {
-            let timeline = wait::until(
-                "an extract that equals the cluster",
-                2 * wait::DEADLINE,
-                async || {
-                    self.compare(member_url, key.as_ref())
-                        .await
-                        .map_err(|error| error.to_string())
-                },
-            );
-            let timeline = timeline.await?;
+            // `wait::until` would cancel the last attempt, and report no reason.
+            let deadline = Instant::now() + wait::DEADLINE;
+            let timeline = loop {
+                match timeout(ATTEMPT_MAX, self.compare(member_url, key.as_ref())).await? {
+                    Err(_) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
+                    compared => break compared?,
+                }
+            };
             cluster.kill_all()?;
             quoinctl(&["archive", "verify", &self.url, &timeline], key.as_ref()).await
         };

@@ -12,6 +12,8 @@ const MISDIRECTED: u64 = 176;
 const WITH_USERS: u64 = 1;
 /// A seed with encryption in which a revert meets a change.
 const WITH_REVERTS: u64 = 9;
+/// A seed with foreign changes, and an archive whose storage fails and whose objects expire.
+const WITH_ARCHIVE: u64 = 5;
 /// A seed in which unnoticed lost frames stall a follower. Few seeds do, and each takes seconds.
 const STALLS: u64 = 120;
 
@@ -185,4 +187,31 @@ fn reverts_are_made_and_refused_and_one_over_a_change_is_seen() {
     calm.armed = "apply-revert-over-change=on".into();
     let violation = run(WITH_REVERTS, &calm).violation.unwrap_or_default();
     assert!(violation.contains("a revert contradicts"), "{violation}");
+}
+
+#[test]
+fn an_archive_on_a_failing_storage_restores_and_its_planted_bugs_are_seen() {
+    let mut settings = Settings {
+        trouble_seconds: 8,
+        ..Settings::default()
+    };
+    let outcome = run(WITH_ARCHIVE, &settings);
+    assert_eq!(outcome.violation, None);
+    let has = |kind| outcome.by_kind.contains_key(kind);
+    assert!(has("archive-down") || has("archive-refused"), "{outcome:?}");
+    assert!(
+        ["archive-restore", "archive-expiry", "foreign-applied"]
+            .into_iter()
+            .all(has),
+        "{outcome:?}"
+    );
+    for (bug, first) in [
+        ("expires-kept-base", 5),
+        ("hold-ignored", 3),
+        ("tables-not-resent", 6),
+    ] {
+        settings.armed = format!("archive-{bug}=on");
+        let seen = (first..30).find_map(|seed| run(seed, &settings).violation);
+        assert!(seen.is_some_and(|text| text.contains("archive: ")), "{bug}");
+    }
 }

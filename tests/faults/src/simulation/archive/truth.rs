@@ -109,6 +109,14 @@ impl Truth {
         if mark.gaps_count > before.mark.gaps_count && !std::mem::take(&mut self.is_released) {
             return Err("a gap begins, and no member has released the history hold".into());
         }
+        // Removed records stay readable until a checkpoint, so they seldom cause a gap.
+        let removed = store.finished_compact_revision();
+        if mark.archived.is_some_and(|at| at.revision < removed)
+            && !mark.is_in_gap
+            && !self.is_released
+        {
+            return Err(format!("compaction has removed held history, up to {removed}").into());
+        }
         // A quarantine, the only reason for this, is a violation of its own.
         if !before.mark.timeline.is_empty() && mark.timeline != before.mark.timeline {
             return Err("a second timeline begins".into());
