@@ -26,7 +26,6 @@ use crate::{
 };
 
 pub(super) async fn requests(observer: &Observer) {
-    let started = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
     let flags = [
         "--metrics=extensive",
         "--quota-backend-bytes=50000000",
@@ -35,6 +34,7 @@ pub(super) async fn requests(observer: &Observer) {
     ];
     let options = Options::new(1).tls().flags(flags);
     let cluster = Cluster::start(options).await.unwrap();
+    let started = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
     let member = observer.of(&cluster, 0);
     let caller = Caller::new(&cluster, 0);
     constants(member, started).await;
