@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use quoin_archive::{SEGMENT_BYTES, Status, storage};
+use quoin_archive::{SEGMENT_BYTES, storage};
 use quoin_base::config::ServerConfig;
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
 use quoin_state::cluster::unix_milliseconds;
 use quoin_store::{encryption::KeyFile, mvcc::Store};
-use tokio::sync::watch;
 
 use super::StartError;
-use crate::duties::archive::{Archive, ArchiveTarget, Member};
+use crate::duties::archive::{Archive, ArchiveTarget, Figures, Member};
 use crate::service::Context;
 
 /// The journal's share of `--memory-limit`, and its cap: some 250,000 changes of leases.
@@ -18,56 +17,56 @@ const JOURNAL_DIVISOR: u64 = 64;
 const JOURNAL_BYTES_MAX: u64 = 32 << 20;
 
 /// A metric's kind, name, help and value.
-type Family = (SourceKind, &'static str, &'static str, fn(&Status) -> f64);
+type Family = (SourceKind, &'static str, &'static str, fn(&Figures) -> f64);
 
 const FAMILIES: [Family; 8] = [
     (
         SourceKind::Gauge,
         "quoin_archive_lag_seconds",
         "Age of the oldest change that is not archived; 0 if there is none.",
-        |status| status.lag.as_secs_f64(),
+        |figures| figures.lag.as_secs_f64(),
     ),
     (
         SourceKind::Gauge,
         "quoin_archive_revision",
-        "Newest revision that the archive can restore.",
-        |status| status.revision as f64,
+        "Newest revision that the cluster has archived.",
+        |figures| figures.revision as f64,
     ),
     (
         SourceKind::Gauge,
         "quoin_archive_gap_open",
         "1 until a new base has closed the last gap, else 0.",
-        |status| status.is_in_gap.into(),
+        |figures| figures.is_in_gap.into(),
     ),
     (
         SourceKind::Counter,
         "quoin_archive_gaps_total",
         "Times that this cluster could not continue its archive without a new base.",
-        |status| status.gaps_count as f64,
+        |figures| figures.gaps_count as f64,
     ),
     (
         SourceKind::Counter,
         "quoin_archive_failures_total",
         "Failed attempts of this member to upload, list or expire.",
-        |status| status.failures_count as f64,
+        |figures| figures.failures_count as f64,
     ),
     (
         SourceKind::Counter,
         "quoin_archive_bases_total",
         "Bases that this member has uploaded.",
-        |status| status.bases_count as f64,
+        |figures| figures.bases_count as f64,
     ),
     (
         SourceKind::Counter,
         "quoin_archive_segments_total",
         "Segments that this member has uploaded.",
-        |status| status.segments_count as f64,
+        |figures| figures.segments_count as f64,
     ),
     (
         SourceKind::Counter,
         "quoin_archive_uploaded_bytes_total",
         "Bytes of the bases and segments that this member has uploaded.",
-        |status| status.uploaded_bytes as f64,
+        |figures| figures.uploaded_bytes as f64,
     ),
 ];
 
@@ -118,9 +117,9 @@ pub(super) fn member(context: &Context) -> Member {
     }
 }
 
-pub(super) fn export_metrics(metrics: &Metrics, status: &watch::Receiver<Status>) {
+pub(super) fn export_metrics(metrics: &Metrics, archive: &Arc<Archive>) {
     for (kind, name, help, read) in FAMILIES {
-        let status = status.clone();
-        metrics.add_source(kind, name, help, &[], move || read(&status.borrow()));
+        let archive = Arc::clone(archive);
+        metrics.add_source(kind, name, help, &[], move || read(&archive.figures.lock()));
     }
 }

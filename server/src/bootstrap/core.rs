@@ -240,7 +240,6 @@ impl Plan {
                 Arc::clone(&self.observers),
             )),
             observers: Arc::clone(&self.observers),
-            archive: self.archive.as_deref().map(Archive::status),
             snapshot_places: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
         }
     }

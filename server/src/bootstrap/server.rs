@@ -303,8 +303,8 @@ fn assemble(
     let registration = super::metrics::connect(metrics, &context, &registry, &hub);
     super::budget_metrics::connect(metrics, &context.meter.budgets);
     export_audit_losses(metrics, &context.observers);
-    if let Some(status) = &context.archive {
-        super::archive::export_metrics(metrics, status);
+    if let Some(archive) = &archive {
+        super::archive::export_metrics(metrics, archive);
     }
     super::backend_upkeep::export_scrub(metrics, &context.backend);
     let probe: Arc<dyn ops::Probe> = Arc::new(probe);

@@ -200,12 +200,6 @@ impl SimulatedMember {
         ids.into_iter().filter_map(info).collect()
     }
 
-    /// Its view of the archive, if it has one.
-    #[must_use]
-    pub fn archive_status(&self) -> Option<quoin_archive::Status> {
-        Some(self.core.context.archive.as_ref()?.borrow().clone())
-    }
-
     /// Active alarms in words.
     #[must_use]
     pub fn alarms(&self) -> Vec<String> {

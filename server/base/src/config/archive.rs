@@ -1,25 +1,11 @@
-//! `--archive` and its settings.
+//! Resolves `--archive` and its settings.
 
 use std::time::Duration;
 
-use super::{archive_url::ArchiveUrl, flags::Values};
+use super::{extended::ArchiveConfig, flags::Values};
 
 /// A shorter interval would make an object of nearly every write.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
-
-/// The settings of the continuous backup.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ArchiveConfig {
-    /// The directory or bucket.
-    pub url: ArchiveUrl,
-    /// Longest time between a change and the start of its upload.
-    pub interval: Duration,
-    /// Age of the newest base at which a change causes another.
-    pub base_interval: Duration,
-    /// How far back the archive must reach; `None` if nothing expires.
-    pub retention: Option<Duration>,
-}
 
 pub(super) fn resolve(values: &Values) -> Result<Option<ArchiveConfig>, String> {
     if !values.is_set("archive") {

@@ -35,11 +35,10 @@ mod url;
 mod verify;
 mod yaml;
 
-pub use archive::ArchiveConfig;
 pub use archive_url::{ArchiveLocation, ArchiveUrl, ArchiveUrlError, BucketLocation};
 pub use auth_token::{AuthToken, JwtOptions};
 pub use describe::start_line;
-pub use extended::ExtendedConfig;
+pub use extended::{ArchiveConfig, ExtendedConfig};
 pub use feature_gates::{FeatureGate, FeatureGates, Stage};
 pub use first_boot::BootstrapMember;
 pub use go_values::parse_duration;

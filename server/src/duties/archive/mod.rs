@@ -8,6 +8,7 @@
 mod backlog;
 mod chain;
 mod error;
+mod figures;
 mod hold;
 mod member;
 mod monitor;
@@ -17,6 +18,7 @@ mod task;
 mod upkeep;
 mod worker;
 
+pub(crate) use figures::Figures;
 pub(crate) use member::Member;
 pub(crate) use shared::Archive;
 pub use shared::ArchiveTarget;

@@ -32,12 +32,12 @@ pub(super) async fn run(member: &Member, archive: &Archive) {
             .chain(gap_began)
             .min();
         let lag = oldest.and_then(|oldest| u64::try_from(now - oldest).ok());
-        archive.status.send_modify(|status| {
-            status.timeline.clone_from(&mark.timeline);
-            status.revision = mark.archived.unwrap_or_default().revision;
-            status.lag = Duration::from_millis(lag.unwrap_or(0));
-            (status.gaps_count, status.is_in_gap) = (mark.gaps_count, mark.is_in_gap);
-        });
+        {
+            let mut figures = archive.figures.lock();
+            figures.revision = mark.archived.unwrap_or_default().revision;
+            figures.lag = Duration::from_millis(lag.unwrap_or(0));
+            (figures.gaps_count, figures.is_in_gap) = (mark.gaps_count, mark.is_in_gap);
+        }
 
         // Under heavy load the leader uploads early, while the records are still in memory.
         let in_use_bytes = member.backend.sizes().in_use_bytes;

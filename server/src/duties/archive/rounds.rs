@@ -56,9 +56,6 @@ pub(super) async fn run(worker: &Worker, term: u64, chain: &watch::Sender<Option
             .round()
             .await
             .map_err(|error| archive.count_failure(&error));
-        archive
-            .status
-            .send_modify(|status| status.failure = outcome.clone().err());
         match outcome {
             Ok(is_caught_up) => {
                 if logged.take().is_some() {

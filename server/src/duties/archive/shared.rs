@@ -3,13 +3,13 @@
 use std::sync::{Arc, atomic::AtomicBool};
 
 use parking_lot::Mutex;
-use quoin_archive::{Kind, Object, Status, Storage};
+use quoin_archive::{Kind, Object, Storage};
 use quoin_base::{config::ArchiveConfig, error_chain::error_chain};
 use quoin_store::encryption::{self, KeyFile};
 use quoin_store::mvcc::change_set::Position;
 use tokio::sync::{Notify, watch};
 
-use super::{backlog::Backlog, error::Error};
+use super::{backlog::Backlog, error::Error, figures::Figures};
 
 /// The archive's surroundings, which a simulation replaces.
 #[doc(hidden)]
@@ -32,7 +32,8 @@ pub struct ArchiveTarget {
 pub(crate) struct Archive {
     pub(super) config: ArchiveConfig,
     pub(super) target: ArchiveTarget,
-    pub(super) status: watch::Sender<Status>,
+    /// At most a second old.
+    pub(crate) figures: Mutex<Figures>,
     pub(super) backlog: Mutex<Backlog>,
     /// Makes the leader begin its next round early.
     pub(super) wake: Notify,
@@ -46,10 +47,7 @@ pub(crate) struct Archive {
 impl Archive {
     pub(crate) fn new(config: ArchiveConfig, target: ArchiveTarget, must_branch: bool) -> Self {
         Self {
-            status: watch::Sender::new(Status {
-                url: config.url.to_string(),
-                ..Status::default()
-            }),
+            figures: Mutex::default(),
             config,
             target,
             backlog: Mutex::default(),
@@ -57,11 +55,6 @@ impl Archive {
             caught_up: watch::Sender::new(None),
             must_branch: must_branch.into(),
         }
-    }
-
-    /// The status, which is at most a second old.
-    pub(crate) fn status(&self) -> watch::Receiver<Status> {
-        self.status.subscribe()
     }
 
     /// If this member leads and its storage works, waits until it has archived up to `position`.
@@ -79,18 +72,17 @@ impl Archive {
     }
 
     pub(super) fn count_upload(&self, object: &Object) {
-        self.status.send_modify(|status| {
-            status.uploaded_bytes += object.bytes;
-            match object.kind {
-                Kind::Base => status.bases_count += 1,
-                Kind::Segment => status.segments_count += 1,
-            }
-        });
+        let mut figures = self.figures.lock();
+        figures.uploaded_bytes += object.bytes;
+        match object.kind {
+            Kind::Base => figures.bases_count += 1,
+            Kind::Segment => figures.segments_count += 1,
+        }
     }
 
     /// Counts a failed attempt, and returns its text.
     pub(super) fn count_failure(&self, error: &Error) -> String {
-        self.status.send_modify(|status| status.failures_count += 1);
+        self.figures.lock().failures_count += 1;
         error_chain(error)
     }
 }

@@ -38,6 +38,5 @@ async fn lead(member: &Arc<Member>, archive: &Arc<Archive>) {
             () = upkeep::run(&worker, &chain) => {}
         }
         archive.caught_up.send_replace(None);
-        archive.status.send_modify(|status| status.failure = None);
     }
 }

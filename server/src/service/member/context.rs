@@ -49,8 +49,6 @@ pub(crate) struct RequestLimits {
 pub(crate) struct Context {
     /// One permit for each snapshot that may be sent to clients at once.
     pub(crate) snapshot_places: Arc<tokio::sync::Semaphore>,
-    /// `None` without `--archive`.
-    pub(crate) archive: Option<watch::Receiver<quoin_archive::Status>>,
     pub(crate) header: HeaderSource,
     pub(crate) limits: RequestLimits,
     pub(crate) meter: Meter,
