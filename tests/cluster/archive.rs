@@ -252,3 +252,89 @@ async fn expiry_leaves_an_unbroken_span() {
     assert_eq!(place.catalogs()[0].faults(), []);
     assert!(matches!(place.spans()[0][..], [(2.., last)] if last == revision));
 }
+
+#[tokio::test]
+async fn compaction_goes_on_without_a_gap_while_the_first_base_is_uploaded() {
+    let place = Place::new();
+    let options = Options::new(1).flags([format!("--archive={}", place.url())]);
+    let options = options.variable("QUOIN_FAILPOINTS", "archive-before-object=1*pause->off");
+    let cluster = Cluster::start(options).await.unwrap();
+    let port = cluster.member(0).unwrap().client_port;
+    let paused = wait::until("the base to pause", wait::DEADLINE, async || {
+        let (_, points) = http::get(port, "/debug/failpoints").await.unwrap();
+        points.contains(r#""acted":1"#).then_some(()).ok_or(points)
+    });
+    paused.await.unwrap();
+    let revision = overwrite_and_compact(&cluster, false).await;
+    wait_metric(&cluster, "etcd_debugging_mvcc_db_compaction_keys_total", 1).await;
+    assert!(place.catalogs().is_empty());
+    http::send(
+        port,
+        "DELETE",
+        "/debug/failpoints/archive-before-object",
+        "",
+    )
+    .await
+    .unwrap();
+    wait_metric(&cluster, "quoin_archive_revision", revision).await;
+    assert_eq!(place.spans(), [[(1, revision)]]);
+}
+
+#[tokio::test]
+async fn a_stopping_follower_makes_the_leader_upload() {
+    let place = Place::new();
+    let mut cluster = place.cluster(3, &[CALM[0], "--archive-interval=1h"]).await;
+    let follower = (cluster.wait_leader().await.unwrap() + 1) % 3;
+    let revision = put(&cluster, follower, "key", "last").await;
+    cluster.terminate(follower).await.unwrap();
+    wait_metric(&cluster, "quoin_archive_revision", revision).await;
+}
+
+#[tokio::test]
+async fn the_leader_uploads_a_deleted_segment_again() {
+    let place = Place::new();
+    let cluster = place.cluster(1, &["--archive-interval=100ms"]).await;
+    put_archived(&cluster).await;
+    let revision = put_archived(&cluster).await;
+    let catalog = &place.catalogs()[0];
+    fs::remove_file(
+        place
+            .path("works")
+            .join(catalog.timeline.name_of(&catalog.segments[0])),
+    )
+    .unwrap();
+    wait::until_true("the repair", wait::DEADLINE, || {
+        place.spans() == [[(1, revision)]]
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test]
+async fn the_timeline_of_a_corrupt_leader_is_marked_and_left() {
+    let place = Place::new();
+    let cluster = place
+        .cluster(3, &[CALM[0], "--state-digest-interval=200ms"])
+        .await;
+    let leader = cluster.wait_leader().await.unwrap();
+    let port = cluster.member(leader).unwrap().client_port;
+    http::send(
+        port,
+        "PUT",
+        "/debug/failpoints/mvcc-revision-counted-twice",
+        "1*on",
+    )
+    .await
+    .unwrap();
+    put(&cluster, (leader + 1) % 3, "key", "diverges").await;
+    let is_left = || {
+        place
+            .catalogs()
+            .iter()
+            .map(|it| it.is_distrusted)
+            .eq([true, false])
+    };
+    wait::until_true("a new timeline", wait::DEADLINE, is_left)
+        .await
+        .unwrap();
+}

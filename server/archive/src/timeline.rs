@@ -11,6 +11,9 @@ use crate::{Error, Head, Kind, Object, Storage};
 /// A head of this format has about 200.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
+/// The name of an empty marker object.
+const DISTRUSTED: &str = "distrusted";
+
 /// The most that one request of S3 deletes.
 const DELETED_AT_ONCE: usize = 1000;
 
@@ -116,15 +119,33 @@ impl Timeline {
         write().map_err(Error::storage("write", &name))
     }
 
+    /// Records that a member which wrote to this timeline was found corrupt.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn distrust(&self) -> Result<(), Error> {
+        let name = format!("{}/{DISTRUSTED}", self.id);
+        let written = self
+            .storage
+            .create(&name)
+            .and_then(|upload| upload.finish());
+        written.map_err(Error::storage("write", &name))
+    }
+
+    /// Whether a leader has called [`Self::distrust`].
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn is_distrusted(&self) -> Result<bool, Error> {
+        self.exists(&format!("{}/{DISTRUSTED}", self.id))
+    }
+
     /// Whether `object` is still there.
     ///
     /// # Errors
     /// The storage failed.
     pub fn has(&self, object: &Object) -> Result<bool, Error> {
-        let name = self.name_of(object);
-        self.storage
-            .exists(&name)
-            .map_err(Error::storage("look for", &name))
+        self.exists(&self.name_of(object))
     }
 
     /// All bases, oldest first.
@@ -158,6 +179,12 @@ impl Timeline {
         let segments = self.list(Kind::Segment, ends, &|_| true)?;
         self.delete(&segments)?;
         Ok(bases.len() + segments.len())
+    }
+
+    fn exists(&self, name: &str) -> Result<bool, Error> {
+        self.storage
+            .exists(name)
+            .map_err(Error::storage("look for", name))
     }
 
     fn delete(&self, objects: &[Object]) -> Result<(), Error> {

@@ -52,9 +52,6 @@ use crate::{
 /// How long a stopping member waits for its last audit lines and spans to be written.
 const OBSERVERS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a stopping leader waits for its last changes to be archived.
-const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// A running member. Dropping it without [`Server::shutdown`] stops nothing
 /// in order; the log makes that safe, as it does a crash.
 pub struct Server {
@@ -477,8 +474,8 @@ impl Server {
         }
         if !patience.is_zero() {
             if let Some(archive) = &self.archive {
-                let flushed = archive.flush(self.context.store.read().position());
-                let _ = timeout(ARCHIVE_TIMEOUT.min(patience), flushed).await;
+                duties::archive::flush(&super::archive::member(&self.context), archive, patience)
+                    .await;
             }
             self.hand_over(patience).await;
         }

@@ -11,6 +11,9 @@ pub(super) fn resolve(values: &Values) -> Result<Option<ArchiveConfig>, String> 
     if !values.is_set("archive") {
         return Ok(None);
     }
+    if values.text("archive-retention").starts_with('-') {
+        return Err("--archive-retention must not be negative; 0 deletes nothing".into());
+    }
     let url = values.text("archive").parse();
     let interval = |flag| match values.duration(flag) {
         interval if interval >= INTERVAL_MIN => Ok(interval),

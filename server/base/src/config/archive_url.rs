@@ -69,8 +69,8 @@ pub enum ArchiveUrlError {
     Prefix,
     /// An unknown option or value.
     #[error(
-        "only an s3:// URL has options, and they are endpoint=http(s)://HOST, region=NAME, \
-         profile=NAME, addressing=virtual and credentials=metadata"
+        "the URL has an unknown option or value; s3:// takes endpoint=http(s)://HOST, \
+         region=NAME, profile=NAME, addressing=virtual and credentials=metadata"
     )]
     Option,
 }

@@ -14,6 +14,8 @@ pub struct Catalog {
     pub timeline: Timeline,
     /// `None` if it is missing or damaged.
     pub head: Option<Head>,
+    /// A writer was found corrupt later, so objects with valid checksums may hold wrong data.
+    pub is_distrusted: bool,
     /// Oldest first.
     pub bases: Vec<Object>,
     /// Oldest first.
@@ -30,14 +32,15 @@ pub struct Span {
 }
 
 impl Catalog {
-    /// Lists every timeline that has had an object, oldest first.
+    /// Lists every timeline that has had a base, oldest first.
     ///
     /// # Errors
     /// The storage failed, or a format is a later one.
     pub fn read_all(storage: &Arc<dyn Storage>) -> Result<Vec<Self>, Error> {
         let catalogs = Timeline::all(storage)?.into_iter().map(Self::read);
         let mut catalogs = catalogs.collect::<Result<Vec<_>, _>>()?;
-        catalogs.retain(|catalog| catalog.end() > Position::default());
+        catalogs
+            .retain(|catalog| catalog.end() > Position::default() && !catalog.awaits_first_base());
         Ok(catalogs)
     }
 
@@ -54,6 +57,7 @@ impl Catalog {
         bases.retain(|base| Some(base.to) >= start);
         let segments = timeline.segments(start.unwrap_or_default(), Position::MAX)?;
         Ok(Self {
+            is_distrusted: timeline.is_distrusted()?,
             timeline,
             head,
             bases,
@@ -112,13 +116,24 @@ impl Catalog {
         let next = starts
             .filter(|start| *start > reached)
             .fold(next, Position::min);
-        (next > reached).then_some(Fault::Missing(reached.revision, next.revision))
+        // The head leaves out segments whose base is still being uploaded, or never arrived.
+        let is_open_gap =
+            next_base.is_none() && self.head.is_some_and(|head| head.end <= Some(reached));
+        (next > reached).then(|| match is_open_gap {
+            true => Fault::Gap(reached.revision, self.end().revision),
+            false => Fault::Missing(reached.revision, next.revision),
+        })
+    }
+
+    fn awaits_first_base(&self) -> bool {
+        self.bases.is_empty() && self.head.is_some_and(|head| head.end.is_none())
     }
 
     pub(super) fn missing_start(&self) -> Option<Fault> {
         let recorded = self.head.and_then(|head| head.start);
         match self.bases.first() {
             Some(oldest) => recorded.filter(|start| *start < oldest.to),
+            None if self.awaits_first_base() => None,
             None => recorded.or(self.segments.first().map(|segment| segment.from)),
         }
         .map(|start| Fault::MissingBase(start.revision))

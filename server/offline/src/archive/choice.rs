@@ -35,7 +35,7 @@ pub fn choose(
             .find(|catalog| catalog.timeline.id() == id);
         return found.ok_or_else(|| ArchiveError::NoTimeline(id.to_owned()));
     }
-    // Without a candidate, reading one of the others explains why.
+    // If no timeline has the target, all stay, so that the read reports the available range.
     if catalogs.iter().any(|catalog| may_have(catalog, target)) {
         catalogs.retain(|catalog| may_have(catalog, target));
     }

@@ -78,7 +78,7 @@ pub enum Fault {
     /// The oldest base that has not expired is not there.
     #[error("the base at revision {0} is missing")]
     MissingBase(i64),
-    /// The cluster could not archive these changes, and went on with a new base.
+    /// The cluster could not archive these changes, and needed a new base.
     #[error("the cluster left a gap between revisions {0} and {1}")]
     Gap(i64, i64),
     /// Without the head, missing objects at the end would go unnoticed.

@@ -7,7 +7,7 @@ use quoin_store::mvcc::change_set::Position;
 
 /// A base is due once its segments have this many times its size, and `SEGMENTS_BYTES_MIN`. So a
 /// restore reads a bounded multiple of the state, and bases are a small part of the uploads.
-const SEGMENTS_PER_BASE: u64 = 4;
+const SEGMENT_BYTES_PER_BASE_BYTE: u64 = 4;
 const SEGMENTS_BYTES_MIN: u64 = 1 << 30;
 
 /// A base and the unbroken segments after it.
@@ -42,9 +42,11 @@ impl Chain {
         }
     }
 
-    pub(super) fn push(&mut self, segment: Object) {
-        self.last = segment;
-        self.segments_bytes += segment.bytes;
+    pub(super) fn extend(&mut self, segments: &[Object]) {
+        for segment in segments {
+            self.last = *segment;
+            self.segments_bytes += segment.bytes;
+        }
     }
 
     /// Whether the storage still has the base and this leader's head. It does not after the archive
@@ -55,7 +57,8 @@ impl Chain {
 
     /// Measures the base's age at the last change, so that an idle cluster writes no base.
     pub(super) fn needs_base(&self, interval: Duration) -> bool {
-        let bytes_max = SEGMENTS_BYTES_MIN.max(self.base.bytes.saturating_mul(SEGMENTS_PER_BASE));
+        let bytes_max =
+            SEGMENTS_BYTES_MIN.max(self.base.bytes.saturating_mul(SEGMENT_BYTES_PER_BASE_BYTE));
         let age = Duration::from_millis(self.last.time.abs_diff(self.base.time));
         self.last.to > self.base.to && (age >= interval || self.segments_bytes > bytes_max)
     }
@@ -100,12 +103,15 @@ impl Survey {
         start.min(self.bases.last().map(|base| base.to))
     }
 
-    /// `None` if there is no base.
-    pub(super) fn into_chain(self, timeline: Timeline, head: Head) -> Option<Chain> {
-        let mut chain = Chain::new(timeline, head, *self.bases.last()?);
-        for segment in quoin_archive::chain(&self.segments, chain.base.to, Position::MAX) {
-            chain.push(segment);
-        }
-        Some(chain)
+    /// The newest base and the segments that continue it; empty if there is no base.
+    pub(super) fn unbroken(&self) -> Vec<Object> {
+        let Some(base) = self.bases.last() else {
+            return Vec::new();
+        };
+        [
+            vec![*base],
+            quoin_archive::chain(&self.segments, base.to, Position::MAX),
+        ]
+        .concat()
     }
 }

@@ -15,6 +15,10 @@ pub(super) enum Error {
     Barrier(#[from] ReadError),
     #[error("member {0:x} runs a release without the archive; upgrade it")]
     Outdated(u64),
+    #[error("the segments before the base could not be uploaded")]
+    Interrupted,
+    #[error("the storage lists objects in a timeline that has just begun")]
+    ForeignObjects,
     #[error("cannot start a thread")]
     Thread,
 }

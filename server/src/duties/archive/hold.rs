@@ -51,11 +51,7 @@ async fn release(member: &Member, reason: &str) {
         && member.store.finished_compact_revision() == waiting_for
         && *member.compaction.hold_pressure().borrow() != HoldPressure::None
     {
-        let (term, timeline) = (member.leader.borrow().term, member.mark().timeline);
-        match member
-            .commit(term, &timeline, ArchiveStep::Release(()))
-            .await
-        {
+        match member.ask(ArchiveStep::Release(())).await {
             Ok(()) => tracing::warn!(reason, "released the history that was held for the archive"),
             Err(error) => {
                 tracing::warn!(error = error_chain(&error), "cannot release held history")

@@ -5,7 +5,10 @@ use quoin_raft::Node;
 use quoin_state::cluster::{ArchiveCommand, ArchiveMark, ArchiveStep, Cluster, Feature};
 use quoin_state::proposal::{Envelope, LeaderView, ProposalError, Proposer, ReadGate};
 use quoin_state::{agreement::Quarantine, apply::CompactionWatch};
-use quoin_store::{backend::Backend, mvcc::Store};
+use quoin_store::{
+    backend::Backend,
+    mvcc::{Journal, Store, change_set::Position},
+};
 use tokio::sync::watch;
 
 use super::error::Error;
@@ -31,13 +34,9 @@ impl Member {
         ArchiveMark::read(&self.backend.read(), self.cluster_id)
     }
 
-    /// Commits `step`, unless the term or the timeline has changed.
-    pub(super) async fn commit(
-        &self,
-        term: u64,
-        timeline: &str,
-        step: ArchiveStep,
-    ) -> Result<(), Error> {
+    /// Checked only before a timeline begins. After that an older member must not block the hold,
+    /// so it meets the next command and stops.
+    pub(super) fn check_releases(&self) -> Result<(), Error> {
         let members = self.cluster.members(self.node.membership());
         if let Some(outdated) = members
             .iter()
@@ -45,6 +44,28 @@ impl Member {
         {
             return Err(Error::Outdated(outdated.id));
         }
+        Ok(())
+    }
+
+    /// Commits `step` from any member, in the current term and timeline.
+    pub(super) async fn ask(&self, step: ArchiveStep) -> Result<(), Error> {
+        let term = self.leader.borrow().term;
+        self.commit(term, &self.mark().timeline, step).await
+    }
+
+    /// The position of the last change that this member has applied.
+    pub(super) fn newest_change(&self) -> Position {
+        let journaled = self.store.journal().and_then(Journal::last);
+        Position::of_revision(self.store.revision()).max(journaled.unwrap_or_default())
+    }
+
+    /// Commits `step`, unless the term or the timeline has changed.
+    pub(super) async fn commit(
+        &self,
+        term: u64,
+        timeline: &str,
+        step: ArchiveStep,
+    ) -> Result<(), Error> {
         let command = Envelope::archive(ArchiveCommand {
             term,
             timeline: timeline.to_owned(),

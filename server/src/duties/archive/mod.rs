@@ -9,6 +9,7 @@ mod backlog;
 mod chain;
 mod error;
 mod figures;
+mod flush;
 mod hold;
 mod member;
 mod monitor;
@@ -19,6 +20,7 @@ mod upkeep;
 mod worker;
 
 pub(crate) use figures::Figures;
+pub(crate) use flush::flush;
 pub(crate) use member::Member;
 pub(crate) use shared::Archive;
 pub use shared::ArchiveTarget;

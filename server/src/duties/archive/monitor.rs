@@ -12,6 +12,9 @@ use super::{member::Member, shared::Archive};
 /// The precision of a restore to a time.
 const TICK: Duration = Duration::from_secs(1);
 
+/// A lag of this much more than the interval is logged.
+const LAG_MARGIN: Duration = Duration::from_secs(60);
+
 /// Runs until dropped.
 pub(super) async fn run(member: &Member, archive: &Archive) {
     let mut before = member.mark();
@@ -32,17 +35,13 @@ pub(super) async fn run(member: &Member, archive: &Archive) {
             .chain(gap_began)
             .min();
         let lag = oldest.and_then(|oldest| u64::try_from(now - oldest).ok());
-        {
-            let mut figures = archive.figures.lock();
-            figures.revision = mark.archived.unwrap_or_default().revision;
-            figures.lag = Duration::from_millis(lag.unwrap_or(0));
-            (figures.gaps_count, figures.is_in_gap) = (mark.gaps_count, mark.is_in_gap);
-        }
+        publish(archive, &mark, Duration::from_millis(lag.unwrap_or(0)));
 
         // Under heavy load the leader uploads early, while the records are still in memory.
         let in_use_bytes = member.backend.sizes().in_use_bytes;
         least_in_use_bytes = least_in_use_bytes.min(in_use_bytes);
         if in_use_bytes - least_in_use_bytes >= archive.target.segment_bytes as u64
+            || mark.flushes_count != before.flushes_count
             || member.store.journal().is_some_and(Journal::is_half_full)
         {
             least_in_use_bytes = in_use_bytes;
@@ -66,18 +65,30 @@ pub(super) fn add_time_marks(member: &Member, archive: &Archive, archived: Posit
         .extend(stamps.filter(|stamp| stamp.position > archived));
 }
 
+fn publish(archive: &Archive, mark: &ArchiveMark, lag: Duration) {
+    let mut figures = archive.figures.lock();
+    let lag_max = archive.config.interval + LAG_MARGIN;
+    if lag > lag_max && figures.lag <= lag_max {
+        tracing::warn!(
+            ?lag,
+            "the archive lags; check that the leader has --archive, and its log"
+        );
+    }
+    (figures.revision, figures.lag) = (mark.archived.unwrap_or_default().revision, lag);
+    (figures.gaps_count, figures.is_in_gap) = (mark.gaps_count, mark.is_in_gap);
+}
+
 /// Updates the backlog, and returns the time of its oldest change.
 fn stamp(member: &Member, archive: &Archive, mark: &ArchiveMark) -> Option<i64> {
     let journal = member.store.journal()?;
-    let newest = Position::of_revision(member.store.revision());
+    // Read before the clock, so that a stamp never includes a change from after its time.
+    let position = member.newest_change();
     if let Some(archived) = mark.archived {
         journal.trim(archived);
-        if newest > archived && !journal.covers(archived) {
+        if position > archived && !journal.covers(archived) {
             add_time_marks(member, archive, archived);
         }
     }
-    // The position is read first, so that a stamp never includes a change from after its time.
-    let position = newest.max(journal.last().unwrap_or(newest));
     let mut backlog = archive.backlog.lock();
     backlog.extend([Stamp {
         position,

@@ -9,9 +9,10 @@ use std::time::Duration;
 use quoin_archive::{Head, Kind, Object, Stamp, Timeline};
 use quoin_failpoint::failpoint;
 use quoin_state::cluster::ArchiveStep;
-use quoin_store::mvcc::{Feed, FeedError, change_set::Position};
+use quoin_store::mvcc::{Feed, FeedError};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 use super::chain::{Chain, Survey};
 use super::{error::Error, monitor, worker::Worker};
@@ -22,8 +23,8 @@ const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration
 /// A round that is asked for early begins no sooner than this after the last one.
 const SPACING: Duration = Duration::from_millis(100);
 
-/// The leader lists its timeline at least this often, to find lost and expired objects.
-const SURVEY_INTERVAL: Duration = Duration::from_secs(3600);
+/// The leader lists its timeline after this many intervals, to find lost and expired objects.
+const INTERVALS_PER_SURVEY: u32 = 30;
 
 /// After a failed base, the leader pauses this many times as long as it took to measure it.
 const FAILED_BASE_PAUSE_FACTOR: u32 = 5;
@@ -49,9 +50,8 @@ pub(super) async fn run(worker: &Worker, term: u64, chain: &watch::Sender<Option
         next_survey: Instant::now(),
     };
     let (mut pause, mut logged) = (RETRY_PAUSES.0, None::<Instant>);
-    archive.caught_up.send_replace(Some(Position::default()));
     loop {
-        let (began, position) = (Instant::now(), worker.member.store.read().position());
+        let began = Instant::now();
         let outcome = rounds
             .round()
             .await
@@ -63,10 +63,7 @@ pub(super) async fn run(worker: &Worker, term: u64, chain: &watch::Sender<Option
                 }
                 pause = RETRY_PAUSES.0;
                 if is_caught_up {
-                    archive.caught_up.send_replace(Some(position));
-                    sleep_until(began + SPACING).await;
-                    let _ =
-                        timeout_at(began + archive.config.interval, archive.wake.notified()).await;
+                    rounds.pause_after(began).await;
                 }
             }
             Err(error) => {
@@ -76,7 +73,6 @@ pub(super) async fn run(worker: &Worker, term: u64, chain: &watch::Sender<Option
                     tracing::warn!(%url, error, "cannot archive; writes go on, and it is retried");
                 }
                 chain.send_replace(None);
-                archive.caught_up.send_replace(None);
                 sleep(pause).await;
                 pause = RETRY_PAUSES.1.min(2 * pause);
             }
@@ -88,12 +84,16 @@ impl Rounds<'_> {
     /// Returns whether the archive has all changes from before the round.
     async fn round(&mut self) -> Result<bool, Error> {
         let chain = self.checked_chain().await?;
-        let is_caught_up = match self.extend(&chain).await {
+        let is_caught_up = match self.upload_changes(&chain).await {
             Err(Error::Archive(quoin_archive::Error::Feed(FeedError::Compacted(_)))) => {
                 self.rebase(chain.timeline, chain.head).await?;
                 false
             }
-            extended => extended?,
+            uploaded => {
+                let (segments, is_caught_up) = uploaded?;
+                self.update(|chain| chain.extend(&segments));
+                is_caught_up
+            }
         };
         self.record_progress().await?;
         Ok(is_caught_up)
@@ -112,13 +112,9 @@ impl Rounds<'_> {
                 return Ok(chain);
             }
         }
-        let retention = self
-            .worker
-            .archive
-            .config
-            .retention
-            .unwrap_or(Duration::MAX);
-        self.next_survey = Instant::now() + SURVEY_INTERVAL.min(retention / 4);
+        let config = &self.worker.archive.config;
+        let period_max = config.retention.unwrap_or(Duration::MAX) / 4;
+        self.next_survey = Instant::now() + period_max.min(INTERVALS_PER_SURVEY * config.interval);
         self.resume().await
     }
 
@@ -132,18 +128,25 @@ impl Rounds<'_> {
         let mark = member.mark();
         if let Some(archived) = mark.archived {
             monitor::add_time_marks(member, archive, archived);
+        } else if !mark.distrusted.is_empty() {
+            let old = Timeline::new(Arc::clone(&archive.target.storage), &mark.distrusted);
+            self.worker.run(move |_| Ok(old.distrust()?)).await?;
         }
+        let objects = survey.unbroken();
+        let reached = objects.last().map(|last| last.to);
         let head = Head {
             cluster_id: mark.cluster_id,
             first_revision: mark.first_revision,
             start: survey.start(archive.now(), archive.config.retention),
-            end: survey.furthest().max(mark.archived),
+            end: survey
+                .head
+                .and_then(|head| head.end)
+                .max(reached)
+                .max(mark.archived),
         };
         if survey.head != Some(head) {
             self.write_head(&timeline, head).await?;
         }
-        let chain = survey.into_chain(timeline.clone(), head);
-        let reached = chain.as_ref().map(|chain| chain.last.to);
         if reached < mark.archived && !mark.is_in_gap {
             tracing::warn!(
                 found_revision = reached.unwrap_or_default().revision,
@@ -152,11 +155,13 @@ impl Rounds<'_> {
                  directory or bucket, and nothing else may delete from it"
             );
         }
-        self.chain.send_replace(chain.clone());
-        match chain {
-            Some(chain) => Ok(chain),
-            None => self.rebase(timeline, head).await,
-        }
+        let [base, segments @ ..] = &objects[..] else {
+            return self.rebase(timeline, head).await;
+        };
+        let mut chain = Chain::new(timeline, head, *base);
+        chain.extend(segments);
+        self.chain.send_replace(Some(chain.clone()));
+        Ok(chain)
     }
 
     /// Lists this cluster's timeline, after it has begun a new one if it must.
@@ -164,6 +169,7 @@ impl Rounds<'_> {
         let Worker {
             member, archive, ..
         } = self.worker;
+        let mut has_begun = false;
         loop {
             let mark = member.mark();
             if !mark.timeline.is_empty() && !archive.must_branch.load(Ordering::Relaxed) {
@@ -174,6 +180,10 @@ impl Rounds<'_> {
                     return Ok((timeline, survey));
                 }
             }
+            if std::mem::replace(&mut has_begun, true) {
+                return Err(Error::ForeignObjects);
+            }
+            member.check_releases()?;
             let id = Timeline::new_id(archive.now());
             member
                 .commit(self.term, &mark.timeline, ArchiveStep::Begin(id.clone()))
@@ -201,9 +211,6 @@ impl Rounds<'_> {
         self.commit(&timeline, ArchiveStep::Rebase(())).await?;
         let view = member.store.read();
         let (to, from, time) = (view.position(), head.end.unwrap_or_default(), archive.now());
-        let began = Instant::now();
-        let measured = self.worker.measure(view).await?;
-        let cost = began.elapsed();
         self.commit(&timeline, ArchiveStep::Intend(to)).await?;
         let base = Object {
             to,
@@ -212,21 +219,53 @@ impl Rounds<'_> {
             kind: Kind::Base,
             bytes: 0,
         };
-        let uploaded = self
-            .worker
-            .upload_base(timeline.clone(), base, measured)
-            .await;
-        if uploaded.is_err() {
-            // A storage without room for a base must not keep the leader reading its whole store.
-            sleep(FAILED_BASE_PAUSE_FACTOR * cost).await;
-        }
-        let chain = Chain::new(timeline, head, uploaded?);
+        let (mut chain, base_ended) = (
+            Chain::new(timeline.clone(), head, base),
+            CancellationToken::new(),
+        );
+        let upload = async {
+            let (_ends_segments, began) = (base_ended.drop_guard_ref(), Instant::now());
+            let measured = self.worker.measure(view).await?;
+            let cost = began.elapsed();
+            let uploaded = self.worker.upload_base(timeline, base, measured).await;
+            if uploaded.is_err() {
+                // A storage without room for a base must not keep the leader reading its store.
+                base_ended.cancel();
+                sleep(FAILED_BASE_PAUSE_FACTOR * cost).await;
+            }
+            uploaded
+        };
+        let (uploaded, ()) = tokio::join!(upload, self.extend_until(&mut chain, &base_ended));
+        chain.base = uploaded?;
         self.chain.send_replace(Some(chain.clone()));
         Ok(chain)
     }
 
-    /// Uploads segments, and returns whether they reach the present.
-    async fn extend(&self, chain: &Chain) -> Result<bool, Error> {
+    /// Uploads segments and moves the hold while the chain's base is under way. Otherwise a store
+    /// that reaches the hold's limit faster than it uploads a base could never close its gap.
+    async fn extend_until(&self, chain: &mut Chain, base_ended: &CancellationToken) {
+        while !base_ended.is_cancelled() {
+            let began = Instant::now();
+            let round = async {
+                let (segments, is_caught_up) = self.upload_changes(chain).await?;
+                chain.extend(&segments);
+                if let Some(last) = segments.last() {
+                    self.commit(&chain.timeline, ArchiveStep::Hold(last.to.revision))
+                        .await?;
+                }
+                Ok::<_, Error>(is_caught_up)
+            };
+            // The first round after the base meets a lasting error again, and reports it.
+            if round.await.unwrap_or(true) {
+                base_ended
+                    .run_until_cancelled(self.pause_after(began))
+                    .await;
+            }
+        }
+    }
+
+    /// Returns the new segments, and whether they reach the present.
+    async fn upload_changes(&self, chain: &Chain) -> Result<(Vec<Object>, bool), Error> {
         let Worker {
             member, archive, ..
         } = self.worker;
@@ -234,7 +273,7 @@ impl Rounds<'_> {
         let feed = feed.map_err(quoin_archive::Error::from)?;
         let end = feed.end();
         if end == chain.last.to {
-            return Ok(true);
+            return Ok((Vec::new(), true));
         }
         let stamps = {
             let mut backlog = archive.backlog.lock();
@@ -251,8 +290,8 @@ impl Rounds<'_> {
             .worker
             .upload_segments(timeline, feed, chain.last.to, stamps)
             .await?;
-        self.update(|chain| segments.iter().for_each(|segment| chain.push(*segment)));
-        Ok(segments.last().is_some_and(|last| last.to == end))
+        let is_caught_up = segments.last().is_some_and(|last| last.to == end);
+        Ok((segments, is_caught_up))
     }
 
     /// Brings the head and then the mark up to the chain's end.
@@ -276,6 +315,13 @@ impl Rounds<'_> {
                 .await?;
         }
         Ok(())
+    }
+
+    /// Waits until the round after the one that `began` is due.
+    async fn pause_after(&self, began: Instant) {
+        let archive = &self.worker.archive;
+        sleep_until(began + SPACING).await;
+        let _ = timeout_at(began + archive.config.interval, archive.wake.notified()).await;
     }
 
     fn update(&self, change: impl FnOnce(&mut Chain)) {

@@ -6,8 +6,7 @@ use parking_lot::Mutex;
 use quoin_archive::{Kind, Object, Storage};
 use quoin_base::{config::ArchiveConfig, error_chain::error_chain};
 use quoin_store::encryption::{self, KeyFile};
-use quoin_store::mvcc::change_set::Position;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 use super::{backlog::Backlog, error::Error, figures::Figures};
 
@@ -37,9 +36,6 @@ pub(crate) struct Archive {
     pub(super) backlog: Mutex<Backlog>,
     /// Makes the leader begin its next round early.
     pub(super) wake: Notify,
-    /// After a successful round, the position of the store when that began. `None` after a failed
-    /// one, and while this member does not lead.
-    pub(super) caught_up: watch::Sender<Option<Position>>,
     /// Set until this process has begun a timeline, if its history may have forked.
     pub(super) must_branch: AtomicBool,
 }
@@ -52,19 +48,8 @@ impl Archive {
             target,
             backlog: Mutex::default(),
             wake: Notify::new(),
-            caught_up: watch::Sender::new(None),
             must_branch: must_branch.into(),
         }
-    }
-
-    /// If this member leads and its storage works, waits until it has archived up to `position`.
-    pub(crate) async fn flush(&self, position: Position) {
-        self.wake.notify_one();
-        let mut caught_up = self.caught_up.subscribe();
-        // The sender lives in `self`, so the channel cannot close.
-        let _ = caught_up
-            .wait_for(|at| at.is_none_or(|at| at >= position))
-            .await;
     }
 
     pub(super) fn now(&self) -> i64 {

@@ -37,6 +37,5 @@ async fn lead(member: &Arc<Member>, archive: &Arc<Archive>) {
             () = rounds::run(&worker, term, &chain) => {}
             () = upkeep::run(&worker, &chain) => {}
         }
-        archive.caught_up.send_replace(None);
     }
 }

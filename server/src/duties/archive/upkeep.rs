@@ -1,4 +1,4 @@
-//! The leader's long work, beside its rounds: the periodic base, and expiry.
+//! Periodic bases and expiry, which the leader runs concurrently with its uploads of segments.
 
 use std::time::Duration;
 
@@ -47,9 +47,7 @@ async fn renew_base(
     let is_same = |chain: &Chain| chain.base.to == due.base.to;
     let is_behind = |chain: &Chain| is_same(chain) && chain.last.to < to;
     let reached = wait_for(chain, |chain| !chain.is_some_and(is_behind)).await;
-    let Some(reached) = reached.filter(is_same) else {
-        return Ok(());
-    };
+    let reached = reached.filter(is_same).ok_or(Error::Interrupted)?;
 
     let base = Object {
         to,

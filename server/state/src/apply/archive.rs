@@ -42,6 +42,8 @@ pub(super) fn apply(
             open_gap(&mut mark);
             tx.hold_history(Some(tx.current()));
         }
+        ArchiveStep::Hold(revision) => tx.hold_history(Some(*revision)),
+        ArchiveStep::Flush(()) => mark.flushes_count += 1,
         // The archive may have caught up since the member proposed this.
         ArchiveStep::Release(()) if tx.history_floor() == tx.compact_revision() => {}
         ArchiveStep::Release(()) => {
@@ -57,7 +59,11 @@ pub(super) fn apply(
 pub(super) fn distrust(tx: &mut WriteTransaction, cluster_id: u64, member_id: u64) {
     let mark = ArchiveMark::of_row(tx.row(Table::Meta, ARCHIVE_ROW), cluster_id);
     if mark.writers.contains(&member_id) {
-        tx.put_row(Table::Meta, ARCHIVE_ROW, &ended(&mark).encode_to_vec());
+        let next = ArchiveMark {
+            distrusted: mark.timeline.clone(),
+            ..ended(&mark)
+        };
+        tx.put_row(Table::Meta, ARCHIVE_ROW, &next.encode_to_vec());
     }
 }
 
@@ -65,6 +71,7 @@ fn ended(mark: &ArchiveMark) -> ArchiveMark {
     ArchiveMark {
         cluster_id: mark.cluster_id,
         gaps_count: mark.gaps_count,
+        distrusted: mark.distrusted.clone(),
         ..ArchiveMark::default()
     }
 }

@@ -99,4 +99,7 @@ fn the_quarantine_of_a_writer_ends_the_timeline() {
         bed.ask(command(1, "t", archived(6))),
         Err(ApplyError::Superseded)
     );
+    bed.ask(command(1, "", ArchiveStep::Begin("u".into())))
+        .unwrap();
+    assert_eq!(bed.mark().distrusted, "t");
 }

@@ -90,7 +90,7 @@ fn new_changes<'a>(
     let new = &changes[changes.partition_point(|change| Some(change.position) <= stored)..];
     let (reached, continues) = match stored.filter(|it| it.revision == tx.current()) {
         Some(stored) => (stored, *after <= stored),
-        // A snapshot or a client made this revision, so it need not be the source's to skip.
+        // A snapshot or a client made this revision, so the stored position does not apply.
         None => (
             Position::of_revision(tx.current()),
             after.revision == tx.current(),

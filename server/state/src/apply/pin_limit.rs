@@ -54,8 +54,9 @@ impl PinLimit {
             let in_use_bytes = self.backend.sizes().in_use_bytes;
             let growth_bytes = in_use_bytes.saturating_sub(before.in_use_bytes);
             let is_needed = watch.is_awaited() || self.alarms.no_space();
-            let is_over = growth_bytes > growth_bytes_max || is_needed && began.elapsed() >= GRACE;
-            report(is_over);
+            let is_late = is_needed && began.elapsed() >= GRACE;
+            let is_over = growth_bytes > growth_bytes_max || is_late;
+            report(growth_bytes > growth_bytes_max.max(HOLD_GROWTH_BYTES_MIN) || is_late);
             if is_over && store.revoke_pins() {
                 tracing::warn!(
                     waited = ?began.elapsed(),
@@ -81,3 +82,6 @@ const GRACE: Duration = Duration::from_secs(3);
 const ROOM_DIVISOR: u64 = 4;
 /// The index takes about as many bytes for a revision as the smallest record does.
 const MEMORY_DIVISOR: u64 = 8;
+
+/// At the quota there is no room left, but a time mark must not cost the archive a gap.
+const HOLD_GROWTH_BYTES_MIN: u64 = 64 << 10;

@@ -39,6 +39,12 @@ pub struct ArchiveMark {
     /// No base has closed the last gap yet.
     #[prost(bool, tag = "8")]
     pub is_in_gap: bool,
+    /// How often a stopping member has asked the leader to upload.
+    #[prost(uint64, tag = "9")]
+    pub flushes_count: u64,
+    /// The last timeline that ended because one of its writers was quarantined; may be empty.
+    #[prost(string, tag = "10")]
+    pub distrusted: String,
 }
 
 /// Changes the [`ArchiveMark`] and the history hold. No client can send one.
@@ -54,7 +60,7 @@ pub struct ArchiveCommand {
     #[prost(uint64, tag = "3")]
     pub member_id: u64,
     /// `None` is refused.
-    #[prost(oneof = "ArchiveStep", tags = "4, 5, 6, 7, 8")]
+    #[prost(oneof = "ArchiveStep", tags = "4, 5, 6, 7, 8, 9, 10")]
     pub step: Option<ArchiveStep>,
 }
 
@@ -76,6 +82,12 @@ pub enum ArchiveStep {
     /// Any member ends the hold, because a compaction cannot wait for it any longer.
     #[prost(message, tag = "8")]
     Release(()),
+    /// Segments reach this revision while their base is still being uploaded; the hold moves here.
+    #[prost(int64, tag = "9")]
+    Hold(i64),
+    /// A stopping member asks the leader to upload now, while there is still a quorum.
+    #[prost(message, tag = "10")]
+    Flush(()),
 }
 
 impl ArchiveMark {

@@ -299,6 +299,6 @@ pub(super) const ARCHIVE: &[Flag] = &[
         "archive-retention",
         Duration,
         "336h",
-        "How far back the archive reaches; 0 deletes nothing.",
+        "How far back the archive reaches, in hours or less (no unit d); 0 deletes nothing.",
     ),
 ];
