@@ -14,6 +14,12 @@ use crate::storage::{Storage, Upload};
 /// A quarter of S3's limit, so that a server which deletes one by one answers within the timeout.
 const DELETED_AT_ONCE: usize = 250;
 
+/// At 1,000 keys a page, this is six years of segments at the default interval.
+const PAGES_MAX: usize = 20_000;
+
+/// Per listing. A versioned bucket may return empty pages while it skips delete markers.
+const EMPTY_PAGES_MAX: usize = 1000;
+
 pub(in crate::storage) struct Bucket {
     driver: Arc<Driver>,
     /// Empty, or ends with a slash.
@@ -37,7 +43,7 @@ impl Bucket {
         Path::parse(self.prefix.clone() + name).map_err(io::Error::other)
     }
 
-    /// Visits the pages of the names that are `start` and a rest which sorts after `after`.
+    /// Lists the keys with the prefix `start`, page by page, beginning after `start` + `after`.
     fn pages(
         &self,
         start: &str,
@@ -46,28 +52,45 @@ impl Bucket {
     ) -> io::Result<()> {
         let prefix = self.prefix.clone() + start;
         let mut offset = (!after.is_empty()).then(|| prefix.clone() + after);
-        let mut token = None;
-        loop {
+        let (mut token, mut highest, mut empty_count) = (None, String::new(), 0);
+        for _ in 0..PAGES_MAX {
             let options = PaginatedListOptions {
                 offset: offset.take(),
                 delimiter: Some("/".into()),
-                page_token: token.clone(),
+                page_token: token.take(),
                 ..PaginatedListOptions::default()
             };
             let prefix = prefix.clone();
             let page = self.driver.call(TIMEOUT, |s3| async move {
                 s3.list_paginated(Some(&prefix), options).await
             })?;
-            let next = page.page_token.filter(|next| !next.is_empty());
-            if visit(page.result).is_break() || next.is_none() {
+            match highest_key(&page.result) {
+                Some(key) if key > highest => highest = key,
+                Some(_) => return Err(io::Error::other("S3 repeats keys, or lists them unsorted")),
+                None if empty_count < EMPTY_PAGES_MAX => empty_count += 1,
+                None => {
+                    return Err(io::Error::other(format!(
+                        "S3's listing has over {EMPTY_PAGES_MAX} empty pages; check the endpoint, \
+                         or expire the bucket's delete markers"
+                    )));
+                }
+            }
+            token = page.page_token.filter(|next| !next.is_empty());
+            if visit(page.result).is_break() || token.is_none() {
                 return Ok(());
             }
-            if next == token {
-                return Err(io::Error::other("S3 repeats a page of the listing"));
-            }
-            token = next;
         }
+        Err(io::Error::other(format!(
+            "S3's listing has over {PAGES_MAX} pages; check the endpoint, or delete old objects"
+        )))
     }
+}
+
+/// S3 sorts a folder with its trailing slash, which `Path` strips.
+fn highest_key(page: &ListResult) -> Option<String> {
+    let object = page.objects.iter().map(|it| it.location.as_ref()).max();
+    let folders = page.common_prefixes.iter().map(|it| format!("{it}/"));
+    folders.chain(object.map(str::to_owned)).max()
 }
 
 impl Storage for Bucket {
@@ -118,7 +141,7 @@ impl Storage for Bucket {
         self.pages(&format!("{folder}/"), after, &mut |page| {
             let mut flow = ControlFlow::Continue(());
             for object in page.objects {
-                // The empty object that some tools create for a folder has no such rest.
+                // This skips a folder marker, the object `FOLDER/`, whose slash `Path` strips.
                 match object.location.as_ref().strip_prefix(&start) {
                     Some(name) if name >= before => flow = ControlFlow::Break(()),
                     Some(name) if name > after => visit(name, object.size),

@@ -6,12 +6,10 @@
 use std::io::{self, Read};
 use std::{fs::File, sync::Arc, time::Duration};
 
-use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential};
-use object_store::{
-    BackoffConfig, Certificate, ClientOptions, CredentialProvider, RetryConfig,
-    StaticCredentialProvider,
-};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential, Checksum};
+use object_store::{BackoffConfig, CredentialProvider, RetryConfig, StaticCredentialProvider};
 use quoin_base::config::BucketLocation;
+use reqwest::Certificate;
 
 use super::settings::{Credentials, Settings, SettingsError, Sources};
 use super::{failure, transport::Connector};
@@ -41,16 +39,18 @@ pub(super) fn build(
 ) -> Result<AmazonS3, SettingsError> {
     let sources = Sources::new(location, variables);
     let settings = sources.resolve(&read_file)?;
-    let mut builder = AmazonS3Builder::new()
-        .with_client_options(options(&settings)?)
-        .with_http_connector(Connector)
+    let is_plain = settings
+        .endpoint
+        .as_ref()
+        .is_some_and(|url| url.starts_with("http://"));
+    let roots = roots(&settings, is_plain)?;
+    let mut builder = addressed(settings.endpoint)
+        .with_allow_http(is_plain)
+        .with_http_connector(Connector { roots })
         .with_retry(RETRIES)
         .with_bucket_name(&location.bucket)
         .with_region(settings.region)
         .with_virtual_hosted_style_request(location.is_virtual_hosted);
-    if let Some(endpoint) = settings.endpoint {
-        builder = builder.with_endpoint(endpoint);
-    }
     builder = match settings.credentials {
         Credentials::Variables(keys) => {
             builder.with_credentials(Arc::new(StaticCredentialProvider::new(keys)))
@@ -67,28 +67,26 @@ pub(super) fn build(
         .map_err(|error| SettingsError::Tls(failure::innermost(&error)))
 }
 
-fn options(settings: &Settings) -> Result<ClientOptions, SettingsError> {
-    let is_plain = settings
-        .endpoint
-        .as_ref()
-        .is_some_and(|url| url.starts_with("http://"));
-    let options = ClientOptions::new()
-        .with_timeout_disabled()
-        .with_allow_http(is_plain);
+/// AWS requires a checksum on uploads to a bucket with Object Lock. Other servers may reject one.
+pub(super) fn addressed(endpoint: Option<String>) -> AmazonS3Builder {
+    match endpoint {
+        Some(endpoint) => AmazonS3Builder::new().with_endpoint(endpoint),
+        None => AmazonS3Builder::new().with_checksum_algorithm(Checksum::SHA256),
+    }
+}
+
+fn roots(settings: &Settings, is_plain: bool) -> Result<Option<Vec<Certificate>>, SettingsError> {
     let Some(path) = &settings.ca_bundle else {
         // Loading the system's roots fails on a host that has none.
         let needs_tls = !is_plain || matches!(settings.credentials, Credentials::WebIdentity(_));
-        return Ok(options.with_no_system_certificates(!needs_tls));
+        return Ok((!needs_tls).then(Vec::new));
     };
     let bundle = read_file(path).map_err(|error| SettingsError::File(path.clone(), error))?;
     let roots = Certificate::from_pem_bundle(bundle.as_bytes()).unwrap_or_default();
     if roots.is_empty() {
         return Err(SettingsError::Bundle(path.clone()));
     }
-    let options = options.with_no_system_certificates(true);
-    Ok(roots
-        .into_iter()
-        .fold(options, ClientOptions::with_root_certificate))
+    Ok(Some(roots))
 }
 
 fn read_file(path: &str) -> io::Result<String> {

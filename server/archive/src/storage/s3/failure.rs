@@ -37,7 +37,7 @@ pub(super) fn describe(error: &object_store::Error) -> io::Error {
     }
 }
 
-/// The first cause of an error that quotes no response.
+/// The root cause's text, unfiltered. Callers must know that it includes no response body.
 pub(super) fn innermost(error: &object_store::Error) -> io::Error {
     io::Error::other(causes(error).last().unwrap_or(error).to_string())
 }
@@ -61,7 +61,8 @@ fn refused(status: u16, code: Option<&str>) -> io::Error {
         (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch") => "; check the key and its secret",
         (_, "ExpiredToken" | "InvalidToken") => "; renew the session token",
         (_, "RequestTimeTooSkewed") => "; check this machine's clock",
-        (300..=399, _) | (_, "AuthorizationHeaderMalformed") => "; check the region",
+        (300..=399, _) => "; redirects are not followed, so check the region and the endpoint",
+        (_, "AuthorizationHeaderMalformed") => "; check the region",
         (401 | 403, _) | (_, "AccessDenied") => "; check the credentials and their permissions",
         (404 | 405, _) => "; check the endpoint and the bucket's name",
         _ => "",

@@ -74,6 +74,8 @@ pub(super) enum SettingsError {
     NoCredentials,
     #[error("the credentials for S3 are incomplete: set {0} too")]
     Incomplete(&'static str),
+    #[error("no credentials for S3: AWS_EC2_METADATA_DISABLED is true; unset it, or give keys")]
+    MetadataDisabled,
     #[error(
         "AWS's files have no profile {0}; check AWS_SHARED_CREDENTIALS_FILE and AWS_CONFIG_FILE"
     )]
@@ -231,11 +233,24 @@ impl Sources {
         ];
         match keys(profile, names)? {
             Some(keys) => Ok(Credentials::Profile(keys)),
-            None if self.location.asks_metadata => Ok(Credentials::Metadata(options(
+            None if self.location.asks_metadata => self.metadata(),
+            None => Err(SettingsError::NoCredentials),
+        }
+    }
+
+    /// `object_store` takes the instance's role unless the container's variables are complete.
+    fn metadata(&self) -> Result<Credentials, SettingsError> {
+        let [relative_uri, full_uri, token_file, _] = METADATA_VARIABLES.map(|(_, name)| name);
+        let has = |name: &str| self.variables.contains_key(name);
+        let disabled = self.variables.get("AWS_EC2_METADATA_DISABLED");
+        let is_disabled = disabled.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        match (has(relative_uri), has(full_uri)) {
+            (false, true) if !has(token_file) => Err(SettingsError::Incomplete(token_file)),
+            (false, false) if is_disabled => Err(SettingsError::MetadataDisabled),
+            _ => Ok(Credentials::Metadata(options(
                 &self.variables,
                 &METADATA_VARIABLES,
             ))),
-            None => Err(SettingsError::NoCredentials),
         }
     }
 

@@ -5,6 +5,7 @@ use std::io;
 use object_store::aws::{AmazonS3ConfigKey as Key, AwsCredential};
 use quoin_base::config::{ArchiveLocation, ArchiveUrl};
 
+use super::client::addressed;
 use super::settings::{Credentials, Settings, SettingsError, Sources};
 
 const KEYS: &str = "AWS_ACCESS_KEY_ID=variable AWS_SECRET_ACCESS_KEY=hush";
@@ -128,4 +129,30 @@ fn settings_that_cannot_work_are_refused_with_advice() {
         let text = resolve("", variables).unwrap_err().to_string();
         assert!(text.contains(advice) && !text.contains("hush"), "{text}");
     }
+}
+
+#[test]
+fn the_instances_role_replaces_no_containers_and_can_be_disabled() {
+    let found = |variables: &str| resolve("credentials=metadata", variables);
+    let full = "AWS_CONTAINER_CREDENTIALS_FULL_URI=u";
+    let disabled = "AWS_EC2_METADATA_DISABLED=True";
+    assert!(matches!(found(full), Err(SettingsError::Incomplete(_))));
+    assert!(matches!(
+        found(disabled),
+        Err(SettingsError::MetadataDisabled)
+    ));
+    for variables in [
+        "AWS_EC2_METADATA_DISABLED=false",
+        &format!("{disabled} {full} AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE=/t"),
+        &format!("{disabled} {full} AWS_CONTAINER_CREDENTIALS_RELATIVE_URI=/"),
+    ] {
+        found(variables).unwrap();
+    }
+}
+
+#[test]
+fn only_the_default_endpoint_gets_checksums() {
+    let checksum = |endpoint| addressed(endpoint).get_config_value(&Key::Checksum);
+    assert_eq!(checksum(None).unwrap(), "sha256");
+    assert_eq!(checksum(Some("http://other".into())), None);
 }

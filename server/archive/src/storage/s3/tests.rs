@@ -106,15 +106,38 @@ async fn a_refusal_is_no_empty_archive_and_quotes_no_secret() {
 
 #[test]
 fn a_web_page_or_an_endless_listing_is_an_error() {
-    let endless = "<ListBucketResult><NextContinuationToken>t</NextContinuationToken>\
-                   </ListBucketResult>";
-    for (body, problem) in [("<html></html>", "no listing"), (endless, "repeats")] {
-        let error = Server::start(&[response(200, body)])
-            .bucket()
-            .folders()
-            .unwrap_err();
+    let page = |token: usize, content: &str| {
+        let token = format!("<NextContinuationToken>{token}</NextContinuationToken>");
+        response(
+            200,
+            &format!("<ListBucketResult>{token}{content}</ListBucketResult>"),
+        )
+    };
+    let folder = |name| format!("<CommonPrefixes><Prefix>{name}/</Prefix></CommonPrefixes>");
+    let cycle = [folder("a-b"), String::new(), folder("a"), folder("a-b")];
+    for (pages, problem) in [
+        (vec![response(200, "<html></html>")], "no listing"),
+        ((0..4).map(|it| page(it, &cycle[it])).collect(), "repeats"),
+        ((0..=1000).map(|it| page(it, "")).collect(), "empty pages"),
+    ] {
+        let server = Server::start(&pages);
+        let error = server.bucket().folders().unwrap_err();
         assert!(error.to_string().contains(problem), "{error}");
+        assert_eq!(server.methods().len(), pages.len());
     }
+}
+
+#[test]
+fn a_redirect_is_not_followed() {
+    let other = Server::start(&[response(200, EMPTY)]);
+    let header = format!(
+        "location: {}\r\netag",
+        other.location.endpoint.as_ref().unwrap()
+    );
+    let bucket = Server::start(&[response(307, "").replace("etag", &header)]).bucket();
+    let error = bucket.folders().unwrap_err();
+    assert!(error.to_string().contains("not followed"), "{error}");
+    assert!(other.methods().is_empty());
 }
 
 #[test]

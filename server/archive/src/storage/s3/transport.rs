@@ -1,10 +1,16 @@
-//! Checks HTTP responses before `object_store` collects them in memory and parses them.
+//! The HTTP client. It follows no redirect, and checks responses before `object_store` collects
+//! them in memory and parses them.
+
+use std::time::Duration;
 
 use http_body_util::{BodyExt, Limited};
 use object_store::client::{
-    ClientOptions, HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
-    HttpResponseBody, HttpService, ReqwestConnector,
+    ClientConfigKey, ClientOptions, HttpClient, HttpConnector, HttpError, HttpErrorKind,
+    HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
+use reqwest::{Certificate, redirect::Policy};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The limit of any response but an object. A page of 1,000 of the longest keys has 1.5 MiB.
 pub(super) const RESPONSE_BYTES_MAX: usize = 4 << 20;
@@ -14,15 +20,40 @@ pub(super) const RESPONSE_BYTES_MAX: usize = 4 << 20;
 pub(super) struct Download;
 
 #[derive(Debug)]
-pub(super) struct Connector;
+pub(super) struct Connector {
+    /// The only trusted authorities; `None` stands for the system's.
+    pub(super) roots: Option<Vec<Certificate>>,
+}
 
 #[derive(Debug)]
 struct Checked(HttpClient);
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let client = ReqwestConnector::default().connect(options)?;
-        Ok(HttpClient::new(Checked(client)))
+        // `object_store` sets this per service: never for STS, always for a metadata service.
+        let allows_http = options.get_config_value(&ClientConfigKey::AllowHttp);
+        let mut builder = reqwest::Client::builder()
+            // A redirect would carry the session token and the uploaded data to any host.
+            .redirect(Policy::none())
+            .https_only(allows_http.as_deref() != Some("true"))
+            .user_agent(concat!("quoin/", env!("CARGO_PKG_VERSION")))
+            .connect_timeout(CONNECT_TIMEOUT)
+            .http1_only()
+            // Decompression drops Content-Length, which `object_store` needs.
+            .no_gzip()
+            .no_brotli()
+            .no_zstd()
+            .no_deflate();
+        if let Some(roots) = &self.roots {
+            builder = builder.tls_certs_only(roots.clone());
+        }
+        let client = builder
+            .build()
+            .map_err(|error| object_store::Error::Generic {
+                store: "S3",
+                source: Box::new(error),
+            })?;
+        Ok(HttpClient::new(Checked(HttpClient::new(client))))
     }
 }
 
