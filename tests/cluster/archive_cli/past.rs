@@ -130,3 +130,22 @@ async fn after_a_restore_an_archived_revision_is_not_the_clusters() {
         assert_eq!(site.run("get a", 0).0, pair);
     }
 }
+
+#[tokio::test]
+async fn every_verb_warns_of_a_distrusted_timeline() {
+    let site = Site::start(Options::new(1)).await;
+    site.write(&["put a 2"]).await;
+    assert!(!site.run("archive list archive", 0).1.contains("Warning"));
+    fs::write(site.objects("json")[0].with_file_name("distrusted"), "").unwrap();
+    for line in [
+        "archive list archive -w json",
+        "archive verify archive",
+        "archive extract archive a.db",
+        "snapshot restore archive",
+        "history a --archive=archive",
+        "diff a --from=2 --archive=archive",
+        "revert a --to=2 --archive=archive --yes",
+    ] {
+        site.says(line, 0, "quarantined as corrupt");
+    }
+}

@@ -29,6 +29,11 @@ async fn a_sealed_archive_gives_private_files_and_one_state_for_all_members() {
         1,
         "--encryption-key-file",
     );
+    site.run("encryption new-key other", 0);
+    for verb in ["extract archive none.db", "verify archive"] {
+        let line = format!("archive {verb} --encryption-key-file=other");
+        site.says(&line, 1, "Next: give one --encryption-key-file");
+    }
     site.says(
         &format!("archive extract archive plain.db --plain {key}"),
         0,
@@ -113,10 +118,15 @@ async fn damage_is_an_error_that_names_the_last_revision_and_leaves_no_file() {
         "Extracted revision 2 ",
     );
 
+    fs::write(segment, altered).unwrap();
+    site.says("archive verify archive", 1, ".seg, and its leader uploads");
+    site.says("archive list missing", 1, "no directory \"missing\"");
+
     fs::write(segment, whole).unwrap();
     site.run("encryption new-key key", 0);
     for (flag, status, text) in [
         ("--to=0s", 0, "before the time that was asked for"),
+        ("--to=4", 0, "--initial-cluster-token=NEW_TOKEN"),
         ("--to=5", 1, "ends at revision 4"),
         ("--to=2d", 1, "begins at revision 1"),
         ("--to=2999-01-01", 128, "in the future"),
@@ -129,6 +139,30 @@ async fn damage_is_an_error_that_names_the_last_revision_and_leaves_no_file() {
             status,
             text,
         );
+    }
+    fs::remove_file(&site.objects("json")[0]).unwrap();
+    site.says(
+        "archive verify archive",
+        1,
+        "where the archive ends\nNext: ",
+    );
+}
+
+#[tokio::test]
+async fn a_second_restore_must_pass_the_revisions_of_the_first() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put a 2", "put a 3"]).await;
+    let bump = "--bump-revision=1000000000 --mark-compacted";
+    let said = site
+        .restore(&format!("{bump} --initial-cluster-token=new"))
+        .await;
+    assert!(!said.contains("Warning"), "{said}");
+    site.says("history a --archive=archive", 0, "this timeline lacks them");
+    for line in [
+        &format!("snapshot restore archive {bump}"),
+        "archive extract archive a.db",
+    ] {
+        site.says(&format!("{line} --to=2"), 0, "--bump-revision=2000000000 ");
     }
 }
 

@@ -51,7 +51,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     } = history;
     for (first, last) in &hidden {
         crate::complain(&format!(
-            "Changes from revision {first} to {last} may be missing: the archive lacks them."
+            "Changes from revision {first} to {last} may be missing: this timeline lacks them."
         ));
     }
     if is_json {

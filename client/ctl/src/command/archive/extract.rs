@@ -63,8 +63,9 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     };
     let text = format!(
         "Extracted {point}.\n{file} has {} and is {seal}.\n\
-         Next, for each member, with its --data-dir, --name and --initial-* flags:\n  \
-         quoinctl snapshot restore {}{key_flag} --bump-revision={bump} --mark-compacted\n",
+         Next, for each member, with its --data-dir, --name, --initial-* flags and a new token:\n  \
+         quoinctl snapshot restore {}{key_flag} --bump-revision={bump} --mark-compacted \
+         --initial-cluster-token=NEW_TOKEN\n",
         output::size(bytes),
         shell_word(file),
     );

@@ -4,7 +4,7 @@ use quoin_archive::Object;
 use quoin_offline::archive::{Catalog, Fault, Span};
 use serde_json::{Value, json};
 
-use super::source::Source;
+use super::source::{Source, warn_if_distrusted};
 use crate::command::{moment::time_text, recover::aside};
 use crate::connect;
 use crate::failure::Failure;
@@ -18,6 +18,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     aside(move || {
         let catalogs = source.catalogs()?;
         let shown = catalogs.iter().filter(|it| source.includes(it));
+        shown.clone().for_each(warn_if_distrusted);
         if is_json {
             let timelines = shown.map(|it| timeline_json(it, &it.spans(), &it.faults()));
             return output::write_json(&json!({"timelines": Vec::from_iter(timelines)}));
@@ -84,6 +85,7 @@ pub(super) fn timeline_json(catalog: &Catalog, spans: &[Span], faults: &[Fault])
     json!({
         "timeline": catalog.timeline.id(),
         "cluster_id": catalog.head.map(|head| head.cluster_id),
+        "distrusted": catalog.is_distrusted,
         "bases": catalog.bases.len(),
         "bases_bytes": bytes_of(&catalog.bases),
         "segments": catalog.segments.len(),

@@ -129,7 +129,7 @@ impl ArchivedPast {
         }
         let last = last.unwrap_or(catalog.end().revision);
         aside(move || {
-            source.read(&catalog.timeline, |reader, told| {
+            source.read(&catalog, |reader, told| {
                 Versions::read(&catalog, reader, &key, last, count_max, told)
             })
         })

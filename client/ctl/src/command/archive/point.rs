@@ -18,6 +18,7 @@ pub(super) struct Point {
     time: i64,
     /// The target was a time after the timeline's last object.
     is_after_end: bool,
+    is_distrusted: bool,
     rows_revision: Option<i64>,
     bypassed: Vec<String>,
 }
@@ -30,13 +31,14 @@ impl Point {
         target: Target,
         work: impl FnOnce(&Past<'_>, Told<'_>) -> Result<T, ArchiveError>,
     ) -> Result<(Self, T), Failure> {
-        source.read(&catalog.timeline, |reader, told| {
+        source.read(catalog, |reader, told| {
             let past = Past::read(catalog, reader, target, told)?;
             let point = Self {
                 timeline: catalog.timeline.id().to_owned(),
                 position: past.position(),
                 time: past.time,
                 is_after_end: is_after_end(catalog, target),
+                is_distrusted: catalog.is_distrusted,
                 rows_revision: past.rows_revision,
                 bypassed: past.bypassed.iter().map(ToString::to_string).collect(),
             };
@@ -67,11 +69,7 @@ impl Point {
     /// A `--bump-revision` that passes every timeline's end by at least half of [`BUMP`]. It is a
     /// round number, so that it stays the same while the archive grows.
     pub(super) fn bump(&self, catalogs: &[Catalog]) -> i64 {
-        let last = catalogs
-            .iter()
-            .map(|it| it.end().revision)
-            .max()
-            .unwrap_or(0);
+        let last = highest_revision(catalogs);
         (last - self.position.revision).saturating_add(BUMP + BUMP / 2) / BUMP * BUMP
     }
 
@@ -83,6 +81,7 @@ impl Point {
             "time": time_text(self.time),
             "to": position_text(self.position),
             "after_end": self.is_after_end,
+            "distrusted": self.is_distrusted,
             "rows_revision": self.rows_revision,
             "bypassed": self.bypassed,
         })
@@ -98,6 +97,12 @@ impl std::fmt::Display for Point {
             self.timeline
         )
     }
+}
+
+/// The highest revision in any timeline, which a client may have seen.
+pub(super) fn highest_revision(catalogs: &[Catalog]) -> i64 {
+    let ends = catalogs.iter().map(|it| it.end().revision);
+    ends.max().unwrap_or(0)
 }
 
 /// Whether `target` is a revision or time that the timeline has not reached.

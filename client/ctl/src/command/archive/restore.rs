@@ -2,7 +2,7 @@
 
 use quoin_offline::{NewDirectory, archive::choose};
 
-use super::point::{Point, position_text};
+use super::point::{Point, highest_revision, position_text};
 use super::source::Source;
 use crate::command::etcd_file::{self, failure};
 use crate::command::{moment, recover::aside};
@@ -39,13 +39,14 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
         let _progress = Progress::start_logged("making the member");
         let (revision, last) = (
             member.make_from(&mut file, &founder)?,
-            catalog.end().revision,
+            highest_revision(&catalogs),
         );
         if revision <= last {
             crate::complain(&format!(
-                "Warning: the new cluster starts at revision {revision}, and the old one reached \
-                 at least {last}. If clients cache what they read, restore all members with \
-                 --bump-revision={} --mark-compacted.",
+                "Warning: the new cluster starts at revision {revision}, and the archive's \
+                 timelines reach {last}. If clients cache what they read, restore all members with \
+                 --bump-revision={} --mark-compacted. Ignore this if only the cluster that this \
+                 member joins has come that far.",
                 point.bump(&catalogs)
             ));
         }

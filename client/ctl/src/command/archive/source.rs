@@ -5,12 +5,15 @@ use std::path::{Path, PathBuf};
 use quoin_archive::{Timeline, storage};
 use quoin_base::config::ArchiveUrl;
 use quoin_offline::KeyFile;
-use quoin_offline::archive::{ArchiveError, Catalog, Reader};
+use quoin_offline::archive::{ArchiveError, Catalog, Fault, Reader};
 
 use crate::command::{encryption, etcd_file::failure};
-use crate::failure::Failure;
+use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::progress::Progress;
+
+pub(super) const KEY_ADVICE: &str =
+    "Next: give one --encryption-key-file with the keys of all members, retired ones included";
 
 /// An archive, and the flags for reading it.
 #[derive(Clone, Debug)]
@@ -23,7 +26,7 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// `place` is a URL or a directory. No error repeats it, because it may hold a secret.
+    /// `place` is a URL or a directory. No error repeats a URL, because it may hold a secret.
     pub(super) fn new(flags: Flags<'_>, place: &str) -> Result<Self, Failure> {
         let url = match std::path::absolute(place).ok().filter(|path| path.is_dir()) {
             Some(path) => format!("file://{}", path.display())
@@ -31,6 +34,14 @@ impl Source {
                 .replace('?', "%3F")
                 .parse(),
             None if place.contains("://") => place.parse::<ArchiveUrl>(),
+            // A mistyped URL may still have a password or a query.
+            None if !place.contains(['@', '?']) => {
+                let text = format!(
+                    "there is no directory {place:?}; give the archive's directory, \
+                     file:///PATH or s3://BUCKET/PREFIX"
+                );
+                return Err(Failure::new(STATUS_ERROR, text));
+            }
             None => {
                 return Err(Failure::arguments(
                     "the archive must be file:///PATH, s3://BUCKET/PREFIX or an existing directory",
@@ -80,12 +91,14 @@ impl Source {
             .is_none_or(|id| id == catalog.timeline.id())
     }
 
-    /// Runs `work` with a reader of `timeline`, and shows the steps that it reports. Blocks.
+    /// Runs `work` with a reader of `catalog`, and shows the steps that it reports. Blocks.
     pub(super) fn read<T>(
         &self,
-        timeline: &Timeline,
+        catalog: &Catalog,
         work: impl FnOnce(&Reader, Told<'_>) -> Result<T, ArchiveError>,
     ) -> Result<T, Failure> {
+        warn_if_distrusted(catalog);
+        let timeline = &catalog.timeline;
         let directory = self
             .work_directory
             .clone()
@@ -116,6 +129,11 @@ impl Source {
             self.word()
         );
         let diagnosis = match error {
+            ArchiveError::Unreachable { faults, .. } if faults.iter().any(lacks_key) => {
+                KEY_ADVICE.to_owned()
+            }
+            ArchiveError::Object(fault) if lacks_key(fault) => KEY_ADVICE.to_owned(),
+            ArchiveError::Key(_) => KEY_ADVICE.to_owned(),
             ArchiveError::Unreachable {
                 reachable: Some(revision),
                 ..
@@ -140,6 +158,21 @@ impl Source {
 
 /// Takes the reports of a long step.
 pub(super) type Told<'a> = &'a mut dyn FnMut(&quoin_offline::Progress);
+
+/// Whether the object's key is not in the key file. A fault keeps only the text of its cause.
+pub(super) fn lacks_key(fault: &Fault) -> bool {
+    matches!(fault, Fault::Damaged { reason, .. } if reason.contains("is encrypted with the key"))
+}
+
+pub(super) fn warn_if_distrusted(catalog: &Catalog) {
+    if catalog.is_distrusted {
+        crate::complain(&format!(
+            "Warning: a member that uploaded to timeline {} was later quarantined as corrupt, so \
+             its objects may be wrong despite valid checksums. Prefer a later timeline.",
+            catalog.timeline.id()
+        ));
+    }
+}
 
 /// Whether an argument that may also be a snapshot file means an archive.
 pub(crate) fn is_archive(place: &str) -> bool {

@@ -4,7 +4,7 @@ use quoin_offline::archive::{Catalog, Fault, Span, verify};
 use serde_json::json;
 
 use super::list::{is_gap, timeline_json, timeline_text};
-use super::source::Source;
+use super::source::{KEY_ADVICE, Source, lacks_key};
 use crate::command::recover::aside;
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
@@ -16,12 +16,21 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let is_json = printer.is_json()?;
     aside(move || {
         let (mut timelines, mut complaints) = (Vec::new(), Vec::new());
-        for catalog in source.catalogs()?.iter().filter(|it| source.includes(it)) {
-            let found = source.read(&catalog.timeline, |reader, told| {
-                verify(catalog, reader, told)
-            })?;
+        let (catalogs, mut needs_key, mut repairable) = (source.catalogs()?, false, Vec::new());
+        let newest = catalogs.last().map(|it| it.timeline.id());
+        for catalog in catalogs.iter().filter(|it| source.includes(it)) {
+            let found = source.read(catalog, |reader, told| verify(catalog, reader, told))?;
             let damage = found.faults.iter().find(|fault| !is_gap(fault));
             complaints.extend(damage.map(|fault| complaint(catalog, &found.spans, fault)));
+            needs_key |= found.faults.iter().any(lacks_key);
+            if newest == Some(catalog.timeline.id()) {
+                repairable.extend(
+                    found
+                        .faults
+                        .iter()
+                        .filter_map(|it| repairable_name(catalog, it)),
+                );
+            }
             if is_json {
                 let mut fields = timeline_json(catalog, &found.spans, &found.faults);
                 fields["objects"] = json!(found.objects_count);
@@ -47,11 +56,23 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         if complaints.is_empty() {
             return Ok(());
         }
-        let diagnosis = format!(
-            "Next: if the cluster runs, take a backup with `quoinctl snapshot save FILE`; \
-             `quoinctl archive extract {} FILE --to=REVISION` reaches the listed revisions",
-            source.word()
-        );
+        let action = match &repairable[..] {
+            [] => "take a backup with `quoinctl snapshot save FILE`".to_owned(),
+            names => format!(
+                "delete {}, and its leader uploads the changes again or a new base within 30 \
+                 archive intervals",
+                names.join(" and ")
+            ),
+        };
+        // An object whose key is missing may be whole, and must not be deleted.
+        let diagnosis = match needs_key {
+            true => KEY_ADVICE.to_owned(),
+            false => format!(
+                "Next: if the cluster runs, {action}; `quoinctl archive extract {} FILE \
+                 --to=REVISION` reaches the listed revisions",
+                source.word()
+            ),
+        };
         Err(Failure {
             diagnosis,
             ..Failure::new(STATUS_ERROR, complaints.join("\n"))
@@ -60,10 +81,20 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     .await
 }
 
+/// The damaged object, if a leader would notice its deletion: the newest base, or a later segment.
+fn repairable_name(catalog: &Catalog, fault: &Fault) -> Option<String> {
+    let (Fault::Damaged { name, .. }, Some(base)) = (fault, catalog.bases.last()) else {
+        return None;
+    };
+    let later = catalog.segments.iter().filter(|it| it.to > base.to);
+    let mut names = later.chain([base]).map(|it| catalog.timeline.name_of(it));
+    names.find(|it| it == name)
+}
+
 /// Names `fault`, and the end of the last span that begins before it.
 fn complaint(catalog: &Catalog, spans: &[Span], fault: &Fault) -> String {
     let place = match fault {
-        Fault::Damaged { name, .. } => {
+        Fault::Damaged { name, .. } if !lacks_key(fault) => {
             let object = catalog
                 .objects()
                 .find(|it| catalog.timeline.name_of(it) == *name);
@@ -72,7 +103,7 @@ fn complaint(catalog: &Catalog, spans: &[Span], fault: &Fault) -> String {
         Fault::Missing(revision, _)
         | Fault::MissingBase(revision)
         | Fault::Mismatch { from: revision, .. } => *revision,
-        _ => i64::MAX,
+        _ => return format!("timeline {}: {fault}", catalog.timeline.id()),
     };
     let reach = match spans.iter().rfind(|span| span.first.to.revision <= place) {
         Some(span) => format!(
