@@ -32,7 +32,10 @@ pub(super) fn check(truth: &Truth, timeline: &Timeline, key: Option<&KeyFile>) -
                     truth.check_file(object.to.revision, &EtcdFile::open_with(&path, key)?)?
                 }
                 Kind::Segment => {
-                    let start = states.get(&object.from).ok_or("it continues no object")?;
+                    let start = match states.get(&object.from) {
+                        Some(start) => start,
+                        None => state_of_failed_base(truth, object.from)?,
+                    };
                     replay(
                         truth,
                         object,
@@ -48,6 +51,15 @@ pub(super) fn check(truth: &Truth, timeline: &Timeline, key: Option<&KeyFile>) -
         states.insert(object.to, image);
     }
     Ok(())
+}
+
+/// The leader uploads segments during a first or gap-closing base, which may then fail.
+fn state_of_failed_base(truth: &Truth, position: Position) -> Checked<&Image> {
+    let [_, entry] = truth.around(position)?;
+    match position.index > 0 && (entry.mark.is_in_gap || entry.mark.archived.is_none()) {
+        true => Ok(&entry.image),
+        false => Err("it continues no object".into()),
+    }
 }
 
 fn decode(

@@ -110,10 +110,12 @@ impl SimulatedArchive {
             return Err("an idle cluster keeps writing".into());
         }
         let head = timeline.head()?.unwrap_or_default();
-        if head.start < state.start_max || head.end < Some(archived) {
+        let mut objects = timeline.bases()?;
+        // After a late head, the leader may find an older first base that has also landed late.
+        let has_start = objects.iter().any(|base| Some(base.to) == head.start);
+        if !has_start || head.end < Some(archived) {
             return Err(format!("its head stays stale: {head:?}").into());
         }
-        let mut objects = timeline.bases()?;
         let start = objects
             .iter()
             .rfind(|base| base.time <= self.horizon(healed));
