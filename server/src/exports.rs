@@ -16,12 +16,12 @@ pub mod config {
     pub use quoin_base::config::{
         ADVERTISE_CLIENT_URLS_UNSET, API_VERSION, ArchiveConfig, ArchiveUrl, ArchiveUrlError,
         AuthToken, AutoCompaction, BackendConfig, BootstrapMember, ClusterState, CorsOrigins,
-        Engine, ExtendedConfig, FeatureGate, FeatureGates, InitialMember, JwtOptions, Keepalive,
-        LoadError, Loaded, LogFormat, LogLevel, LogOutput, LogRotation, LogsConfig, MemoryConfig,
-        Notice, NoticeLevel, Quota, RegistryConfig, RegistryLogin, Scheme, ServerConfig, Stage,
-        TlsConfig, TlsEndpoint, TracesConfig, Url, UrlError, cluster_id, format_duration,
-        help_text, load, member_id, note_no_effect, shown_arguments, start_line, usage_text,
-        version_text,
+        Engine, ExtendedConfig, FeatureGate, FeatureGates, FollowConfig, FollowLogin,
+        InitialMember, JwtOptions, Keepalive, LoadError, Loaded, LogFormat, LogLevel, LogOutput,
+        LogRotation, LogsConfig, MemoryConfig, Notice, NoticeLevel, Quota, RegistryConfig,
+        RegistryLogin, Scheme, ServerConfig, Stage, TlsConfig, TlsEndpoint, TracesConfig, Url,
+        UrlError, cluster_id, format_duration, help_text, load, member_id, note_no_effect,
+        shown_arguments, start_line, usage_text, version_text,
     };
 }
 

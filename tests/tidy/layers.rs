@@ -20,7 +20,7 @@ const LAYERS: [(&str, &[&str]); 3] = [
     (
         "server/state/src",
         &[
-            "agreement alarm auth cluster lease top watch",
+            "agreement alarm auth cluster lease moving top watch",
             "proposal",
             "apply",
         ],

@@ -358,6 +358,328 @@ pub struct PeerLink {
     #[prost(bool, tag = "7")]
     pub is_replication_failing: bool,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MoveStatusRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MoveStatusResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    #[prost(enumeration = "MovePhase", tag = "2")]
+    pub phase: i32,
+    #[prost(enumeration = "SourceKind", tag = "3")]
+    pub source_kind: i32,
+    #[prost(uint64, tag = "4")]
+    pub source_cluster_id: u64,
+    /// The value of --follow.
+    #[prost(string, repeated, tag = "5")]
+    pub source_endpoints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(int64, tag = "6")]
+    pub revision: i64,
+    /// The newest revision seen at the source; 0 if none was.
+    #[prost(int64, tag = "7")]
+    pub source_revision: i64,
+    /// How far the receiving side is behind: this cluster while it follows, etcd while the way back is open.
+    #[prost(int64, tag = "8")]
+    pub lag_revisions: i64,
+    /// Time since the receiving side was last seen current, which is checked each second. Absent if unknown.
+    #[prost(uint64, optional, tag = "9")]
+    pub lag_millis: ::core::option::Option<u64>,
+    /// The source's last revision at the latest cut or promotion.
+    #[prost(int64, tag = "10")]
+    pub cut_revision: i64,
+    /// When the way back closes; 0 if it is not open.
+    #[prost(int64, tag = "11")]
+    pub way_back_until: i64,
+    /// Revisions that etcd made after the cut, and that this cluster does not have.
+    #[prost(int64, tag = "12")]
+    pub stray_revisions: i64,
+    /// The long work under way, with its progress; may be empty.
+    #[prost(string, tag = "13")]
+    pub activity: ::prost::alloc::string::String,
+    /// Why the move does not advance, or what went wrong; may be empty.
+    #[prost(string, tag = "14")]
+    pub problem: ::prost::alloc::string::String,
+    /// What the operator can do next.
+    #[prost(string, tag = "15")]
+    pub next: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MoveRequest {
+    #[prost(enumeration = "move_request::Verb", tag = "1")]
+    pub verb: i32,
+    /// CUT, BACK: go on despite findings of the kind OBSTACLE. ABORT: reopen a fenced or deposed cluster.
+    #[prost(bool, tag = "2")]
+    pub force: bool,
+    /// CUT from etcd: how long the way back stays open; 0 for none.
+    #[prost(uint32, tag = "3")]
+    pub way_back_seconds: u32,
+    /// REHEARSE, CUT, BACK: writes are held for this long at most, then the verb falls back; 0 means 3000.
+    #[prost(uint32, tag = "4")]
+    pub pause_millis_max: u32,
+    /// PROMOTE: revisions to skip; 0 means 1,000,000,000.
+    #[prost(uint32, tag = "5")]
+    pub bump_revision: u32,
+}
+/// Nested message and enum types in `MoveRequest`.
+pub mod move_request {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Verb {
+        /// Checks for a cut, or for the way back once the cluster is open. Changes nothing.
+        Rehearse = 0,
+        /// Rehearses, fences the source, drains it and opens.
+        Cut = 1,
+        /// Ends the verb under way, and lifts this cluster's fence from the source.
+        Abort = 2,
+        /// Rehearses, and follows etcd again.
+        Back = 3,
+        /// Closes the way back.
+        Finish = 4,
+        /// Opens without the source. Without `force` it only reports what may be lost.
+        Promote = 5,
+    }
+    impl Verb {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Rehearse => "REHEARSE",
+                Self::Cut => "CUT",
+                Self::Abort => "ABORT",
+                Self::Back => "BACK",
+                Self::Finish => "FINISH",
+                Self::Promote => "PROMOTE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "REHEARSE" => Some(Self::Rehearse),
+                "CUT" => Some(Self::Cut),
+                "ABORT" => Some(Self::Abort),
+                "BACK" => Some(Self::Back),
+                "FINISH" => Some(Self::Finish),
+                "PROMOTE" => Some(Self::Promote),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MoveResponse {
+    /// After the verb.
+    #[prost(message, optional, tag = "1")]
+    pub status: ::core::option::Option<MoveStatusResponse>,
+    /// What was checked and done, in order.
+    #[prost(message, repeated, tag = "2")]
+    pub findings: ::prost::alloc::vec::Vec<Finding>,
+    /// The verb did its work; for REHEARSE, nothing stands in the way.
+    #[prost(bool, tag = "3")]
+    pub is_done: bool,
+    /// How long writes were held; for REHEARSE, an estimate.
+    #[prost(uint64, tag = "4")]
+    pub pause_micros: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Finding {
+    #[prost(enumeration = "finding::Kind", tag = "1")]
+    pub kind: i32,
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `Finding`.
+pub mod finding {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Ok = 0,
+        Warning = 1,
+        /// Stops the verb, unless it is forced.
+        Obstacle = 2,
+        /// Stops the verb.
+        Failure = 3,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Ok => "OK",
+                Self::Warning => "WARNING",
+                Self::Obstacle => "OBSTACLE",
+                Self::Failure => "FAILURE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "OK" => Some(Self::Ok),
+                "WARNING" => Some(Self::Warning),
+                "OBSTACLE" => Some(Self::Obstacle),
+                "FAILURE" => Some(Self::Failure),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedRequest {
+    /// 0 for the current revision.
+    #[prost(int64, tag = "1")]
+    pub after_revision: i64,
+}
+/// The first has no changes, and its header names the revision after which they begin. At least one
+/// follows each second.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// An encoded change set (docs/formats/archive.md) of whole positions.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub changes: ::prost::bytes::Bytes,
+    /// With these changes the receiver has the source's state at this log index; 0 if more must follow.
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AnnounceRequest {
+    /// The standby's random id; 0 only asks for the source's.
+    #[prost(uint64, tag = "1")]
+    pub instance: u64,
+    #[prost(uint64, tag = "2")]
+    pub cluster_id: u64,
+    /// The source refuses the call unless this is its id.
+    #[prost(uint64, tag = "3")]
+    pub source_instance: u64,
+    /// Counts the standby's changes of phase, so that the source can ignore a late call.
+    #[prost(uint64, tag = "4")]
+    pub epoch: u64,
+    #[prost(enumeration = "MovePhase", tag = "5")]
+    pub phase: i32,
+    /// The standby opened without draining the source.
+    #[prost(bool, tag = "6")]
+    pub is_promoted: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AnnounceResponse {
+    #[prost(uint64, tag = "1")]
+    pub instance: u64,
+    #[prost(enumeration = "MovePhase", tag = "2")]
+    pub phase: i32,
+    /// The instance of the standby that holds the fence; 0 for none.
+    #[prost(uint64, tag = "3")]
+    pub fenced_by: u64,
+    /// The source's revision and applied index after the call.
+    #[prost(int64, tag = "4")]
+    pub revision: i64,
+    #[prost(uint64, tag = "5")]
+    pub index: u64,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum MovePhase {
+    /// The cluster takes writes, and has never had a source or a standby.
+    None = 0,
+    /// It loads a snapshot of its source, and serves no keys.
+    Seeding = 1,
+    /// The source takes the writes.
+    Following = 2,
+    /// It fences and drains the source.
+    Cutting = 3,
+    /// It takes writes.
+    Open = 4,
+    /// It holds writes while it sends the last changes back to etcd.
+    Returning = 5,
+    /// It holds writes and linearizable reads while its standby cuts.
+    Fenced = 6,
+    /// Its standby has opened without its last writes. It serves only serializable reads.
+    Deposed = 7,
+}
+impl MovePhase {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::None => "MOVE_PHASE_NONE",
+            Self::Seeding => "MOVE_PHASE_SEEDING",
+            Self::Following => "MOVE_PHASE_FOLLOWING",
+            Self::Cutting => "MOVE_PHASE_CUTTING",
+            Self::Open => "MOVE_PHASE_OPEN",
+            Self::Returning => "MOVE_PHASE_RETURNING",
+            Self::Fenced => "MOVE_PHASE_FENCED",
+            Self::Deposed => "MOVE_PHASE_DEPOSED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "MOVE_PHASE_NONE" => Some(Self::None),
+            "MOVE_PHASE_SEEDING" => Some(Self::Seeding),
+            "MOVE_PHASE_FOLLOWING" => Some(Self::Following),
+            "MOVE_PHASE_CUTTING" => Some(Self::Cutting),
+            "MOVE_PHASE_OPEN" => Some(Self::Open),
+            "MOVE_PHASE_RETURNING" => Some(Self::Returning),
+            "MOVE_PHASE_FENCED" => Some(Self::Fenced),
+            "MOVE_PHASE_DEPOSED" => Some(Self::Deposed),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SourceKind {
+    None = 0,
+    Etcd = 1,
+    Quoin = 2,
+}
+impl SourceKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::None => "SOURCE_KIND_NONE",
+            Self::Etcd => "SOURCE_KIND_ETCD",
+            Self::Quoin => "SOURCE_KIND_QUOIN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SOURCE_KIND_NONE" => Some(Self::None),
+            "SOURCE_KIND_ETCD" => Some(Self::Etcd),
+            "SOURCE_KIND_QUOIN" => Some(Self::Quoin),
+            _ => None,
+        }
+    }
+}
 /// Generated client implementations.
 pub mod quoin_client {
     #![allow(
@@ -667,6 +989,175 @@ pub mod topology_client {
             );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Topology", "Links"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated client implementations.
+pub mod move_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// A live move from etcd, and standbys. Any member passes these calls to its leader, but for Feed.
+    #[derive(Debug, Clone)]
+    pub struct MoveClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> MoveClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> MoveClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            MoveClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// The phase and the lag. Without a leader, the member answers with what it last heard. Needs a user.
+        pub async fn status(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MoveStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::MoveStatusResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/quoinapipb.Move/Status");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Move", "Status"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Runs one verb to its end, also if the caller leaves. Needs the role root.
+        pub async fn act(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MoveRequest>,
+        ) -> std::result::Result<tonic::Response<super::MoveResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/quoinapipb.Move/Act");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Move", "Act"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// For a standby: every change after a revision. Needs the role root.
+        pub async fn feed(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FeedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::FeedResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/quoinapipb.Move/Feed");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Move", "Feed"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// For a standby: reports its committed phase, which fences or releases its source. Needs the role root.
+        pub async fn announce(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AnnounceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AnnounceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/quoinapipb.Move/Announce");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Move", "Announce"));
             self.inner.unary(req, path, codec).await
         }
     }

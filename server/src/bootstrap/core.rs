@@ -16,6 +16,8 @@ use quoin_base::{
     task_set::TaskSet,
     telemetry::metrics::Metrics,
 };
+use quoin_follow::{Mover, Source};
+use quoin_proto::quoinapipb::MovePhase;
 use quoin_raft::{Node, ProposeError, ReadIndexError};
 use quoin_state::{
     apply::{Applier, Pace, Parts, PinLimit, run_compactions},
@@ -26,6 +28,7 @@ use quoin_state::{
 use tokio::sync::{Semaphore, watch};
 
 use super::archive;
+use super::follow;
 use super::{agreement, identity::Identity, leadership, stores::Stores};
 use crate::duties::archive::{Archive, ArchiveTarget};
 use crate::{
@@ -109,6 +112,7 @@ impl Plan {
             peer_calls: PeerCalls {
                 leader,
                 top: Arc::default(),
+                mover: Arc::default(),
                 runtime: tokio::runtime::Handle::current(),
             },
             observers: Arc::new(observers),
@@ -125,18 +129,25 @@ impl Plan {
     }
 
     /// Starts what stands on the node.
-    pub(super) fn assemble(self, config: &ServerConfig, stores: &Stores, node: &Node) -> Core {
+    pub(super) fn assemble(
+        self,
+        config: &ServerConfig,
+        stores: &Stores,
+        node: &Node,
+        source: Option<Source>,
+    ) -> Core {
         let tasks = TaskSet::new();
         let (leader_view, leader) = watch::channel(leadership::current(node));
         tasks.spawn_until_stopped(
             "leadership",
             leadership::follow(node.watch_leader(), stores.quarantine.clone(), leader_view),
         );
-        let context = self.context(config, stores, node, leader, &tasks);
+        let context = self.context(config, stores, node, leader, &tasks, source);
         self.peer_calls.leader.open(
             context.gate.clone(),
             node.watch_leader(),
             context.proposer.clone(),
+            stores.moving.clone(),
         );
         self.peer_calls.leader.open_membership(Reconfigurer::new(
             node.clone(),
@@ -148,7 +159,12 @@ impl Plan {
             config.election_timeout,
         ));
         let failure = spawn_duties(config, &context, &tasks);
-        let archiving = duties::archive::run(archive::member(&context), self.archive.clone());
+        self.peer_calls.mover.get_or_init(|| context.mover.clone());
+        tasks.spawn_until_stopped("move", context.mover.clone().run());
+        let mut archived = archive::member(&context);
+        archived.leader =
+            follow::leader_unless(&context, &tasks, |phase| phase == MovePhase::Seeding);
+        let archiving = duties::archive::run(archived, self.archive.clone());
         tasks.spawn_until_stopped("archive", archiving);
         let hub = self.parts.hub.clone();
         tasks.spawn_until_stopped("watch hub", async move { hub.run().await });
@@ -167,14 +183,14 @@ impl Plan {
         }
     }
 
-    fn context(
+    fn ways_to_the_log(
         &self,
         config: &ServerConfig,
         stores: &Stores,
         node: &Node,
-        leader: watch::Receiver<LeaderView>,
+        leader: &watch::Receiver<LeaderView>,
         tasks: &TaskSet,
-    ) -> Context {
+    ) -> (Proposer, ReadGate) {
         let limits = Limits {
             request_bytes_max: config.max_request_bytes,
             timeout: config.request_timeout(),
@@ -197,6 +213,40 @@ impl Plan {
         );
         tasks.spawn_until_stopped("coalescer", coalescer);
         tasks.spawn_until_stopped("reply fan-out", self.parts.registry.clone().fan_out());
+        let gate = ReadGate::paced(
+            read_index_fn(
+                node.clone(),
+                Arc::clone(&self.parts.metrics),
+                limits.timeout,
+            ),
+            self.parts.applied.clone(),
+            delay,
+        );
+        (proposer, gate)
+    }
+
+    fn context(
+        &self,
+        config: &ServerConfig,
+        stores: &Stores,
+        node: &Node,
+        leader: watch::Receiver<LeaderView>,
+        tasks: &TaskSet,
+        source: Option<Source>,
+    ) -> Context {
+        let (proposer, gate) = self.ways_to_the_log(config, stores, node, &leader, tasks);
+        let member = quoin_follow::Member {
+            cluster_id: self.parts.cluster_id,
+            member_id: self.parts.member_id,
+            state: stores.state.clone(),
+            applied: self.parts.applied.clone(),
+            node: node.clone(),
+            proposer: proposer.clone(),
+            gate: gate.clone(),
+            leader: leader.clone(),
+            quota_bytes: self.parts.quota_bytes,
+            tasks: tasks.clone(),
+        };
         Context {
             header: HeaderSource {
                 cluster_id: self.parts.cluster_id,
@@ -216,18 +266,12 @@ impl Plan {
             cluster: stores.cluster.clone(),
             alarms: stores.alarms.clone(),
             auth: stores.auth.clone(),
+            moving: stores.moving.clone(),
+            mover: Mover::new(member, source),
             agreement: stores.agreement.clone(),
             quarantine: stores.quarantine.clone(),
             proposer: proposer.with_budget(self.budgets.proposals.clone()),
-            gate: ReadGate::paced(
-                read_index_fn(
-                    node.clone(),
-                    Arc::clone(&self.parts.metrics),
-                    limits.timeout,
-                ),
-                self.parts.applied.clone(),
-                delay,
-            ),
+            gate,
             node: node.clone(),
             leader,
             compaction: self.parts.compaction.clone(),
@@ -316,6 +360,7 @@ fn spawn_duties(
 ) -> watch::Sender<Option<String>> {
     let member_id = context.header.member_id;
     let (proposer, leader) = (context.proposer.clone(), context.leader.clone());
+    let writable = follow::leader_unless(context, tasks, |_| true);
     let failure = watch::Sender::new(None);
     let failed = failure.clone();
     let pace = Pace {
@@ -351,7 +396,7 @@ fn spawn_duties(
             context.lessor.clone(),
             proposer.clone(),
             context.gate.clone(),
-            leader.clone(),
+            writable.clone(),
             config.election_timeout,
             Arc::clone(&context.metrics),
         ),
@@ -378,12 +423,13 @@ fn spawn_duties(
             context.cluster.clone(),
             proposer.clone(),
             context.gate.clone(),
-            leader.clone(),
+            writable,
         ),
     );
     let (store, cluster) = (context.store.clone(), context.cluster.clone());
     let (writer, gate) = (proposer.clone(), context.gate.clone());
-    let marks = duties::mark_time(member_id, store, cluster, writer, gate, leader.clone());
+    let seeded = follow::leader_unless(context, tasks, |phase| phase == MovePhase::Seeding);
+    let marks = duties::mark_time(member_id, store, cluster, writer, gate, seeded);
     tasks.spawn_until_stopped("time marks", marks);
     tasks.spawn_until_stopped(
         "cluster version",

@@ -14,6 +14,7 @@ mod core;
 mod discovery;
 mod encryption;
 mod file_check;
+mod follow;
 mod forced;
 mod founding;
 mod identity;

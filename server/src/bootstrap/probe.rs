@@ -51,7 +51,7 @@ impl Probe for ServerProbe {
 
     fn linearizable_read(&self) -> ProbeFuture<'_> {
         Box::pin(async {
-            let read = self.context.linearize().await;
+            let read = self.context.check_ready().await;
             read.map_err(|status| status.message().to_owned())?;
             match self.serves_clients.load(Ordering::Acquire) {
                 true => Ok(()),

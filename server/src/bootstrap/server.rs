@@ -141,6 +141,7 @@ async fn open_and_start(
     let tls = Tls::load(&config)?;
     let encryption = Encryption::load(&config)?;
     let target = super::archive::target(&config)?;
+    let source = super::follow::source(&config)?;
     let network = PeerNetwork::new(peer, tls.peer(&[]));
     create_directories(&config)?;
     let keyring = encryption.as_ref().map(|it| Arc::clone(&it.keyring));
@@ -148,6 +149,7 @@ async fn open_and_start(
     LogStore::finish_rewrite(&config.wal_directory)?;
     let mut identity = Identity::open(&config, &network).await?;
     let (log_store, stores) = open_data(&config, &identity, encryption.as_ref(), &metrics).await?;
+    super::follow::remove_download(&config);
     if log_store.is_new() {
         identity.find_founders(&config).await?;
     }
@@ -185,7 +187,7 @@ async fn open_and_start(
         identity.member_id,
         &mixed_up::members(&identity, &stores),
     );
-    let core = plan.assemble(&config, &stores, &node);
+    let core = plan.assemble(&config, &stores, &node, source);
     let files = file_check::run(log, stores.backend.clone(), core.failure.clone());
     core.tasks.spawn_until_stopped("file check", files);
     if let Some(encryption) = encryption {
@@ -300,6 +302,7 @@ fn assemble(
     let registration = super::metrics::connect(metrics, &context, &registry, &hub);
     super::budget_metrics::connect(metrics, &context.meter.budgets);
     export_audit_losses(metrics, &context.observers);
+    super::follow::export_metrics(metrics, &context.mover);
     if let Some(archive) = &archive {
         super::archive::export_metrics(metrics, archive);
     }

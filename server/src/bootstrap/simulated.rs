@@ -104,6 +104,18 @@ impl SimulatedMember {
         ground: Ground,
         target: Option<ArchiveTarget>,
     ) -> Result<Self, StartError> {
+        Self::start_following(ground, target, None).await
+    }
+
+    /// Like [`Self::start_archiving`]; `source` stands for `--follow`.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn start_following(
+        ground: Ground,
+        target: Option<ArchiveTarget>,
+        source: Option<quoin_follow::Source>,
+    ) -> Result<Self, StartError> {
         let Ground {
             config,
             mut raft,
@@ -147,7 +159,7 @@ impl SimulatedMember {
         };
         let machine = machine.resumed(false);
         let node = Node::start_on(raft, log, machine, transport, handler).await?;
-        let core = plan.assemble(&config, &stores, &node);
+        let core = plan.assemble(&config, &stores, &node, source);
         let attributes = MemberAttributes {
             member_id: identity.member_id,
             name: config.name.clone(),

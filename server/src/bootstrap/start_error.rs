@@ -24,6 +24,9 @@ pub enum StartError {
     /// The archive's settings or credentials can never work.
     #[error("--archive")]
     Archive(#[source] io::Error),
+    /// A TLS file for the followed cluster cannot be used.
+    #[error("--follow-cacert, --follow-cert or --follow-key")]
+    Follow(#[source] quoin_tls::LoadError),
     /// A directory cannot be created.
     #[error("cannot create {path}")]
     Directory {
@@ -143,6 +146,7 @@ impl StartError {
             Self::NotForced { .. } => "failed to force a new cluster",
             Self::Encryption(_) | Self::NotEncrypted { .. } => "failed to set up encryption",
             Self::Archive(_) => "failed to set up the archive",
+            Self::Follow(_) => "failed to set up --follow",
             Self::Observers(_) => "failed to set up the audit log or tracing",
             Self::AuthToken(_) => "failed to load the keys of --auth-token",
         }

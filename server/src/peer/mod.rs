@@ -10,9 +10,11 @@ mod etcd;
 mod grpc;
 mod network;
 mod schemes;
+mod source;
 mod stream;
 
 pub(crate) use etcd::{EtcdDetector, is_etcd};
 pub(crate) use grpc::GrpcConnector;
 pub(crate) use network::PeerNetwork;
 pub(crate) use schemes::warn_of_unserved_tls;
+pub(crate) use source::SourceDialer;

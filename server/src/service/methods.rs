@@ -21,6 +21,8 @@ pub struct Method {
     pub(super) on_learner: bool,
     /// A quarantined member serves it: the call reports on the quarantine or ends it.
     pub(super) in_quarantine: bool,
+    /// A cluster that has no whole copy of its source serves it.
+    pub(super) while_seeding: bool,
     /// It changes nothing by itself, so the audit log has only its refusals.
     pub(super) only_reads: bool,
 }
@@ -55,6 +57,7 @@ pub(super) enum ServiceName {
     Repair,
     Quoin,
     Topology,
+    Move,
 }
 
 /// What a caller needs while authentication is enforced.
@@ -83,6 +86,7 @@ const fn method(path: &'static str, handler: Handler, permission: Permission) ->
         is_streaming: false,
         on_learner: false,
         in_quarantine: false,
+        while_seeding: false,
         only_reads: false,
     }
 }
@@ -107,6 +111,16 @@ impl Method {
         self.is_streaming || matches!(self.handler, Handler::Generated(Lock | Election))
     }
 
+    /// Whether it concerns members or alarms, and no data.
+    pub(super) fn is_administration(&self) -> bool {
+        self.handler == Handler::Generated(ServiceName::Cluster) || self.path.ends_with("/Alarm")
+    }
+
+    const fn while_seeding(mut self) -> Self {
+        self.while_seeding = true;
+        self
+    }
+
     const fn at(mut self, routes: &'static [&'static str]) -> Self {
         self.routes = routes;
         self
@@ -127,9 +141,10 @@ impl Method {
         self
     }
 
+    /// Such a call returns no keys, so a seeding cluster serves it too.
     const fn in_quarantine(mut self) -> Self {
         self.in_quarantine = true;
-        self
+        self.while_seeding()
     }
 }
 
@@ -141,7 +156,8 @@ pub static METHODS: &[Method] = {
     };
     use Permission::{PerMessage, PerRequest, Public, Root, User};
     use ServiceName::{
-        Auth, Cluster, Election, Health, Kv, Lease, Lock, Maintenance, Quoin, Repair, Topology,
+        Auth, Cluster, Election, Health, Kv, Lease, Lock, Maintenance, Move, Quoin, Repair,
+        Topology,
     };
     &[
         // A learner serves only serializable ranges; the handler rejects the others.
@@ -189,8 +205,10 @@ pub static METHODS: &[Method] = {
         tonic("/etcdserverpb.Maintenance/Downgrade", Maintenance, Root)
             .at(&["maintenance/downgrade"]),
 
-        tonic("/etcdserverpb.Auth/Authenticate", Auth, Public).at(&["auth/authenticate"]),
-        tonic("/etcdserverpb.Auth/AuthStatus", Auth, PerRequest).reading().at(&["auth/status"]),
+        tonic("/etcdserverpb.Auth/Authenticate", Auth, Public).while_seeding()
+            .at(&["auth/authenticate"]),
+        tonic("/etcdserverpb.Auth/AuthStatus", Auth, PerRequest).reading().while_seeding()
+            .at(&["auth/status"]),
         tonic("/etcdserverpb.Auth/AuthEnable", Auth, Root).at(&["auth/enable"]),
         tonic("/etcdserverpb.Auth/AuthDisable", Auth, Root).at(&["auth/disable"]),
         tonic("/etcdserverpb.Auth/UserAdd", Auth, Root).at(&["auth/user/add"]),
@@ -239,5 +257,10 @@ pub static METHODS: &[Method] = {
 
         tonic("/quoinapipb.Topology/Links", Topology, User)
             .reading().on_learner().in_quarantine().at(&["quoin/links"]),
+        tonic("/quoinapipb.Move/Status", Move, User).reading().on_learner().while_seeding()
+            .at(&["quoin/move/status"]),
+        tonic("/quoinapipb.Move/Act", Move, Root).while_seeding().at(&["quoin/move/act"]),
+        tonic("/quoinapipb.Move/Feed", Move, Root).streaming(),
+        tonic("/quoinapipb.Move/Announce", Move, Root),
     ]
 };

@@ -19,6 +19,7 @@ use quoin_base::{
 use quoin_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest,
 };
+use quoin_proto::server::quoinapipb::move_server::MoveServer;
 use quoin_proto::server::{
     etcdserverpb::{
         auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
@@ -30,10 +31,11 @@ use quoin_proto::server::{
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
 };
-use quoin_state::{auth::Identity, proposal::REVERT_MESSAGE_BYTES_MAX, watch::Hub};
+use quoin_state::{proposal::REVERT_MESSAGE_BYTES_MAX, watch::Hub};
 use tonic::{Status, body::Body};
 use tower_service::Service;
 
+use super::handlers::moving::MoveService;
 use super::{
     Call, Context, Meter,
     grpc::{
@@ -59,7 +61,7 @@ use super::{
         watch::WatchService,
     },
     loopback::{Answer, Dispatch},
-    methods::{Handler, METHODS, Method, Permission, ServiceName},
+    methods::{Handler, METHODS, Method, ServiceName},
     observers::{audit, observation::Observation, subject::Subject},
     status,
 };
@@ -274,7 +276,7 @@ impl Router {
                     .await?;
                 let txn = kv.decode_txn(&seen.call, framed.clone()).await?;
                 seen.txn(&txn.request, framed);
-                services.admit(seen.method, &mut seen.call).await?;
+                services.context.admit(seen.method, &mut seen.call).await?;
                 kv.txn(&mut seen.call, txn).await.map(unary::succeeded)
             }
             Handler::Grant => {
@@ -287,14 +289,14 @@ impl Router {
                 Box::pin(self.serve_lease_list(seen, request)).await
             }
             Handler::Watch => {
-                services.admit(seen.method, &mut seen.call).await?;
+                services.context.admit(seen.method, &mut seen.call).await?;
                 let requests = services.receive_stream(&seen.call, request, "watch");
                 Ok(streaming::reply(
                     services.watch.open(seen.call.clone(), requests),
                 ))
             }
             Handler::KeepAlive => {
-                services.admit(seen.method, &mut seen.call).await?;
+                services.context.admit(seen.method, &mut seen.call).await?;
                 let requests = services.receive_stream(&seen.call, request, "lease-keepalive");
                 let replies = services.lease.keep_alive(seen.call.clone(), requests);
                 Ok(match seen.call.requires_leader {
@@ -320,13 +322,13 @@ impl Router {
     {
         let services = &*self.services;
         // Also before the message, so that only a user can make this member read that much.
-        services.admit(seen.method, &mut seen.call).await?;
+        services.context.admit(seen.method, &mut seen.call).await?;
         let (body, meter) = (request.into_body(), || services.meter(&seen.call));
         let (framed, _charge) = unary::receive(body, REVERT_MESSAGE_BYTES_MAX, meter).await?;
         let bytes = framed.len();
         let message = QuoinService::decode_revert(framed).await?;
         seen.request(Subject::Revert(&message), bytes);
-        services.admit(seen.method, &mut seen.call).await?;
+        services.context.admit(seen.method, &mut seen.call).await?;
         let reply = services.quoin.propose_revert(&seen.call, message).await?;
         Ok(services.whole(&seen.call, unary::framed(&reply)).await)
     }
@@ -378,7 +380,7 @@ impl Router {
             buffered.cover(message.len())?;
             drop(charge.take());
         }
-        services.admit(method, call).await?;
+        services.context.admit(method, call).await?;
         let (replies, client) = (
             services.context.meter.budgets.replies.clone(),
             call.client(),
@@ -444,6 +446,7 @@ impl Router {
             ServiceName::Health => call!(HealthServer::from_arc(services.health.clone())),
             ServiceName::Quoin => call!(QuoinServer::from_arc(services.quoin.clone())),
             ServiceName::Repair => call!(RepairServer::from_arc(services.repair.clone())),
+            ServiceName::Move => call!(MoveServer::new(MoveService(services.context.clone()))),
             ServiceName::Topology => call!(TopologyServer::from_arc(services.topology.clone())),
         }
     }
@@ -477,39 +480,6 @@ impl Services {
     /// The frequent methods come first in the table, so a search costs less than a hash.
     fn route(&self, path: &str) -> Option<&(&'static Method, Arc<MethodMetrics>)> {
         self.routes.iter().find(|(method, _)| method.path == path)
-    }
-
-    /// Applies the method's row to a call, and records the caller's identity in it.
-    ///
-    /// A call with one request message is admitted when that message has arrived. A client could
-    /// otherwise send its headers while it has a permission, and the message after losing it.
-    async fn admit(&self, method: &Method, call: &mut Call) -> Result<(), Status> {
-        let context = &self.context;
-        if !method.on_learner && context.node.is_learner() {
-            return Err(status::not_supported_for_learner());
-        }
-        if !method.in_quarantine {
-            context.check_sound()?;
-        }
-        if call.requires_leader && !context.has_leader() {
-            return Err(status::no_leader());
-        }
-        if method.permission == Permission::Public || !context.auth.is_enforced() {
-            return Ok(());
-        }
-        let check = |identity: Option<&Identity>| match method.permission {
-            Permission::User => context.auth.check_authenticated(identity),
-            Permission::Root => context.auth.check_root(identity),
-            Permission::Public | Permission::PerRequest | Permission::PerMessage => Ok(()),
-        };
-        let is_per_message = method.permission == Permission::PerMessage;
-        match context.authorize_settled(call, check).await {
-            // A handler that identifies per message only needs this member to have caught up.
-            Ok(_) if is_per_message => {}
-            Err(refusal) if is_per_message && status::is_auth_refusal(&refusal) => {}
-            decided => call.identity = decided?,
-        }
-        Ok(())
     }
 
     /// The budgets for a call that may not be admitted yet. A token that is not valid counts as
@@ -551,7 +521,7 @@ impl Services {
         let bytes = framed.len();
         let message = unary::decode(framed)?;
         seen.request(subject(&message), bytes);
-        self.admit(seen.method, &mut seen.call).await?;
+        self.context.admit(seen.method, &mut seen.call).await?;
         Ok((message, charge))
     }
 

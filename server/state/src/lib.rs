@@ -9,6 +9,7 @@ pub mod apply;
 pub mod auth;
 pub mod cluster;
 pub mod lease;
+pub mod moving;
 pub mod proposal;
 pub mod top;
 pub mod watch;

@@ -97,6 +97,12 @@ pub fn start_line(config: &ServerConfig, initialized: bool, threads_count: usize
     add("backend-hot-bytes", json!(config.backend.hot_bytes_max));
     add("backend-cache-bytes", json!(config.backend.cache_bytes_max));
     add("leader-priority", json!(config.extended().leader_priority));
+    if let Some(follow) = &config.extended().follow {
+        add(
+            "follow",
+            follow.endpoints.iter().map(|url| url.as_str()).collect(),
+        );
+    }
     if let Some(archive) = &config.extended().archive {
         add("archive", json!(archive.url.to_string()));
     }

@@ -4,9 +4,10 @@
 //! literal. These settings are stored in a private field of its `feature_gates` instead, and so
 //! pass from `load` to `bootstrap::start` in every existing program.
 
-use std::time::Duration;
+use std::{fmt, path::PathBuf, time::Duration};
 
 use super::archive_url::ArchiveUrl;
+use super::url::Url;
 
 /// Further settings of one member; later releases add fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +17,8 @@ pub struct ExtendedConfig {
     pub leader_priority: u8,
     /// `None` without `--archive`.
     pub archive: Option<ArchiveConfig>,
+    /// `None` without `--follow`.
+    pub follow: Option<FollowConfig>,
 }
 
 /// The settings of the continuous backup.
@@ -30,4 +33,33 @@ pub struct ArchiveConfig {
     pub base_interval: Duration,
     /// How far back the archive must reach; `None` if nothing expires.
     pub retention: Option<Duration>,
+}
+
+/// How to reach the cluster that this one follows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FollowConfig {
+    /// Client URLs. The scheme says whether TLS is used.
+    pub endpoints: Vec<Url>,
+    /// Client certificate and its key.
+    pub identity: Option<(PathBuf, PathBuf)>,
+    /// `None` trusts the system's authorities.
+    pub trusted_ca: Option<PathBuf>,
+    /// `None` if the certificate names the user, or if none is needed.
+    pub login: Option<FollowLogin>,
+}
+
+/// A user of the followed cluster. `Debug` omits the password.
+#[derive(Clone, PartialEq, Eq)]
+pub struct FollowLogin {
+    /// The user's name.
+    pub user: String,
+    /// The password in plain text.
+    pub password: String,
+}
+
+impl fmt::Debug for FollowLogin {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.user.fmt(out)
+    }
 }

@@ -64,6 +64,7 @@ fn missing_prerequisite(name: &str, values: &Values, gates: &FeatureGates) -> Op
     let has = |name| !values.text(name).is_empty();
     let (acts, reason) = match name {
         _ if name.starts_with("archive-") => (has("archive"), "needs archive"),
+        _ if name.starts_with("follow-") => (has("follow"), "needs follow"),
         "auth-token" => (
             !values.text(name).starts_with("simple,"),
             "simple tokens have no options",

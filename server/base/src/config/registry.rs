@@ -148,10 +148,11 @@ pub(super) fn file_key(path: &str) -> Option<&'static Flag> {
 /// A flag's value as the log may show it.
 pub(super) fn shown_value(flag: &str, value: &str) -> String {
     match (flag, value.split_once(':')) {
-        ("discovery-password", _) => REDACTED.to_owned(),
+        ("discovery-password" | "follow-password", _) => REDACTED.to_owned(),
+        ("follow", _) if value.contains('@') => REDACTED.to_owned(),
         // A valid URL has no credentials.
         ("archive", _) if value.parse::<super::ArchiveUrl>().is_err() => REDACTED.to_owned(),
-        ("discovery-user", Some((name, _))) => format!("{name}:{REDACTED}"),
+        ("discovery-user" | "follow-user", Some((name, _))) => format!("{name}:{REDACTED}"),
         _ => value.to_owned(),
     }
 }
@@ -176,7 +177,12 @@ pub fn shown_arguments(arguments: &[String]) -> Vec<String> {
 }
 
 const REDACTED: &str = "[redacted]";
-const SECRET_FLAGS: [&str; 2] = ["discovery-user", "discovery-password"];
+const SECRET_FLAGS: [&str; 4] = [
+    "discovery-user",
+    "discovery-password",
+    "follow-user",
+    "follow-password",
+];
 
 /// Keys below `discovery-config`, and the flags that they set.
 const FILE_KEYS: [(&str, &str); 13] = [

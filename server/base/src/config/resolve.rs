@@ -165,6 +165,7 @@ fn extended(values: &Values) -> Result<ExtendedConfig, String> {
     Ok(ExtendedConfig {
         leader_priority: byte(values, "leader-priority")?,
         archive: super::archive::resolve(values)?,
+        follow: super::follow::resolve(values)?,
     })
 }
 

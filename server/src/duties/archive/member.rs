@@ -37,14 +37,10 @@ impl Member {
     /// Checked only before a timeline begins. After that an older member must not block the hold,
     /// so it meets the next command and stops.
     pub(super) fn check_releases(&self) -> Result<(), Error> {
-        let members = self.cluster.members(self.node.membership());
-        if let Some(outdated) = members
-            .iter()
-            .find(|it| self.cluster.lacks(it, Feature::Archive))
-        {
-            return Err(Error::Outdated(outdated.id));
-        }
-        Ok(())
+        let outdated = self
+            .cluster
+            .first_without(self.node.membership(), Feature::Archive);
+        outdated.map_or(Ok(()), |id| Err(Error::Outdated(id)))
     }
 
     /// Commits `step` from any member, in the current term and timeline.

@@ -34,16 +34,24 @@ pub(crate) async fn leases<T: Send + 'static>(
     call: &Call,
     finish: fn(LeaseLeasesResponse) -> T,
 ) -> Result<T, Status> {
-    let count = context.lessor.leases_count();
+    let followed = context
+        .mover
+        .forwarder()
+        .lease_ids()
+        .await
+        .map_err(status::moving)?;
+    let count = followed
+        .as_ref()
+        .map_or_else(|| context.lessor.leases_count(), Vec::len);
     let list = move |context: &Context, call: &Call| {
-        let ids = context.lessor.ids();
+        let ids = followed.unwrap_or_else(|| context.lessor.ids());
         context.authorize_leases(call, &ids, Mode::Read)?;
         Ok(finish(LeaseLeasesResponse {
             header: Some(context.current_header()),
             leases: ids.into_iter().map(|id| LeaseStatus { id }).collect(),
         }))
     };
-    let first = build(context, call, count, count * LEASE_BYTES, list).await;
+    let first = build(context, call, count, count * LEASE_BYTES, list.clone()).await;
     if first.is_err() && context.auth.is_enforced() && context.catch_up_for_auth().await {
         return build(context, call, count, count * LEASE_BYTES, list).await;
     }
@@ -70,7 +78,7 @@ pub(crate) async fn time_to_live<T: Send + 'static>(
         return Ok(finish(response));
     }
     // The keys are known here too, and may be more than members take from each other at once.
-    context.linearize().await?;
+    context.linearize_keys().await?;
     let (lessor, count) = (context.lessor.clone(), context.lessor.keys_count(id));
     let measure = move || {
         let mut bytes = 0;
@@ -80,8 +88,9 @@ pub(crate) async fn time_to_live<T: Send + 'static>(
     let bytes = beside::run(lane(count), measure).await?;
     let list = move |context: &Context, call: &Call| {
         let mut keys = context.lessor.keys(id);
-        // A revocation may have cut the list short.
-        let (ttl, granted_ttl) = match context.lessor.contains(id) {
+        // A revocation may have cut the list short. A follower may not know the lease yet.
+        let exists = context.lessor.contains(id) || !context.moving.takes_writes();
+        let (ttl, granted_ttl) = match exists {
             true => (response.ttl, response.granted_ttl),
             false => {
                 keys.clear();

@@ -9,6 +9,7 @@ pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod lease_lists;
 pub(crate) mod maintenance;
+pub(crate) mod moving;
 pub(crate) mod quoin;
 mod quota;
 mod range_stream;

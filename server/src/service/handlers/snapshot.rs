@@ -98,6 +98,10 @@ fn send(
     let started = Instant::now();
     let given_up = sender.clone();
     let view = context.store.read();
+    if let Err(seeding) = context.check_seeded() {
+        let _ = sender.try_send(Some(Err(seeding)));
+        return;
+    }
     let (backend, records) = (context.backend.clone(), view.backend().clone());
     let export = Export::new(view, context.members()).cancelled_by(move || given_up.is_closed());
     let mut pieces = Pieces {

@@ -122,7 +122,7 @@ impl Context {
         is_serializable: bool,
     ) -> Result<(), Status> {
         if !is_serializable {
-            self.linearize().await?;
+            self.linearize_keys().await?;
         }
         self.authorize_read(call, request)
     }
@@ -136,6 +136,7 @@ impl Context {
         call: &Call,
         request: &impl Accesses,
     ) -> Result<(), Status> {
+        self.check_seeded()?;
         if quoin_failpoint::planted!("auth-read-unchecked") {
             return self
                 .authorize(call, |user| self.auth.check_authenticated(user))

@@ -16,7 +16,9 @@ use quoin_state::{
     auth::AuthStore,
     cluster::Cluster,
     lease::Lessor,
-    proposal::{LeaderView, Outcome, ProposalError, Proposer, ReadGate, RequestStages},
+    proposal::{
+        LeaderView, Outcome, ProposalError, Proposer, ReadGate, Reply, RequestStages, Times,
+    },
 };
 use quoin_store::{backend::Backend, mvcc::Store};
 use tokio::{sync::watch, time::Instant};
@@ -58,6 +60,8 @@ pub(crate) struct Context {
     pub(crate) cluster: Cluster,
     pub(crate) alarms: Alarms,
     pub(crate) auth: AuthStore,
+    pub(crate) moving: quoin_state::moving::Moving,
+    pub(crate) mover: quoin_follow::Mover,
     pub(crate) agreement: Agreement,
     pub(crate) quarantine: Quarantine,
     pub(crate) proposer: Proposer,
@@ -146,13 +150,17 @@ impl Context {
     ) -> Result<Outcome, Status> {
         let (started, brief) = (std::time::Instant::now(), Brief::of(&request));
         let timer = durations.timer(started);
-        let answer = (self.proposer).propose_as(call.client(), call.identity(), request);
-        let answer = answer.await;
-        let (result, times) = match answer {
-            Ok((reply, times)) => (reply.map_err(ProposalError::Apply), times),
-            Err(error) => (Err(error), None),
+        let (result, times) = match self.moving.may_refuse_writes() {
+            true => Box::pin(self.write_during_move(call, request)).await,
+            false => {
+                let (result, times) = flatten(
+                    (self.proposer)
+                        .propose_as(call.client(), call.identity(), request)
+                        .await,
+                );
+                (result.map_err(|error| status::proposal(&error)), times)
+            }
         };
-        let result = result.map_err(|error| status::proposal(&error));
         let unanswered =
             |status: &Status| matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded);
         timer.finish(!result.as_ref().is_err_and(unanswered));
@@ -174,6 +182,10 @@ impl Context {
             return Ok(());
         };
         if cost == 0 || self.backend.sizes().allocated_bytes + (cost as u64) < quota {
+            return Ok(());
+        }
+        if !self.moving.takes_writes() {
+            // The source's quota applies, and an alarm here would stop its changes.
             return Ok(());
         }
         tracing::warn!(
@@ -198,6 +210,11 @@ impl Context {
         let deadline = Instant::now() + self.limits.timeout;
         let mut payload = call.encode();
         loop {
+            if !self.moving.takes_writes()
+                && let Some(reply) = Box::pin(self.ask_source(call)).await?
+            {
+                return Ok(reply);
+            }
             let attempt = self.node.request_leader(payload.clone());
             match tokio::time::timeout_at(deadline, attempt).await {
                 Ok(Ok(reply)) => return Ok(reply),
@@ -311,5 +328,15 @@ mod tests {
         ] {
             assert_eq!(unanswered(call, has_leader).message(), said.message());
         }
+    }
+}
+
+/// A proposal's outcome, whether apply or the proposer refused it.
+pub(super) fn flatten(
+    answer: Result<(Reply, Times), ProposalError>,
+) -> (Result<Outcome, ProposalError>, Times) {
+    match answer {
+        Ok((reply, times)) => (reply.map_err(ProposalError::Apply), times),
+        Err(error) => (Err(error), None),
     }
 }

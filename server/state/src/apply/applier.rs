@@ -17,7 +17,7 @@ use quoin_raft::{Committed, LogId, Payload, StateMachineError};
 use quoin_store::{backend::Table, mvcc::WriteTransaction};
 
 use super::{
-    Parts, State, archive, authorize, foreign, kv, long, revert, snapshot,
+    Parts, State, archive, authorize, foreign, kv, long, moving, revert, snapshot,
     tally::{SlowApplies, Stopwatch, Tally},
     txn,
 };
@@ -47,7 +47,7 @@ pub(super) struct EntryContext<'a> {
     /// The entry's index.
     pub(super) index: u64,
     /// The entry's term.
-    term: u64,
+    pub(super) term: u64,
     /// There are watchers, who are shown the changes.
     is_watched: bool,
     /// Changes so far, per revision, if there are watchers.
@@ -60,9 +60,17 @@ pub(super) struct EntryContext<'a> {
     pub(super) tally: Tally,
     /// What is stored behind this entry is to be hashed.
     begins_hash: bool,
+    /// The entry has made revisions without events.
+    has_skipped: bool,
 }
 
 impl EntryContext<'_> {
+    /// Raises the revision without events, so that watchers read the gap from the store.
+    pub(super) fn skip_to(&mut self, revision: i64) {
+        self.tx.skip_to(revision);
+        self.has_skipped = true;
+    }
+
     /// Ends one request: its changes get their revision and their leases.
     pub(super) fn end(&mut self, lessor: &Lessor) -> i64 {
         self.tally.end_request();
@@ -88,7 +96,7 @@ impl Applier {
         let LogId { index, term } = entry.log_id;
         let passage = Passage::begin(entry.stages);
         let mut tx = self.state.store.write();
-        let is_watched = self.parts.hub.is_watched();
+        let mut is_watched = self.parts.hub.is_watched();
         let mut batch = None;
         let mut commits = Vec::new();
         let mut begins_hash = false;
@@ -111,6 +119,7 @@ impl Applier {
                     full: reply && self.is_full(),
                     tally: Tally::default(),
                     begins_hash: false,
+                    has_skipped: false,
                 };
                 let mut stopwatch = Stopwatch::start(&self.slow, passage);
                 let mut replies = Vec::new();
@@ -128,6 +137,7 @@ impl Applier {
                 }
                 context.tally.add_to(&self.parts.metrics.mvcc);
                 begins_hash = context.begins_hash;
+                is_watched &= !context.has_skipped;
                 commits = context.commits;
                 batch = reply.then_some((id, replies));
             }
@@ -190,6 +200,8 @@ impl Applier {
             archive::apply(context.tx, self.parts.cluster_id, context.term, command)
         } else if let Some(command) = &envelope.changes {
             foreign::apply(&self.state, context, command)
+        } else if let Some(command) = &envelope.moving {
+            moving::apply(&self.state, context, command)
         } else {
             Err(ApplyError::Unknown)
         };
@@ -205,7 +217,7 @@ impl Applier {
     ) -> Reply {
         self.refuse_under_alarm(request)?;
         let state = &self.state;
-        authorize::check(state, envelope, request)?;
+        state.authorize(envelope.caller(), envelope.is_internal, request)?;
         match request {
             Request::Put(put) => {
                 let outcome = kv::put(context, &state.lessor, put).map(Outcome::Keys);
@@ -252,7 +264,7 @@ impl Applier {
     }
 
     /// Source: etcd 3.7: NOSPACE refuses what adds data, CORRUPT whatever
-    /// changes it.
+    /// changes it. So does a move, in the phases in which another cluster takes the writes.
     fn refuse_under_alarm(&self, request: &Request) -> Result<(), ApplyError> {
         let adds = match request {
             Request::Put(_) | Request::LeaseGrant(_) => true,
@@ -268,6 +280,11 @@ impl Applier {
                     | Request::LeaseRevoke(_)
                     | Request::LeaseExpiry(_)
             );
+        if !self.state.moving.takes_writes()
+            && (changes || matches!(request, Request::LeaseCheckpoint(_)))
+        {
+            return Err(ApplyError::Moved);
+        }
         if changes && self.state.alarms.corrupt() {
             return Err(ApplyError::Corrupt);
         }
@@ -461,7 +478,7 @@ impl Applier {
     }
 }
 
-fn write_lease_row(context: &mut EntryContext<'_>, row: &LeaseRow) {
+pub(super) fn write_lease_row(context: &mut EntryContext<'_>, row: &LeaseRow) {
     match &row.value {
         Some(value) => context.tx.put_row(Table::Lease, &row.key, value),
         None => context.tx.delete_row(Table::Lease, &row.key),

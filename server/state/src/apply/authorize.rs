@@ -8,41 +8,49 @@ use quoin_proto::{etcdserverpb::alarm_request::AlarmAction, quoinpb::command::Re
 use super::{State, applier::EntryContext};
 use crate::{
     auth::{self, AuthCommand, Caller, Mode},
-    proposal::{ApplyError, Envelope, Outcome, Reply},
+    proposal::{ApplyError, Outcome, Reply},
 };
 
-/// Checks that the sender of `envelope` may make `request`.
-pub(super) fn check(
-    state: &State,
-    envelope: &Envelope,
-    request: &Request,
-) -> Result<(), auth::Error> {
-    if !state.auth.is_enforced() {
-        return Ok(());
-    }
-    let (auth, caller) = (state.auth.state(), envelope.caller());
-    let next_key = |lease, from: &[u8]| state.lessor.first_key_from(lease, from);
-    match request {
-        Request::Put(put) => auth.check_request(caller, put, next_key),
-        Request::DeleteRange(delete) => auth.check_request(caller, delete, next_key),
-        Request::Txn(txn) => auth.check_request(caller, txn, next_key),
-        Request::LeaseGrant(_) => auth.check_authenticated(caller),
-        Request::LeaseRevoke(revoke) => auth.check_lease(caller, revoke.id, Mode::Write, next_key),
-        Request::Compaction(_) | Request::Alarm(_) if envelope.is_internal => Ok(()),
-        Request::Alarm(alarm) if alarm.action == AlarmAction::Get as i32 => {
-            auth.check_authenticated(caller)
+impl State {
+    /// Checks that `caller` may make `request`. `is_internal`: a member makes it for itself.
+    ///
+    /// # Errors
+    /// The caller lacks a permission.
+    pub fn authorize(
+        &self,
+        caller: Caller<'_>,
+        is_internal: bool,
+        request: &Request,
+    ) -> Result<(), auth::Error> {
+        if !self.auth.is_enforced() {
+            return Ok(());
         }
-        Request::Compaction(_) | Request::Alarm(_) => auth.check_root(caller),
-        // No client call carries one of these.
-        Request::LeaseExpiry(_)
-        | Request::LeaseCheckpoint(_)
-        | Request::MemberAttributes(_)
-        | Request::ClusterVersion(_)
-        | Request::StateDigest(_)
-        | Request::DigestBegin(_)
-        | Request::Quarantine(_)
-        | Request::StateHashBegin(_)
-        | Request::StateHash(_) => Ok(()),
+        let auth = self.auth.state();
+        let next_key = |lease, from: &[u8]| self.lessor.first_key_from(lease, from);
+        match request {
+            Request::Put(put) => auth.check_request(caller, put, next_key),
+            Request::DeleteRange(delete) => auth.check_request(caller, delete, next_key),
+            Request::Txn(txn) => auth.check_request(caller, txn, next_key),
+            Request::LeaseGrant(_) => auth.check_authenticated(caller),
+            Request::LeaseRevoke(revoke) => {
+                auth.check_lease(caller, revoke.id, Mode::Write, next_key)
+            }
+            Request::Compaction(_) | Request::Alarm(_) if is_internal => Ok(()),
+            Request::Alarm(alarm) if alarm.action == AlarmAction::Get as i32 => {
+                auth.check_authenticated(caller)
+            }
+            Request::Compaction(_) | Request::Alarm(_) => auth.check_root(caller),
+            // No client call carries one of these.
+            Request::LeaseExpiry(_)
+            | Request::LeaseCheckpoint(_)
+            | Request::MemberAttributes(_)
+            | Request::ClusterVersion(_)
+            | Request::StateDigest(_)
+            | Request::DigestBegin(_)
+            | Request::Quarantine(_)
+            | Request::StateHashBegin(_)
+            | Request::StateHash(_) => Ok(()),
+        }
     }
 }
 
@@ -54,6 +62,15 @@ pub(super) fn apply(
     command: &AuthCommand,
 ) -> Reply {
     let action = command.action.as_ref().ok_or(ApplyError::Unknown)?;
+    if !matches!(action, auth::Action::Login(_)) {
+        let mark = state.moving.mark();
+        if !mark.takes_writes() {
+            return Err(ApplyError::Moved);
+        }
+        if mark.has_way_back() {
+            return Err(ApplyError::WayBackOpen);
+        }
+    }
     for (table, key, value) in state.auth.apply(caller, action, context.index)? {
         match value {
             Some(value) => context.tx.put_row(table, &key, &value),

@@ -21,7 +21,7 @@ use crate::{auth, lease::LeaseRow};
 /// Row of [`Table::Meta`]: the encoded position of the last foreign change.
 const FOREIGN_ROW: &[u8] = b"quoinForeign";
 /// Seconds to live of a lease that a put names before its row has arrived.
-const PLACEHOLDER_TTL: i64 = 60;
+pub const PLACEHOLDER_TTL: i64 = 60;
 
 /// The first pass.
 struct Check<'a> {
@@ -49,6 +49,19 @@ pub(super) fn apply(
     let Some(last) = changes.last() else {
         return Ok(Outcome::Done);
     };
+    write(state, context, changes)?;
+    context
+        .tx
+        .put_row(Table::Meta, FOREIGN_ROW, &last.position.encode_to_vec());
+    Ok(Outcome::Done)
+}
+
+/// Checks and makes `changes`, which are sorted and begin at the store's revision.
+pub(super) fn write(
+    state: &State,
+    context: &mut EntryContext<'_>,
+    changes: &[Change],
+) -> Result<(), ApplyError> {
     if state.alarms.corrupt() {
         return Err(ApplyError::Corrupt);
     }
@@ -66,11 +79,7 @@ pub(super) fn apply(
         }
         write.context.end(&state.lessor);
     }
-    write.finish(state)?;
-    context
-        .tx
-        .put_row(Table::Meta, FOREIGN_ROW, &last.position.encode_to_vec());
-    Ok(Outcome::Done)
+    write.finish(state)
 }
 
 /// The changes that no earlier command has brought.
@@ -252,6 +261,6 @@ fn is_valid(row: &Row) -> bool {
     }
 }
 
-fn unfit(Position { revision, .. }: Position, reason: &'static str) -> ApplyError {
+pub(super) fn unfit(Position { revision, .. }: Position, reason: &'static str) -> ApplyError {
     ApplyError::ForeignMismatch { revision, reason }
 }

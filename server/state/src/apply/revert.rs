@@ -27,6 +27,9 @@ pub(super) fn apply(
     caller: Caller<'_>,
     request: &RevertRequest,
 ) -> Reply {
+    if !state.moving.takes_writes() {
+        return Err(ApplyError::Moved);
+    }
     let changes = checked_changes(state, context, caller, request)?;
     let (mut put, mut deleted, mut lease_gone) = (0, 0, 0);
     for (key, pair) in changes {

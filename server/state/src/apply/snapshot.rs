@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quoin_failpoint::failpoint;
+use quoin_proto::quoinapipb::MovePhase;
 use quoin_raft::{LogId, SnapshotSink, SnapshotSource, StateMachineError};
 use quoin_store::{
     backend::{self, Backend, Recovered, Table},
@@ -11,6 +12,7 @@ use quoin_store::{
 
 use super::{State, applier::Applier};
 use crate::cluster;
+use crate::moving::MoveMark;
 
 fn failed(error: impl std::fmt::Display) -> StateMachineError {
     StateMachineError::new(error.to_string())
@@ -189,8 +191,22 @@ impl Applier {
         ));
         // Before readers see the new keys, so that they are checked against the new roles.
         self.state.reload_auth().map_err(failed)?;
+        // Readers must meet neither the new keys in the old phase, nor the old keys in the new one.
+        let (old, mark) = (
+            self.state.moving.mark(),
+            self.state.stored_move_mark().map_err(failed)?,
+        );
+        if mark.phase() == MovePhase::Seeding {
+            self.state.moving.publish(mark.clone());
+        } else if !old.takes_writes() {
+            self.state.moving.publish(MoveMark {
+                phase: old.phase,
+                ..mark.clone()
+            });
+        }
         self.state.store.reload().map_err(failed)?;
         reload_small_state(&self.state).map_err(failed)?;
+        self.state.moving.publish(mark);
         failpoint!("apply-install-before-watch");
         self.parts.hub.restored();
         // The sender may not have carried out its last one.

@@ -1,8 +1,11 @@
 //! Assembles the replicated state over a backend: for a member, an offline replay or a test.
 
+use prost::Message;
+use quoin_store::backend::{MOVE_ROW, Table};
 use quoin_store::{backend::Backend, mvcc::Store};
 
 use super::snapshot::{SmallStateError, reload_small_state};
+use crate::moving::{MoveMark, Moving};
 use crate::{
     agreement::Agreement,
     alarm::Alarms,
@@ -28,6 +31,8 @@ pub struct State {
     pub auth: AuthStore,
     /// The corruption checks.
     pub agreement: Agreement,
+    /// The phase of a move.
+    pub moving: Moving,
 }
 
 impl State {
@@ -49,11 +54,28 @@ impl State {
             lessor: Lessor::new(leases),
             cluster: Cluster::default(),
             alarms: Alarms::default(),
+            moving: Moving::default(),
             auth,
         };
         state.reload_auth()?;
         reload_small_state(&state)?;
+        state.moving.publish(state.stored_move_mark()?);
         Ok(state)
+    }
+
+    /// Whether no client has stored a key, a lease or a user, so that a seed would replace nothing.
+    pub fn is_empty(&self) -> bool {
+        self.store.revision() == 1
+            && self.lessor.leases_count() == 0
+            && !self.auth.state().is_in_use()
+    }
+
+    pub(super) fn stored_move_mark(&self) -> Result<MoveMark, SmallStateError> {
+        let row = self.backend.read().row(Table::Meta, MOVE_ROW);
+        MoveMark::decode(row.unwrap_or_default()).map_err(|error| SmallStateError::Row {
+            table: Table::Meta,
+            source: error.into(),
+        })
     }
 
     /// Loads users and roles from their tables.

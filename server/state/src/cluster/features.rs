@@ -21,6 +21,8 @@ pub enum Feature {
     Revert,
     /// The commands of the archive, with the history hold, and those with foreign changes.
     Archive,
+    /// The steps of a live move and of a standby.
+    Move,
 }
 
 impl Feature {
@@ -31,6 +33,7 @@ impl Feature {
             Self::DeepTxn => "deep-txn",
             Self::Revert => "revert",
             Self::Archive => "archive",
+            Self::Move => "move",
         }
     }
 
@@ -41,6 +44,7 @@ impl Feature {
             Self::DeepTxn => "transactions nested more than 48 deep",
             Self::Revert => "reverts",
             Self::Archive => "the archive",
+            Self::Move => "moves and standbys",
         }
     }
 }
@@ -52,6 +56,7 @@ pub fn announcement(member_id: u64) -> MemberAttributes {
         Feature::DeepTxn,
         Feature::Revert,
         Feature::Archive,
+        Feature::Move,
     ]
     .map(Feature::name);
     MemberAttributes {
@@ -62,6 +67,12 @@ pub fn announcement(member_id: u64) -> MemberAttributes {
 }
 
 impl Cluster {
+    /// The first of `members` that [`Self::lacks`] `feature`.
+    pub fn first_without(&self, members: Vec<quoin_raft::Member>, feature: Feature) -> Option<u64> {
+        let mut members = self.members(members).into_iter();
+        members.find(|it| self.lacks(it, feature)).map(|it| it.id)
+    }
+
     /// Whether `member` has joined the cluster on a release without `feature`, and has not been
     /// upgraded since. A member that has never started lacks nothing.
     pub fn lacks(&self, member: &Member, feature: Feature) -> bool {

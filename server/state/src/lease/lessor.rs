@@ -215,6 +215,11 @@ impl Lessor {
         self.inner.lock().leases.contains_key(&id)
     }
 
+    /// The granted TTL of a lease, in seconds.
+    pub fn ttl(&self, id: i64) -> Option<i64> {
+        self.inner.lock().leases.get(&id).map(|lease| lease.ttl)
+    }
+
     /// The replicated part of a lease.
     pub fn info(&self, id: i64) -> Option<LeaseInfo> {
         let times = |lease: &Lease| (lease.ttl, lease.remaining_ttl);

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use prost::Message;
 use quoin_proto::quoinpb::LeaseRecord;
+use quoin_store::{backend::Table, mvcc::change_set::Row};
 
 use super::RecoverError;
 
@@ -18,7 +19,8 @@ pub struct LeaseRow {
 
 impl LeaseRow {
     /// The row of a lease.
-    pub(crate) fn of(id: i64, ttl: i64, remaining_ttl: i64) -> Self {
+    #[doc(hidden)]
+    pub fn of(id: i64, ttl: i64, remaining_ttl: i64) -> Self {
         let record = LeaseRecord {
             id,
             ttl,
@@ -31,7 +33,8 @@ impl LeaseRow {
     }
 
     /// Removes the row of a lease.
-    pub(super) fn removal(id: i64) -> Self {
+    #[doc(hidden)]
+    pub fn removal(id: i64) -> Self {
         Self {
             key: key_of(id),
             value: None,
@@ -43,6 +46,12 @@ impl LeaseRow {
         let id = self.key[..].try_into().map_err(|_| RecoverError)?;
         let record = self.value.as_ref().map(|value| decode(&self.key, value));
         Ok((i64::from_be_bytes(id), record.transpose()?))
+    }
+}
+
+impl From<LeaseRow> for Row {
+    fn from(row: LeaseRow) -> Self {
+        Self::new(Table::Lease, row.key, row.value)
     }
 }
 

@@ -61,6 +61,12 @@ impl Applied {
         }
     }
 
+    /// Waits until `condition` holds, which is checked after each entry. Cancel safe.
+    pub async fn wait_until(&self, condition: impl Fn() -> bool) {
+        let mut receiver = self.index.subscribe();
+        while !condition() && receiver.changed().await.is_ok() {}
+    }
+
     /// Waits until an entry of a term later than `term` is applied. Cancel safe.
     pub(crate) async fn wait_for_term_after(&self, term: u64) {
         // As above; the term is stored before the index is announced.

@@ -9,6 +9,7 @@ use quoin_store::mvcc::change_set::{Change, Position};
 
 use crate::auth::{Action, AuthCommand, Caller, Identity};
 use crate::cluster::ArchiveCommand;
+use crate::moving::MoveCommand;
 
 /// Most keys that one revert changes. Apply enforces this and the next, so every release must.
 pub const REVERT_KEYS_MAX: usize = 100_000;
@@ -45,6 +46,8 @@ pub struct Envelope {
     pub(crate) archive: Option<Box<ArchiveCommand>>,
     #[prost(message, optional, boxed, tag = "106")]
     pub(crate) changes: Option<Box<ForeignChanges>>,
+    #[prost(message, optional, boxed, tag = "107")]
+    pub(crate) moving: Option<Box<MoveCommand>>,
 }
 
 /// See [`Envelope::changes`].
@@ -108,6 +111,14 @@ impl Envelope {
     pub fn changes(after: Position, changes: Vec<Change>) -> Self {
         Self {
             changes: Some(Box::new(ForeignChanges { changes, after })),
+            ..Self::default()
+        }
+    }
+
+    /// A step of a move. Every member must have `Feature::Move`.
+    pub fn moving(command: MoveCommand) -> Self {
+        Self {
+            moving: Some(Box::new(command)),
             ..Self::default()
         }
     }

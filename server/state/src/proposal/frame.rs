@@ -23,6 +23,8 @@ const VERSION_REVERT: u8 = 3;
 
 /// The version of a frame with a command of the feature `archive`, and perhaps any other.
 const VERSION_ARCHIVE: u8 = 4;
+/// The version of a frame with a step of a move, and perhaps any other command.
+const VERSION_MOVE: u8 = 5;
 /// Version, origin, batch, count.
 const HEADER_BYTES: usize = 1 + 8 + 8 + 4;
 /// Length prefix of a command.
@@ -42,7 +44,7 @@ pub struct BatchId {
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// Written by a newer build, or damaged.
-    #[error("batch frame has version {found}, this build reads versions up to {VERSION_ARCHIVE}")]
+    #[error("batch frame has version {found}, this build reads versions up to {VERSION_MOVE}")]
     Version {
         /// The version found.
         found: u8,
@@ -87,8 +89,9 @@ impl FrameBuilder {
     pub fn push(&mut self, command: &Envelope, encoded_bytes: usize) {
         let frame = self.buffer.bytes_mut();
         match frame.first_mut() {
+            Some(version) if command.moving.is_some() => *version = VERSION_MOVE,
             Some(version) if command.archive.is_some() || command.changes.is_some() => {
-                *version = VERSION_ARCHIVE
+                *version = VERSION_ARCHIVE.max(*version)
             }
             Some(version) if command.revert.is_some() => *version = VERSION_REVERT.max(*version),
             Some(version) if command.auth.is_some() => *version = VERSION_AUTH.max(*version),
@@ -127,7 +130,7 @@ impl FrameReader {
     pub fn open(mut frame: Bytes) -> Result<Self, FrameError> {
         need(&frame, HEADER_BYTES)?;
         let version = frame.get_u8();
-        if !(VERSION..=VERSION_ARCHIVE).contains(&version) {
+        if !(VERSION..=VERSION_MOVE).contains(&version) {
             return Err(FrameError::Version { found: version });
         }
         let id = BatchId {

@@ -110,8 +110,14 @@ pub enum ApplyError {
     /// A revert is over its limits.
     #[error("the revert is too large")]
     RevertTooLarge,
-    /// A command of the archive is from an earlier term or timeline.
-    #[error("the leader or the timeline has changed")]
+    /// Another cluster takes the writes in this phase of a move.
+    #[error("this cluster takes no changes in this phase of a move")]
+    Moved,
+    /// The old etcd would not get a change of users or roles.
+    #[error("users and roles cannot change while the way back to etcd is open")]
+    WayBackOpen,
+    /// A command of the archive or of a move is from an earlier term, timeline or phase.
+    #[error("the leader, the timeline or the phase has changed")]
     Superseded,
     /// Foreign changes do not begin where the store is.
     #[error("the changes do not continue from revision {}", reached.revision)]

@@ -46,7 +46,7 @@ pub use self::format::meta::Identity;
 pub use self::format::position::{Applied, Recovered};
 pub use self::format::record::RecordInfo;
 pub use self::format::table::Table;
-pub use self::format::table::{AUTH_ENFORCED_ROW, TIME_MARK_ID};
+pub use self::format::table::{AUTH_ENFORCED_ROW, MOVE_ROW, TIME_MARK_ID};
 pub use self::handle::Backend;
 pub use self::transfer::export::Snapshot;
 pub use self::transfer::stage::Staging;

@@ -11,6 +11,7 @@ use quoin_failpoint::planted;
 
 use super::change_set::{Change, DATA_TABLES, Effect, Position, Row};
 use super::hold::{HOLD_ROW, held_revision};
+use super::journal::Journal;
 use super::{Error, ReadTransaction, Store};
 use crate::backend::{self, Table};
 
@@ -41,16 +42,30 @@ impl Feed {
     /// # Errors
     /// They are compacted, or the backend is damaged.
     pub fn open(store: &Store, view: &ReadTransaction, start: Position) -> Result<Self, FeedError> {
-        let records = view.backend().clone().without_caching();
-        let compact_revision = view.stored_compact_revision()?;
-        let held = held_revision(records.row(Table::Meta, HOLD_ROW));
-        if compact_revision.is_some_and(|compacted| start.revision < compacted.min(held)) {
+        let held = held_revision(view.backend().row(Table::Meta, HOLD_ROW));
+        if view
+            .stored_compact_revision()?
+            .is_some_and(|compacted| start.revision < compacted.min(held))
+        {
             return Err(FeedError::Compacted(start.revision));
         }
+        Self::pinned(store.journal(), view, start)
+    }
+
+    /// Like [`Self::open`], for a view whose `HistoryPin` keeps the records after `start`.
+    /// Without a journal, the feed ends with whole tables.
+    ///
+    /// # Errors
+    /// The backend is damaged.
+    pub fn pinned(
+        journal: Option<&Journal>,
+        view: &ReadTransaction,
+        start: Position,
+    ) -> Result<Self, FeedError> {
+        let records = view.backend().clone().without_caching();
+        let compact_revision = view.stored_compact_revision()?;
         let position = view.position();
-        let journaled = store
-            .journal()
-            .and_then(|journal| journal.between(start, position));
+        let journaled = journal.and_then(|journal| journal.between(start, position));
         let end = match &journaled {
             Some(changes) => {
                 let last = changes.last().map_or(start, |change| change.position);

@@ -11,6 +11,8 @@
 
 use quoin_base::revision::Revision;
 
+use crate::backend::RecordInfo;
+
 /// One change of one key: a put or the tombstone that ends a generation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(Rust, packed(4))]
@@ -49,6 +51,19 @@ impl Change {
             create: 0,
             version_and_flags: TOMBSTONE,
             sub: sub_of(revision),
+        }
+    }
+
+    /// The change that a stored record made.
+    pub(super) fn of(info: &RecordInfo) -> Self {
+        match info.tombstone {
+            true => Self::tombstone(info.revision),
+            false => Self::put(
+                info.revision,
+                info.create_revision,
+                info.version,
+                info.lease != 0,
+            ),
         }
     }
 

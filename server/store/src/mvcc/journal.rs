@@ -1,6 +1,6 @@
 //! The recent changes that have no record: rows of leases and users, and compactions.
 //!
-//! The small tables keep no history, so a store that feeds an archive notes their changes here, in
+//! The small tables keep no history, so a store with a feed notes their changes here, in
 //! memory. The writer appends before it publishes, so the journal covers every view. When the
 //! journal is full it drops its oldest changes, and a reader that needed them sends whole tables.
 
@@ -89,10 +89,10 @@ impl Journal {
     /// The changes after `from` and up to `to`; `None` if some may be missing.
     pub(super) fn between(&self, from: Position, to: Position) -> Option<Vec<Change>> {
         let state = self.state.lock();
-        let later = state
+        let first = state
             .changes
-            .iter()
-            .skip_while(|change| change.position <= from);
+            .partition_point(|change| change.position <= from);
+        let later = state.changes.range(first..);
         let wanted = later.take_while(|change| change.position <= to);
         (state.floor <= from).then(|| wanted.cloned().collect())
     }

@@ -209,6 +209,20 @@ impl ReadTransaction {
         Ok(())
     }
 
+    /// Shows every live key with its mod revision, in key order, without reading a record.
+    #[doc(hidden)]
+    pub fn for_each_live_key(&self, mut visit: impl FnMut(&[u8], i64)) {
+        for_each_alive(
+            self.index(),
+            &KeyRange::all(),
+            self.revision(),
+            |key, change| {
+                visit(key, change.main());
+                ControlFlow::Continue(())
+            },
+        );
+    }
+
     /// The records of several revisions, in the order given.
     pub(super) fn records(&self, revisions: &[Revision]) -> Result<Vec<Bytes>, Error> {
         let records = self.records.records(revisions)?.into_iter().zip(revisions);

@@ -195,9 +195,10 @@ impl Store {
         compaction::is_held(&self.shared)
     }
 
-    /// Begins to journal the changes of rows. No writer may be open.
+    /// Begins to journal the changes of rows, unless it has begun. Waits for an open writer.
     #[doc(hidden)]
     pub fn start_journal(&self, bytes_max: usize) {
+        let _no_writer = self.shared.backend.batch();
         let floor = self.read().position();
         self.shared
             .journal
@@ -252,7 +253,7 @@ pub(super) struct Shared {
     pub(super) finished_compact_revision: AtomicI64,
     /// Every read transaction holds a reference, so that they can be counted.
     pub(super) readers: Arc<()>,
-    /// Set only in a store that feeds an archive.
+    /// Set only in a store that feeds an archive or another cluster.
     pub(super) journal: OnceLock<Journal>,
 }
 
@@ -304,17 +305,7 @@ impl Published {
         let revision = records.revision().max(FIRST_REVISION).max(compact_revision);
         let mut index = TreeIndex::default();
         backend.for_each_record_info(&mut |info| {
-            let change = if info.tombstone {
-                Change::tombstone(info.revision)
-            } else {
-                Change::put(
-                    info.revision,
-                    info.create_revision,
-                    info.version,
-                    info.lease != 0,
-                )
-            };
-            index.restore(&info.key, change);
+            index.restore(&info.key, Change::of(&info));
         })?;
         let index = Arc::new(RwLock::new(index));
         Ok(Self {

@@ -161,6 +161,50 @@ impl WriteTransaction {
         Ok(replaced.record)
     }
 
+    /// Appends a record of another store's history, in which compaction may have left holes.
+    /// Revisions must ascend from above [`Self::current`], and [`Self::skip_to`] must follow.
+    ///
+    /// # Errors
+    /// The backend failed; the writer must then be dropped.
+    #[doc(hidden)]
+    pub fn restore(&mut self, revision: Revision, record: &Record) -> Result<Event, Error> {
+        let info = RecordInfo {
+            revision,
+            key: record.key(),
+            create_revision: record.create_revision(),
+            version: record.version(),
+            lease: record.lease(),
+            tombstone: record.is_tombstone(),
+        };
+        let replaced = self.undo.index.read().alive_at(&info.key, revision.main);
+        let previous_lease = self.replaced(replaced, Previous::Skip)?.lease;
+        self.undo
+            .index
+            .write()
+            .restore(&info.key, Change::of(&info));
+        self.undo.note(&info.key);
+        Ok(Event {
+            kind: if info.tombstone {
+                EventKind::Delete
+            } else {
+                EventKind::Put
+            },
+            record: self.batch.append(&info, record.encoded()),
+            key: info.key,
+            revision,
+            create_revision: info.create_revision,
+            version: info.version,
+            lease: info.lease,
+            previous_lease,
+        })
+    }
+
+    /// Raises the main revision between two requests.
+    #[doc(hidden)]
+    pub fn skip_to(&mut self, revision: i64) {
+        self.revision = self.revision.max(revision);
+    }
+
     /// Deletes the keys of `range` that are alive, in key order.
     ///
     /// Beyond [`REVISION_EVENTS_MAX`] keys, only the events of keys with a lease and that of the

@@ -441,4 +441,59 @@ pub const POINTS: &[Listed] = &[
         "bootstrap-encrypt-before-confirm",
         "the keyring records that the conversion is done",
     ),
+    point(
+        "move-before-snapshot",
+        "a follower downloads a snapshot of its source",
+    ),
+    point(
+        "move-before-seed-batch",
+        "a follower commits records of that snapshot",
+    ),
+    point("move-before-seeded", "a seeded follower begins to serve"),
+    point(
+        "move-before-changes",
+        "a follower commits changes of its source",
+    ),
+    point("move-before-forward", "a member sends a write to etcd"),
+    point("move-before-intent", "the phase Cutting is committed"),
+    point("move-before-fence", "the source is fenced"),
+    point(
+        "move-before-drain",
+        "the last changes of the fenced source are taken",
+    ),
+    point(
+        "move-before-check",
+        "the fence of the drained etcd is checked",
+    ),
+    point("move-before-open", "the phase Open is committed"),
+    point(
+        "move-before-retire",
+        "an open cluster guards or releases its old source",
+    ),
+    point(
+        "move-before-unfence",
+        "a follower lifts its old fence from etcd",
+    ),
+    point(
+        "move-before-promote",
+        "a promotion without the source is committed",
+    ),
+    point(
+        "move-back-before-lift",
+        "the fence is lifted to write revisions back to etcd",
+    ),
+    point("move-back-before-revision", "one revision is written back"),
+    point(
+        "move-back-before-refence",
+        "etcd is fenced again after such writes",
+    ),
+    point("move-back-before-hold", "the phase Returning is committed"),
+    point(
+        "move-back-before-return",
+        "the phase Following is committed again",
+    ),
+    fallible(
+        "move-service-status",
+        "Move.Status is answered; with an error, followers take this member for an etcd",
+    ),
 ];

@@ -302,3 +302,37 @@ pub(super) const ARCHIVE: &[Flag] = &[
         "How far back the archive reaches, in hours or less (no unit d); 0 deletes nothing.",
     ),
 ];
+
+pub(super) const FOLLOW: &[Flag] = &[
+    quoin_only(
+        "follow",
+        Text,
+        "",
+        "Client URLs of all members of the etcd or Quoin that this cluster copies and follows.",
+    ),
+    quoin_only(
+        "follow-cacert",
+        Text,
+        "",
+        "CA bundle that verifies the followed cluster; the system's if empty.",
+    ),
+    quoin_only(
+        "follow-cert",
+        Text,
+        "",
+        "Client certificate for the followed cluster.",
+    ),
+    quoin_only("follow-key", Text, "", "Key of that certificate."),
+    quoin_only(
+        "follow-user",
+        Text,
+        "",
+        "User with the role root there, as name or name:password.",
+    ),
+    quoin_only(
+        "follow-password",
+        Text,
+        "",
+        "Password of that user; its variable keeps it out of the process list.",
+    ),
+];

@@ -85,6 +85,10 @@ pub(crate) const SECTIONS: &[Section] = &[
         flags: member::ARCHIVE,
     },
     Section {
+        title: "Live move and standby",
+        flags: member::FOLLOW,
+    },
+    Section {
         title: "Requests",
         flags: member::REQUESTS,
     },

@@ -21,6 +21,8 @@ pub(crate) struct PeerCalls {
     pub(crate) leader: LeaderCalls,
     /// Set once the member runs.
     pub(crate) top: Arc<OnceLock<Top>>,
+    /// The same.
+    pub(crate) mover: Arc<OnceLock<quoin_follow::Mover>>,
     pub(crate) runtime: Handle,
 }
 
@@ -41,6 +43,15 @@ pub(super) async fn ask(
 
 impl LeaderHandler for PeerCalls {
     fn handle(&self, payload: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        if let (Some(&quoin_follow::PEER_CALL), Some(mover)) = (payload.first(), self.mover.get()) {
+            let answer = self.runtime.spawn(mover.clone().answer(payload.slice(1..)));
+            return Box::pin(async {
+                answer
+                    .await
+                    .map_err(|error| error.to_string())?
+                    .map_err(|error| error.to_string())
+            });
+        }
         if !self.is_for_any_member(&payload) {
             return self.leader.handle(payload);
         }

@@ -44,8 +44,8 @@ impl WatchService {
         tasks: &TaskSet,
     ) -> Self {
         let leader_loss = LeaderLoss::new();
-        let leader = context.leader.clone();
-        let has_leader = move || leader.borrow().leader.is_some();
+        let (leader, mover) = (context.leader.clone(), context.mover.clone());
+        let has_leader = move || leader.borrow().leader.is_some() && !mover.is_stalled();
         tasks.spawn_until_stopped(
             "leader loss",
             leader_loss.clone().run(config.election_timeout, has_leader),
@@ -70,6 +70,7 @@ impl WatchService {
             closed: self.hub.closed(),
             leader_lost: call.requires_leader.then(|| self.leader_loss.next_loss()),
             quarantine: self.context.quarantine.clone(),
+            moved: Box::pin(self.context.watch_break()),
         };
         let jitter = rand::random_range(0.0..JITTER_MAX);
         let interval = self.progress_interval.mul_f64(1.0 + jitter);

@@ -17,6 +17,7 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
 use futures_util::Stream;
+use futures_util::future::BoxFuture;
 use futures_util::task::AtomicWaker;
 use quoin_base::key_range::KeyRange;
 use quoin_proto::etcdserverpb::watch_request::RequestUnion;
@@ -45,7 +46,6 @@ pub(super) trait Permit: Send {
 }
 
 /// What ends a stream from the server's side.
-#[derive(Debug)]
 pub(super) struct Ends {
     /// The member is shutting down.
     pub(super) closed: CancellationToken,
@@ -53,6 +53,8 @@ pub(super) struct Ends {
     pub(super) leader_lost: Option<CancellationToken>,
     /// The state of this member turned out to be wrong.
     pub(super) quarantine: Quarantine,
+    /// The cluster is seeded anew, or deposed by its standby.
+    pub(super) moved: BoxFuture<'static, Status>,
 }
 
 /// The responses of one call, driven by its requests `R`.
@@ -82,9 +84,12 @@ struct InputSignal {
     task: AtomicWaker,
 }
 
-async fn quarantined(quarantine: Quarantine) -> Status {
-    quarantine.active().await;
-    status::quarantined(quarantine.divergence())
+async fn quarantined(quarantine: Quarantine, moved: BoxFuture<'static, Status>) -> Status {
+    tokio::select! {
+        biased;
+        () = quarantine.active() => status::quarantined(quarantine.divergence()),
+        status = moved => status,
+    }
 }
 
 /// Requests read in one poll, before responses get their turn.
@@ -115,7 +120,7 @@ where
             leader_lost: ends
                 .leader_lost
                 .map(|lost| Box::pin(lost.cancelled_owned())),
-            quarantined: Box::pin(quarantined(ends.quarantine)),
+            quarantined: Box::pin(quarantined(ends.quarantine, ends.moved)),
             ticks: None,
             tick_interval,
             signal: Arc::new(signal),

@@ -134,6 +134,7 @@ impl Call {
         let permit = Box::new(FixedRules);
         let leader_lost = loss.map(LeaderLoss::next_loss);
         let ends = Ends {
+            moved: Box::pin(std::future::pending()),
             closed: hub.closed(),
             leader_lost,
             quarantine: Quarantine::open(std::path::Path::new("none")).unwrap(),

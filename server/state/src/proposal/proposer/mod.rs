@@ -257,7 +257,9 @@ impl Proposer {
         let encoded_bytes = command.encoded_len();
         let bytes_max = match command.revert {
             Some(_) => super::REVERT_MESSAGE_BYTES_MAX,
-            None if command.changes.is_some() => super::CHANGES_MESSAGE_BYTES_MAX,
+            None if command.changes.is_some() || command.moving.is_some() => {
+                super::CHANGES_MESSAGE_BYTES_MAX
+            }
             None => self.limits.request_bytes_max,
         };
         if encoded_bytes + REQUEST_HEADER_BYTES > bytes_max {

@@ -7,6 +7,10 @@
 /// without authentication must not open a state that has it.
 pub const AUTH_ENFORCED_ROW: &[u8] = b"quoinEnforced";
 
+/// Row of [`Table::Meta`] with the phase of a live move. Releases without moves must not open a
+/// state that has it, because they would take writes in every phase.
+pub const MOVE_ROW: &[u8] = b"quoinMove";
+
 /// The rows of [`Table::Members`] whose ids differ from this one in the low 16 bits alone hold time
 /// marks.
 pub const TIME_MARK_ID: u64 = u64::from_be_bytes(*b"timemk\0\0");

@@ -1,0 +1,152 @@
+//! Why a move does not advance, and why a client's call is not served.
+
+use quoin_state::proposal::{ProposalError, ReadError};
+use quoin_store::{etcd_file::ImportError, mvcc};
+use tonic::Status;
+
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// A failure of the leader's work. The operator reads these texts in `quoinctl move status`.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "each variant's text describes it")]
+pub enum Error {
+    #[error("the leader has no --follow; restart the members with it, one at a time")]
+    NoSource,
+    #[error("member {0:x} runs a release without moves; upgrade or remove it")]
+    Outdated(u64),
+    #[error("{endpoint}: {reason}")]
+    NotSent { endpoint: String, reason: String },
+    #[error("{endpoint}: {}", status.message())]
+    Call { endpoint: String, status: Status },
+    #[error(
+        "{endpoint}: {reason}; --follow-user or --follow-cert must name a user with the role root"
+    )]
+    Denied { endpoint: String, reason: String },
+    #[error("{endpoint} belongs to cluster {found:x}, not to the source; correct --follow")]
+    OtherCluster { endpoint: String, found: u64 },
+    #[error("no member of the source answers: {0}")]
+    Unreachable(String),
+    #[error("the source sent a malformed reply")]
+    Malformed(#[from] prost::DecodeError),
+    #[error("the history after revision {0} is compacted")]
+    Compacted(i64),
+    #[error("the source has another history than this cluster: {0}")]
+    Diverged(String),
+    #[error("revision {0} is too large for the log; compact the source beyond it")]
+    TooLarge(i64),
+    #[error("etcd cannot take revision {revision}: {reason}")]
+    NotReplayable { revision: i64, reason: String },
+    #[error(
+        "etcd has the alarm CORRUPT, so its data is damaged or was moved; see `etcdctl alarm list`"
+    )]
+    Corrupt,
+    #[error("the fence did not hold: {0}")]
+    Fence(&'static str),
+    #[error("etcd stays fenced and falls behind: {0}")]
+    HeldBack(&'static str),
+    #[error("lease {0:x} has a shorter TTL in etcd; revoke it, or wait until it has ended")]
+    ShortLease(i64),
+    #[error(
+        "{0} has no metric etcd_debugging_auth_revision, so changes of users go unnoticed; upgrade it to the last 3.4"
+    )]
+    NoAuthRevision(String),
+    #[error("timed out waiting for {0}")]
+    TimedOut(&'static str),
+    #[error("the leader or the phase has changed; see `quoinctl move status`")]
+    Superseded,
+    #[error("ended by `quoinctl move abort`")]
+    Aborted,
+    #[error("another verb is under way; wait for it, or run `quoinctl move abort`")]
+    Busy,
+    #[error("this cluster has no whole copy of its own source yet")]
+    NoCopy,
+    #[error(
+        "this cluster was restored or founded anew since the standby copied it; start the standby again from empty data directories, or promote it"
+    )]
+    Refounded,
+    #[error("cannot store the source's snapshot in the data directory")]
+    Io(#[from] std::io::Error),
+    #[error(
+        "the source's snapshot has {total_bytes} bytes, and the leader's volume can spare {room_bytes}; make room"
+    )]
+    NoRoom { total_bytes: u64, room_bytes: u64 },
+    #[error("cannot read the source's snapshot")]
+    Snapshot(#[from] ImportError),
+    #[error(transparent)]
+    Key(#[from] quoin_store::encryption::Error),
+    #[error("this cluster did not commit a step")]
+    Proposal(#[from] ProposalError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Store(#[from] mvcc::Error),
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
+
+/// Why a member does not serve a call. Only after `Unknown` and `Source` may a write have had an
+/// effect.
+#[derive(Debug)]
+pub enum Refusal {
+    /// The cluster has no whole copy of its source.
+    Seeding,
+    /// Only a standby's source serves this call.
+    Standby,
+    /// A standby has opened without this cluster.
+    Deposed,
+    /// A cut or a return did not end in time.
+    Held,
+    /// The source, or this cluster's quorum, did not answer.
+    Unreachable,
+    /// The write was sent, and its outcome is unknown.
+    Unknown,
+    /// The caller lacks a permission.
+    Auth(quoin_state::auth::Error),
+    /// The source's own refusal.
+    Source(Status),
+    /// The leader refused a call of the Move service, for this reason.
+    Leader(String),
+}
+
+impl Error {
+    /// Whether the source answered with an error that ends in `text`, as etcd's clients tell errors.
+    pub(crate) fn says(&self, text: &str) -> bool {
+        self.status()
+            .is_some_and(|status| status.message().ends_with(text))
+    }
+
+    pub(crate) fn status(&self) -> Option<&Status> {
+        match self {
+            Self::Call { status, .. } => Some(status),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn code(&self) -> Option<tonic::Code> {
+        self.status().map(Status::code)
+    }
+
+    pub(crate) fn is_compacted(&self) -> bool {
+        matches!(self, Self::Compacted(_)) || self.says("has been compacted")
+    }
+}
+
+impl From<mvcc::FeedError> for Error {
+    fn from(error: mvcc::FeedError) -> Self {
+        match error {
+            mvcc::FeedError::Compacted(revision) => Self::Compacted(revision),
+            mvcc::FeedError::Store(error) => Self::Store(error),
+        }
+    }
+}
+
+/// Runs `work`, which waits for `what`, for `limit` at most.
+pub(crate) async fn within<T>(
+    limit: std::time::Duration,
+    what: &'static str,
+    work: impl Future<Output = T>,
+) -> Result<T> {
+    tokio::time::timeout(limit, work)
+        .await
+        .map_err(|_| Error::TimedOut(what))
+}

@@ -1,0 +1,128 @@
+//! The source's side of a standby: the stream of changes, and the answer to announcements.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::{Stream, StreamExt, stream};
+use prost::Message;
+use quoin_proto::etcdserverpb::ResponseHeader;
+use quoin_proto::quoinapipb::{AnnounceRequest, AnnounceResponse, FeedResponse, MovePhase};
+use quoin_state::moving::{Announcement, MoveStep};
+use quoin_store::mvcc::change_set::ChangeSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::error::{Error, Result, within};
+use crate::member::{Local, TICK};
+use crate::tail::Tail;
+
+const MESSAGE_BYTES: usize = 512 << 10;
+/// Entries that are applied within this time share a message.
+const GATHER_PAUSE: Duration = Duration::from_millis(5);
+
+struct Sender {
+    local: Arc<Local>,
+    tail: Tail,
+    /// The mark's count when the stream began.
+    breaks_count: u64,
+    /// When this member last passed the read barrier.
+    confirmed: Instant,
+    is_behind: bool,
+}
+
+/// The headers of the messages have only their revisions.
+pub(crate) async fn open(
+    local: Arc<Local>,
+    after: Option<i64>,
+) -> Result<impl Stream<Item = Result<FeedResponse>>> {
+    // A lagging member would send older leases and users than the standby has.
+    confirm(&local).await?;
+    let breaks_count = local.mark().breaks_count;
+    if matches!(local.phase(), MovePhase::Seeding | MovePhase::Deposed) {
+        return Err(Error::Superseded);
+    }
+    let tail = Tail::open(&local.state.store, after)?;
+    let sender = Sender {
+        local,
+        tail,
+        breaks_count,
+        confirmed: Instant::now(),
+        is_behind: true,
+    };
+    let first = sender.message(&ChangeSet::default());
+    let rest = stream::try_unfold(sender, async |mut sender| {
+        Ok(Some((sender.next().await?, sender)))
+    });
+    Ok(stream::iter([Ok(first)]).chain(rest))
+}
+
+impl Sender {
+    async fn next(&mut self) -> Result<FeedResponse> {
+        let (local, index) = (&self.local, self.tail.index);
+        if !self.is_behind {
+            sleep(GATHER_PAUSE).await;
+            let _ = timeout(
+                TICK / 2,
+                local.applied.wait_until(|| local.applied.index() > index),
+            )
+            .await;
+        }
+        // Ends the stream on a member that is cut off, so that the standby asks another.
+        if self.confirmed.elapsed() > TICK {
+            confirm(local).await?;
+            self.confirmed = Instant::now();
+        }
+        let changes;
+        (changes, self.tail) = self.tail.next(MESSAGE_BYTES).await?;
+        if local.mark().breaks_count != self.breaks_count {
+            return Err(Error::Superseded);
+        }
+        self.is_behind = self.tail.index == index && !changes.is_empty();
+        Ok(self.message(&ChangeSet { changes }))
+    }
+
+    fn message(&self, changes: &ChangeSet) -> FeedResponse {
+        FeedResponse {
+            header: Some(ResponseHeader {
+                revision: self.tail.revision(),
+                ..Default::default()
+            }),
+            changes: changes.encode_to_vec().into(),
+            index: self.tail.index,
+        }
+    }
+}
+
+/// Runs on the leader, which has therefore stopped renewing leases when it reports a fence.
+pub(crate) async fn hear(local: &Local, standby: AnnounceRequest) -> Result<AnnounceResponse> {
+    confirm(local).await?;
+    let mark = local.mark();
+    if local.phase() == MovePhase::Seeding {
+        return Err(Error::NoCopy);
+    }
+    if standby.instance != 0 && standby.source_instance != mark.instance {
+        return Err(Error::Refounded);
+    }
+    if mark.phase() == MovePhase::None || mark.is_news(&standby) {
+        if mark.phase() == MovePhase::None {
+            local.check_releases()?;
+        }
+        let instance = rand::random_range(1..=u64::MAX);
+        local
+            .commit(MoveStep::Announce(Announcement { instance, standby }))
+            .await?;
+    }
+    let mark = local.mark();
+    // Apply publishes the mark before the writes of the same entry.
+    confirm(local).await?;
+    let position = local.state.store.read().position();
+    Ok(AnnounceResponse {
+        instance: mark.instance,
+        phase: mark.phase,
+        fenced_by: mark.fenced_by,
+        revision: position.revision,
+        index: position.index,
+    })
+}
+
+async fn confirm(local: &Local) -> Result<()> {
+    Ok(within(local.proposer.timeout(), "a quorum", local.gate.pass()).await??)
+}

@@ -1,0 +1,232 @@
+//! The leader's session while the source takes the writes.
+//!
+//! The stream of changes opens first, at the source's present. The gap before it is then filled
+//! by a second watch or from a snapshot, so that the gap cannot grow while it is filled.
+
+use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
+
+use quoin_failpoint::failpoint;
+use quoin_proto::{etcdserverpb::AlarmType, quoinapipb::MovePhase};
+use quoin_state::moving::{MoveStep, SourceId};
+use quoin_store::mvcc::change_set::{Change, Effect};
+use quoin_store::mvcc::record;
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+use super::polls::{Polls, lift_abandoned_fences};
+use super::{batches::commit_changes, seed};
+use crate::error::{Error, Result, within};
+use crate::member::{TICK, step};
+use crate::session::Session;
+use crate::source::{Connection, Prefer, Spool, fence};
+
+/// A member of the source that fails every read for this long is left for another.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// So is one whose stream brings nothing for this long, although it has later revisions.
+const STALL_MAX: Duration = Duration::from_secs(30);
+/// The pause between two polls is this many times as long as a poll, within these bounds.
+const POLL_PAUSE_FACTOR: u32 = 10;
+const POLL_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Probes that wait for their revision.
+const PROBES_MAX: usize = 600;
+
+/// A session whose stream runs.
+#[derive(Debug)]
+pub(crate) struct Following {
+    pub(crate) session: Session,
+    pub(crate) source: Arc<Connection>,
+    /// `None` for a Quoin, whose feed has everything.
+    pub(crate) polls: Option<Mutex<Polls>>,
+    /// The log index of a Quoin source whose state this cluster has committed.
+    pub(crate) index: watch::Sender<u64>,
+}
+
+/// Follows until something fails. `on_stream` is called once the gap is filled.
+pub(crate) async fn run(
+    session: &Session,
+    needs_snapshot: bool,
+    on_stream: impl FnOnce(Arc<Following>),
+) -> Result<Infallible> {
+    let mark = session.mark();
+    if mark.is_of_etcd() && mark.unsettled() != MovePhase::None {
+        // Before anything else, because no client can write meanwhile.
+        lift_abandoned_fences(session).await?;
+    }
+    let source = session.link()?.connect(Prefer::Follower).await?;
+    let id = greet(session, &source).await?;
+    session.report(None);
+    if mark.is_halted {
+        return std::future::pending().await;
+    }
+    let spool = Box::pin(catch_up(session, &source, id, needs_snapshot)).await?;
+    let polls = source
+        .is_etcd()
+        .then(|| Polls::new(session.clone(), Arc::clone(&source)).into());
+    let following = Arc::new(Following {
+        session: session.clone(),
+        source,
+        polls,
+        index: watch::Sender::new(0),
+    });
+    on_stream(Arc::clone(&following));
+    tokio::select! { biased; failed = following.pump(spool) => failed, failed = following.probe() => failed, failed = following.poll() => failed }
+}
+
+/// Identifies the source, and releases a Quoin from an abandoned cut.
+async fn greet(session: &Session, source: &Connection) -> Result<SourceId> {
+    let (mark, mut id) = (session.mark(), source.source);
+    let revision = if source.is_etcd() {
+        let is_corrupt =
+            |alarm: &quoin_proto::etcdserverpb::AlarmMember| alarm.alarm() == AlarmType::Corrupt;
+        if mark.phase() == MovePhase::None && fence::alarms(source).await?.iter().any(is_corrupt) {
+            return Err(Error::Corrupt);
+        }
+        source.revision().await?
+    } else {
+        let reply = session.announce(source).await?;
+        if mark.unsettled() != MovePhase::None {
+            session.commit(MoveStep::Settled(())).await?;
+        }
+        id.instance = reply.instance;
+        reply.revision
+    };
+    session.note_source_revision(revision);
+    match revision < session.revision() && !mark.is_halted {
+        true => Err(Error::Diverged(format!(
+            "it is back at revision {revision}"
+        ))),
+        false => Ok(id),
+    }
+}
+
+async fn catch_up(
+    session: &Session,
+    source: &Arc<Connection>,
+    id: SourceId,
+    needs_snapshot: bool,
+) -> Result<Spool> {
+    let (settings, own) = (&session.link()?.source, session.revision());
+    let may_resume = !needs_snapshot && session.phase() == MovePhase::Following;
+    if may_resume && !source.is_etcd() {
+        return Spool::open(source, Some(own), settings.spool_bytes).await;
+    }
+    let spool = Spool::open(source, None, settings.spool_bytes).await?;
+    if !may_resume || spool.opened_at - own > settings.backlog_revisions_max {
+        seed::load(session, source, id).await?;
+        if !source.is_etcd() {
+            session.announce(source).await?;
+        }
+    } else if spool.opened_at > own {
+        // From the last known revision: a watch that begins at the compact revision lacks that
+        // revision's deletions before etcd 3.5.16.
+        let mut backlog = Spool::open(source, Some(own - 1), settings.spool_bytes).await?;
+        while session.revision() < spool.opened_at {
+            let changes = within(
+                STALL_MAX,
+                "the source's changes",
+                backlog.next(settings.batch_bytes),
+            )
+            .await??;
+            check_overlap(session, own, &changes)?;
+            commit_changes(session, changes).await?;
+        }
+    }
+    Ok(spool)
+}
+
+/// Notices an etcd that was restored from a backup, and has reached `revision` again since.
+fn check_overlap(session: &Session, revision: i64, changes: &[Change]) -> Result<()> {
+    let known = changes
+        .iter()
+        .take_while(|it| it.position.revision == revision);
+    let Some(Effect::Record(theirs)) = known.last().and_then(|it| it.effect.as_ref()) else {
+        return Ok(());
+    };
+    match session
+        .state
+        .store
+        .read()
+        .key_value(record::key_of(theirs), revision)?
+    {
+        Some(own) if own == theirs => Ok(()),
+        None if record::is_tombstone(theirs) => Ok(()),
+        _ => Err(Error::Diverged(format!("revision {revision} differs"))),
+    }
+}
+
+impl Following {
+    async fn pump(&self, mut spool: Spool) -> Result<Infallible> {
+        let session = &self.session;
+        // Clients are served once the spooled changes are in as well.
+        let mut seeded_at = match session.phase() {
+            MovePhase::Seeding => Some(self.source.revision().await?),
+            _ => None,
+        };
+        let batch_bytes = session.link()?.source.batch_bytes;
+        loop {
+            let has_rows = self.source.is_etcd() || spool.index > 0;
+            if seeded_at
+                .take_if(|at| has_rows && session.revision() >= *at)
+                .is_some()
+            {
+                step(|| {
+                    failpoint!("move-before-seeded");
+                })
+                .await;
+                session.commit(MoveStep::Seeded(())).await?;
+            }
+            let is_due = session.figures.borrow().source_revision > session.revision()
+                || !self.source.is_etcd();
+            match within(STALL_MAX, "the source's changes", spool.next(batch_bytes)).await {
+                Ok(changes) => commit_changes(session, changes?).await?,
+                Err(stalled) if is_due => return Err(stalled),
+                Err(_) => {}
+            }
+            self.index.send_replace(spool.index);
+        }
+    }
+
+    /// Measures the lag, and notices a member of the source that has lost its cluster.
+    async fn probe(&self) -> Result<Infallible> {
+        let session = &self.session;
+        let (mut probes, mut answered) = (VecDeque::new(), Instant::now());
+        loop {
+            let asked = Instant::now();
+            match self.source.revision().await {
+                Ok(revision) => {
+                    answered = Instant::now();
+                    session.note_source_revision(revision);
+                    probes.truncate(PROBES_MAX);
+                    probes.push_back((revision, asked));
+                    let _ = timeout_at(asked + TICK, session.reached(revision)).await;
+                }
+                Err(error) if answered.elapsed() > SILENCE_MAX => return Err(error),
+                Err(_) => {}
+            }
+            while let Some((_, asked)) = probes.pop_front_if(|probe| probe.0 <= session.revision())
+            {
+                session.note_current(asked);
+            }
+            sleep_until(asked + TICK).await;
+        }
+    }
+
+    async fn poll(&self) -> Result<Infallible> {
+        let Some(polls) = &self.polls else {
+            return std::future::pending().await;
+        };
+        loop {
+            let mut polls = polls.lock().await;
+            let began = Instant::now();
+            let failure = Box::pin(polls.sync(false)).await.err();
+            drop(polls);
+            self.session.report(failure.as_ref());
+            let pause = if failure.is_some() {
+                began.elapsed()
+            } else {
+                began.elapsed() * POLL_PAUSE_FACTOR
+            };
+            sleep(pause.clamp(TICK, POLL_PAUSE_MAX)).await;
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Brings the store up to a snapshot of the source, through the log.
+
+use std::{ops::ControlFlow, sync::Arc};
+
+use prost::Message;
+use quoin_base::blocking;
+use quoin_proto::quoinapipb::MovePhase;
+use quoin_state::moving::{Batch, MoveStep, Seeding, SourceId};
+use quoin_store::backend::Table;
+use quoin_store::mvcc::change_set::{Change, Effect, Position};
+use tokio::sync::mpsc::{self, error::TrySendError};
+
+use super::batches::{commit_changes, commit_rows, commit_seed};
+use super::snapshot::{AUTH_TABLES, Snapshot};
+use super::superseded;
+use crate::error::{Error, Result};
+use crate::{session::Session, source::Connection};
+
+/// Records that the reading thread hands over at once.
+const CHUNK_BYTES: usize = 4 << 20;
+
+/// Leaves the cluster in `Seeding`, unless it follows and the snapshot has every missing revision.
+pub(super) async fn load(session: &Session, source: &Connection, id: SourceId) -> Result<()> {
+    let snapshot = Snapshot::download(session, source).await?;
+    let (after, image) = (session.revision(), &snapshot.image);
+    if image.revision < after {
+        return Err(Error::Diverged(format!(
+            "its snapshot ends at revision {}",
+            image.revision
+        )));
+    }
+    let activity = session.begin("loading the snapshot");
+    let (view, shared) = (session.state.store.read(), Arc::clone(&snapshot));
+    let tombstones = blocking::spawn(move || superseded::tombstones(&view, &shared)).await??;
+    let is_seed = session.phase() == MovePhase::Seeding || image.compact_revision > Some(after);
+    if is_seed {
+        session.check_releases()?;
+        let instance = rand::random_range(1..=u64::MAX);
+        session
+            .commit(MoveStep::Begin(Seeding {
+                instance,
+                source: id,
+            }))
+            .await?;
+    }
+    // Before the keys, which are then never here without their permissions.
+    commit_rows(session, snapshot.differences(session, &AUTH_TABLES)).await?;
+    let ((sender, mut chunks), shared) = (mpsc::channel(2), Arc::clone(&snapshot));
+    let reader = blocking::spawn(move || read(&shared, after, tombstones, &sender));
+    while let Some(mut chunk) = chunks.recv().await {
+        if is_seed {
+            commit_seed(session, &chunk).await?;
+        } else {
+            chunk
+                .iter_mut()
+                .for_each(|change| change.position.index = 0);
+            commit_changes(session, chunk).await?;
+        }
+        activity.set(format!(
+            "loading the snapshot: revision {} of {}, {} keys",
+            session.revision(),
+            image.revision,
+            session.state.store.keys_count()
+        ));
+    }
+    reader.await??;
+    if is_seed {
+        // Compaction may have left the last revisions without a record.
+        session
+            .commit(MoveStep::Seed(Batch {
+                after: session.revision(),
+                through: image.revision,
+                changes: Vec::new(),
+            }))
+            .await?;
+    }
+    let mut rows = snapshot.differences(session, &[Table::Lease]);
+    rows.compact_revision = image.compact_revision;
+    commit_rows(session, rows).await
+}
+
+/// Sends the records after a revision, merged with `tombstones`, in chunks of whole revisions.
+fn read(
+    snapshot: &Snapshot,
+    after: i64,
+    tombstones: Vec<Change>,
+    chunks: &mpsc::Sender<Vec<Change>>,
+) -> Result<()> {
+    let send = |chunk| match chunks.try_send(chunk) {
+        // A simulation has no thread that could block, and never fills the channel.
+        Err(TrySendError::Full(chunk)) => drop(chunks.blocking_send(chunk)),
+        Ok(()) | Err(TrySendError::Closed(_)) => {}
+    };
+    let mut tombstones = tombstones.into_iter().peekable();
+    let (mut chunk, mut bytes, mut last) = (Vec::new(), 0, after);
+    let _ = snapshot.file.for_each_record(&mut |revision, encoded| {
+        if revision.main > last {
+            chunk.extend(std::iter::from_fn(|| {
+                tombstones.next_if(|it| it.position.revision < revision.main)
+            }));
+            if bytes >= CHUNK_BYTES {
+                send(std::mem::take(&mut chunk));
+                bytes = 0;
+            }
+            last = revision.main;
+        }
+        if revision.main > after {
+            let position = Position {
+                revision: revision.main,
+                index: revision.sub.unsigned_abs(),
+            };
+            let change = Change::new(position, Effect::Record(encoded.clone()));
+            bytes += change.encoded_len();
+            chunk.push(change);
+        }
+        if chunks.is_closed() {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    })?;
+    chunk.extend(tombstones);
+    send(chunk);
+    Ok(())
+}

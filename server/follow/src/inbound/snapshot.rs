@@ -1,0 +1,131 @@
+//! Downloads the source's snapshot into a file that has no name once it is open.
+
+use std::io::{BufWriter, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::{fs, sync::Arc, time::Duration};
+
+use futures_util::StreamExt;
+use prost::Message;
+use quoin_base::blocking;
+use quoin_failpoint::failpoint;
+use quoin_proto::etcdserverpb::SnapshotResponse;
+use quoin_state::moving::Rows;
+use quoin_store::backend::Table;
+use quoin_store::encryption::{BackupWriter, KeyFile};
+use quoin_store::etcd_file::{EtcdFile, Image};
+use quoin_store::mvcc::change_set::Row;
+use tempfile::NamedTempFile;
+
+use crate::error::{Error, Result, within};
+use crate::member::{Local, step};
+use crate::source::{Connection, path};
+
+pub(super) const AUTH_TABLES: [Table; 3] = [Table::Auth, Table::AuthUsers, Table::AuthRoles];
+/// A Quoin reads its whole state once before the first message.
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(600);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Messages of 32 KiB in one write.
+const MESSAGES_PER_WRITE: usize = 64;
+/// The download must leave this much of the volume to the log.
+const RESERVE_BYTES: u64 = 256 << 20;
+
+pub(super) struct Snapshot {
+    pub(super) file: EtcdFile,
+    pub(super) image: Image,
+}
+
+impl Snapshot {
+    pub(super) async fn download(local: &Local, source: &Connection) -> Result<Arc<Self>> {
+        let activity = local.begin("downloading a snapshot");
+        step(|| {
+            failpoint!("move-before-snapshot");
+        })
+        .await;
+        let settings = &local.link()?.source;
+        let (folder, key_file) = (settings.scratch.clone(), settings.key_file.clone());
+        let backend = local.state.backend.clone();
+        let create = move || {
+            fs::DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(&folder)?;
+            let key = key_file.as_deref().map(KeyFile::read).transpose()?;
+            let (file, path) = NamedTempFile::new_in(&folder)?.into_parts();
+            let room_bytes = backend
+                .available_bytes()
+                .unwrap_or(u64::MAX)
+                .saturating_sub(RESERVE_BYTES);
+            Ok::<_, Error>((
+                BackupWriter::new(BufWriter::new(file), key.as_ref())?,
+                path,
+                key,
+                room_bytes,
+            ))
+        };
+        let (mut out, path, key, room_bytes) = blocking::spawn(create).await??;
+        let replies = source
+            .stream(path::SNAPSHOT, &(), FIRST_MESSAGE_TIMEOUT)
+            .await?;
+        let (mut replies, mut bytes, mut total_bytes) =
+            (replies.ready_chunks(MESSAGES_PER_WRITE), 0, 0);
+        while let Some(messages) = within(STALL_TIMEOUT, "the snapshot", replies.next()).await? {
+            let mut blobs = Vec::new();
+            for message in messages {
+                let piece =
+                    SnapshotResponse::decode(message.map_err(|status| source.failed(status))?)?;
+                bytes += piece.blob.len() as u64;
+                total_bytes = piece.remaining_bytes.saturating_add(bytes);
+                blobs.push(piece.blob);
+            }
+            if total_bytes > room_bytes {
+                return Err(Error::NoRoom {
+                    total_bytes,
+                    room_bytes,
+                });
+            }
+            activity.set(format!(
+                "downloading a snapshot: {} of {} MiB",
+                bytes >> 20,
+                total_bytes >> 20
+            ));
+            let write = move || {
+                blobs
+                    .iter()
+                    .try_for_each(|blob| out.write_all(blob))
+                    .map(|()| out)
+            };
+            out = blocking::spawn(write).await??;
+        }
+        activity.set("checking the snapshot".to_owned());
+        blocking::spawn(move || {
+            out.into_inner()?.flush()?;
+            let file = EtcdFile::open_with(&path, key.as_ref())?;
+            drop(path);
+            file.verify_hash()?;
+            Ok(Arc::new(Self {
+                image: Image::read(&file)?,
+                file,
+            }))
+        })
+        .await?
+    }
+
+    /// The rows that make this cluster's `tables` equal to the snapshot's.
+    pub(super) fn differences(&self, local: &Local, tables: &[Table]) -> Rows {
+        let (view, mut rows) = (local.state.backend.read(), Vec::new());
+        for ((table, key), value) in &self.image.rows {
+            if tables.contains(table) && view.row(*table, key).as_ref() != Some(value) {
+                rows.push(Row::new(*table, key.clone(), Some(value.clone())));
+            }
+        }
+        for &table in tables {
+            let keys = view.rows(table).into_iter().map(|(key, _)| (table, key));
+            let gone = keys.filter(|key| !self.image.rows.contains_key(key));
+            rows.extend(gone.map(|(_, key)| Row::new(table, key, None)));
+        }
+        Rows {
+            rows,
+            compact_revision: None,
+        }
+    }
+}

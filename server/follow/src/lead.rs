@@ -1,0 +1,160 @@
+//! Runs one session after another while this member leads a cluster that has a source.
+
+use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
+
+use quoin_failpoint::failpoint;
+use quoin_proto::quoinapipb::{MovePhase, SourceKind};
+use quoin_state::moving::MoveStep;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::error::{Error, Result};
+use crate::member::{Local, TICK, step};
+use crate::outbound::{self, Guarding};
+use crate::{inbound, session::Session, verbs::Work};
+
+/// The pause after a failed session doubles from this, up to a tick.
+const RETRY_PAUSE: Duration = Duration::from_millis(25);
+/// The pause after a failure that another download would most likely meet again.
+const LASTING_FAILURE_PAUSE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Duty {
+    None,
+    Follow,
+    /// Keep the old etcd fenced.
+    Guard,
+    /// Tell the old Quoin that this cluster has opened.
+    Release,
+}
+
+/// Runs until dropped. `work` shows the verbs the current session.
+pub(crate) async fn run(local: &Arc<Local>, work: &watch::Sender<Work>) {
+    let mut leader = local.leader.clone();
+    while let Ok(term) = leader
+        .wait_for(|view| view.leader == Some(local.member_id))
+        .await
+        .map(|view| view.term)
+    {
+        tokio::select! { biased; () = local.deposed_from(term) => {} _ = Box::pin(lead(local, term, work)) => {} }
+        work.send_replace(Work::None);
+    }
+}
+
+async fn lead(local: &Arc<Local>, term: u64, work: &watch::Sender<Work>) -> Infallible {
+    let (mut pause, mut needs_snapshot) = (Duration::ZERO, false);
+    local
+        .figures
+        .send_modify(|figures| figures.activity.clear());
+    local.report(None);
+    loop {
+        local
+            .state
+            .moving
+            .wait_for(|mark| mark.source.kind() != SourceKind::None || local.link.is_some())
+            .await;
+        let began = Instant::now();
+        let ended = run_session(local, term, work, &mut needs_snapshot).await;
+        work.send_replace(Work::None);
+        local.report(ended.as_ref().err());
+        let Err(error) = ended else { continue };
+        // A message over the limit is refused as OutOfRange, like a compacted revision.
+        needs_snapshot |= error.is_compacted() || error.code() == Some(tonic::Code::OutOfRange);
+        pause = match error {
+            Error::TooLarge(_) | Error::Snapshot(_) | Error::Io(_) | Error::NoRoom { .. }
+                if local.mark().unsettled() == MovePhase::None
+                    && local.phase() != MovePhase::Cutting =>
+            {
+                LASTING_FAILURE_PAUSE
+            }
+            _ if began.elapsed() > TICK => Duration::ZERO,
+            _ => (pause * 2).clamp(RETRY_PAUSE, TICK),
+        };
+        let _ = timeout(pause, duty_ends(local, duty(local))).await;
+    }
+}
+
+/// `Ok` if the duty has changed, or a verb has ended the session.
+async fn run_session(
+    local: &Arc<Local>,
+    term: u64,
+    work: &watch::Sender<Work>,
+    needs_snapshot: &mut bool,
+) -> Result<()> {
+    local.gate.pass().await?;
+    if duty(local) == Duty::None {
+        duty_ends(local, Duty::None).await;
+    }
+    let session = Session::attach(local, term).await?;
+    let (duty, _ends) = (duty(local), session.ended.drop_guard_ref());
+    work.send_replace(Work::Attached(session.clone()));
+    let running = async {
+        if matches!(duty, Duty::Guard | Duty::Release) {
+            step(|| {
+                failpoint!("move-before-retire");
+            })
+            .await;
+        }
+        match duty {
+            Duty::None => pending().await,
+            Duty::Follow => {
+                inbound::run(&session, *needs_snapshot, |following| {
+                    *needs_snapshot = false;
+                    work.send_replace(Work::Following(following));
+                })
+                .await
+            }
+            Duty::Guard => {
+                let guarding = Arc::new(Guarding::new(session.clone()));
+                work.send_replace(Work::Guarding(Arc::clone(&guarding)));
+                Ok(outbound::run(&guarding).await)
+            }
+            Duty::Release => {
+                while let Err(error) = release(&session).await {
+                    session.report(Some(&error));
+                    sleep(TICK).await;
+                }
+                session.report(None);
+                work.send_replace(Work::Released(session.clone()));
+                pending().await
+            }
+        }
+    };
+    let Err(error) = tokio::select! {
+    biased;
+    () = duty_ends(local, duty) => return Ok(()),
+    failed = running => failed,
+    () = session.ended.cancelled() => return Ok(()),
+    };
+    if let Error::Diverged(_) = error {
+        tracing::error!(%error, "this cluster stops following; see `quoinctl move status`");
+        session.commit(MoveStep::Halt(error.to_string())).await?;
+    }
+    Err(error)
+}
+
+async fn release(session: &Session) -> Result<()> {
+    session
+        .announce(&*session.link()?.shared().await?)
+        .await
+        .map(drop)
+}
+
+fn duty(local: &Local) -> Duty {
+    use MovePhase::{Cutting, Following, Open, Returning, Seeding};
+    let (mark, has_link) = (local.mark(), local.link.is_some());
+    match (local.phase(), mark.source.kind()) {
+        (Seeding | Following | Cutting, _) => Duty::Follow,
+        (Open | Returning, SourceKind::Etcd) if has_link || mark.has_way_back() => Duty::Guard,
+        (Open, SourceKind::Quoin) if has_link => Duty::Release,
+        _ => Duty::None,
+    }
+}
+
+async fn duty_ends(local: &Local, current: Duty) {
+    local
+        .state
+        .moving
+        .wait_for(|_| duty(local) != current)
+        .await;
+}

@@ -1,0 +1,193 @@
+//! The parts of a running member that a move uses, and the figures that its leader publishes.
+
+use std::{ops::Deref, time::Duration};
+
+use quoin_base::{budget::Client, error_chain::error_chain, task_set::TaskSet};
+use quoin_proto::quoinapipb::MovePhase;
+use quoin_raft::Node;
+use quoin_state::moving::{MoveCommand, MoveMark, MoveStep};
+use quoin_state::proposal::{Applied, Envelope, LeaderView, ProposalError, Proposer, ReadGate};
+use quoin_state::{apply::State, cluster::Feature};
+use tokio::{sync::watch, time::Instant};
+
+use crate::error::{Error, Result};
+use crate::source::{Link, Source};
+
+/// The interval of the leader's polls.
+pub(crate) const TICK: Duration = Duration::from_secs(1);
+
+/// The member that a [`crate::Mover`] runs in.
+#[derive(Debug)]
+#[expect(missing_docs, reason = "the types describe the fields")]
+pub struct Member {
+    pub cluster_id: u64,
+    pub member_id: u64,
+    pub state: State,
+    pub applied: Applied,
+    pub node: Node,
+    pub proposer: Proposer,
+    pub gate: ReadGate,
+    pub leader: watch::Receiver<LeaderView>,
+    pub quota_bytes: Option<u64>,
+    pub tasks: TaskSet,
+}
+
+/// A member with its source.
+#[derive(Debug)]
+pub(crate) struct Local {
+    member: Member,
+    pub(crate) link: Option<Link>,
+    /// Written by the leader's sessions. Other members copy the leader's each second.
+    pub(crate) figures: watch::Sender<Figures>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Figures {
+    pub(crate) source_revision: i64,
+    /// The receiving side has everything that the other had at this time.
+    pub(crate) current_at: Option<Instant>,
+    pub(crate) activity: String,
+    pub(crate) problem: String,
+}
+
+/// Shows long work in the status until it is dropped.
+pub(crate) struct Activity<'a>(&'a Local);
+
+impl Deref for Local {
+    type Target = Member;
+
+    fn deref(&self) -> &Member {
+        &self.member
+    }
+}
+
+impl Local {
+    pub(crate) fn new(member: Member, source: Option<Source>) -> Self {
+        let link = source.map(|it| Link::new(it, member.cluster_id, member.state.moving.clone()));
+        Self {
+            member,
+            link,
+            figures: watch::Sender::default(),
+        }
+    }
+
+    pub(crate) fn link(&self) -> Result<&Link> {
+        self.link.as_ref().ok_or(Error::NoSource)
+    }
+
+    pub(crate) fn mark(&self) -> std::sync::Arc<MoveMark> {
+        self.state.moving.mark()
+    }
+
+    pub(crate) fn revision(&self) -> i64 {
+        self.state.store.revision()
+    }
+
+    /// The mark's phase, except that an empty cluster with a source seeds from its start.
+    pub(crate) fn phase(&self) -> MovePhase {
+        // In this order, because a seed sets the phase before it adds keys.
+        let awaits_seed = self.link.is_some() && self.state.is_empty();
+        match self.mark().phase() {
+            MovePhase::None if awaits_seed => MovePhase::Seeding,
+            phase => phase,
+        }
+    }
+
+    /// The term in which this member leads.
+    pub(crate) fn term(&self) -> Option<u64> {
+        let view = *self.leader.borrow();
+        (view.leader == Some(self.member_id)).then_some(view.term)
+    }
+
+    pub(crate) async fn deposed_from(&self, term: u64) {
+        let _ = self
+            .leader
+            .clone()
+            .wait_for(|view| (view.leader, view.term) != (Some(self.member_id), term))
+            .await;
+    }
+
+    pub(crate) async fn reached(&self, revision: i64) {
+        self.applied
+            .wait_until(|| self.revision() >= revision)
+            .await;
+    }
+
+    pub(crate) fn check_releases(&self) -> Result<()> {
+        let outdated = self
+            .state
+            .cluster
+            .first_without(self.node.membership(), Feature::Move);
+        outdated.map_or(Ok(()), |id| Err(Error::Outdated(id)))
+    }
+
+    /// Commits a step that depends on no session.
+    pub(crate) async fn commit(&self, step: MoveStep) -> Result<(), ProposalError> {
+        self.submit(MoveCommand {
+            term: None,
+            session: None,
+            step: Some(step),
+        })
+        .await
+    }
+
+    pub(crate) async fn submit(&self, command: MoveCommand) -> Result<(), ProposalError> {
+        let (reply, _times) = Box::pin(
+            self.proposer
+                .submit(Client::INTERNAL, Envelope::moving(command)),
+        )
+        .await?;
+        Ok(reply.map(drop)?)
+    }
+
+    pub(crate) fn begin(&self, activity: &str) -> Activity<'_> {
+        tracing::info!(activity, "a step of the move begins");
+        let shown = Activity(self);
+        shown.set(activity.to_owned());
+        shown
+    }
+
+    /// Publishes the leader's problem, or that it has none. Logs each new one.
+    pub(crate) fn report(&self, error: Option<&Error>) {
+        let problem = error.map(|error| error_chain(error)).unwrap_or_default();
+        if !problem.is_empty() && self.figures.borrow().problem != problem {
+            tracing::warn!(
+                problem,
+                "the move does not advance; see `quoinctl move status`"
+            );
+        }
+        self.figures
+            .send_modify(|figures| figures.problem = problem);
+    }
+
+    pub(crate) fn note_current(&self, at: Instant) {
+        self.figures
+            .send_modify(|figures| figures.current_at = Some(at));
+    }
+
+    pub(crate) fn note_source_revision(&self, revision: i64) {
+        self.figures
+            .send_modify(|figures| figures.source_revision = revision);
+    }
+}
+
+impl Activity<'_> {
+    pub(crate) fn set(&self, text: String) {
+        self.0
+            .figures
+            .send_modify(|figures| figures.activity = text);
+    }
+}
+
+impl Drop for Activity<'_> {
+    fn drop(&mut self) {
+        self.set(String::new());
+    }
+}
+
+/// Passes a failpoint on another thread, so that a pause there holds only this step.
+pub(crate) async fn step(failpoint: fn()) {
+    if quoin_failpoint::is_built_in() {
+        let _ = quoin_base::blocking::spawn(failpoint).await;
+    }
+}

@@ -1,0 +1,331 @@
+//! A member's handle on its move. The Move service passes through it to the leader.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::BoxStream};
+use prost::Message;
+use quoin_base::error_chain::error_chain;
+use quoin_proto::quoinapipb::{
+    AnnounceRequest, AnnounceResponse, FeedResponse, MovePhase, MoveRequest, MoveResponse,
+    MoveStatusResponse, SourceKind,
+};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::error::{Error, Refusal};
+use crate::member::{Figures, Local, Member, TICK};
+use crate::verbs::{Jobs, Work};
+use crate::{feed, forward::Forwarder, lead, source::Source, status};
+
+/// The first byte of a member's call to [`Mover::answer`] on its leader.
+pub const PEER_CALL: u8 = 7;
+/// The leader answers a question about a running verb after this, well within a peer's deadline.
+const POLL_TIMEOUT: Duration = Duration::from_millis(250);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// A follower of etcd that lags by more counts as a member without a leader.
+const LAG_MAX: Duration = Duration::from_secs(10);
+
+/// Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Mover {
+    local: Arc<Local>,
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    forwarder: Forwarder,
+    work: watch::Sender<Work>,
+    jobs: Jobs,
+    started: Instant,
+}
+
+/// With no field set, it asks for the status.
+#[derive(Message)]
+struct Question {
+    /// Names a verb, so that a repeated question does not start it again.
+    #[prost(uint64, tag = "1")]
+    job: u64,
+    /// Starts that verb.
+    #[prost(message, optional, tag = "2")]
+    request: Option<MoveRequest>,
+    #[prost(message, optional, tag = "3")]
+    standby: Option<AnnounceRequest>,
+}
+
+#[derive(Message)]
+struct Answer {
+    #[prost(message, required, tag = "1")]
+    status: MoveStatusResponse,
+    /// `None` while the verb runs.
+    #[prost(message, optional, tag = "2")]
+    outcome: Option<MoveResponse>,
+    #[prost(message, optional, tag = "3")]
+    announced: Option<AnnounceResponse>,
+    #[prost(string, optional, tag = "4")]
+    refusal: Option<String>,
+}
+
+impl Mover {
+    /// `source` is `None` without `--follow`.
+    pub fn new(member: Member, source: Option<Source>) -> Self {
+        let local = Arc::new(Local::new(member, source));
+        let shared = Shared {
+            forwarder: Forwarder::new(Arc::clone(&local)),
+            work: watch::Sender::default(),
+            jobs: Jobs::default(),
+            started: Instant::now(),
+        };
+        Self {
+            local,
+            shared: Arc::new(shared),
+        }
+    }
+
+    /// The member's task. Boxed, so that it is compiled in this crate.
+    #[inline(never)]
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        async move {
+            tokio::join!(
+                lead::run(&self.local, &self.shared.work),
+                self.copy_figures(),
+                self.log_phases()
+            );
+        }
+        .boxed()
+    }
+
+    /// Where clients' calls go while this cluster takes no writes.
+    pub fn forwarder(&self) -> &Forwarder {
+        &self.shared.forwarder
+    }
+
+    /// The phase, unless the cluster takes writes. Takes no lock then.
+    #[inline]
+    pub fn closed_phase(&self) -> Option<MovePhase> {
+        let local = &*self.local;
+        if (local.link.is_none() || local.state.store.revision() > 1)
+            && local.state.moving.takes_writes()
+        {
+            return None;
+        }
+        Some(local.phase()).filter(|phase| !matches!(phase, MovePhase::None | MovePhase::Open))
+    }
+
+    /// Whether this cluster serves etcd's clients, and is so far behind that they should leave.
+    pub fn is_stalled(&self) -> bool {
+        let lag = || {
+            self.local
+                .figures
+                .borrow()
+                .current_at
+                .unwrap_or(self.shared.started)
+                .elapsed()
+        };
+        self.closed_phase() == Some(MovePhase::Following)
+            && self.local.mark().is_of_etcd()
+            && lag() > LAG_MAX
+    }
+
+    /// This member's view, with the leader's figures of up to a second ago.
+    fn local_status(&self) -> MoveStatusResponse {
+        status::of(&self.local)
+    }
+
+    /// Reads this member's view without keeping the member alive, for metrics.
+    pub fn weak_status(&self) -> impl Fn() -> MoveStatusResponse + Send + Sync + use<> {
+        let local = Arc::downgrade(&self.local);
+        move || {
+            local
+                .upgrade()
+                .map(|local| status::of(&local))
+                .unwrap_or_default()
+        }
+    }
+
+    /// The leader's view, or else this member's.
+    pub async fn status(&self) -> MoveStatusResponse {
+        match timeout(STATUS_TIMEOUT, self.ask(&Question::default())).await {
+            Ok(Ok(answer)) => answer.status,
+            _ => MoveStatusResponse {
+                problem: "no leader of this release answers, so the phase may have changed"
+                    .to_owned(),
+                ..self.local_status()
+            },
+        }
+    }
+
+    /// Has the leader run a verb.
+    ///
+    /// # Errors
+    /// Another verb runs, or the leader was lost.
+    pub async fn act(&self, request: MoveRequest) -> Result<MoveResponse, Refusal> {
+        let mut question = Question {
+            job: rand::random_range(1..=u64::MAX),
+            request: Some(request),
+            standby: None,
+        };
+        loop {
+            let answer = self.ask(&question).await?;
+            if let Some(outcome) = answer.outcome {
+                return Ok(MoveResponse {
+                    status: Some(answer.status),
+                    ..outcome
+                });
+            }
+            question.request = None;
+        }
+    }
+
+    /// Passes a standby's announcement to the leader.
+    ///
+    /// # Errors
+    /// The standby is not this cluster's, or there is no leader.
+    pub async fn announce(&self, standby: AnnounceRequest) -> Result<AnnounceResponse, Refusal> {
+        let answer = self
+            .ask(&Question {
+                standby: Some(standby),
+                ..Question::default()
+            })
+            .await?;
+        answer.announced.ok_or(Refusal::Unknown)
+    }
+
+    /// This member's changes after a revision, or from now on.
+    ///
+    /// # Errors
+    /// They are compacted, or there is no quorum.
+    pub async fn feed(
+        &self,
+        after: Option<i64>,
+    ) -> Result<BoxStream<'static, Result<FeedResponse, Error>>, Error> {
+        Ok(feed::open(Arc::clone(&self.local), after).await?.boxed())
+    }
+
+    /// Answers a member's call, without its first byte. At an error, that member asks again.
+    #[inline(never)]
+    pub fn answer(self, question: Bytes) -> BoxFuture<'static, Result<Bytes, Error>> {
+        async move {
+            let (question, term) = (
+                Question::decode(question)?,
+                self.local.term().ok_or(Error::Superseded)?,
+            );
+            let mut answer = Answer::default();
+            answer.refusal = self
+                .decide(question, term, &mut answer)
+                .await
+                .err()
+                .map(|error| error_chain(&error));
+            answer.status = self.local_status();
+            Ok(answer.encode_to_vec().into())
+        }
+        .boxed()
+    }
+
+    async fn decide(
+        &self,
+        question: Question,
+        term: u64,
+        answer: &mut Answer,
+    ) -> Result<(), Error> {
+        let Shared { jobs, work, .. } = &*self.shared;
+        if let Some(standby) = question.standby {
+            answer.announced = Some(feed::hear(&self.local, standby).await?);
+        }
+        if question.job != 0 {
+            let mut outcome = match (jobs.find(question.job), question.request) {
+                (Some(outcome), _) => outcome,
+                (None, Some(request)) => jobs
+                    .start(&self.local, term, work.subscribe(), question.job, request)
+                    .ok_or(Error::Busy)?,
+                (None, None) => return Err(Error::Superseded),
+            };
+            let _ = timeout(POLL_TIMEOUT, outcome.wait_for(Option::is_some)).await;
+            answer.outcome = outcome.borrow().clone();
+        }
+        Ok(())
+    }
+
+    async fn ask(&self, question: &Question) -> Result<Answer, Refusal> {
+        let payload = Bytes::from([&[PEER_CALL], &question.encode_to_vec()[..]].concat());
+        let asked = async {
+            loop {
+                match self
+                    .local
+                    .node
+                    .request_leader(payload.clone())
+                    .await
+                    .map(Answer::decode)
+                {
+                    Ok(Ok(answer)) => return answer,
+                    _ => sleep(RETRY_PAUSE).await,
+                }
+            }
+        };
+        let mut answer = timeout(self.local.proposer.timeout(), asked)
+            .await
+            .map_err(|_| Refusal::Unknown)?;
+        answer
+            .refusal
+            .take()
+            .map_or(Ok(answer), |reason| Err(Refusal::Leader(reason)))
+    }
+
+    /// Keeps the metrics and the lag current on a member that does not lead.
+    async fn copy_figures(&self) {
+        let local = &self.local;
+        loop {
+            local
+                .state
+                .moving
+                .wait_for(|mark| {
+                    local.link.is_some()
+                        || mark.source.kind() != SourceKind::None && !mark.takes_writes()
+                })
+                .await;
+            let asked = Instant::now();
+            if local.term().is_none()
+                && let Ok(Answer { status, .. }) = self.ask(&Question::default()).await
+                && local.term().is_none()
+            {
+                let current_at = status
+                    .lag_millis
+                    .and_then(|lag| asked.checked_sub(Duration::from_millis(lag)));
+                let current_at = current_at.max(local.figures.borrow().current_at);
+                local.figures.send_replace(Figures {
+                    source_revision: status.source_revision,
+                    current_at,
+                    activity: status.activity,
+                    problem: status.problem,
+                });
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    async fn log_phases(&self) {
+        let local = &self.local;
+        while local.link.is_some() && local.gate.pass().await.is_err() {
+            sleep(TICK).await;
+        }
+        loop {
+            let status = self.local_status();
+            match status.phase() {
+                MovePhase::None if local.link.is_none() => {}
+                MovePhase::None => {
+                    tracing::warn!(reason = status.next, "--follow has no effect now")
+                }
+                phase => {
+                    tracing::info!(phase = ?phase, revision = status.revision, next = status.next, "the move is in a new phase")
+                }
+            }
+            local
+                .state
+                .moving
+                .wait_for(|_| local.phase() != status.phase())
+                .await;
+        }
+    }
+}

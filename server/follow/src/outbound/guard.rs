@@ -1,0 +1,221 @@
+//! The leader's session after a cut from etcd.
+//!
+//! Each round makes sure that the fence stands and that etcd has made no revision of its own.
+//! While the way back is open it then writes the new changes, and in `Returning` it hands over.
+
+use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
+
+use quoin_failpoint::failpoint;
+use quoin_proto::quoinapipb::MovePhase;
+use quoin_state::{apply::PLACEHOLDER_TTL, cluster::unix_milliseconds, moving::MoveStep};
+use quoin_store::mvcc::change_set::Effect;
+use tokio::time::{Instant, timeout};
+
+use super::window::{Guarding, Window};
+use super::{mirror::Mirror, renewals::Renewals};
+use crate::error::{Error, Result, within};
+use crate::member::{TICK, step};
+use crate::source::{Connection, Spool, fence};
+use crate::tail::Tail;
+
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(30);
+const COMPARE_BYTES: usize = 1 << 20;
+
+/// Runs until dropped.
+pub(crate) async fn run(guarding: &Guarding) -> Infallible {
+    let (session, renewals) = (&guarding.session, &Renewals::default());
+    let revision = session.mark().mirrored_revision;
+    let tail = Tail::open(&session.state.store, Some(revision)).ok();
+    let mut mirror = Mirror {
+        guarding,
+        renewals,
+        revision,
+        tail,
+        window: Window::default(),
+    };
+    let rounds = async {
+        let mut knows_leases = false;
+        loop {
+            let result = Box::pin(mirror.round(&mut knows_leases)).await;
+            // Without a way back, the operator is meant to stop etcd.
+            session.report(
+                result
+                    .as_ref()
+                    .err()
+                    .filter(|_| session.mark().has_way_back()),
+            );
+            if !matches!(result, Ok(false)) {
+                let _ = timeout(TICK, guarding.wake.notified()).await;
+            }
+        }
+    };
+    tokio::select! { biased; never = renewals.run(session) => never, never = rounds => never }
+}
+
+impl Mirror<'_> {
+    /// Returns whether etcd is as current as it is meant to be.
+    async fn round(&mut self, knows_leases: &mut bool) -> Result<bool> {
+        let session = &self.guarding.session;
+        if (1..=unix_milliseconds()).contains(&session.mark().way_back_until) {
+            session.commit(MoveStep::Close(String::new())).await?;
+        }
+        let checked = self.check().await;
+        if !session.mark().has_way_back() {
+            self.tail = None;
+            return checked.map(|_| true);
+        }
+        let etcd = checked?;
+        if !*knows_leases {
+            for id in etcd.lease_ids().await? {
+                self.renewals.insert(
+                    id,
+                    session.state.lessor.ttl(id).unwrap_or(PLACEHOLDER_TTL),
+                    None,
+                );
+            }
+            *knows_leases = true;
+            // The quiet time counts from here.
+            let _ = self.window.check_quiet(session).await;
+        }
+        let (began, is_returning) = (Instant::now(), session.phase() == MovePhase::Returning);
+        // Apply publishes the phase before the writes of the same entry.
+        session.confirm().await?;
+        let written = self.write_all(&etcd, is_returning).await;
+        self.window.close(self.guarding).await?;
+        self.commit_progress().await?;
+        session.note_source_revision(self.revision);
+        match written {
+            Err(
+                error @ (Error::Compacted(_) | Error::TooLarge(_) | Error::NotReplayable { .. }),
+            ) => {
+                tracing::error!(%error, "the way back to etcd has closed");
+                session
+                    .commit(MoveStep::Close(format!("the way back has closed: {error}")))
+                    .await?;
+            }
+            Ok(true) if is_returning => self.hand_over(&etcd).await?,
+            Ok(true) => session.note_current(began),
+            behind => return behind,
+        }
+        Ok(true)
+    }
+
+    async fn write_all(&mut self, etcd: &Arc<Connection>, is_returning: bool) -> Result<bool> {
+        let session = &self.guarding.session;
+        let is_current = self.write(etcd, session.applied.index()).await?;
+        if is_current && is_returning {
+            let lessor = &session.state.lessor;
+            let leases = lessor
+                .ids()
+                .into_iter()
+                .filter_map(|id| Some((id, lessor.ttl(id)?)))
+                .collect();
+            self.set_leases(etcd, &leases).await?;
+            self.renewals.check_fresh()?;
+            if let Some((id, _)) = leases
+                .into_iter()
+                .find(|(id, ttl)| self.renewals.ttl(*id) < Some(*ttl))
+            {
+                return Err(Error::ShortLease(id));
+            }
+        }
+        Ok(is_current)
+    }
+
+    /// etcd is fenced now, and the next session lifts the fence once `Following` is committed.
+    async fn hand_over(&self, etcd: &Connection) -> Result<()> {
+        step(|| {
+            failpoint!("move-back-before-return");
+        })
+        .await;
+        if etcd.revision().await? != self.revision {
+            return Err(Error::Fence("etcd has made a revision out of turn"));
+        }
+        self.guarding
+            .session
+            .commit(MoveStep::Return(self.revision))
+            .await
+    }
+
+    /// Raises a missing fence, and accounts for every revision that etcd has.
+    async fn check(&mut self) -> Result<Arc<Connection>> {
+        let Guarding { session, fence, .. } = self.guarding;
+        let etcd = session.link()?.shared().await?;
+        let standing = fence.standing(&etcd).await?;
+        if standing.is_empty() {
+            session.confirm().await?;
+            fence.raise(&etcd).await?;
+            tracing::warn!("etcd was not fenced; raised the alarm CORRUPT there again");
+        }
+        let (theirs, known_stray) = (etcd.revision().await?, session.mark().stray_revision);
+        session.note_source_revision(theirs);
+        if theirs > self.revision && known_stray == 0 {
+            match within(
+                COMPARE_TIMEOUT,
+                "etcd's changes",
+                self.compare(&etcd, theirs),
+            )
+            .await?
+            {
+                Ok(()) | Err(Error::Compacted(_)) => {}
+                Err(error) => return Err(error),
+            }
+            self.commit_progress().await?;
+        }
+        if theirs > self.revision.max(known_stray) {
+            tracing::error!(
+                first_revision = self.revision + 1,
+                last_revision = theirs,
+                "etcd has taken writes that this cluster does not have; see `quoinctl move status`"
+            );
+            session.commit(MoveStep::Stray(theirs)).await?;
+            if !standing.is_empty() && known_stray != 0 {
+                // In etcd 3.4 and 3.5 a later NOSPACE overrides CORRUPT, until that is raised anew.
+                fence::lift(&etcd, &standing).await?;
+                fence.raise(&etcd).await?;
+            }
+        }
+        if theirs < self.revision && session.mark().has_way_back() {
+            session
+                .commit(MoveStep::Close(format!(
+                    "the way back has closed: etcd is back at revision {theirs}"
+                )))
+                .await?;
+        }
+        Ok(etcd)
+    }
+
+    /// Advances over the revisions that an earlier round or leader wrote without noting them.
+    async fn compare(&mut self, etcd: &Arc<Connection>, theirs: i64) -> Result<()> {
+        let session = &self.guarding.session;
+        let (after, end) = (self.revision, theirs.min(session.revision()));
+        let mut tail = self
+            .tail
+            .clone()
+            .map_or_else(|| Tail::open(&session.state.store, Some(after)), Ok)?;
+        let mut spool = Spool::open(etcd, Some(after), session.link()?.source.spool_bytes).await?;
+        let mut own = VecDeque::new();
+        while self.revision < end {
+            for group in spool
+                .next(COMPARE_BYTES)
+                .await?
+                .chunk_by(|one, next| one.position == next.position)
+            {
+                let revision = self.revision + 1;
+                while tail.revision() < revision.min(end) {
+                    let changes;
+                    (changes, tail) = tail.next(COMPARE_BYTES).await?;
+                    own.extend(changes.into_iter().filter(|it| {
+                        it.position.revision > after && matches!(it.effect, Some(Effect::Record(_)))
+                    }));
+                }
+                let count = own.partition_point(|it| it.position.revision == revision);
+                if !own.drain(..count).eq(group.iter().cloned()) {
+                    return Ok(());
+                }
+                self.revision = revision;
+            }
+        }
+        Ok(())
+    }
+}

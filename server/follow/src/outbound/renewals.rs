@@ -1,0 +1,164 @@
+//! Renews the old etcd's leases. An expiry there would make a revision of etcd's own.
+//!
+//! The fence refuses expiries, but etcd renews no lease that has run out behind it. Only a new
+//! leader of etcd gives such a lease its TTL again.
+
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use quoin_proto::etcdserverpb::MoveLeaderRequest;
+use rand::seq::IndexedRandom;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::error::{Error, Result};
+use crate::session::Session;
+use crate::source::{Connection, Prefer, path};
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// Renewals between two looks for the most urgent ones, and how many of them are in flight.
+const STEP_COUNT: usize = 512;
+const CONCURRENCY: usize = 16;
+/// etcd does not answer the renewal of a lease that has run out.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The leases that etcd has.
+#[derive(Debug, Default)]
+pub(super) struct Renewals {
+    leases: Mutex<BTreeMap<i64, Lease>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Lease {
+    /// Seconds, as etcd has granted them; until the first renewal, as this cluster has.
+    ttl: i64,
+    /// When the last answered renewal was sent.
+    renewed: Option<Instant>,
+}
+
+impl Lease {
+    /// Whether so many thirds of the TTL may have passed.
+    fn has_used(&self, thirds: u32) -> bool {
+        self.renewed.is_none_or(|at| {
+            at.elapsed() > Duration::from_secs(self.ttl.unsigned_abs()) / 3 * thirds
+        })
+    }
+}
+
+impl Renewals {
+    pub(super) fn insert(&self, id: i64, ttl: i64, renewed: Option<Instant>) {
+        self.leases.lock().insert(id, Lease { ttl, renewed });
+    }
+
+    pub(super) fn remove(&self, id: i64) {
+        self.leases.lock().remove(&id);
+    }
+
+    pub(super) fn ttl(&self, id: i64) -> Option<i64> {
+        self.leases.lock().get(&id).map(|lease| lease.ttl)
+    }
+
+    pub(super) fn ids(&self) -> Vec<i64> {
+        self.leases.lock().keys().copied().collect()
+    }
+
+    /// Succeeds if every lease has a third of its TTL left.
+    pub(super) fn check_fresh(&self) -> Result<()> {
+        match self.leases.lock().values().any(|lease| lease.has_used(2)) {
+            true => Err(Error::HeldBack(
+                "its leases are not all renewed yet; if this lasts, restart its leader",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Runs until dropped.
+    pub(super) async fn run(&self, session: &Session) -> Infallible {
+        while session.mark().has_way_back() {
+            let due = self.due();
+            let is_behind = due.len() == STEP_COUNT;
+            // A failure shows as a lease that is not fresh.
+            if self.renew(session, due).await.is_err() || !is_behind {
+                sleep(LOOK_INTERVAL).await;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// The shortest leases first.
+    fn due(&self) -> Vec<i64> {
+        let leases = self.leases.lock();
+        let mut due: Vec<_> = leases
+            .iter()
+            .filter(|(_, lease)| lease.has_used(1))
+            .collect();
+        due.sort_by_key(|(_, lease)| (lease.ttl, lease.renewed));
+        due.into_iter()
+            .map(|(id, _)| *id)
+            .take(STEP_COUNT)
+            .collect()
+    }
+
+    async fn renew(&self, session: &Session, ids: Vec<i64>) -> Result<()> {
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let etcd = &session.link()?.shared().await?;
+        let answers = stream::iter(ids).map(|id| async move {
+            (
+                id,
+                Instant::now(),
+                timeout(ANSWER_TIMEOUT, etcd.renew(id)).await,
+            )
+        });
+        let mut answers = answers.buffer_unordered(CONCURRENCY);
+        while let Some((id, sent, answer)) = answers.next().await {
+            let Ok(ttl) = answer else {
+                return revive(session, etcd, id).await;
+            };
+            let mut leases = self.leases.lock();
+            // The mirror may have revoked the lease meanwhile, and granted it again.
+            if leases
+                .get(&id)
+                .is_some_and(|lease| lease.renewed < Some(sent))
+            {
+                match ttl? {
+                    0 => leases.remove(&id),
+                    ttl => leases.insert(
+                        id,
+                        Lease {
+                            ttl,
+                            renewed: Some(sent),
+                        },
+                    ),
+                };
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Moves etcd's leadership if the lease has run out.
+async fn revive(session: &Session, etcd: &Connection, id: i64) -> Result<()> {
+    if etcd
+        .time_to_live(id)
+        .await?
+        .is_none_or(|lease| lease.ttl > 0)
+    {
+        return Ok(());
+    }
+    let leader = session.link()?.connect(Prefer::Leader).await?;
+    let mut others = leader.voters().await?;
+    others.retain(|member| member.id != leader.member_id);
+    let Some(target_id) = others.choose(&mut rand::rng()).map(|member| member.id) else {
+        return Ok(());
+    };
+    tracing::info!(
+        "a lease has run out in the fenced etcd; moving its leadership to restart the TTLs"
+    );
+    let moved = leader
+        .call(path::MOVE_LEADER, &MoveLeaderRequest { target_id })
+        .await;
+    etcd.give_up();
+    moved
+}

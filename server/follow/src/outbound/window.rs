@@ -1,0 +1,101 @@
+//! Lifts the fence for the mirror's writes, if etcd shows no other client.
+//!
+//! etcd has no fence that lets one client through. So the fence is down only while revisions are
+//! written, and it stays up while etcd has a watch stream or has lately refused a write.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures_util::future::join_all;
+use quoin_failpoint::failpoint;
+use quoin_proto::quoinapipb::MovePhase;
+use tokio::{sync::Notify, time::Instant};
+
+use crate::error::{Error, Result};
+use crate::source::fence::{self, Fence};
+use crate::source::{Connection, census::Census};
+use crate::{member::step, session::Session};
+
+/// A session after a cut, as `move back` steers it.
+#[derive(Debug)]
+pub(crate) struct Guarding {
+    pub(crate) session: Session,
+    /// Begins the next round now.
+    pub(crate) wake: Notify,
+    /// The operator has accepted the risk of etcd's other clients.
+    pub(crate) is_forced: AtomicBool,
+    pub(super) fence: Fence,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    /// When the fence was lifted; `None` while it stands.
+    pub(super) opened: Option<Instant>,
+    /// The writes that etcd has refused, and since when that number is unchanged.
+    quiet: Option<(i64, Instant)>,
+}
+
+impl Guarding {
+    pub(crate) fn new(session: Session) -> Self {
+        Self {
+            fence: Fence::of(&session.mark()),
+            session,
+            wake: Notify::new(),
+            is_forced: false.into(),
+        }
+    }
+}
+
+impl Window {
+    pub(super) async fn open(&mut self, guarding: &Guarding, etcd: &Connection) -> Result<()> {
+        let session = &guarding.session;
+        // `move back` has looked for clients before it held the writes.
+        if !guarding.is_forced.load(Ordering::Relaxed) && session.phase() != MovePhase::Returning {
+            self.check_quiet(session).await?;
+        }
+        step(|| {
+            failpoint!("move-back-before-lift");
+        })
+        .await;
+        // In this order, so that a deposed leader does not lift its successor's fence.
+        let standing = guarding.fence.standing(etcd).await?;
+        session.confirm().await?;
+        self.opened = Some(Instant::now());
+        fence::lift(etcd, &standing).await
+    }
+
+    pub(super) async fn close(&mut self, guarding: &Guarding) -> Result<()> {
+        if self.opened.take().is_some() {
+            step(|| {
+                failpoint!("move-back-before-refence");
+            })
+            .await;
+            guarding
+                .fence
+                .raise(&*guarding.session.link()?.shared().await?)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// The wait of one request timeout also outlasts the writes that members forwarded before the cut.
+    pub(super) async fn check_quiet(&mut self, session: &Session) -> Result<()> {
+        let link = session.link()?;
+        let all = join_all((0..link.source.endpoints.len()).map(|it| Census::take(link, it))).await;
+        let all: Vec<Census> = all.into_iter().flatten().collect();
+        let refused = all
+            .iter()
+            .map(|it| it.fenced_writes)
+            .fold(0, i64::saturating_add);
+        self.quiet.take_if(|(before, _)| *before != refused);
+        let (_, since) = self.quiet.get_or_insert((refused, Instant::now()));
+        Err(Error::HeldBack(if all.is_empty() {
+            "its /metrics cannot be read, so it may have clients"
+        } else if all.iter().any(|it| it.watch_streams > 0) {
+            "a client still watches it; point that client at this cluster"
+        } else if since.elapsed() < session.proposer.timeout() {
+            "it must first go some seconds without a client's write"
+        } else {
+            return Ok(());
+        }))
+    }
+}

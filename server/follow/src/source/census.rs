@@ -1,0 +1,80 @@
+//! Finds etcd's other clients in its metrics. Source: etcd 3.4 to 3.7.
+
+use super::{link::Link, wire::CLIENT_VERSION};
+use crate::error::{Error, Result};
+
+/// The figures of one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Census {
+    /// Open now, the follower's included.
+    pub(crate) watch_streams: i64,
+    /// Open now. The follower's last for one renewal each.
+    pub(crate) renewal_streams: i64,
+    /// Calls of other clients since the member's start.
+    pub(crate) foreign_calls: i64,
+    /// Writes that met a fence since then.
+    pub(crate) fenced_writes: i64,
+}
+
+impl Census {
+    pub(crate) async fn take(link: &Link, position: usize) -> Result<Self> {
+        Self::parse(&link.metrics(position).await?).ok_or_else(|| Error::NotSent {
+            endpoint: link.source.endpoints[position].clone(),
+            reason: "/metrics does not count watch streams and clients' calls".to_owned(),
+        })
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let with = |name, label| sum(text, name, |labels| labels.contains(label)).unwrap_or(0);
+        let renewals = |name| with(name, "\"LeaseKeepAlive\"");
+        Some(Self {
+            watch_streams: sum(text, "etcd_debugging_mvcc_watch_stream_total", |_| true)?,
+            renewal_streams: renewals("grpc_server_started_total")
+                - renewals("grpc_server_handled_total"),
+            foreign_calls: sum(text, "etcd_server_client_requests_total", |labels| {
+                !labels.contains(CLIENT_VERSION)
+            })?,
+            fenced_writes: with("grpc_server_handled_total", "\"DataLoss\""),
+        })
+    }
+}
+
+/// Adds up the series of `name` whose labels are wanted; `None` if the text has no such metric.
+pub(crate) fn sum(text: &str, name: &str, is_wanted: impl Fn(&str) -> bool) -> Option<i64> {
+    let values = text.lines().filter_map(|line| {
+        let (labels, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
+        let value: f64 = value
+            .parse()
+            .ok()
+            .filter(|_| labels.is_empty() || labels.starts_with('{'))?;
+        Some(if is_wanted(labels) { value } else { 0.0 })
+    });
+    values
+        .reduce(|sum, value| sum + value)
+        .map(|sum| (sum as i64).max(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_followers_own_calls_are_not_counted() {
+        let text = r#"
+etcd_debugging_mvcc_watch_stream_total 2
+etcd_debugging_mvcc_watch_stream_total_more 9
+etcd_server_client_requests_total{client_api_version="3.5 x",type="unary"} 1.5e+06
+etcd_server_client_requests_total{client_api_version="quoin-follow",type="unary"} 70
+grpc_server_started_total{grpc_method="LeaseKeepAlive"} 7
+grpc_server_handled_total{grpc_code="OK",grpc_method="LeaseKeepAlive"} 4
+grpc_server_handled_total{grpc_code="DataLoss",grpc_method="Put"} 5"#;
+        let expected = Census {
+            watch_streams: 2,
+            renewal_streams: 3,
+            foreign_calls: 1_500_000,
+            fenced_writes: 5,
+        };
+        assert_eq!(Census::parse(text), Some(expected));
+        assert_eq!(Census::parse("404 page not found"), None);
+    }
+}

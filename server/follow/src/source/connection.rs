@@ -1,0 +1,226 @@
+//! A connection to one member of the source, which logs in again when its token has expired.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream};
+use prost::Message;
+use quoin_base::config::FollowLogin;
+use quoin_proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
+use quoin_state::moving::SourceId;
+use tonic::{Code, Status};
+
+use super::wire::{Call, Replies, Wire, WireError};
+use crate::error::{Error, Result};
+
+/// Below the 7 s after which a member gives a client's call up.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
+pub(super) const AUTH_IS_OFF: &str = "authentication is not enabled";
+/// The ends of the errors with which etcd refuses a credential. Such a call has had no effect.
+const DENIALS: [&str; 5] = [
+    "invalid auth token",
+    "user name is empty",
+    "permission denied",
+    "revision of auth store is old",
+    "revision in header is old",
+];
+
+#[derive(Debug)]
+pub(crate) struct Connection {
+    pub(crate) endpoint: String,
+    /// The endpoint's position in `--follow`.
+    pub(crate) position: usize,
+    /// This and the next two are what the member reported when the connection was opened.
+    pub(crate) source: SourceId,
+    pub(crate) member_id: u64,
+    pub(super) is_leader: bool,
+    wire: Box<dyn Wire>,
+    account: Arc<Account>,
+    is_broken: AtomicBool,
+}
+
+/// The login that all connections of a member share.
+pub(super) struct Account {
+    login: Option<FollowLogin>,
+    /// Locked during a login, so that concurrent calls cost the source one bcrypt hash.
+    token: tokio::sync::Mutex<Option<Arc<str>>>,
+}
+
+impl Account {
+    pub(super) fn new(login: Option<FollowLogin>) -> Self {
+        Self {
+            login,
+            token: None.into(),
+        }
+    }
+}
+
+impl std::fmt::Debug for Account {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.login.fmt(out)
+    }
+}
+
+impl Connection {
+    pub(super) fn new(
+        endpoint: String,
+        position: usize,
+        wire: Box<dyn Wire>,
+        account: Arc<Account>,
+    ) -> Self {
+        Self {
+            endpoint,
+            position,
+            source: SourceId::default(),
+            member_id: 0,
+            is_leader: false,
+            wire,
+            account,
+            is_broken: false.into(),
+        }
+    }
+
+    /// Whether new calls should go to another member.
+    pub(super) fn is_broken(&self) -> bool {
+        self.is_broken.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn give_up(&self) {
+        self.is_broken.store(true, Ordering::Relaxed);
+    }
+
+    /// Makes a call with one reply.
+    pub(crate) async fn call<R: Message + Default>(
+        &self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<R> {
+        Ok(R::decode(
+            self.call_encoded(path, request.encode_to_vec().into(), CALL_TIMEOUT)
+                .await?,
+        )?)
+    }
+
+    /// Boxed, so that the callers' futures stay small.
+    pub(crate) fn call_encoded(
+        &self,
+        path: &'static str,
+        message: Bytes,
+        limit: Duration,
+    ) -> BoxFuture<'_, Result<Bytes>> {
+        self.timed(limit, async move {
+            let (reply, mut rest) = self.open(path, message).await?;
+            // A call that is dropped before its trailers would reset its stream.
+            rest.next().await;
+            Ok(reply)
+        })
+        .boxed()
+    }
+
+    /// Opens a stream whose first reply comes within `limit`.
+    pub(crate) async fn stream(
+        &self,
+        path: &'static str,
+        request: &impl Message,
+        limit: Duration,
+    ) -> Result<Replies> {
+        let opened = self.open(path, request.encode_to_vec().into());
+        let (first, rest) = self.timed(limit, opened.boxed()).await?;
+        Ok(stream::iter([Ok(first)]).chain(rest).boxed())
+    }
+
+    pub(crate) fn failed(&self, status: Status) -> Error {
+        if status.code() == Code::Unavailable || std::error::Error::source(&status).is_some() {
+            self.give_up();
+        }
+        let endpoint = self.endpoint.clone();
+        match DENIALS.iter().any(|text| status.message().ends_with(text)) {
+            true => Error::Denied {
+                endpoint,
+                reason: status.message().to_owned(),
+            },
+            false => Error::Call { endpoint, status },
+        }
+    }
+
+    pub(crate) fn ended(&self) -> Error {
+        self.failed(Status::unavailable("the stream has ended"))
+    }
+
+    async fn timed<T>(&self, limit: Duration, call: impl Future<Output = Result<T>>) -> Result<T> {
+        let late = |_| self.failed(Status::unavailable(format!("no answer within {limit:?}")));
+        tokio::time::timeout(limit, call).await.map_err(late)?
+    }
+
+    async fn open(&self, path: &'static str, message: Bytes) -> Result<(Bytes, Replies)> {
+        let send = |token| {
+            self.send(Call {
+                path,
+                message: message.clone(),
+                token,
+            })
+        };
+        let token = self.account.token.lock().await.clone();
+        match (send(token.clone()).await, &self.account.login) {
+            (Err(Error::Denied { .. }), Some(login)) => {
+                send(self.log_in(login, token).await?).await
+            }
+            (answer, _) => answer,
+        }
+    }
+
+    async fn send(&self, call: Call) -> Result<(Bytes, Replies)> {
+        let mut replies = self.wire.call(call).await.map_err(|error| match error {
+            WireError::Status(status) => self.failed(status),
+            WireError::Closed => {
+                self.give_up();
+                self.not_sent("the connection has ended")
+            }
+        })?;
+        let first = replies.next().await.ok_or_else(|| self.ended())?;
+        Ok((first.map_err(|status| self.failed(status))?, replies))
+    }
+
+    /// Replaces the `refused` token, unless another call has done so.
+    async fn log_in(
+        &self,
+        login: &FollowLogin,
+        refused: Option<Arc<str>>,
+    ) -> Result<Option<Arc<str>>> {
+        let mut token = self.account.token.lock().await;
+        if *token == refused {
+            let request = AuthenticateRequest {
+                name: login.user.clone(),
+                password: login.password.clone(),
+            };
+            let call = Call {
+                path: AUTHENTICATE,
+                message: request.encode_to_vec().into(),
+                token: None,
+            };
+            *token = match self.send(call).await {
+                Ok((reply, _)) => Some(AuthenticateResponse::decode(reply)?.token.into()),
+                Err(error) if error.says(AUTH_IS_OFF) => None,
+                Err(Error::Call { endpoint, status }) if status.code() == Code::InvalidArgument => {
+                    return Err(Error::Denied {
+                        endpoint,
+                        reason: status.message().to_owned(),
+                    });
+                }
+                Err(Error::Call { status, .. }) => return Err(self.not_sent(status.message())),
+                Err(error) => return Err(error),
+            };
+        }
+        Ok(token.clone())
+    }
+
+    pub(super) fn not_sent(&self, reason: &str) -> Error {
+        Error::NotSent {
+            endpoint: self.endpoint.clone(),
+            reason: reason.to_owned(),
+        }
+    }
+}

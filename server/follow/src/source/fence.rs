@@ -1,0 +1,107 @@
+//! Stops etcd's writes with the alarm CORRUPT, which etcd enforces at apply.
+//!
+//! An alarm's member id can be any number. Ours has 24 bits of the cluster's instance, 20 of the
+//! epoch and 20 random ones. So a call that arrives late never lifts a later fence, and a fence
+//! that is raised late is recognised as abandoned.
+
+use quoin_proto::etcdserverpb::{
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, alarm_request::AlarmAction,
+};
+use quoin_state::moving::MoveMark;
+
+use super::{calls::path, connection::Connection};
+use crate::error::Result;
+
+const FIELD_BITS: u32 = 20;
+const FIELD_MAX: u64 = (1 << FIELD_BITS) - 1;
+
+/// The fences of one cluster up to one epoch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Fence {
+    /// An id without its random bits.
+    prefix: u64,
+}
+
+impl Fence {
+    pub(crate) fn of(mark: &MoveMark) -> Self {
+        Self {
+            prefix: mark.instance >> (2 * FIELD_BITS) << FIELD_BITS | mark.epoch.min(FIELD_MAX),
+        }
+    }
+
+    /// Whether this cluster raised `alarm`, in this epoch or earlier.
+    pub(crate) fn covers(self, alarm: &AlarmMember) -> bool {
+        alarm.alarm() == AlarmType::Corrupt
+            && (self.prefix & !FIELD_MAX..=self.prefix).contains(&(alarm.member_id >> FIELD_BITS))
+    }
+
+    pub(crate) async fn raise(self, etcd: &Connection) -> Result<AlarmMember> {
+        let member_id = self.prefix << FIELD_BITS | rand::random_range(0..=FIELD_MAX);
+        change(etcd, AlarmAction::Activate, member_id).await?;
+        Ok(AlarmMember {
+            member_id,
+            alarm: AlarmType::Corrupt.into(),
+        })
+    }
+
+    /// The active alarms that [`Self::covers`].
+    pub(crate) async fn standing(self, etcd: &Connection) -> Result<Vec<AlarmMember>> {
+        let mut alarms = alarms(etcd).await?;
+        alarms.retain(|alarm| self.covers(alarm));
+        Ok(alarms)
+    }
+}
+
+pub(crate) async fn lift(etcd: &Connection, fences: &[AlarmMember]) -> Result<()> {
+    for fence in fences {
+        change(etcd, AlarmAction::Deactivate, fence.member_id).await?;
+    }
+    Ok(())
+}
+
+/// All active alarms, read through the source's log.
+pub(crate) async fn alarms(source: &Connection) -> Result<Vec<AlarmMember>> {
+    Ok(source.call::<AlarmResponse>(path::ALARM, &()).await?.alarms)
+}
+
+async fn change(etcd: &Connection, action: AlarmAction, member_id: u64) -> Result<()> {
+    etcd.call(
+        path::ALARM,
+        &AlarmRequest {
+            action: action.into(),
+            member_id,
+            alarm: AlarmType::Corrupt.into(),
+        },
+    )
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fence_covers_neither_later_epochs_nor_other_clusters() {
+        let fence = |instance: u64, epoch| {
+            Fence::of(&MoveMark {
+                instance: instance << 40,
+                epoch,
+                ..MoveMark::default()
+            })
+        };
+        let raised = AlarmMember {
+            member_id: 0xabcd_ef00_0051_2345,
+            alarm: AlarmType::Corrupt.into(),
+        };
+        let fences = [
+            fence(0xab_cdef, 4),
+            fence(0xab_cdef, 5),
+            fence(0xab_cdef, 6),
+            fence(0xab_cdf0, 6),
+        ];
+        assert_eq!(
+            fences.map(|it| it.covers(&raised)),
+            [false, true, true, false]
+        );
+    }
+}

@@ -1,0 +1,189 @@
+//! Chooses a member of the source, and checks that it belongs to the expected cluster.
+
+use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
+
+use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use quoin_base::{config::FollowLogin, error_chain::error_chain};
+use quoin_proto::{etcdserverpb::StatusResponse, quoinapipb::SourceKind};
+use quoin_state::moving::Moving;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::connection::{Account, Connection};
+use super::{calls::path, wire::Dial};
+use crate::error::{Error, Result};
+
+const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// How much longer than the first member the preferred one may take to answer.
+const PREFERENCE_TIMEOUT: Duration = Duration::from_millis(100);
+/// For this long after no member has answered, calls fail without dialling.
+const REDIAL_PAUSE: Duration = Duration::from_millis(100);
+
+/// The cluster that `--follow` names, and the limits of copying it.
+#[derive(Debug)]
+pub struct Source {
+    /// For messages; `dial` knows them by position.
+    pub endpoints: Vec<String>,
+    /// The transport.
+    pub dial: Arc<dyn Dial>,
+    /// `None` if the transport's certificate names the user, or if none is needed.
+    pub login: Option<FollowLogin>,
+    /// A folder that holds nothing but a snapshot while it is downloaded.
+    pub scratch: PathBuf,
+    /// Seals that snapshot.
+    pub key_file: Option<PathBuf>,
+    /// Changes that are received and not committed. At the limit the source has to keep them.
+    pub spool_bytes: u32,
+    /// Changes in one command, unless one revision has more.
+    pub batch_bytes: usize,
+    /// A follower that is more revisions behind an etcd catches up from a snapshot.
+    pub backlog_revisions_max: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Prefer {
+    /// Writes and calls on leases take one hop less there.
+    Leader,
+    /// A watch and a snapshot delay no commit there.
+    Follower,
+}
+
+/// A member's way to the source.
+#[derive(Debug)]
+pub(crate) struct Link {
+    pub(crate) source: Source,
+    own_cluster_id: u64,
+    moving: Moving,
+    account: Arc<Account>,
+    /// Locked while it is dialled, so that waiting calls share the result.
+    shared: tokio::sync::Mutex<Shared>,
+}
+
+#[derive(Debug, Default)]
+enum Shared {
+    #[default]
+    None,
+    Open(Arc<Connection>),
+    Failed(Instant, String),
+}
+
+impl Link {
+    pub(crate) fn new(source: Source, own_cluster_id: u64, moving: Moving) -> Self {
+        Self {
+            account: Arc::new(Account::new(source.login.clone())),
+            source,
+            own_cluster_id,
+            moving,
+            shared: Shared::None.into(),
+        }
+    }
+
+    /// The connection for short calls.
+    pub(crate) async fn shared(&self) -> Result<Arc<Connection>> {
+        let mut shared = self.shared.lock().await;
+        match &*shared {
+            Shared::Open(open) if !open.is_broken() && self.is_source(open) => {
+                return Ok(Arc::clone(open));
+            }
+            Shared::Failed(at, reason) if at.elapsed() < REDIAL_PAUSE => {
+                return Err(Error::Unreachable(reason.clone()));
+            }
+            _ => {}
+        }
+        let opened = self.connect(Prefer::Leader).await;
+        *shared = match &opened {
+            Ok(connection) => Shared::Open(Arc::clone(connection)),
+            Err(Error::Unreachable(reason)) => Shared::Failed(Instant::now(), reason.clone()),
+            Err(_) => Shared::None,
+        };
+        opened
+    }
+
+    /// Dials all endpoints at once, so that a silent one costs no time.
+    pub(crate) async fn connect(&self, prefer: Prefer) -> Result<Arc<Connection>> {
+        let (mut dials, mut failures) = (self.dial_all(), Vec::new());
+        let mut chosen = loop {
+            match dials.next().await {
+                Some(Ok(connection)) => break connection,
+                Some(Err(error)) => failures.push(error_chain(&error)),
+                None => {
+                    failures.sort();
+                    return Err(Error::Unreachable(failures.join("; ")));
+                }
+            }
+        };
+        let deadline = Instant::now() + PREFERENCE_TIMEOUT;
+        let is_preferred = |it: &Connection| it.is_leader == (prefer == Prefer::Leader);
+        while !is_preferred(&chosen)
+            && let Ok(Some(next)) = timeout_at(deadline, dials.next()).await
+        {
+            chosen = next.ok().filter(is_preferred).unwrap_or(chosen);
+        }
+        Ok(Arc::new(chosen))
+    }
+
+    pub(crate) fn dial_all(&self) -> FuturesUnordered<BoxFuture<'_, Result<Connection>>> {
+        (0..self.source.endpoints.len())
+            .map(|position| self.dial(position).boxed())
+            .collect()
+    }
+
+    pub(crate) async fn metrics(&self, position: usize) -> Result<String> {
+        let body = self
+            .reach(position, self.source.dial.metrics(position))
+            .await?;
+        Ok(String::from_utf8_lossy(&body).into_owned())
+    }
+
+    async fn dial(&self, position: usize) -> Result<Connection> {
+        let wire = self
+            .reach(position, self.source.dial.connect(position))
+            .await?;
+        let endpoint = self.source.endpoints[position].clone();
+        let mut connection = Connection::new(endpoint, position, wire, Arc::clone(&self.account));
+        let status: StatusResponse = connection.call(path::STATUS, &()).await?;
+        let header = status.header.unwrap_or_default();
+        (connection.source.cluster_id, connection.member_id) =
+            (header.cluster_id, header.member_id);
+        connection.is_leader = status.leader == header.member_id;
+        if header.cluster_id == self.own_cluster_id {
+            return Err(connection.not_sent("it has this cluster's id; correct --follow, or found this cluster with another --initial-cluster-token"));
+        }
+        if !self.is_source(&connection) {
+            return Err(Error::OtherCluster {
+                endpoint: connection.endpoint,
+                found: header.cluster_id,
+            });
+        }
+        if status.is_learner || status.leader == 0 {
+            return Err(connection.not_sent("it is a learner, or has no leader"));
+        }
+        let kind = match self.moving.mark().source.kind() {
+            SourceKind::None => match connection.call::<()>(path::MOVE_STATUS, &()).await {
+                Err(error) if error.code() == Some(tonic::Code::Unimplemented) => SourceKind::Etcd,
+                answer => answer.map(|()| SourceKind::Quoin)?,
+            },
+            known => known,
+        };
+        connection.source.set_kind(kind);
+        Ok(connection)
+    }
+
+    fn is_source(&self, connection: &Connection) -> bool {
+        [0, connection.source.cluster_id].contains(&self.moving.mark().source.cluster_id)
+    }
+
+    async fn reach<T>(
+        &self,
+        position: usize,
+        dial: BoxFuture<'_, std::io::Result<T>>,
+    ) -> Result<T> {
+        let failed = |reason: &dyn fmt::Display| Error::NotSent {
+            endpoint: self.source.endpoints[position].clone(),
+            reason: reason.to_string(),
+        };
+        let reached = timeout(DIAL_TIMEOUT, dial)
+            .await
+            .map_err(|_| failed(&format_args!("no answer within {DIAL_TIMEOUT:?}")))?;
+        reached.map_err(|error| failed(&error_chain(&error)))
+    }
+}

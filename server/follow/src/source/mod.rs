@@ -1,0 +1,17 @@
+//! The other cluster, as a root client of its public API sees it.
+
+mod calls;
+mod connection;
+mod link;
+mod wire;
+
+pub(crate) mod census;
+pub(crate) mod fence;
+mod spool;
+
+pub(crate) use calls::path;
+pub(crate) use connection::Connection;
+pub use link::Source;
+pub(crate) use link::{Link, Prefer};
+pub(crate) use spool::Spool;
+pub use wire::{CLIENT_VERSION, Call, Dial, MESSAGE_BYTES_MAX, Opaque, Replies, Wire, WireError};

@@ -1,0 +1,88 @@
+//! The transport to the source: sockets in a real member, and function calls in a simulation.
+
+use std::{fmt::Debug, io, sync::Arc};
+
+use bytes::{Buf, BufMut, Bytes};
+use futures_util::{future::BoxFuture, stream::BoxStream};
+use prost::{DecodeError, encoding};
+use tonic::Status;
+
+/// The `client-api-version` of every call. etcd counts calls by it, which tells ours from others.
+pub const CLIENT_VERSION: &str = "quoin-follow";
+/// The longest reply: a deletion of some million keys. etcd could send it in fragments, but takes
+/// quadratic time to cut them.
+pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
+
+/// Reaches the endpoints of `--follow`, by their position in it. The caller sets the timeouts.
+pub trait Dial: Debug + Send + Sync {
+    /// Opens a connection.
+    fn connect(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Box<dyn Wire>>>;
+
+    /// The body of `/metrics`.
+    fn metrics(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Bytes>>;
+}
+
+/// One connection, for any number of concurrent calls. It must never reconnect: another cluster
+/// may have taken the address over.
+pub trait Wire: Debug + Send + Sync {
+    /// Makes a gRPC call that requires a leader. Dropping the replies cancels it.
+    fn call(&self, call: Call) -> BoxFuture<'_, Result<Replies, WireError>>;
+}
+
+/// The encoded replies of a call.
+pub type Replies = BoxStream<'static, Result<Bytes, Status>>;
+
+/// A call with one request message. A watch goes on after its request stream has ended.
+#[expect(missing_debug_implementations, reason = "secrets reach no log")]
+pub struct Call {
+    /// `/package.Service/Method`.
+    pub path: &'static str,
+    /// The encoded request.
+    pub message: Bytes,
+    /// The auth token.
+    pub token: Option<Arc<str>>,
+}
+
+/// Why a call has no replies.
+#[derive(Debug)]
+pub enum WireError {
+    /// The connection had ended before, so the source has not seen the call.
+    Closed,
+    /// The source refused the call, or the connection failed.
+    Status(Status),
+}
+
+/// An encoded message, for transports that take a [`prost::Message`].
+#[derive(Default)]
+#[expect(missing_debug_implementations, reason = "secrets reach no log")]
+pub struct Opaque(pub Bytes);
+
+impl prost::Message for Opaque {
+    fn encode_raw(&self, out: &mut impl BufMut) {
+        out.put_slice(&self.0);
+    }
+
+    fn merge(&mut self, mut encoded: impl Buf) -> Result<(), DecodeError> {
+        self.0 = encoded.copy_to_bytes(encoded.remaining());
+        Ok(())
+    }
+
+    /// Not called, because an `Opaque` is never a field of another message.
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        kind: encoding::WireType,
+        encoded: &mut impl Buf,
+        context: encoding::DecodeContext,
+    ) -> Result<(), DecodeError> {
+        encoding::skip_field(kind, tag, encoded, context)
+    }
+
+    fn encoded_len(&self) -> usize {
+        self.0.len()
+    }
+
+    fn clear(&mut self) {
+        self.0.clear();
+    }
+}

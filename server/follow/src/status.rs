@@ -1,0 +1,109 @@
+//! Describes the move to an operator: where it stands, what is wrong, and what comes next.
+
+use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, SourceKind};
+use quoin_state::moving::MoveMark;
+
+use crate::member::Local;
+
+pub(crate) fn of(local: &Local) -> MoveStatusResponse {
+    let (mark, figures) = (local.mark(), local.figures.borrow().clone());
+    let (phase, revision) = (local.phase(), local.revision());
+    let lag_revisions = match phase {
+        MovePhase::Seeding | MovePhase::Following | MovePhase::Cutting => {
+            Some(figures.source_revision - revision)
+        }
+        _ => mark
+            .has_way_back()
+            .then(|| revision - mark.mirrored_revision),
+    };
+    let lag = lag_revisions
+        .and(figures.current_at)
+        .map(|at| at.elapsed().as_millis());
+    let endpoints = local
+        .link
+        .as_ref()
+        .map(|link| link.source.endpoints.clone());
+    MoveStatusResponse {
+        header: None,
+        phase: phase.into(),
+        source_kind: mark.source.kind,
+        source_cluster_id: mark.source.cluster_id,
+        next: next(&mark, phase, endpoints.is_some()).to_owned(),
+        source_endpoints: endpoints.unwrap_or_default(),
+        revision,
+        source_revision: figures.source_revision,
+        lag_revisions: lag_revisions.unwrap_or(0).max(0),
+        lag_millis: lag.and_then(|lag| lag.try_into().ok()),
+        cut_revision: mark.cut_revision,
+        way_back_until: mark.way_back_until,
+        stray_revisions: stray_revisions(local, &mark),
+        activity: figures.activity,
+        problem: match stray_revisions(local, &mark) {
+            0 if mark.problem.is_empty() => figures.problem,
+            0 => mark.problem.clone(),
+            _ => format!(
+                "etcd has taken writes that this cluster does not have, and is fenced again; `etcdctl watch --prefix '' --rev={}` there lists them",
+                mark.mirrored_revision + 1
+            ),
+        },
+    }
+}
+
+/// Removing `--follow` acknowledges them.
+fn stray_revisions(local: &Local, mark: &MoveMark) -> i64 {
+    match local.link {
+        Some(_) => (mark.stray_revision - mark.mirrored_revision).max(0),
+        None => 0,
+    }
+}
+
+fn next(mark: &MoveMark, phase: MovePhase, has_source: bool) -> &'static str {
+    use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning, Seeding};
+    let is_unsettled = mark.unsettled() != MovePhase::None;
+    match (phase, mark.source.kind()) {
+        (MovePhase::None, _) if has_source => {
+            "this cluster had data, so it follows only after a switch to its standby; a move needs empty data directories"
+        }
+        (MovePhase::None, _) => {
+            "to move from etcd or to keep a standby, start a new cluster with --follow"
+        }
+        _ if mark.is_halted => {
+            "point the clients at the source, and start this cluster again from empty data directories; or keep this copy with `quoinctl move promote`"
+        }
+        (Seeding, _) => "wait for the phase following, with `quoinctl move status --wait`",
+        (Following, SourceKind::Etcd) if is_unsettled => {
+            "the leader lifts its fence from etcd; if it cannot reach etcd, run `etcdctl alarm disarm` there"
+        }
+        (Following, _) if is_unsettled => {
+            "the leader lifts its fence from the source; if it cannot reach it, run `quoinctl move abort --force` there"
+        }
+        (Following, SourceKind::Etcd) => {
+            "point etcd's clients at this cluster, then run `quoinctl move rehearse` and `quoinctl move cut`"
+        }
+        (Following, _) => {
+            "`quoinctl move cut` switches to this standby; if the source is lost, `quoinctl move promote` does"
+        }
+        (Cutting | Returning, _) => {
+            "writes are held until the leader finishes or falls back; if there is no leader, start this cluster's members, and do not lift the fence by hand"
+        }
+        (Open, _) if mark.has_way_back() => {
+            "`quoinctl move back` returns to etcd; to stay, run `quoinctl move finish`, then stop etcd"
+        }
+        (Open, SourceKind::Etcd) if has_source => {
+            "stop etcd, and remove --follow at the members' next restart"
+        }
+        (Open, SourceKind::Quoin) if mark.is_promoted => {
+            "point the clients at this cluster; the old source can follow it from empty data directories"
+        }
+        (Open, _) if !mark.standbys.is_empty() || !mark.is_of_etcd() => {
+            "clients write to this cluster; `quoinctl move cut` on a standby switches over"
+        }
+        (Open, _) => "the move is complete",
+        (Fenced, _) => {
+            "the standby ends this; if `quoinctl move status` there shows following, or if it is lost for good, run `quoinctl move abort --force` here"
+        }
+        (Deposed, _) => {
+            "point the clients at the old standby; `quoinctl snapshot save` keeps this cluster's last writes, and it can follow again from empty data directories"
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! The checks of a rehearsal. Each adds findings, and changes neither cluster.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures_util::{StreamExt, future::join_all};
+use prost::Message;
+use quoin_base::blocking;
+use quoin_proto::etcdserverpb::{HashKvResponse, StatusResponse};
+use quoin_proto::quoinapipb::finding::Kind;
+use quoin_state::alarm::describe;
+use tokio::time::{sleep, timeout};
+
+use super::verb::Verb;
+use crate::error::Result;
+use crate::inbound::Following;
+use crate::source::fence::{self, Fence};
+use crate::source::{
+    Connection, Link,
+    census::{self, Census},
+    path,
+};
+
+/// etcd reads all its records for a hash.
+const HASH_TIMEOUT: Duration = Duration::from_secs(600);
+/// Hashes are comparable only at one compact revision, and either side may compact meanwhile.
+const HASH_ATTEMPTS: usize = 4;
+const HASH_CATCH_UP: Duration = Duration::from_secs(2);
+/// The census looks at etcd this often, this far apart.
+const CENSUS_SAMPLES: u32 = 8;
+const CENSUS_PAUSE: Duration = Duration::from_millis(250);
+
+impl Verb {
+    pub(super) async fn check_alarms(&mut self, source: &Connection) -> Result<()> {
+        let local = self.local.clone();
+        let own_fence = Fence::of(&local.mark());
+        for alarm in fence::alarms(source)
+            .await?
+            .iter()
+            .filter(|it| !own_fence.covers(it))
+        {
+            // Only etcd's fence is an alarm, which another can override.
+            let kind = if source.is_etcd() {
+                Kind::Failure
+            } else {
+                Kind::Obstacle
+            };
+            self.note(
+                kind,
+                format!(
+                    "the source has the alarm {}; remove its cause, and disarm it",
+                    describe(alarm)
+                ),
+            );
+        }
+        for alarm in local.state.alarms.list(0) {
+            self.note(
+                Kind::Obstacle,
+                format!(
+                    "this cluster has the alarm {}; see `quoinctl alarm list`",
+                    describe(&alarm)
+                ),
+            );
+        }
+        Ok(())
+    }
+
+    /// A follower takes its source's data beyond its own quota, and would refuse writes once open.
+    pub(super) async fn check_quotas(&mut self, source: &Connection) -> Result<()> {
+        let is_tight = |bytes: u64, quota: u64| quota > 0 && bytes > quota / 10 * 9;
+        let bytes = self.local.state.backend.sizes().allocated_bytes;
+        if let Some(quota) = self
+            .local
+            .quota_bytes
+            .filter(|quota| is_tight(bytes, *quota))
+        {
+            self.note(Kind::Obstacle, format!("this cluster uses {bytes} bytes of its quota of {quota}; raise --quota-backend-bytes"));
+        }
+        if source.is_etcd() {
+            let bytes = source
+                .call::<StatusResponse>(path::STATUS, &())
+                .await?
+                .db_size
+                .unsigned_abs();
+            let metrics = self
+                .local
+                .link()?
+                .metrics(source.position)
+                .await
+                .unwrap_or_default();
+            let quota = census::sum(&metrics, "etcd_server_quota_backend_bytes", |_| true);
+            if let Some(quota) = quota.filter(|quota| is_tight(bytes, quota.unsigned_abs())) {
+                self.note(Kind::Obstacle, format!("etcd uses {bytes} bytes of its quota of {quota}, and its NOSPACE can undo the fence; compact and defragment it"));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn check_hash(
+        &mut self,
+        source: &Connection,
+        following: Option<&Following>,
+    ) -> Result<()> {
+        let local = self.local.clone();
+        let (store, _activity) = (&local.state.store, local.begin("comparing hashes"));
+        for _ in 0..HASH_ATTEMPTS {
+            let theirs = HashKvResponse::decode(
+                source
+                    .call_encoded(path::HASH, Vec::new().into(), HASH_TIMEOUT)
+                    .await?,
+            )?;
+            // Older etcds name the hashed revision only in the header.
+            let revision = match theirs.hash_revision {
+                0 => theirs.header.unwrap_or_default().revision,
+                named => named,
+            };
+            let _ = timeout(HASH_CATCH_UP, local.reached(revision)).await;
+            if store.compact_revision() < theirs.compact_revision
+                && let Some(polls) = following.and_then(|it| it.polls.as_ref())
+            {
+                polls.lock().await.sync(false).await?;
+            }
+            // A compaction at revision 1 or below removes nothing, and no poll notices it.
+            let is_comparable = |own: i64, compacted: i64| {
+                own >= revision && compacted.max(1) == theirs.compact_revision.max(1)
+            };
+            let _ = timeout(
+                HASH_CATCH_UP,
+                local
+                    .applied
+                    .wait_until(|| is_comparable(store.revision(), store.compact_revision())),
+            )
+            .await;
+            let view = store.read();
+            if is_comparable(view.revision(), view.compact_revision()) {
+                match blocking::spawn(move || view.hash_kv(revision)).await??.hash {
+own if own == theirs.hash => self.note(Kind::Ok, format!("keys and history are equal at revision {revision} (HashKV {own})")),
+own => self.note(Kind::Failure, format!("HashKV at revision {revision} is {own} here and {} at {}; compare the members there with `endpoint hashkv --cluster`, and seed a new cluster", theirs.hash, source.endpoint)),
+}
+                return Ok(());
+            }
+        }
+        self.note(Kind::Obstacle, "the hashes could not be compared, because of the lag or of frequent compactions; try again");
+        Ok(())
+    }
+
+    /// `watched` is the member on which this cluster has a watch stream.
+    pub(super) async fn check_clients(
+        &mut self,
+        etcd: &Connection,
+        watched: Option<u64>,
+    ) -> Result<()> {
+        let local = self.local.clone();
+        let (link, _activity) = (local.link()?, local.begin("looking for clients of etcd"));
+        let dialled: Vec<_> = link.dial_all().collect().await;
+        let positions: BTreeMap<_, _> = dialled
+            .into_iter()
+            .flatten()
+            .map(|it| (it.member_id, it.position))
+            .collect();
+        let (members, before) = (etcd.voters().await?, self.response.findings.len());
+        let looks = members.iter().map(|member| {
+            clients(
+                link,
+                positions.get(&member.id).copied(),
+                watched == Some(member.id),
+            )
+        });
+        for (found, member) in join_all(looks).await.into_iter().zip(&members) {
+            let name = format!("etcd's member {:?} ({:x})", member.name, member.id);
+            match found {
+                Ok(Some(signs)) if signs.is_empty() => {}
+                Ok(Some(signs)) => self.note(
+                    Kind::Obstacle,
+                    format!(
+                        "{name} still has clients: {}; `ss -tn` on its host shows their addresses",
+                        signs.join(", ")
+                    ),
+                ),
+                Ok(None) => self.note(
+                    Kind::Obstacle,
+                    format!("{name} is down or missing from --follow, so its clients are unknown"),
+                ),
+                Err(error) => self.note(
+                    Kind::Obstacle,
+                    format!("the clients of {name} are unknown: {error}"),
+                ),
+            }
+        }
+        if self.response.findings.len() == before {
+            self.note(Kind::Ok, format!("etcd had no other client's stream or call for {:?}; an idle client does not show", CENSUS_PAUSE * CENSUS_SAMPLES));
+        }
+        Ok(())
+    }
+}
+
+/// The signs of clients at one member. Only streams that are open in every sample count, which
+/// leaves out this cluster's short ones.
+async fn clients(
+    link: &Link,
+    position: Option<usize>,
+    is_watched: bool,
+) -> Result<Option<Vec<String>>> {
+    let Some(position) = position else {
+        return Ok(None);
+    };
+    let first = Census::take(link, position).await?;
+    let (mut watches, mut renewals, mut calls) = (first.watch_streams, first.renewal_streams, 0);
+    for _ in 0..CENSUS_SAMPLES {
+        sleep(CENSUS_PAUSE).await;
+        let next = Census::take(link, position).await?;
+        (watches, renewals) = (
+            watches.min(next.watch_streams),
+            renewals.min(next.renewal_streams),
+        );
+        calls = next.foreign_calls - first.foreign_calls;
+    }
+    let signs = [
+        (watches - i64::from(is_watched), "watch streams"),
+        (renewals, "keepalive streams"),
+        (calls, "new calls"),
+    ];
+    let seen = signs.into_iter().filter(|(count, _)| *count > 0);
+    Ok(Some(
+        seen.map(|(count, what)| format!("{what} {count}"))
+            .collect(),
+    ))
+}

@@ -1,0 +1,285 @@
+//! The cut: commit the intent, fence the source, drain it, and open.
+//!
+//! Whatever fails after the intent, the next session's `Attach` commits `Following`, unless `Open`
+//! is in the log before it. Only then is the fence lifted.
+
+use std::time::Duration;
+
+use quoin_base::error_chain::error_chain;
+use quoin_failpoint::failpoint;
+use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, finding::Kind};
+use quoin_state::cluster::unix_milliseconds;
+use quoin_state::moving::{MoveStep, Opening};
+use tokio::time::{Instant, sleep};
+
+use super::verb::{SESSION_TIMEOUT, Verb, Work};
+use crate::error::{Error, Result, within};
+use crate::inbound::{Following, Polls};
+use crate::member::step;
+use crate::source::fence::{self, Fence};
+use crate::source::path;
+
+/// etcd's leader may apply a grant later than the member that lists it.
+const LEASE_RETRY_PAUSE: Duration = Duration::from_millis(10);
+
+impl Verb {
+    pub(super) async fn rehearse_cut(&mut self) -> Result<()> {
+        let following = self.following().await?;
+        let Following {
+            session, source, ..
+        } = &*following;
+        catch_up(&following).await?;
+        if let Some(polls) = &following.polls {
+            let _activity = session.begin("comparing leases and users");
+            polls.lock().await.sync(true).await?;
+        }
+        self.check_alarms(source).await?;
+        self.check_quotas(source).await?;
+        self.check_hash(source, Some(&following)).await?;
+        match source.is_etcd() {
+            true => self.check_clients(source, Some(source.member_id)).await?,
+            false => self.check_primary(&source.call(path::MOVE_STATUS, &()).await?),
+        }
+        self.estimate_pause(dry_run(&following).await?);
+        Ok(())
+    }
+
+    fn check_primary(&mut self, status: &MoveStatusResponse) {
+        if status.phase() != MovePhase::Open {
+            self.note(
+                Kind::Failure,
+                "the source takes no writes itself; see `quoinctl move status` there",
+            );
+        } else if status.way_back_until != 0 {
+            self.note(
+                Kind::Failure,
+                "the source keeps a way back to etcd; run `quoinctl move finish` there",
+            );
+        } else if status.source_endpoints.is_empty() {
+            self.note(
+                Kind::Warning,
+                "the source has no --follow, and needs it to become this cluster's standby",
+            );
+        }
+    }
+
+    pub(super) async fn cut(&mut self) -> Result<()> {
+        let following = self.following().await?;
+        let session = &following.session;
+        let _activity = session.begin("cutting");
+        let mut polls = match &following.polls {
+            Some(polls) => Some(polls.lock().await),
+            None => None,
+        };
+        if let Some(polls) = &mut polls {
+            polls.sync(false).await?;
+        }
+        catch_up(&following).await?;
+        step(|| {
+            failpoint!("move-before-intent");
+        })
+        .await;
+        let (began, _ends) = (Instant::now(), session.ended.drop_guard_ref());
+        let opened = self.fence_and_open(&following, polls.as_deref_mut()).await;
+        self.set_pause(began.elapsed());
+        if let Err(error) = opened {
+            self.conclude(session).await?;
+            if session.mark().follows() {
+                self.note(
+                    Kind::Failure,
+                    format!(
+                        "the cut fell back, and can be repeated: {}",
+                        error_chain(&error)
+                    ),
+                );
+                return self.await_settled().await;
+            }
+        }
+        let revision = session.mark().cut_revision;
+        self.note(
+            Kind::Ok,
+            format!("fenced the source at revision {revision}; this cluster takes the writes"),
+        );
+        if !following.source.is_etcd() {
+            match self
+                .wait_for("the source", |work| {
+                    matches!(work, Work::Released(_)).then_some(())
+                })
+                .await
+            {
+                Ok(()) => self.note(Kind::Ok, "the old source is a standby of this cluster now"),
+                Err(_) => self.note(
+                    Kind::Warning,
+                    "the old source stays fenced, and becomes a standby when it is reached again",
+                ),
+            }
+        }
+        Ok(())
+    }
+
+    async fn fence_and_open(&self, following: &Following, polls: Option<&mut Polls>) -> Result<()> {
+        let session = &following.session;
+        session.commit(MoveStep::Cut(())).await?;
+        let drained = async {
+            step(|| {
+                failpoint!("move-before-fence");
+            })
+            .await;
+            match polls {
+                Some(polls) => drain_etcd(following, polls).await,
+                None => drain_quoin(following).await,
+            }
+        };
+        let drained = within(
+            self.pause_max(),
+            "the fence and the last changes",
+            session.ended.run_until_cancelled(drained),
+        );
+        let mut opening = drained
+            .await?
+            .ok_or(Error::Fence("the stream of changes broke"))??;
+        if following.source.is_etcd() && self.request.way_back_seconds > 0 {
+            opening.way_back_until =
+                unix_milliseconds() + 1000 * i64::from(self.request.way_back_seconds);
+        }
+        step(|| {
+            failpoint!("move-before-open");
+        })
+        .await;
+        session.commit(MoveStep::Open(opening)).await
+    }
+
+    /// Waits until the source has no fence of this cluster.
+    pub(super) async fn await_settled(&mut self) -> Result<()> {
+        let settled = self.local.state.moving.wait_for(|mark| {
+            mark.phase() != MovePhase::Cutting && mark.unsettled() == MovePhase::None
+        });
+        within(
+            SESSION_TIMEOUT,
+            "the source, which may still be fenced",
+            settled,
+        )
+        .await?;
+        if !self.local.mark().follows() {
+            return Err(Error::Superseded);
+        }
+        self.note(
+            Kind::Ok,
+            "the source is not fenced and takes the writes; this cluster follows it",
+        );
+        Ok(())
+    }
+}
+
+async fn catch_up(
+    Following {
+        session, source, ..
+    }: &Following,
+) -> Result<()> {
+    within(
+        SESSION_TIMEOUT,
+        "this cluster to catch up",
+        session.reached(source.revision().await?),
+    )
+    .await
+}
+
+/// Times the calls and commits of a cut, with harmless ones in place of the fence and the phases.
+async fn dry_run(following: &Following) -> Result<Duration> {
+    let Following {
+        session, source, ..
+    } = following;
+    let mut polls = match &following.polls {
+        Some(polls) => Some(polls.lock().await),
+        None => None,
+    };
+    let began = Instant::now();
+    for _ in 0..2 {
+        session.commit(MoveStep::Rows(Default::default())).await?;
+    }
+    fence::alarms(source).await?;
+    catch_up(following).await?;
+    if let Some(polls) = &mut polls {
+        polls.differences(false).await?;
+        polls.has_same_auth().await?;
+        fence::alarms(source).await?;
+        source.revision().await?;
+    }
+    Ok(began.elapsed())
+}
+
+async fn drain_etcd(
+    Following {
+        session, source, ..
+    }: &Following,
+    polls: &mut Polls,
+) -> Result<Opening> {
+    let fence = Fence::of(&session.mark());
+    let raised = fence.raise(source).await?;
+    before_drain().await;
+    // etcd 3.4 answers an alarm without a revision.
+    let revision = source.revision().await?;
+    session.reached(revision).await;
+    let rows = loop {
+        match polls.differences(false).await? {
+            (rows, true) => break rows,
+            _ => sleep(LEASE_RETRY_PAUSE).await,
+        }
+    };
+    step(|| {
+        failpoint!("move-before-check");
+    })
+    .await;
+    if !polls.has_same_auth().await? {
+        return Err(Error::Fence("etcd's users or roles have changed"));
+    }
+    let alarms = fence::alarms(source).await?;
+    if !alarms.contains(&raised) {
+        return Err(Error::Fence("the alarm was disarmed"));
+    }
+    if !alarms.iter().all(|alarm| fence.covers(alarm)) {
+        return Err(Error::Fence(
+            "etcd has another alarm, or another cluster's fence",
+        ));
+    }
+    if source.revision().await? != revision {
+        return Err(Error::Fence("etcd has taken a write"));
+    }
+    Ok(Opening {
+        revision,
+        rows,
+        way_back_until: 0,
+    })
+}
+
+async fn drain_quoin(
+    Following {
+        session,
+        source,
+        index,
+        ..
+    }: &Following,
+) -> Result<Opening> {
+    let fenced = session.announce(source).await?;
+    if (fenced.phase(), fenced.fenced_by) != (MovePhase::Fenced, session.mark().instance) {
+        return Err(Error::Fence(
+            "the source refused it; see `quoinctl move status` there",
+        ));
+    }
+    before_drain().await;
+    let _ = index
+        .subscribe()
+        .wait_for(|index| *index >= fenced.index)
+        .await;
+    Ok(Opening {
+        revision: fenced.revision,
+        ..Opening::default()
+    })
+}
+
+async fn before_drain() {
+    step(|| {
+        failpoint!("move-before-drain");
+    })
+    .await;
+}

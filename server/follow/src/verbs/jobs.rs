@@ -1,0 +1,147 @@
+//! Runs one verb at a time in a task of its own, so that it outlives a caller who leaves.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use parking_lot::Mutex;
+use quoin_base::error_chain::error_chain;
+use quoin_proto::quoinapipb::{MovePhase, MoveRequest, MoveResponse, finding::Kind, move_request};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::verb::{Verb, Work};
+use crate::error::{Error, Result};
+use crate::member::Local;
+
+/// Jobs whose outcomes wait for their callers.
+const JOBS_MAX: usize = 16;
+
+pub(crate) type Outcome = watch::Receiver<Option<MoveResponse>>;
+
+/// The latest jobs, the newest first. Only that one can be running.
+#[derive(Debug, Default)]
+pub(crate) struct Jobs(Mutex<VecDeque<Job>>);
+
+#[derive(Clone, Debug)]
+struct Job {
+    id: u64,
+    aborted: CancellationToken,
+    outcome: Outcome,
+}
+
+impl Jobs {
+    pub(crate) fn find(&self, id: u64) -> Option<Outcome> {
+        self.0
+            .lock()
+            .iter()
+            .find(|job| job.id == id)
+            .map(|job| job.outcome.clone())
+    }
+
+    /// `None` while another verb runs, unless this one aborts it.
+    pub(crate) fn start(
+        &self,
+        local: &Arc<Local>,
+        term: u64,
+        work: watch::Receiver<Work>,
+        id: u64,
+        request: MoveRequest,
+    ) -> Option<Outcome> {
+        let mut jobs = self.0.lock();
+        let running = jobs
+            .front()
+            .filter(|job| job.outcome.borrow().is_none())
+            .cloned();
+        if running.is_some() && request.verb() != move_request::Verb::Abort {
+            return None;
+        }
+        let ((done, outcome), aborted) = (watch::channel(None), CancellationToken::new());
+        jobs.push_front(Job {
+            id,
+            aborted: aborted.clone(),
+            outcome: outcome.clone(),
+        });
+        jobs.truncate(JOBS_MAX);
+        let mut verb = Verb {
+            local: Arc::clone(local),
+            work,
+            request,
+            response: MoveResponse::default(),
+        };
+        local.tasks.spawn_until_stopped("move verb", async move {
+            if let Some(mut running) = running {
+                running.aborted.cancel();
+                let _ = running.outcome.wait_for(Option::is_some).await;
+                verb.note(Kind::Ok, "ended the verb that was under way");
+            }
+            let local = Arc::clone(&verb.local);
+            let result = tokio::select! {
+            biased;
+            result = Box::pin(verb.run()) => result,
+            () = local.deposed_from(term) => Err(Error::Superseded),
+            () = aborted.cancelled() => Err(Error::Aborted),
+            };
+            if let Err(error) = result {
+                verb.note(Kind::Failure, error_chain(&error));
+            }
+            verb.response.is_done = verb.may_go_on();
+            let findings: Vec<_> = verb.response.findings.iter().map(|it| &it.text).collect();
+            tracing::info!(
+                verb = request.verb().as_str_name(),
+                is_done = verb.response.is_done,
+                pause_micros = verb.response.pause_micros,
+                ?findings,
+                "a verb of the move has ended"
+            );
+            done.send_replace(Some(verb.response));
+        });
+        Some(outcome)
+    }
+}
+
+impl Verb {
+    async fn run(&mut self) -> Result<()> {
+        use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning, Seeding};
+        use move_request::Verb::{Abort, Back, Cut, Finish, Promote, Rehearse};
+        self.local.gate.pass().await?;
+        let (verb, mark) = (self.request.verb(), self.local.mark());
+        let refusal = match (verb, self.local.phase()) {
+            (_, MovePhase::None) => "this cluster follows no other",
+            (Rehearse | Cut, Following) if mark.is_halted => "this cluster has stopped following",
+            (Rehearse | Cut, Following) => {
+                self.rehearse_cut().await?;
+                return match verb == Cut && self.may_go_on() {
+                    true => self.cut().await,
+                    false => Ok(()),
+                };
+            }
+            (Rehearse | Back, Open) if mark.has_way_back() => {
+                return self.back(verb == Rehearse).await;
+            }
+            (Promote, Following) => return self.promote().await,
+            (Finish, Open) if mark.is_of_etcd() => return self.finish().await,
+            (Abort, Seeding | Following | Cutting) => return self.await_settled().await,
+            (Abort, Fenced | Deposed) => return self.reopen().await,
+            (Abort, Open | Returning) if !self.response.findings.is_empty() => {
+                self.note(
+                    Kind::Warning,
+                    "the cut had been made, and this cluster takes the writes",
+                );
+                return Ok(());
+            }
+            (Abort, Open) => "this cluster takes the writes, and there is no cut to abort",
+            (Rehearse | Back, Open) if mark.is_of_etcd() => {
+                "the way back is closed; `quoinctl export --to-etcd` returns to etcd with a stop"
+            }
+            (Rehearse | Back, Open) => {
+                "this cluster takes the writes; `quoinctl move cut` on its standby switches over"
+            }
+            (Cut | Promote, Open) => "this cluster takes the writes already",
+            (Back, Following) => "the source takes the writes already",
+            (Finish, _) => "there is no way back to close",
+            (_, Seeding) => "this cluster has no whole copy of its source yet",
+            (_, Cutting | Returning | Fenced | Deposed) => "this phase does not allow that",
+        };
+        self.note(Kind::Failure, refusal);
+        Ok(())
+    }
+}

@@ -1,0 +1,11 @@
+//! The operator's verbs, which the leader runs beside its session.
+
+mod back;
+mod checks;
+mod cut;
+mod jobs;
+mod manual;
+mod verb;
+
+pub(crate) use jobs::Jobs;
+pub(crate) use verb::Work;

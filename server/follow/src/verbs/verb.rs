@@ -1,0 +1,119 @@
+//! A verb under way: its request, its findings so far, and the leader's session.
+
+use std::{sync::Arc, time::Duration};
+
+use quoin_proto::quoinapipb::{Finding, MoveRequest, MoveResponse, finding::Kind};
+use tokio::sync::watch;
+
+use crate::error::{Error, Result, within};
+use crate::{inbound::Following, member::Local, outbound::Guarding, session::Session};
+
+/// How long a verb waits for the leader's session to get somewhere.
+pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+
+/// How far the leader's current session has come.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum Work {
+    #[default]
+    None,
+    Attached(Session),
+    Following(Arc<Following>),
+    Guarding(Arc<Guarding>),
+    /// The old Quoin knows that this cluster has opened.
+    Released(Session),
+}
+
+pub(super) struct Verb {
+    pub(super) local: Arc<Local>,
+    pub(super) work: watch::Receiver<Work>,
+    pub(super) request: MoveRequest,
+    pub(super) response: MoveResponse,
+}
+
+impl Work {
+    fn is_running(&self) -> bool {
+        let session = match self {
+            Self::None => return false,
+            Self::Attached(session) | Self::Released(session) => session,
+            Self::Following(following) => &following.session,
+            Self::Guarding(guarding) => &guarding.session,
+        };
+        !session.ended.is_cancelled()
+    }
+}
+
+impl Verb {
+    pub(super) fn note(&mut self, kind: Kind, text: impl Into<String>) {
+        self.response.findings.push(Finding {
+            kind: kind.into(),
+            text: text.into(),
+        });
+    }
+
+    pub(super) fn may_go_on(&self) -> bool {
+        let stops = |it: &Finding| {
+            it.kind() == Kind::Failure || it.kind() == Kind::Obstacle && !self.request.force
+        };
+        !self.response.findings.iter().any(stops)
+    }
+
+    pub(super) fn pause_max(&self) -> Duration {
+        match self.request.pause_millis_max {
+            0 => PAUSE_MAX,
+            millis => Duration::from_millis(millis.into()),
+        }
+    }
+
+    pub(super) fn set_pause(&mut self, pause: Duration) {
+        self.response.pause_micros = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
+    }
+
+    pub(super) fn estimate_pause(&mut self, pause: Duration) {
+        self.set_pause(pause);
+        let max = self.pause_max();
+        if pause > max {
+            self.note(Kind::Obstacle, format!("writes would pause for about {pause:.1?}, and at most {max:?} is allowed; raise --max-pause"));
+        }
+    }
+
+    /// Waits for a running session of which `pick` takes something.
+    pub(super) async fn wait_for<T>(
+        &mut self,
+        what: &'static str,
+        pick: fn(&Work) -> Option<T>,
+    ) -> Result<T> {
+        let found = self
+            .work
+            .wait_for(|work| work.is_running() && pick(work).is_some());
+        let found = within(SESSION_TIMEOUT, what, found).await?;
+        found
+            .ok()
+            .and_then(|work| pick(&work))
+            .ok_or(Error::Superseded)
+    }
+
+    pub(super) async fn following(&mut self) -> Result<Arc<Following>> {
+        self.wait_for("the leader to follow the source", |work| match work {
+            Work::Following(it) => Some(Arc::clone(it)),
+            _ => None,
+        })
+        .await
+    }
+
+    /// Ends `session`, and waits until the log has decided what became of its commands.
+    pub(super) async fn conclude(&self, session: &Session) -> Result<()> {
+        session.ended.cancel();
+        let decided = self
+            .local
+            .state
+            .moving
+            .wait_for(|mark| mark.session > session.number);
+        within(
+            SESSION_TIMEOUT,
+            "this cluster's quorum; see `quoinctl move status`",
+            decided,
+        )
+        .await
+    }
+}

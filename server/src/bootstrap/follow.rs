@@ -1,0 +1,124 @@
+//! Connects a live move to a member: its source, its metrics, and the tasks that it suspends.
+
+use std::sync::Arc;
+
+use quoin_base::config::ServerConfig;
+use quoin_base::task_set::TaskSet;
+use quoin_base::telemetry::metrics::{Metrics, SourceKind};
+use quoin_follow::{Mover, Source};
+use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse};
+use quoin_state::proposal::LeaderView;
+use tokio::sync::watch;
+
+use super::start_error::StartError;
+use crate::{peer::SourceDialer, service::Context};
+
+/// The folder for downloads, in the member's directory.
+const SCRATCH: &str = "follow";
+/// The spool's share of `--memory-limit`, and its cap.
+const SPOOL_DIVISOR: u64 = 8;
+const SPOOL_BYTES_MAX: u64 = 1 << 30;
+/// As much as an entry of clients' writes holds.
+const BATCH_BYTES: usize = 512 << 10;
+/// etcd's cost of a watch that starts in the past grows with the square of the distance.
+const BACKLOG_REVISIONS_MAX: i64 = 20_000;
+
+/// A gauge's name, help and value.
+type Family = (&'static str, &'static str, fn(&MoveStatusResponse) -> f64);
+
+const FAMILIES: [Family; 6] = [
+    (
+        "quoin_move_phase",
+        "0 none, 1 seeding, 2 following, 3 cutting, 4 open, 5 returning, 6 fenced, 7 deposed.",
+        |status| status.phase.into(),
+    ),
+    (
+        "quoin_move_lag_revisions",
+        "Revisions that this cluster lacks of its source, or etcd of it on the way back.",
+        |status| status.lag_revisions as f64,
+    ),
+    (
+        "quoin_move_lag_seconds",
+        "Time since the receiving side was last seen current; 0 if that is unknown.",
+        |status| status.lag_millis() as f64 / 1000.0,
+    ),
+    (
+        "quoin_move_has_problem",
+        "1 while `quoinctl move status` names a problem, else 0.",
+        |status| (!status.problem.is_empty()).into(),
+    ),
+    (
+        "quoin_move_way_back_open",
+        "1 while this cluster keeps the old etcd current, else 0.",
+        |status| (status.way_back_until != 0).into(),
+    ),
+    (
+        "quoin_move_stray_revisions",
+        "Revisions that etcd made after the cut, and that this cluster does not have.",
+        |status| status.stray_revisions as f64,
+    ),
+];
+
+/// `None` without `--follow`. Sends no request.
+pub(super) fn source(config: &ServerConfig) -> Result<Option<Source>, StartError> {
+    let Some(follow) = &config.extended().follow else {
+        return Ok(None);
+    };
+    Ok(Some(Source {
+        endpoints: follow
+            .endpoints
+            .iter()
+            .map(|url| url.as_str().to_owned())
+            .collect(),
+        dial: Arc::new(SourceDialer::new(follow).map_err(StartError::Follow)?),
+        login: follow.login.clone(),
+        scratch: config.member_directory().join(SCRATCH),
+        key_file: config.encryption_key_file.clone(),
+        spool_bytes: SPOOL_BYTES_MAX.min(config.memory.limit_bytes / SPOOL_DIVISOR) as u32,
+        batch_bytes: BATCH_BYTES,
+        backlog_revisions_max: BACKLOG_REVISIONS_MAX,
+    }))
+}
+
+/// Removes a download that a crash has left, if any. The caller has locked the data directory.
+pub(super) fn remove_download(config: &ServerConfig) {
+    let _ = std::fs::remove_dir_all(config.member_directory().join(SCRATCH));
+}
+
+/// The leadership as a task sees it that must pause in some phases: there is no leader then.
+pub(super) fn leader_unless(
+    context: &Context,
+    tasks: &TaskSet,
+    pauses: fn(MovePhase) -> bool,
+) -> watch::Receiver<LeaderView> {
+    let (mut leader, mover, moving) = (
+        context.leader.clone(),
+        context.mover.clone(),
+        context.moving.clone(),
+    );
+    let is_paused = move || mover.closed_phase().is_some_and(pauses);
+    let (sender, view) = watch::channel(LeaderView::default());
+    let applied = context.header.applied.clone();
+    tasks.spawn_until_stopped("phase of the move", async move {
+        loop {
+            let (mut now, was_paused) = (*leader.borrow_and_update(), is_paused());
+            now.leader = now.leader.filter(|_| !was_paused);
+            sender.send_if_modified(|view| std::mem::replace(view, now) != now);
+            tokio::select! {
+            biased;
+            changed = leader.changed() => if changed.is_err() { return; },
+            () = moving.wait_for(|_| is_paused() != was_paused) => {}
+            // A member that replays its log can find that its cluster is not empty after all.
+            () = applied.wait_until(|| !is_paused()), if was_paused => {}
+            }
+        }
+    });
+    view
+}
+
+pub(super) fn export_metrics(metrics: &Metrics, mover: &Mover) {
+    for (name, help, read) in FAMILIES {
+        let status = mover.weak_status();
+        metrics.add_source(SourceKind::Gauge, name, help, &[], move || read(&status()));
+    }
+}

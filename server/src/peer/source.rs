@@ -1,0 +1,174 @@
+//! The sockets to the cluster that `--follow` names.
+
+use std::task::{Context, Poll};
+use std::{io, time::Duration};
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, ready};
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use http_body_util::{BodyExt, Empty, Limited};
+use quoin_base::config::{FollowConfig, Url};
+use quoin_follow::{
+    CLIENT_VERSION, Call, Dial, MESSAGE_BYTES_MAX, Opaque, Replies, Wire, WireError,
+};
+use quoin_tls::{Connector, Credentials, Identity, LoadError, Settings};
+use tokio_util::task::AbortOnDropHandle;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::transport::{Channel, Endpoint, Uri};
+use tonic_prost::ProstCodec;
+use tower_service::Service;
+
+use super::grpc::GrpcConnector;
+
+/// etcd closes a connection that pings more often than every 5 s.
+const KEEPALIVE: Duration = Duration::from_secs(10);
+/// A stream that is not read must leave the connection's window open for the others.
+const STREAM_WINDOW_BYTES: u32 = 8 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 8 * STREAM_WINDOW_BYTES;
+/// With `--metrics=extensive`, etcd's have about 300 KB.
+const METRICS_BYTES_MAX: usize = 8 << 20;
+
+#[derive(Debug)]
+pub(crate) struct SourceDialer {
+    urls: Vec<Url>,
+    grpc: Connector,
+    http: Connector,
+}
+
+#[derive(Debug)]
+struct Connection(Channel);
+
+/// Fails tonic's attempts to reconnect.
+struct ConnectOnce(Option<GrpcConnector>);
+
+impl SourceDialer {
+    pub(crate) fn new(config: &FollowConfig) -> Result<Self, LoadError> {
+        let credentials = Credentials::load(Settings {
+            identity: config
+                .identity
+                .clone()
+                .map(|(certificate, key)| Identity::new(certificate, key)),
+            trusted_ca: config.trusted_ca.clone().map(Into::into),
+            ..Settings::default()
+        })?;
+        Ok(Self {
+            urls: config.endpoints.clone(),
+            grpc: credentials.connector(&["h2"]),
+            http: credentials.connector(&["http/1.1"]),
+        })
+    }
+
+    /// The connector for an endpoint, and its authority.
+    fn connector(&self, endpoint: usize, tls: &Connector) -> (GrpcConnector, &str) {
+        let url = &self.urls[endpoint];
+        (
+            GrpcConnector {
+                url: url.clone(),
+                tls: tls.clone(),
+            },
+            url.socket_path().map_or(url.address(), |_| "localhost"),
+        )
+    }
+
+    async fn get_metrics(&self, endpoint: usize) -> Result<Bytes, tonic::codegen::StdError> {
+        let (mut connector, host) = self.connector(endpoint, &self.http);
+        let (mut sender, connection) =
+            hyper::client::conn::http1::handshake(connector.call(Uri::default()).await?).await?;
+        let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
+        let request = http::Request::get("/metrics").header(http::header::HOST, host);
+        let response = sender
+            .send_request(request.body(Empty::<Bytes>::new())?)
+            .await?;
+        if !response.status().is_success() {
+            return Err(format!("/metrics answers {}", response.status()).into());
+        }
+        Ok(Limited::new(response.into_body(), METRICS_BYTES_MAX)
+            .collect()
+            .await?
+            .to_bytes())
+    }
+}
+
+impl Dial for SourceDialer {
+    fn connect(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Box<dyn Wire>>> {
+        Box::pin(async move {
+            let (connector, authority) = self.connector(endpoint, &self.grpc);
+            let endpoint = Endpoint::from_shared(format!("http://{authority}"))
+                .map_err(io::Error::other)?
+                .http2_keep_alive_interval(KEEPALIVE)
+                .keep_alive_timeout(KEEPALIVE)
+                .initial_stream_window_size(STREAM_WINDOW_BYTES)
+                .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+            let channel = endpoint
+                .connect_with_connector(ConnectOnce(Some(connector)))
+                .await;
+            // tonic's own texts say only that the transport failed.
+            let cause = |error| {
+                io::Error::other(
+                    causes(&error)
+                        .last()
+                        .map(ToString::to_string)
+                        .unwrap_or_default(),
+                )
+            };
+            Ok(Box::new(Connection(channel.map_err(cause)?)) as _)
+        })
+    }
+
+    fn metrics(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Bytes>> {
+        self.get_metrics(endpoint)
+            .map(|body| body.map_err(io::Error::other))
+            .boxed()
+    }
+}
+
+impl Wire for Connection {
+    fn call(&self, call: Call) -> BoxFuture<'_, Result<Replies, WireError>> {
+        let mut request = tonic::Request::new(stream::iter([Opaque(call.message)]));
+        let metadata = request.metadata_mut();
+        metadata.insert("hasleader", AsciiMetadataValue::from_static("true"));
+        metadata.insert(
+            "client-api-version",
+            AsciiMetadataValue::from_static(CLIENT_VERSION),
+        );
+        if let Some(token) = call.token.and_then(|token| token.parse().ok()) {
+            metadata.insert("token", token);
+        }
+        let mut grpc =
+            tonic::client::Grpc::new(self.0.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        Box::pin(async move {
+            grpc.ready().await.map_err(|_| WireError::Closed)?;
+            let path = http::uri::PathAndQuery::from_static(call.path);
+            match grpc.streaming(request, path, ProstCodec::default()).await {
+                Ok(replies) => Ok(replies.into_inner().map_ok(|Opaque(reply)| reply).boxed()),
+                Err(status) if causes(&status).any(|cause| cause.is::<tonic::ConnectError>()) => {
+                    Err(WireError::Closed)
+                }
+                Err(status) => Err(WireError::Status(status)),
+            }
+        })
+    }
+}
+
+impl Service<Uri> for ConnectOnce {
+    type Response = <GrpcConnector as Service<Uri>>::Response;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        match self.0.take() {
+            Some(mut connector) => connector.call(uri),
+            None => ready(Err(io::ErrorKind::NotConnected.into())).boxed(),
+        }
+    }
+}
+
+fn causes<'a>(
+    error: &'a (dyn std::error::Error + 'static),
+) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> {
+    std::iter::successors(Some(error), |error| error.source())
+}

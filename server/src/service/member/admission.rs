@@ -1,0 +1,49 @@
+//! Admits a call by its row in the method table.
+
+use quoin_state::auth::Identity;
+use tonic::Status;
+
+use super::context::Context;
+use crate::service::methods::{Method, Permission};
+use crate::service::{call::Call, status};
+
+impl Context {
+    /// Applies the method's row to a call, and records the caller's identity in it.
+    ///
+    /// A call with one request message is admitted when that message has arrived. A client could
+    /// otherwise send its headers while it has a permission, and the message after losing it.
+    pub(in crate::service) async fn admit(
+        &self,
+        method: &Method,
+        call: &mut Call,
+    ) -> Result<(), Status> {
+        if !method.on_learner && self.node.is_learner() {
+            return Err(status::not_supported_for_learner());
+        }
+        if !method.in_quarantine {
+            self.check_sound()?;
+        }
+        if call.requires_leader && !self.has_leader() {
+            return Err(status::no_leader());
+        }
+        if let Some(phase) = self.mover.closed_phase() {
+            self.admit_in(phase, method, call)?;
+        }
+        if method.permission == Permission::Public || !self.auth.is_enforced() {
+            return Ok(());
+        }
+        let check = |identity: Option<&Identity>| match method.permission {
+            Permission::User => self.auth.check_authenticated(identity),
+            Permission::Root => self.auth.check_root(identity),
+            Permission::Public | Permission::PerRequest | Permission::PerMessage => Ok(()),
+        };
+        let is_per_message = method.permission == Permission::PerMessage;
+        match self.authorize_settled(call, check).await {
+            // A handler that identifies per message only needs this member to have caught up.
+            Ok(_) if is_per_message => {}
+            Err(refusal) if is_per_message && status::is_auth_refusal(&refusal) => {}
+            decided => call.identity = decided?,
+        }
+        Ok(())
+    }
+}

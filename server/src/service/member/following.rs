@@ -1,0 +1,133 @@
+//! How the services behave while another cluster takes the writes.
+
+use bytes::Bytes;
+use quoin_follow::Refusal;
+use quoin_proto::{quoinapipb::MovePhase, quoinpb::command::Request};
+use quoin_state::proposal::{ApplyError, Outcome, ProposalError, Times};
+use tonic::Status;
+
+use super::context::{Context, flatten};
+use crate::service::{call::Call, leader::calls::LeaderCall, methods::Method, status};
+
+impl Context {
+    /// Applies the method's row to the phase of a move.
+    ///
+    /// # Errors
+    /// The cluster is seeding, or is too far behind for a stream that requires a leader.
+    pub(in crate::service) fn admit_in(
+        &self,
+        phase: MovePhase,
+        method: &Method,
+        call: &Call,
+    ) -> Result<(), Status> {
+        // Before the source's users are here, any caller could add a member and so get the keys.
+        let has_users = self.store.revision() > 1;
+        match phase {
+            MovePhase::Seeding
+                if method.while_seeding || has_users && method.is_administration() =>
+            {
+                Ok(())
+            }
+            MovePhase::Seeding => Err(status::moving(Refusal::Seeding)),
+            _ if method.is_streaming && call.requires_leader && self.mover.is_stalled() => {
+                Err(status::no_leader())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// # Errors
+    /// The store may hold a part of a seed.
+    pub(crate) fn check_seeded(&self) -> Result<(), Status> {
+        match self.mover.closed_phase() {
+            Some(MovePhase::Seeding) => Err(status::moving(Refusal::Seeding)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits until a local read of keys is linearizable, also with the clients of a followed etcd.
+    ///
+    /// # Errors
+    /// As [`Self::linearize`]; or the phase allows no such read.
+    pub(crate) async fn linearize_keys(&self) -> Result<(), Status> {
+        self.linearize().await?;
+        match self.moving.takes_writes() {
+            true => Ok(()),
+            false => Box::pin(self.mover.forwarder().linearize())
+                .await
+                .map_err(status::moving),
+        }
+    }
+
+    /// The health checks' read. A standby is ready without its source, which it exists to outlive.
+    ///
+    /// # Errors
+    /// As [`Self::linearize_keys`].
+    pub(crate) async fn check_ready(&self) -> Result<(), Status> {
+        self.check_seeded()?;
+        let mark = self.moving.mark();
+        match mark.follows() && !mark.is_of_etcd() {
+            true => self.linearize().await,
+            false => self.linearize_keys().await,
+        }
+    }
+
+    /// Resolves when a watch stream that begins now must end.
+    pub(crate) fn watch_break(&self) -> impl Future<Output = Status> + Send + use<> {
+        let (moving, began) = (self.moving.clone(), self.moving.mark());
+        async move {
+            if !matches!(began.phase(), MovePhase::Seeding | MovePhase::Deposed) {
+                moving
+                    .wait_for(|mark| mark.breaks_count != began.breaks_count)
+                    .await;
+            }
+            status::moving(match moving.mark().phase() {
+                MovePhase::Deposed => Refusal::Deposed,
+                _ => Refusal::Seeding,
+            })
+        }
+    }
+
+    /// Makes a write on whichever side takes it. One that apply refused for the phase is routed again.
+    pub(super) async fn write_during_move(
+        &self,
+        call: &Call,
+        request: Request,
+    ) -> (Result<Outcome, Status>, Times) {
+        loop {
+            if !self.moving.takes_writes()
+                && let Some(mut forwarded) = self
+                    .mover
+                    .forwarder()
+                    .write(call.identity(), &request)
+                    .await
+                    .transpose()
+            {
+                if let Ok(Outcome::Keys(reply)) = &mut forwarded {
+                    self.header.complete(reply.header());
+                }
+                return (forwarded.map_err(status::moving), None);
+            }
+            match flatten(
+                self.proposer
+                    .propose_as(call.client(), call.identity(), request.clone())
+                    .await,
+            ) {
+                (Err(ProposalError::Apply(ApplyError::Moved)), _) => {}
+                (result, times) => {
+                    return (result.map_err(|error| status::proposal(&error)), times);
+                }
+            }
+        }
+    }
+
+    /// The source's answer to a call on a lease; `None` if this cluster's leader answers.
+    pub(super) async fn ask_source(&self, call: &LeaderCall) -> Result<Option<Bytes>, Status> {
+        let answer = match call {
+            LeaderCall::KeepAlive(request) => self.mover.forwarder().keep_alive(request).await,
+            LeaderCall::TimeToLive(request) => self.mover.forwarder().time_to_live(request).await,
+            _ => Ok(None),
+        };
+        answer.map_err(status::moving)
+    }
+}

@@ -1,0 +1,175 @@
+//! The state of a move on which all members agree, and its changes of phase.
+
+use quoin_proto::quoinapipb::{AnnounceRequest, MovePhase, SourceKind};
+
+/// Standbys whose epochs a source remembers.
+const STANDBYS_MAX: usize = 64;
+
+/// The value of `MOVE_ROW`; the default for a cluster without that row.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct MoveMark {
+    /// A random id. Unlike the cluster id, it differs when a cluster is founded anew.
+    #[prost(uint64, tag = "1")]
+    pub instance: u64,
+    /// Decides whether apply takes clients' writes.
+    #[prost(enumeration = "MovePhase", tag = "2")]
+    pub phase: i32,
+    /// Counts the changes of phase. A fence carries the epoch in which it was raised.
+    #[prost(uint64, tag = "3")]
+    pub epoch: u64,
+    /// Counts the leaders' sessions. Commands of an earlier session are void.
+    #[prost(uint64, tag = "4")]
+    pub session: u64,
+    /// The cluster that this one follows, or has followed last.
+    #[prost(message, required, tag = "5")]
+    pub source: SourceId,
+    /// Counts the times that watch streams and feeds had to end.
+    #[prost(uint64, tag = "6")]
+    pub breaks_count: u64,
+    /// Counts cuts and promotions.
+    #[prost(uint64, tag = "7")]
+    pub cuts_count: u64,
+    /// The last revision that came from the source before the latest of those.
+    #[prost(int64, tag = "8")]
+    pub cut_revision: i64,
+    /// The cluster opened without draining its source.
+    #[prost(bool, tag = "9")]
+    pub is_promoted: bool,
+    /// When the leader closes the way back, in milliseconds since 1970; 0 if it is closed.
+    #[prost(int64, tag = "10")]
+    pub way_back_until: i64,
+    /// After a cut, etcd's history equals this cluster's up to this revision.
+    #[prost(int64, tag = "11")]
+    pub mirrored_revision: i64,
+    /// The last revision that etcd made by itself after the cut; 0 for none.
+    #[prost(int64, tag = "12")]
+    pub stray_revision: i64,
+    /// `Cutting` or `Returning` while the source may still have the fence of that phase.
+    #[prost(enumeration = "MovePhase", tag = "13")]
+    pub unsettled: i32,
+    /// The source has another history, so the cluster no longer follows or forwards.
+    #[prost(bool, tag = "14")]
+    pub is_halted: bool,
+    /// Why the cluster halted, or why the way back closed early.
+    #[prost(string, tag = "15")]
+    pub problem: String,
+    /// The instance of the standby that has fenced this cluster and not released it; else 0.
+    #[prost(uint64, tag = "16")]
+    pub fenced_by: u64,
+    /// The last announcement of each standby, the latest first.
+    #[prost(message, repeated, tag = "17")]
+    pub standbys: Vec<AnnounceRequest>,
+}
+
+/// Identifies a source.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct SourceId {
+    /// `None` if there has never been a source.
+    #[prost(enumeration = "SourceKind", tag = "1")]
+    pub kind: i32,
+    /// From the headers of its replies.
+    #[prost(uint64, tag = "2")]
+    pub cluster_id: u64,
+    /// Its [`MoveMark::instance`]; 0 for an etcd.
+    #[prost(uint64, tag = "3")]
+    pub instance: u64,
+}
+
+impl MoveMark {
+    /// Whether apply takes clients' writes, and the leader expires leases.
+    pub fn takes_writes(&self) -> bool {
+        matches!(self.phase(), MovePhase::None | MovePhase::Open)
+    }
+
+    /// Whether apply takes the source's changes.
+    pub fn follows(&self) -> bool {
+        matches!(
+            self.phase(),
+            MovePhase::Seeding | MovePhase::Following | MovePhase::Cutting
+        )
+    }
+
+    /// Whether the source is or was an etcd.
+    pub fn is_of_etcd(&self) -> bool {
+        self.source.kind() == SourceKind::Etcd
+    }
+
+    /// Whether the leader keeps the old etcd current.
+    pub fn has_way_back(&self) -> bool {
+        self.way_back_until != 0
+    }
+
+    /// Whether `standby` is this cluster's, and has changed its phase since its last announcement.
+    pub fn is_news(&self, standby: &AnnounceRequest) -> bool {
+        let is_known = |known: &AnnounceRequest| {
+            known.instance == standby.instance && known.epoch >= standby.epoch
+        };
+        standby.instance != 0
+            && standby.source_instance == self.instance
+            && !self.standbys.iter().any(is_known)
+    }
+
+    pub(crate) fn enter(&mut self, phase: MovePhase) {
+        self.set_phase(phase);
+        self.epoch += 1;
+        self.breaks_count += u64::from(matches!(phase, MovePhase::Seeding | MovePhase::Deposed));
+    }
+
+    /// Opens after the source's `revision`.
+    pub(crate) fn open(&mut self, revision: i64, is_promoted: bool) {
+        self.enter(MovePhase::Open);
+        self.set_unsettled(MovePhase::None);
+        (self.cut_revision, self.mirrored_revision) = (revision, revision);
+        (self.is_promoted, self.is_halted) = (is_promoted, false);
+        self.cuts_count += 1;
+        self.problem.clear();
+    }
+
+    /// Follows the source again, which may still be fenced.
+    pub(crate) fn fall_back(&mut self) {
+        (self.unsettled, self.way_back_until) = (self.phase, 0);
+        self.enter(MovePhase::Following);
+    }
+
+    /// Follows a standby's phase. The standby commits a phase before it announces it, so its log
+    /// decides the outcome of a switch for both clusters.
+    pub(crate) fn hear(&mut self, standby: &AnnounceRequest) {
+        use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Seeding};
+        if !self.is_news(standby) {
+            return;
+        }
+        self.standbys
+            .retain(|known| known.instance != standby.instance);
+        self.standbys.insert(0, *standby);
+        self.standbys.truncate(STANDBYS_MAX);
+        let holds_fence = self.fenced_by == standby.instance;
+        match (self.phase(), standby.phase()) {
+            (Open, Cutting) if !self.has_way_back() => {
+                self.fenced_by = standby.instance;
+                self.enter(Fenced);
+            }
+            (phase, Seeding | Following) if holds_fence => {
+                self.fenced_by = 0;
+                if phase == Fenced {
+                    self.enter(Open);
+                }
+            }
+            (Fenced, Open) if holds_fence && !standby.is_promoted => {
+                self.source = SourceId {
+                    kind: SourceKind::Quoin.into(),
+                    cluster_id: standby.cluster_id,
+                    instance: standby.instance,
+                };
+                (self.fenced_by, self.is_promoted, self.stray_revision) = (0, false, 0);
+                self.problem.clear();
+                self.enter(Following);
+            }
+            // In `Open`, a standby holds the fence only if an operator has broken it.
+            (Open | Fenced, Open) if holds_fence || standby.is_promoted => {
+                (self.fenced_by, self.way_back_until) = (0, 0);
+                self.enter(Deposed);
+            }
+            _ => {}
+        }
+    }
+}

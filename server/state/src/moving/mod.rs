@@ -1,0 +1,12 @@
+//! The replicated phase of a live move or a standby, and the commands that change it.
+//!
+//! Apply refuses clients' writes in every phase but `None` and `Open`, so the log alone decides
+//! which side of a move takes them. Bytes: docs/formats/move.md.
+
+mod command;
+mod handle;
+mod mark;
+
+pub use command::{Announcement, Batch, Deletion, MoveCommand, MoveStep, Opening, Rows, Seeding};
+pub use handle::Moving;
+pub use mark::{MoveMark, SourceId};
