@@ -3,8 +3,8 @@
 //! Each folder imports only from those before it: `system` (binaries, processes, ports,
 //! deadlines), `network` (TLS, DNS, proxies that fail), [`interpose`] (disks and clocks that
 //! fail), [`cluster`] (members that know each other), `clients` (loads and their histories),
-//! [`conformance`] (calls recorded from etcd), [`upgrade`] (data of older builds) and [`archive`].
-//! The library reports through [`Error`] and never panics; the suites do that.
+//! [`conformance`] (calls recorded from etcd), [`upgrade`] (data of older builds), [`archive`] and
+//! [`moving`]. The library reports through [`Error`] and never panics; the suites do that.
 
 pub mod archive;
 mod clients;
@@ -12,6 +12,7 @@ pub mod cluster;
 pub mod conformance;
 pub mod error;
 pub mod interpose;
+pub mod moving;
 mod network;
 mod system;
 pub mod upgrade;

@@ -515,7 +515,7 @@ impl Cluster {
 
     /// Prints the end of every log.
     #[expect(clippy::print_stderr, reason = "the report of a failed test")]
-    fn report(&self) {
+    pub(crate) fn report(&self) {
         for member in &self.members {
             let log = fs::read_to_string(&member.log).unwrap_or_default();
             let skipped = log.lines().count().saturating_sub(LOG_LINES_SHOWN);
