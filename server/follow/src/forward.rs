@@ -323,7 +323,7 @@ impl Forwarder {
 async fn reach_source(local: &Local) {
     let mark = local.mark();
     let asked = async {
-        while mark.follows() {
+        while mark.follows() && !quoin_failpoint::planted!("move-read-without-source") {
             if let Ok(link) = local.link()
                 && let Ok(etcd) = link.shared().await
             {

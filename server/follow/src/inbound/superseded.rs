@@ -24,7 +24,7 @@ pub(super) fn tombstones(view: &ReadTransaction, snapshot: &Snapshot) -> Result<
         view.revision(),
         snapshot.image.compact_revision.unwrap_or(0),
     );
-    if own == 1 || own >= compacted {
+    if own == 1 || own >= compacted || quoin_failpoint::planted!("move-seed-keeps-deleted") {
         return Ok(Vec::new());
     }
     // The last revision of each key up to the compaction, by the key's hash.

@@ -267,6 +267,12 @@ async fn drain_quoin(
         ));
     }
     before_drain().await;
+    if quoin_failpoint::planted!("move-open-before-drain") {
+        return Ok(Opening {
+            revision: session.revision(),
+            ..Opening::default()
+        });
+    }
     let _ = index
         .subscribe()
         .wait_for(|index| *index >= fenced.index)

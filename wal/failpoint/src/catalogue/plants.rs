@@ -124,4 +124,16 @@ pub const PLANTS: &[Listed] = &[
         "archive-expires-kept-base",
         "expiry deletes the base that the retention needs",
     ),
+    plant(
+        "move-open-before-drain",
+        "a standby opens without waiting for the fenced source's last changes",
+    ),
+    plant(
+        "move-seed-keeps-deleted",
+        "a seed behind a compaction keeps the keys that the source has deleted",
+    ),
+    plant(
+        "move-read-without-source",
+        "a follower answers a linearizable read without asking etcd for its revision",
+    ),
 ];
