@@ -125,8 +125,8 @@ impl EngineTable {
 /// Key of an engine row: a blob's id and the number of the part, big-endian.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct RowKey {
-    pub(super) id: u64,
-    pub(super) part: u32,
+    pub(in crate::backend) id: u64,
+    pub(in crate::backend) part: u32,
 }
 
 impl RowKey {

@@ -12,9 +12,10 @@
 //! busy for ever, see `sled_metadata`. After any error a
 //! second flush never returns: the handle is then leaked, never dropped, and
 //! the process is expected to exit. Dropping flushes, so a handle with
-//! uncommitted changes is leaked too.
+//! uncommitted changes is leaked too, and any other ends in `Handles::close`.
 
 use std::fs::File;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -118,6 +119,8 @@ impl Handles {
         let _ = rayon::ThreadPoolBuilder::new()
             .num_threads(1)
             .thread_name(|_| "sled-io".to_owned())
+            // rayon would abort. The thread that waits for the job's result panics in turn.
+            .panic_handler(drop)
             .build_global();
         let settings = sled::Config::new()
             .path(directory)
@@ -132,6 +135,28 @@ impl Handles {
             idle: Mutex::default(),
             original: Mutex::new(database),
         })
+    }
+
+    /// Closes a database without uncommitted changes, or leaks it after an error.
+    ///
+    /// sled's own thread flushes at the drop, and aborts the process if that fails. Even without
+    /// changes a flush moves leaves to free slots, where it can meet damage or a full disk. So this
+    /// thread flushes first, until no leaf is left to move.
+    fn close(self) -> std::io::Result<()> {
+        // Each clone defers the release of the slots that its flushes have vacated.
+        drop(self.idle);
+        let database = self.original.into_inner();
+        let settle = || {
+            for _ in 0..CLOSING_FLUSHES_MAX {
+                if database.clone().flush()?.objects_flushed == 0 {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        let settled = catch_unwind(AssertUnwindSafe(settle));
+        let settled = settled.unwrap_or_else(|_| Err(std::io::Error::other("a flush panicked")));
+        settled.inspect_err(|_| std::mem::forget(database))
     }
 
     fn take(&self) -> Db {
@@ -196,8 +221,11 @@ impl SledEngine {
         // reads wait for the opening. So what can be written before is written before.
         rustix::fs::sync();
         let mut handles = self.handles.write();
-        // Dropped first: an open database holds the lock of the directory.
-        drop(handles.take());
+        // Closed first: an open database holds the lock of the directory.
+        handles
+            .take()
+            .map_or(Ok(()), Handles::close)
+            .map_err(failed("close"))?;
         let opened = Handles::open(&self.directory, self.cache_bytes_max);
         *handles = Some(opened.inspect_err(|_| self.is_failed.store(true, Ordering::Release))?);
         self.written_bytes.store(0, Ordering::Relaxed);
@@ -212,6 +240,9 @@ impl Drop for SledEngine {
         if *self.is_dirty.get_mut() || *self.is_failed.get_mut() {
             // Dropping flushes: it would commit half a checkpoint, or hang.
             std::mem::forget(handles);
+        } else if let Some(Err(error)) = handles.map(Handles::close) {
+            let directory = self.directory.display();
+            tracing::warn!(%error, %directory, "sled failed to close; its last commit stands");
         }
     }
 }
@@ -336,6 +367,8 @@ const LEAF_FANOUT: usize = 4;
 /// About thirty years. sled counts from the opening, whatever was flushed since, and its
 /// own flush would make half a checkpoint durable.
 const FLUSH_NEVER_MS: usize = 1_000_000_000_000;
+/// As a rule the second flush finds nothing to move.
+const CLOSING_FLUSHES_MAX: usize = 8;
 /// The cheapest level; compression cannot be switched off.
 const ZSTD_LEVEL: i32 = -1000;
 /// Everything written stays in memory until the database is reopened.

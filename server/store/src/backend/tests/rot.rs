@@ -12,6 +12,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::space::{RECORDS_PER_ENTRY, commit, value};
 use super::{Place, wait};
+use crate::backend::engine::{Change, EngineTable, RowKey};
 use crate::backend::{EngineKind, Error, Table};
 
 const ENTRIES_COUNT: u64 = 6;
@@ -144,4 +145,37 @@ fn flipped_bits_in_the_structure_of_redb_lose_no_row() {
         });
         assert_eq!(found, None, "byte {place}, bit {bit}");
     }
+}
+
+/// sled aborts the process if its own last flush reads a sound leaf and then a damaged one.
+#[test]
+fn closing_sled_reports_a_damaged_leaf_that_it_would_move() {
+    let place = Place::new(EngineKind::Sled);
+    let whole = place.directory.path().join("whole");
+    let engine = place.opener.create(&whole).unwrap();
+    let mut random = SmallRng::seed_from_u64(0);
+    // The second commit vacates the first half of the file of leaves.
+    for _ in 0..2 {
+        let rows = (0..100).map(|id| {
+            let value = (0..1000).map(|_| random.random::<u8>()).collect();
+            Change::Put(EngineTable::Block, RowKey { id, part: 0 }, value)
+        });
+        engine.write(rows.collect()).unwrap();
+        engine.commit(b"meta").unwrap();
+    }
+    let open_damaged = |name: &str| {
+        let (directory, mut files) = (place.directory.path().join(name), Vec::new());
+        copy(&whole, &directory, &mut files);
+        let largest = files
+            .iter()
+            .max_by_key(|file| file.metadata().unwrap().len())
+            .unwrap();
+        let mut bytes = fs::read(largest).unwrap();
+        *bytes.last_mut().unwrap() ^= 1;
+        fs::write(largest, bytes).unwrap();
+        place.opener.open(&directory).unwrap()
+    };
+    let error = open_damaged("recycled").drop_caches().unwrap_err();
+    assert!(error.is_damage(), "{error:?}");
+    drop(open_damaged("dropped"));
 }
