@@ -218,7 +218,7 @@ impl Checkpointer {
             next_id: self.next_id,
             graves: self.shared.collector.lock().graves_after(&job.plan),
             is_partial: false,
-            has_auth: job.view.tables.has_auth(),
+            version: job.view.tables.version(),
             has_inventory: true,
         };
         if let Some(applied) = job.view.applied {

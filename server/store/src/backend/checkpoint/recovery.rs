@@ -21,6 +21,7 @@ use crate::backend::format::block::{BlockEntry, KeyRow, Shape};
 use crate::backend::format::meta::{self, Meta, MetaError};
 use crate::backend::format::position::Applied;
 use crate::backend::format::table::Table;
+use crate::backend::format::version::StateVersion;
 use crate::backend::view::cold::ColdStore;
 use crate::backend::view::dead_marks;
 use crate::backend::view::read_view::Tables;
@@ -93,7 +94,7 @@ pub(super) fn read_meta(cold: &ColdStore) -> Result<(Meta, Bytes), Error> {
         MetaError::Version(found) => Error::UnsupportedFormat {
             path: cold.path().clone(),
             found,
-            supported: meta::VERSION_AUTH,
+            supported: StateVersion::LATEST,
         },
     })?;
     if meta.is_partial {

@@ -12,6 +12,7 @@ use quoin_base::revision::Revision;
 use super::block::{seal, verify};
 use super::digest::{DIGEST_BYTES, Digest};
 use super::position::{Applied, Recovered};
+use super::version::StateVersion;
 
 /// The state as of one commit.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -25,8 +26,7 @@ pub(crate) struct Meta {
     pub(crate) graves: Vec<Grave>,
     /// Set while a snapshot is received: the state is not usable yet.
     pub(crate) is_partial: bool,
-    /// The state uses authentication, which older releases would not enforce.
-    pub(crate) has_auth: bool,
+    pub(crate) version: StateVersion,
     /// The same commit wrote an inventory. Older releases ignore this flag and never set it.
     pub(crate) has_inventory: bool,
 }
@@ -44,7 +44,7 @@ impl Meta {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u32_le(0);
-        out.put_u32_le(if self.has_auth { VERSION_AUTH } else { VERSION });
+        out.put_u32_le(self.version as u32);
         out.put_u64_le(self.identity.cluster_id);
         out.put_u64_le(self.identity.member_id);
         let applied = self.position.applied;
@@ -79,11 +79,12 @@ impl Meta {
     ///
     /// What is wrong with the bytes.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MetaError> {
-        let (version, mut rest) = verify(bytes, HEADER_BYTES)?;
+        let (number, mut rest) = verify(bytes, HEADER_BYTES)?;
+        let version = StateVersion::from_number(number);
         let digest_bytes = match version {
-            VERSION_UNDIGESTED => 0,
-            VERSION | VERSION_AUTH => DIGEST_BYTES,
-            newer => return Err(MetaError::Version(newer)),
+            Some(_) => DIGEST_BYTES,
+            None if number == VERSION_UNDIGESTED => 0,
+            None => return Err(MetaError::Version(number)),
         };
         let identity = Identity {
             cluster_id: rest.get_u64_le(),
@@ -103,8 +104,8 @@ impl Meta {
             return Err("wrong length".into());
         }
         let digest = match version {
-            VERSION | VERSION_AUTH => Digest::take(flags & FLAG_DIGEST != 0, &mut rest),
-            _ => Digest::UNKNOWN,
+            Some(_) => Digest::take(flags & FLAG_DIGEST != 0, &mut rest),
+            None => Digest::UNKNOWN,
         };
         let membership = Bytes::copy_from_slice(&rest[..membership_len]);
         rest.advance(membership_len);
@@ -133,7 +134,7 @@ impl Meta {
             next_id,
             graves,
             is_partial,
-            has_auth: version == VERSION_AUTH,
+            version: version.unwrap_or_default(),
             has_inventory: flags & FLAG_INVENTORY != 0,
         })
     }
@@ -163,13 +164,9 @@ pub struct Identity {
     pub member_id: u64,
 }
 
-/// Version of a state that uses authentication, with the same layout; later ones are refused.
-pub(crate) const VERSION_AUTH: u32 = 3;
 /// Stands in a sealed meta row, so that releases without encryption refuse the state.
 pub(crate) const VERSION_SEALED: u32 = 4;
-/// Version of every other state, which older releases can open.
-const VERSION: u32 = 2;
-/// The version before, without a digest.
+/// The first version, without a digest.
 const VERSION_UNDIGESTED: u32 = 1;
 const FLAG_APPLIED: u8 = 1;
 const FLAG_MEMBERSHIP: u8 = 2;
@@ -208,7 +205,7 @@ mod tests {
                 key_row_bytes: 9,
             }],
             is_partial: true,
-            has_auth: true,
+            version: StateVersion::Move,
             has_inventory: true,
         };
         let bytes = meta.encode();
@@ -265,7 +262,7 @@ mod tests {
         meta.position.digest = Digest::UNKNOWN;
         assert_eq!(found, meta);
         assert_eq!(Meta::decode(&meta.encode()), Ok(meta.clone()));
-        let newer = Meta::decode(&rewritten(&meta, 4, 0..0));
-        assert_eq!(newer, Err(MetaError::Version(4)));
+        let newer = Meta::decode(&rewritten(&meta, 6, 0..0));
+        assert_eq!(newer, Err(MetaError::Version(6)));
     }
 }

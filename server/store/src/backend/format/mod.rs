@@ -6,3 +6,4 @@ pub(crate) mod meta;
 pub(crate) mod position;
 pub(crate) mod record;
 pub(crate) mod table;
+pub(crate) mod version;

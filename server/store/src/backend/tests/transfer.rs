@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::hooked::hooked;
 use super::model::State;
 use super::{KINDS, Place, wait};
-use crate::backend::{Backend, EngineKind, Error, Table};
+use crate::backend::{AUTH_ENFORCED_ROW, Backend, EngineKind, Error, MOVE_ROW, Table};
 
 /// A backend with blocks, records in memory and rows, and its state.
 pub(super) fn filled(place: &Place, seed: u16) -> (Backend, State) {
@@ -172,4 +172,34 @@ fn a_state_received_in_part_closes_its_files() {
         }
         state.check(&receiver.read());
     }
+}
+
+#[test]
+fn a_row_that_older_releases_would_ignore_raises_the_version_of_checkpoint_and_stream() {
+    let stored_version = |place: &Place, backend: Backend| {
+        backend.close().unwrap();
+        drop(backend);
+        let states = place.opener.list(place.directory.path()).unwrap();
+        let newest = states.iter().filter(|path| path.is_dir()).max().unwrap();
+        let newest = place.opener.open(newest).unwrap();
+        newest.meta().unwrap().unwrap()[4]
+    };
+    let (from, to) = (Place::new(EngineKind::Redb), Place::new(EngineKind::Redb));
+    for (table, key, version) in [
+        (Table::Meta, &b"other"[..], 2_u8),
+        (Table::Auth, AUTH_ENFORCED_ROW, 3),
+        (Table::Meta, MOVE_ROW, 5),
+    ] {
+        let (sender, receiver) = (from.open(), to.open());
+        let mut batch = sender.batch();
+        batch.put_row(table, key, &[1]);
+        batch.commit((version.into(), 1), 1);
+        wait(sender.checkpoint()).unwrap();
+        let stream = stream(&sender);
+        assert_eq!(stream[9], version);
+        receive(&receiver, &stream).unwrap();
+        assert_eq!(stored_version(&from, sender), version);
+        assert_eq!(stored_version(&to, receiver), version);
+    }
+    assert!(to.open().read().row(Table::Meta, MOVE_ROW).is_some());
 }

@@ -18,6 +18,7 @@ use crate::backend::error::Error;
 use crate::backend::format::block::BlockEntry;
 use crate::backend::format::position::Recovered;
 use crate::backend::format::table::Table;
+use crate::backend::format::version::StateVersion;
 use crate::backend::view::read_view::View;
 use crate::backend::view::segment::HotRecord;
 
@@ -108,7 +109,7 @@ impl Snapshot {
     fn next_frame(&mut self, out: &mut BytesMut) -> Result<(), Error> {
         match &mut self.stage {
             Stage::Manifest => {
-                let manifest = encode_manifest(&self.view.position(), self.view.tables.has_auth());
+                let manifest = encode_manifest(&self.view.position(), self.view.tables.version());
                 put_frame(out, FrameKind::Manifest, &[&manifest]);
                 self.stage = Stage::Blocks(Revision::ZERO);
             }
@@ -220,14 +221,10 @@ impl Snapshot {
 }
 
 /// The payload of a manifest frame.
-pub(super) fn encode_manifest(position: &Recovered, has_auth: bool) -> Bytes {
+pub(super) fn encode_manifest(position: &Recovered, version: StateVersion) -> Bytes {
     let membership = position.membership.as_ref();
     let mut out = BytesMut::new();
-    out.put_u32_le(if has_auth {
-        STREAM_VERSION_AUTH
-    } else {
-        STREAM_VERSION
-    });
+    out.put_u32_le(version as u32);
     out.put_u8(u8::from(position.digest.base.is_some()));
     position.digest.put(&mut out);
     out.put_i64_le(position.revision);
@@ -291,11 +288,7 @@ pub(super) fn frame_checksum(kind: u8, len: u32, payload: &[&[u8]]) -> u32 {
     hasher.finalize()
 }
 
-/// Version of the stream; a receiver refuses later ones.
-pub(super) const STREAM_VERSION: u32 = 2;
-/// Version of a state that uses authentication: the same layout, which older releases refuse.
-pub(super) const STREAM_VERSION_AUTH: u32 = 3;
-/// The version before, without a digest.
+/// The first version of the stream, without a digest.
 pub(super) const STREAM_VERSION_UNDIGESTED: u32 = 1;
 /// Kind, length, checksum.
 pub(super) const FRAME_HEADER_BYTES: usize = 9;

@@ -15,8 +15,7 @@ use quoin_base::revision::Revision;
 use quoin_failpoint::failpoint;
 
 use super::export::{
-    FRAME_HEADER_BYTES, FrameKind, STREAM_VERSION, STREAM_VERSION_AUTH, STREAM_VERSION_UNDIGESTED,
-    Totals, frame_checksum,
+    FRAME_HEADER_BYTES, FrameKind, STREAM_VERSION_UNDIGESTED, Totals, frame_checksum,
 };
 use crate::backend::checkpoint::block_writer::BlockWriter;
 use crate::backend::checkpoint::checkpointer::SPACE_RESERVE_BYTES;
@@ -32,6 +31,7 @@ use crate::backend::format::meta::Meta;
 use crate::backend::format::position::{Applied, Recovered};
 use crate::backend::format::record::RecordInfo;
 use crate::backend::format::table::Table;
+use crate::backend::format::version::StateVersion;
 use crate::backend::view::cold::ColdStore;
 use crate::backend::view::read_view::Tables;
 use crate::backend::view::row_table::RowTable;
@@ -180,7 +180,7 @@ impl Staging {
             next_id: self.next_id,
             graves: Vec::new(),
             is_partial: inventory.is_none(),
-            has_auth: self.tables.has_auth(),
+            version: self.tables.version(),
             has_inventory: inventory.is_some(),
         };
         failpoint!("backend-stage-before-commit", |text| Err(Error::failpoint(
@@ -247,20 +247,17 @@ impl Staging {
             return Err(self.refused("truncated manifest"));
         }
         let version = payload.get_u32_le();
-        self.position.digest = match version {
-            STREAM_VERSION_UNDIGESTED => Digest::UNKNOWN,
-            STREAM_VERSION | STREAM_VERSION_AUTH
-                if payload.len() < MANIFEST_REST_BYTES + 1 + DIGEST_BYTES =>
-            {
+        self.position.digest = match StateVersion::from_number(version) {
+            None if version == STREAM_VERSION_UNDIGESTED => Digest::UNKNOWN,
+            Some(_) if payload.len() < MANIFEST_REST_BYTES + 1 + DIGEST_BYTES => {
                 return Err(self.refused("truncated manifest"));
             }
-            STREAM_VERSION | STREAM_VERSION_AUTH => {
-                Digest::take(payload.get_u8() != 0, &mut payload)
-            }
-            newer => {
+            Some(_) => Digest::take(payload.get_u8() != 0, &mut payload),
+            None => {
                 return Err(self.refused(&format!(
-                    "stream version {newer}; this member reads {STREAM_VERSION_UNDIGESTED} to \
-                     {STREAM_VERSION_AUTH}: run the version of the sender here too"
+                    "stream version {version}; this member reads {STREAM_VERSION_UNDIGESTED} to \
+                     {}: run the version of the sender here too",
+                    StateVersion::LATEST
                 )));
             }
         };

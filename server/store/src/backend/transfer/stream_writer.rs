@@ -11,6 +11,7 @@ use crate::backend::checkpoint::page::encode_page;
 use crate::backend::format::position::Recovered;
 use crate::backend::format::record::RecordInfo;
 use crate::backend::format::table::Table;
+use crate::backend::format::version::StateVersion;
 
 /// Makes a snapshot stream.
 #[derive(Debug)]
@@ -32,7 +33,7 @@ impl StreamWriter {
         put_frame(
             &mut out,
             FrameKind::Manifest,
-            &[&encode_manifest(position, false)],
+            &[&encode_manifest(position, StateVersion::Plain)],
         );
         Self {
             out,

@@ -20,7 +20,8 @@ use crate::backend::error::Error;
 use crate::backend::format::digest::Digest;
 use crate::backend::format::position::{Applied, Recovered};
 use crate::backend::format::record::RecordInfo;
-use crate::backend::format::table::{AUTH_ENFORCED_ROW, Table};
+use crate::backend::format::table::{AUTH_ENFORCED_ROW, MOVE_ROW, Table};
+use crate::backend::format::version::StateVersion;
 
 /// The rows of all small tables.
 #[derive(Debug, Clone, Default)]
@@ -29,9 +30,15 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    /// Whether the state uses authentication, and so needs the newer format versions.
-    pub(crate) fn has_auth(&self) -> bool {
-        self.table(Table::Auth).row(AUTH_ENFORCED_ROW).is_some()
+    /// The version under which these rows are stored and sent.
+    pub(crate) fn version(&self) -> StateVersion {
+        if self.table(Table::Meta).row(MOVE_ROW).is_some() {
+            StateVersion::Move
+        } else if self.table(Table::Auth).row(AUTH_ENFORCED_ROW).is_some() {
+            StateVersion::Auth
+        } else {
+            StateVersion::Plain
+        }
     }
 
     /// The rows of one table.
