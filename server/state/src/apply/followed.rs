@@ -14,9 +14,16 @@ use crate::proposal::ApplyError;
 
 type Applied = Result<(), ApplyError>;
 
+/// The backend does not open a state beyond twice this revision.
+const SEEDED_REVISION_MAX: i64 = i64::MAX >> 2;
+
 /// Appends a snapshot's records as they are. Watchers get no events.
 pub(super) fn seed(state: &State, context: &mut EntryContext<'_>, batch: &Batch) -> Applied {
     continues(context, batch.after)?;
+    if batch.through > SEEDED_REVISION_MAX {
+        let end = Position::of_revision(batch.through);
+        return Err(unfit(end, "the snapshot's revision is too large"));
+    }
     let (mut records, mut last) = (Vec::new(), Revision::new(batch.after, i64::MAX));
     for Change { position, effect } in &batch.changes {
         let record = match effect {
