@@ -364,6 +364,8 @@ pub enum ServerErrorKind {
     UserNotFound,
     ValueProvided,
     WatchCanceled,
+    /// Quoin only: the cluster is a standby, and its source takes this call.
+    Standby,
 }
 
 impl ServerErrorKind {
@@ -529,6 +531,11 @@ const KNOWN: &[(&str, ServerErrorKind)] = {
         ("etcdserver: user name not found", Kind::UserNotFound),
         ("etcdserver: value is provided", Kind::ValueProvided),
         ("etcdserver: watch canceled", Kind::WatchCanceled),
+        (
+            "quoin: this standby serves only watches and serializable reads (--consistency=s); \
+             see `quoinctl move status`",
+            Kind::Standby,
+        ),
     ]
 };
 

@@ -129,6 +129,18 @@ impl Core {
             .await
     }
 
+    /// Sends a call that must not be executed twice, and waits for it without a time limit.
+    pub(crate) async fn long_write<M, R, F, S>(&self, message: M, send: S) -> Result<R, Error>
+    where
+        M: Clone,
+        F: Future<Output = Result<Response<R>, Status>>,
+        S: Fn(Channel, Request<M>) -> F,
+    {
+        let mut tries = Tries::default();
+        let attempts = self.attempts(Repeat::IfNotExecuted, &message, &send, &mut tries);
+        Ok(attempts.await?.reply)
+    }
+
     /// Asks one endpoint after the other.
     async fn attempts<M, R, F, S>(
         &self,

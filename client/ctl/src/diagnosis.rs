@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quoin_client::proto::etcdserverpb::StatusRequest;
+use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest};
 use quoin_client::{Client, Config, Error, ServerErrorKind, Tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -41,6 +42,11 @@ impl Probe {
     /// Lines with a cause for each endpoint that has a fault, and the next steps.
     pub(crate) async fn explain(&self) -> String {
         let findings = self.findings().await;
+        if findings.is_empty()
+            && let Some((_, lines)) = self.examine_move().await
+        {
+            return lines;
+        }
         match findings.is_empty() {
             true => format!("Cause: the cluster has a leader, but did not answer in time\n{SLOW}"),
             false => render(&findings),
@@ -56,7 +62,26 @@ impl Probe {
             crate::complain(&format!(
                 "Warning: no endpoint works; still trying\n{lines}"
             ));
+        } else if let Some((MovePhase::Seeding, lines)) = self.examine_move().await {
+            crate::complain(&format!("Warning: still trying\n{lines}"));
         }
+    }
+
+    /// The phase and its diagnosis, if a move holds calls up. `None` with authentication.
+    async fn examine_move(&self) -> Option<(MovePhase, String)> {
+        let status = self.0.move_status(MoveStatusRequest {}).await.ok()?;
+        let cause = match status.phase() {
+            MovePhase::Seeding => "the cluster is copying its source",
+            MovePhase::Cutting | MovePhase::Returning | MovePhase::Fenced => "a move holds writes",
+            MovePhase::Following if !status.problem.is_empty() => {
+                "the cluster cannot follow its source"
+            }
+            _ => return None,
+        };
+        Some((
+            status.phase(),
+            format!("Cause: {cause}\nNext: run 'quoinctl move status'"),
+        ))
     }
 
     async fn findings(&self) -> Vec<Finding> {
@@ -104,6 +129,9 @@ impl Probe {
 pub(crate) fn is_outage(error: &Error) -> bool {
     use ServerErrorKind::{DeadlineExceeded, NoLeader, Timeout};
 
+    if matches!(error, Error::Timeout { source: Some(cause), .. } if is_of_move(cause)) {
+        return false;
+    }
     matches!(
         error,
         Error::Timeout { .. }
@@ -114,6 +142,11 @@ pub(crate) fn is_outage(error: &Error) -> bool {
         error.server_kind(),
         Some(DeadlineExceeded | NoLeader | Timeout)
     )
+}
+
+/// Whether the phase of a move refused the call. Such a refusal names its cause and the next step.
+pub(crate) fn is_of_move(error: &Error) -> bool {
+    matches!(error, Error::Server(refusal) if refusal.message.contains("quoinctl move status"))
 }
 
 fn unreachable(status: &tonic::Status) -> (String, &'static str) {

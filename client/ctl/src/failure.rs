@@ -6,7 +6,7 @@
 use quoin_client::{Error, ServerErrorKind};
 use tonic::Code;
 
-use crate::diagnosis::is_outage;
+use crate::diagnosis::{is_of_move, is_outage};
 
 /// A text for stderr and an exit status.
 #[derive(Debug)]
@@ -108,7 +108,7 @@ pub(crate) fn describe(error: &Error) -> String {
         Error::Timeout {
             source: Some(cause),
             ..
-        } if matches!(**cause, Error::Handshake { .. }) => {
+        } if matches!(**cause, Error::Handshake { .. }) || is_of_move(cause) => {
             format!("context deadline exceeded: {cause}")
         }
         Error::Timeout { .. } => "context deadline exceeded".to_owned(),

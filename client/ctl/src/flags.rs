@@ -64,6 +64,10 @@ impl<'a> Flags<'a> {
             .map_err(|_| invalid(name, text, "strconv.ParseInt", "invalid syntax"))
     }
 
+    pub(crate) fn duration(self, name: &str) -> Result<Duration, Failure> {
+        parse_duration(name, self.text(name))
+    }
+
     /// A global flag: the command line, the environment, the default. Both at
     /// once are refused.
     pub(crate) fn global(self, name: &str) -> Result<String, Failure> {
@@ -92,14 +96,7 @@ impl<'a> Flags<'a> {
     }
 
     pub(crate) fn global_duration(self, name: &str) -> Result<Duration, Failure> {
-        let text = self.global(name)?;
-        parse_unsigned_duration(&text).ok_or_else(|| {
-            let reason = format!("time: invalid duration \"{text}\"");
-            Failure::new(
-                STATUS_ERROR,
-                format!("invalid argument \"{text}\" for \"--{name}\" flag: {reason}"),
-            )
-        })
+        parse_duration(name, &self.global(name)?)
     }
 
     pub(crate) fn global_integer(self, name: &str) -> Result<i64, Failure> {
@@ -107,6 +104,16 @@ impl<'a> Flags<'a> {
         text.parse()
             .map_err(|_| invalid(name, &text, "strconv.ParseInt", "invalid syntax"))
     }
+}
+
+fn parse_duration(name: &str, text: &str) -> Result<Duration, Failure> {
+    parse_unsigned_duration(text).ok_or_else(|| {
+        let reason = format!("time: invalid duration \"{text}\"");
+        Failure::new(
+            STATUS_ERROR,
+            format!("invalid argument \"{text}\" for \"--{name}\" flag: {reason}"),
+        )
+    })
 }
 
 fn parse_bool(name: &str, text: &str) -> Result<bool, Failure> {

@@ -15,10 +15,12 @@ mod file_verbs;
 mod flags;
 mod history_verbs;
 mod log;
+mod move_verbs;
 mod output;
 mod parsing;
 mod password;
 mod progress;
+mod question;
 mod tool_verbs;
 mod verbs;
 

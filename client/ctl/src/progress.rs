@@ -73,6 +73,13 @@ impl Progress {
         }
     }
 
+    /// Shows work whose amounts are part of its description.
+    pub(crate) fn say(&self, text: &str) {
+        if let Some(bar) = &mut *bar() {
+            text.clone_into(&mut bar.label);
+        }
+    }
+
     pub(crate) fn set(&self, done: u64, total: u64, unit: Unit) {
         if let Some(bar) = &mut *bar() {
             bar.amounts = Some((done, total, unit));
@@ -128,6 +135,9 @@ impl Bar {
         };
         // A revision in the label would make the line wrap.
         let label = self.label.split(" at revision").next().unwrap_or_default();
+        if label.len() + WIDTH > TEXT_WIDTH && amount.is_empty() {
+            return format!("{label:.TEXT_WIDTH$}: {seconds}s");
+        }
         format!("{label} [{cells:WIDTH$}] {amount}{seconds}s")
     }
 }
@@ -166,6 +176,8 @@ fn bar() -> MutexGuard<'static, Option<Bar>> {
 
 /// Cells of the bar; with the text around it, a line fits 80 columns.
 const WIDTH: usize = 24;
+/// Columns for the label and the cells. A long label leaves no room for cells.
+const TEXT_WIDTH: usize = 70;
 const REDRAW_PAUSE: Duration = Duration::from_millis(100);
 const LINE_PAUSE: Duration = Duration::from_secs(2);
 

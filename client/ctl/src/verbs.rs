@@ -329,7 +329,8 @@ fn cluster_commands() -> Vec<Command> {
                 "directory of its log, if not below --data-dir",
             ),
         ]),
-        leaf("move-leader", "Hand the leadership over", "member id"),
+        leaf("move-leader", "Hand the leadership over", "member id").aliases(["mo", "mov"]),
+        crate::move_verbs::command(),
         crate::file_verbs::snapshot(),
         crate::archive_verbs::archive(),
         group("downgrade", "Going back to an earlier release").subcommands([

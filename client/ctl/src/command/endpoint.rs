@@ -134,7 +134,13 @@ async fn check(cluster: &Client, target: Target) -> (Health, bool) {
     let has_outage = read.as_ref().is_err_and(is_outage);
     let error = match read {
         Ok(_) => alarms(&client).await,
-        Err(error) if error.server_kind() == Some(ServerErrorKind::PermissionDenied) => {
+        // Both refusals come after the read barrier.
+        Err(error)
+            if matches!(
+                error.server_kind(),
+                Some(ServerErrorKind::PermissionDenied | ServerErrorKind::Standby)
+            ) =>
+        {
             alarms(&client).await
         }
         Err(error) => describe(&error),

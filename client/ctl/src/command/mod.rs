@@ -25,6 +25,7 @@ mod migrate;
 mod mirror;
 mod moment;
 mod move_leader;
+mod moving;
 mod put;
 mod recover;
 mod revert;
@@ -81,6 +82,7 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<(), Failure> {
         "revert" => revert::run(flags).await,
         "top" => top::run(flags).await,
         "defrag" => defrag::run(flags).await,
+        "move" => moving::run(flags).await,
         "move-leader" => move_leader::run(flags).await,
         "lock" => lock::run(flags).await,
         "elect" => elect::run(flags).await,

@@ -1,7 +1,5 @@
 //! revert: shows what it would change, asks, and sends exactly that.
 
-use std::io::{BufRead as _, Read as _};
-
 use quoin_client::KeyValue;
 use quoin_client::proto::quoinapipb::{Change, DiffRequest, RevertRequest, RevertResponse};
 use serde_json::json;
@@ -63,11 +61,8 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
             },
         );
     }
-    if !is_sure && !is_confirmed() {
-        return Err(Failure::new(
-            STATUS_ERROR,
-            "nothing was changed; answer yes, or give --yes",
-        ));
+    if !is_sure {
+        crate::question::confirm("Revert?")?;
     }
     let request = RevertRequest {
         key,
@@ -177,13 +172,6 @@ fn report_dry_run(
         "lease_gone": changes.iter().filter(|change| change.lease_gone).count(),
         "dry_run": true,
     }))
-}
-
-fn is_confirmed() -> bool {
-    crate::complain("Revert? [y/N]");
-    let mut answer = String::new();
-    let read = std::io::stdin().lock().take(64).read_line(&mut answer);
-    read.is_ok() && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
 }
 
 fn report(is_json: bool, reply: &RevertResponse) -> Result<(), Failure> {

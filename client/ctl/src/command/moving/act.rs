@@ -1,0 +1,179 @@
+//! The verbs of a move: show what would happen, ask, and have the leader do it.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use quoin_client::proto::quoinapipb::finding::Kind;
+use quoin_client::proto::quoinapipb::move_request::Verb;
+use quoin_client::proto::quoinapipb::{MovePhase, MoveRequest, MoveResponse};
+use quoin_client::{Client, Error};
+
+use super::report;
+use super::status::{self, Monitor, POLL_PAUSE};
+use crate::connect::{self, Patience};
+use crate::failure::{Failure, STATUS_ERROR, describe};
+use crate::flags::Flags;
+use crate::output;
+
+pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
+    let (is_json, request) = (connect::printer(flags)?.is_json()?, request(verb, flags)?);
+    let question = match question(verb) {
+        Some(question) if !flags.switch("yes")? => Some(question),
+        _ => None,
+    };
+    let client = connect::client(flags, Patience::Short).await?;
+    let status = status::ask(&client).await?;
+    let preview = match verb {
+        Verb::Promote => Some(MoveRequest {
+            force: false,
+            ..request
+        }),
+        Verb::Cut | Verb::Back if question.is_some() => {
+            // The phase decides whether a rehearsal checks the cut or the way back.
+            if let (Verb::Cut, MovePhase::Open) | (Verb::Back, MovePhase::Following) =
+                (verb, status.phase())
+            {
+                report::print_status(is_json, &status)?;
+                let text = format!(
+                    "nothing was changed; the phase is {} already",
+                    report::phase(&status)
+                );
+                return Err(Failure::new(STATUS_ERROR, text));
+            }
+            Some(MoveRequest {
+                verb: Verb::Rehearse.into(),
+                ..request
+            })
+        }
+        _ => None,
+    };
+    let mut shown = Vec::new();
+    if let Some(preview) = preview {
+        let reply = send(&client, preview).await?;
+        let stops = |kind| kind == Kind::Failure || kind == Kind::Obstacle && !request.force;
+        if reply.findings.iter().any(|finding| stops(finding.kind())) {
+            return conclude(is_json, preview.verb(), &reply);
+        }
+        let text = report::findings(preview.verb(), &reply);
+        match is_json {
+            true => crate::complain(text.trim_end()),
+            false => output::write(text.as_bytes())?,
+        }
+        shown = reply.findings;
+    }
+    if let Some(question) = question {
+        confirm(question).await?;
+    }
+    let mut reply = send(&client, request).await?;
+    if reply.is_done && !is_json {
+        reply.findings.retain(|finding| !shown.contains(finding));
+    }
+    conclude(is_json, verb, &reply)
+}
+
+fn request(verb: Verb, flags: Flags<'_>) -> Result<MoveRequest, Failure> {
+    let mut request = MoveRequest {
+        verb: verb.into(),
+        ..MoveRequest::default()
+    };
+    if matches!(verb, Verb::Cut | Verb::Back | Verb::Abort) {
+        request.force = flags.switch("force")?;
+    }
+    if matches!(verb, Verb::Cut | Verb::Back | Verb::Rehearse) {
+        request.pause_millis_max = match count(flags, "max-pause", Duration::from_millis(1))? {
+            0 => return Err(Failure::arguments("--max-pause must be above 0")),
+            millis => millis,
+        };
+    }
+    if verb == Verb::Cut {
+        request.way_back_seconds = count(flags, "way-back", Duration::from_secs(1))?;
+    }
+    if verb == Verb::Promote {
+        let Ok(bump @ 1..) = u32::try_from(flags.integer("bump-revision")?) else {
+            let text = format!("--bump-revision must be from 1 to {}", u32::MAX);
+            return Err(Failure::arguments(text));
+        };
+        (request.force, request.bump_revision) = (true, bump);
+    }
+    Ok(request)
+}
+
+/// A duration flag in `unit`s, rounded up because 0 has a meaning of its own.
+fn count(flags: Flags<'_>, name: &str, unit: Duration) -> Result<u32, Failure> {
+    let count = flags.duration(name)?.as_nanos().div_ceil(unit.as_nanos());
+    u32::try_from(count).map_err(|_| {
+        Failure::arguments(format!(
+            "--{name} can be at most {}",
+            output::duration(unit * u32::MAX)
+        ))
+    })
+}
+
+fn question(verb: Verb) -> Option<&'static str> {
+    match verb {
+        Verb::Rehearse | Verb::Abort => None,
+        Verb::Cut => Some("Fence the source and take its writes over?"),
+        Verb::Back => Some("Return the writes to etcd?"),
+        Verb::Finish => Some("Close the way back to etcd for good?"),
+        Verb::Promote => Some("Accept that loss and take writes here?"),
+    }
+}
+
+async fn confirm(question: &'static str) -> Result<(), Failure> {
+    if !std::io::stdin().is_terminal() {
+        let text = "nothing was changed; without a terminal, give --yes";
+        return Err(Failure::new(STATUS_ERROR, text));
+    }
+    // The connection must answer pings meanwhile, or the verb would be sent on a dead one.
+    let asked = tokio::task::spawn_blocking(move || crate::question::confirm(question));
+    asked
+        .await
+        .map_err(|error| Failure::new(STATUS_ERROR, error.to_string()))?
+}
+
+async fn send(client: &Client, request: MoveRequest) -> Result<MoveResponse, Failure> {
+    let mut monitor = Monitor::start();
+    let polls = async {
+        loop {
+            tokio::time::sleep(POLL_PAUSE).await;
+            if let Ok(status) = status::ask(client).await {
+                monitor.show(&status);
+            }
+        }
+    };
+    tokio::select! {
+        reply = client.move_act(request) => reply.map_err(|error| failure(request.verb(), error)),
+        never = polls => never,
+    }
+}
+
+fn failure(verb: Verb, error: Error) -> Failure {
+    let is_busy = matches!(&error, Error::Server(it) if it.message.contains("another verb"));
+    if verb == Verb::Rehearse || is_busy || error.certainly_not_executed() {
+        return error.into();
+    }
+    let text = format!(
+        "the outcome of move {} is unknown ({})\nNext: run `quoinctl move status`; the cluster \
+         finishes or falls back by itself",
+        report::verb(verb),
+        describe(&error)
+    );
+    Failure::new(STATUS_ERROR, text)
+}
+
+fn conclude(is_json: bool, verb: Verb, reply: &MoveResponse) -> Result<(), Failure> {
+    report::print_outcome(is_json, verb, reply)?;
+    if reply.is_done {
+        return Ok(());
+    }
+    let has_failure = reply.findings.iter().any(|it| it.kind() == Kind::Failure);
+    let advice = match (has_failure, verb) {
+        (true, _) => "failed; the findings say why",
+        (false, Verb::Rehearse) => "found obstacles; remove them, or give --force to cut or back",
+        (false, _) => "found obstacles; remove them, or give --force",
+    };
+    Err(Failure::new(
+        STATUS_ERROR,
+        format!("move {} {advice}", report::verb(verb)),
+    ))
+}

@@ -1,0 +1,57 @@
+//! The command lines below `move`: a live move from etcd, and standbys.
+
+use clap::Command;
+
+use crate::flags::ARGUMENTS;
+use crate::verbs::{leaf, switch, value};
+
+pub(crate) fn command() -> Command {
+    let yes = || switch("yes", "do not ask").short('y');
+    let force = || {
+        switch(
+            "force",
+            "go on despite obstacles, such as etcd's other clients",
+        )
+    };
+    let max_pause = || value("max-pause", "3s", "fall back if writes are held for longer");
+    let verbs = [
+        leaf("status", "The phase, the lag and the next step", "").args([
+            switch("wait", "wait until the cluster has a current copy"),
+            value(
+                "problem-timeout",
+                "1m",
+                "how long --wait tolerates problems",
+            ),
+        ]),
+        leaf(
+            "rehearse",
+            "Check for a cut, or after it for the way back",
+            "",
+        )
+        .arg(max_pause()),
+        leaf("cut", "Fence the source and take its writes over", "").args([
+            yes(),
+            force(),
+            value(
+                "way-back",
+                "1h",
+                "how long etcd is kept current; 0 is not at all",
+            ),
+            max_pause(),
+        ]),
+        leaf("abort", "End the verb under way and unfence the source", "")
+            .arg(switch("force", "reopen a fenced or deposed cluster")),
+        leaf("back", "Return the writes to etcd", "").args([yes(), force(), max_pause()]),
+        leaf("finish", "Close the way back to etcd", "").arg(yes()),
+        leaf("promote", "Take writes without the lost source", "").args([
+            yes(),
+            value("bump-revision", "1000000000", "revisions to skip"),
+        ]),
+    ];
+    let hide_arguments = |verb: Command| verb.mut_arg(ARGUMENTS, |it| it.hide(true));
+    // Not a `group`, because `move MEMBER_ID` abbreviates `move-leader`.
+    hide_arguments(leaf("move", "A live move from etcd, and standbys", ""))
+        .arg_required_else_help(true)
+        .infer_subcommands(true)
+        .subcommands(verbs.map(hide_arguments))
+}

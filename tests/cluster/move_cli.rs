@@ -1,0 +1,322 @@
+//! `quoinctl move`, and what the other verbs say in each phase.
+#![cfg(debug_assertions)]
+
+use std::{
+    ffi::OsString,
+    process::{Command, Stdio},
+};
+
+use quoin_proto::quoinapipb::MovePhase;
+use quoin_tests::{
+    binaries,
+    cluster::{Cluster, Options},
+    http, moving,
+    process::Process,
+    wait,
+};
+use serde_json::Value;
+
+use crate::{
+    caller::Caller,
+    client_tls::{command, finish},
+    support::{Watch, get, key, put_once},
+};
+
+/// A later `--command-timeout` in `line` wins.
+fn aimed_at(cluster: &Cluster, line: &str) -> String {
+    format!(
+        "--endpoints={} --command-timeout=60s {line}",
+        cluster.url(0)
+    )
+}
+
+/// The command must end with `status`, and print each of `texts`. Returns its stdout.
+#[track_caller]
+fn check(command: &mut Command, input: &str, status: i32, texts: &[&str]) -> String {
+    let (found, output, errors) = finish(command, input);
+    let missing = texts
+        .iter()
+        .find(|it| !output.contains(**it) && !errors.contains(**it));
+    assert_eq!(
+        (found, missing),
+        (status, None),
+        "{command:?}\n{output}{errors}"
+    );
+    output
+}
+
+#[track_caller]
+fn says(cluster: &Cluster, line: &str, status: i32, texts: &[&str]) -> String {
+    check(&mut command(&aimed_at(cluster, line)), "", status, texts)
+}
+
+#[track_caller]
+fn json(cluster: &Cluster, line: &str, status: i32) -> Value {
+    serde_json::from_str(&says(cluster, &format!("{line} -w json"), status, &[])).unwrap()
+}
+
+/// util-linux's `script` provides the terminal.
+fn on_terminal(cluster: &Cluster, line: &str) -> Command {
+    let mut script = Command::new("script");
+    script.args([
+        "-qec",
+        &format!("\"$PROGRAM\" {}", aimed_at(cluster, line)),
+        "/dev/null",
+    ]);
+    script.env("PROGRAM", binaries::quoinctl().unwrap());
+    script.stdin(Stdio::piped()).stdout(Stdio::piped());
+    script
+}
+
+fn spawn(cluster: &Cluster, line: &str) -> Process {
+    let words: Vec<OsString> = aimed_at(cluster, line).split(' ').map(Into::into).collect();
+    let log = cluster.member(0).unwrap().log.with_extension("quoinctl");
+    let _ = std::fs::remove_file(&log);
+    Process::spawn(
+        "quoinctl",
+        &binaries::quoinctl().unwrap(),
+        &words,
+        &[],
+        &log,
+    )
+    .unwrap()
+}
+
+async fn ends(mut process: Process, status: i32, text: &str) {
+    let found = process.wait_ended(moving::DEADLINE).await.unwrap().code();
+    let output = process.output();
+    assert!(
+        found == Some(status) && output.contains(text),
+        "{found:?}\n{output}"
+    );
+}
+
+async fn arm(cluster: &Cluster, failpoint: &str, actions: &str) {
+    let path = format!("/debug/failpoints/{failpoint}");
+    let reply = http::send_to(cluster.member(0).unwrap(), "PUT", &path, actions).await;
+    assert_eq!(reply.unwrap().0, 204);
+}
+
+/// A source with one key, and its follower.
+async fn pair(options: Options) -> (Cluster, Cluster) {
+    let source = Cluster::start(options).await.unwrap();
+    put_once(&source, 0, "k", "first").await;
+    let follower = moving::start_follower(Options::new(1), &source.urls()).await;
+    (source, follower.unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_move_goes_there_and_back_and_stops_at_obstacles() {
+    let (etcd, quoin) = pair(moving::as_etcd(Options::new(1))).await;
+    for line in ["move status --wait", "move cut --yes"] {
+        says(&etcd, line, 1, &["this is an etcd or a Quoin before"]);
+    }
+    says(
+        &quoin,
+        "move status --wait",
+        0,
+        &["Phase: following", "Source: etcd", "Lag: 0", "Next: "],
+    );
+    says(&quoin, "move back", 1, &["following already"]);
+
+    let _client = Watch::open(&etcd, 0, key("k")).await;
+    let cut = "move cut --yes --max-pause=30s";
+    says(
+        &quoin,
+        cut,
+        1,
+        &["Obstacle: ", "watch streams", "estimated", "give --force"],
+    );
+    says(
+        &quoin,
+        &format!("{cut} --force"),
+        0,
+        &["measured", "Phase: open", "Way back until"],
+    );
+    says(&quoin, "move cut", 1, &["open already"]);
+    says(&quoin, "move finish", 1, &["give --yes"]);
+    put_once(&quoin, 0, "k", "second").await;
+
+    let back = json(&quoin, "move back --yes --force --max-pause=30s", 0);
+    assert_eq!(back["status"]["phase"], "following");
+    assert_eq!(back["is_pause_measured"], true);
+    assert_eq!(get(&etcd, 0, "k").await.unwrap(), "second");
+    let last = json(&quoin, &format!("{cut} --force --way-back=0"), 0);
+    assert_eq!(last["status"]["way_back_until"], 0);
+    says(
+        &quoin,
+        "move finish --yes",
+        0,
+        &["OK: the way back is closed"],
+    );
+}
+
+#[tokio::test]
+async fn a_cut_needs_a_yes_from_a_terminal() {
+    let (source, standby) = pair(Options::new(1)).await;
+    says(
+        &standby,
+        "move rehearse --max-pause=30s",
+        0,
+        &["OK: ", "estimated", "Next: "],
+    );
+    let cut = "move cut --max-pause=30s";
+    says(
+        &standby,
+        cut,
+        1,
+        &["estimated", "without a terminal, give --yes"],
+    );
+    check(
+        &mut on_terminal(&standby, cut),
+        "n\n",
+        1,
+        &["nothing was changed"],
+    );
+    put_once(&source, 0, "k", "second").await;
+    check(
+        &mut on_terminal(&standby, cut),
+        "y\n",
+        0,
+        &["[y/N]", "Phase: open"],
+    );
+}
+
+#[tokio::test]
+async fn a_standby_is_healthy_and_is_promoted_only_without_its_source() {
+    let (mut source, standby) = pair(Options::new(1)).await;
+    says(&standby, "endpoint health --cluster", 0, &["is healthy"]);
+    says(&standby, "endpoint status --cluster", 0, &[]);
+    says(&standby, "get k --consistency=s", 0, &["first"]);
+    for line in ["get k", "put k v", "lease keep-alive 1"] {
+        let (status, _, errors) = finish(&mut command(&aimed_at(&standby, line)), "");
+        assert!(
+            status != 0 && errors.contains("Error: quoin: this standby"),
+            "{line}: {errors}"
+        );
+    }
+    says(
+        &standby,
+        "move promote --yes",
+        1,
+        &["Failure: the source answers"],
+    );
+    source.kill(0).unwrap();
+    says(
+        &standby,
+        "move promote",
+        1,
+        &["after revision 2", "give --yes"],
+    );
+    let promoted = json(&standby, "move promote --yes --bump-revision=1000", 0);
+    assert_eq!(promoted["findings"][0]["kind"], "obstacle");
+    assert_eq!(promoted["status"]["revision"], 1002);
+}
+
+#[tokio::test]
+async fn a_verb_outlasts_the_timeout_and_is_not_repeated_after_a_lost_answer() {
+    let (_source, mut standby) = pair(Options::new(1)).await;
+    let line = "move cut --yes --max-pause=5m --command-timeout=3s";
+    arm(&standby, "move-before-fence", "pause").await;
+    let cut = spawn(&standby, line);
+    // Progress lines are two seconds apart.
+    let outlasted = wait::until("progress", moving::DEADLINE, async || match cut.output() {
+        output if output.matches("cutting: ").count() >= 3 => Ok(()),
+        output => Err(output),
+    });
+    outlasted.await.unwrap();
+    says(
+        &standby,
+        "move cut --yes",
+        1,
+        &["Error: rpc error", "another verb"],
+    );
+    says(&standby, "move abort", 0, &["Phase: following"]);
+    ends(cut, 1, "move cut failed").await;
+
+    let cut = spawn(&standby, "move cut --yes --max-pause=5m");
+    moving::wait_phase(&standby, MovePhase::Cutting)
+        .await
+        .unwrap();
+    standby.kill(0).unwrap();
+    standby.start_all().unwrap();
+    ends(cut, 1, "the outcome of move cut is unknown").await;
+    moving::wait_phase(&standby, MovePhase::Following)
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn a_wait_survives_the_start_and_the_arrival_of_users_but_no_lasting_problem() {
+    let mut source = Cluster::start(Options::new(1).flags(["--bcrypt-cost=4"]))
+        .await
+        .unwrap();
+    Caller::new(&source, 0).enable_auth().await;
+    source.kill(0).unwrap();
+    let options = Options::new(1).flags(["--follow-user=root:root"]);
+    let mut standby = Cluster::prepare(moving::following(options, &source.urls())).unwrap();
+    let line = "move status --wait --user=root:root --command-timeout=1s --problem-timeout=5m";
+    let mut waiting = spawn(&standby, line);
+    waiting
+        .wait_output("Problem: ", wait::DEADLINE)
+        .await
+        .unwrap();
+    standby.start_all().unwrap();
+    waiting
+        .wait_output("seeding: ", wait::DEADLINE)
+        .await
+        .unwrap();
+
+    says(
+        &standby,
+        "move status --wait --problem-timeout=1s",
+        1,
+        &["Phase: seeding", "gave up"],
+    );
+    says(&standby, "put k v", 1, &["copying its source"]);
+    says(
+        &standby,
+        "endpoint health --command-timeout=2s",
+        1,
+        &["copying its source"],
+    );
+    says(&standby, "endpoint status", 0, &[]);
+
+    source.start_all().unwrap();
+    ends(waiting, 0, "Phase: following").await;
+    says(&standby, "move status --wait", 1, &["needs --user"]);
+    says(
+        &standby,
+        "move status --wait --user=root:wrong",
+        2,
+        &["authentication failed"],
+    );
+}
+
+#[tokio::test]
+async fn bad_arguments_are_refused_and_move_leader_keeps_its_abbreviations() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    for (line, status, text) in [
+        ("move status", 0, "Phase: none"),
+        ("move status --wait", 1, "follows no other"),
+        ("move abort", 1, "follows no other"),
+        ("move staus", 1, "move expects status"),
+        ("move cut --force false", 128, "takes no arguments"),
+        ("move cut --max-pause=0", 128, "above 0"),
+        ("move cut --max-pause=2000h", 128, "at most"),
+        ("move cut --way-back=soon", 1, "invalid duration"),
+        ("move promote --bump-revision=0", 128, "from 1 to"),
+        ("move status -w fields", 4, "not supported"),
+    ] {
+        says(&cluster, line, status, &[text]);
+    }
+    let id = cluster.member_id(0, 0).await.unwrap();
+    for verb in ["mo", "mov", "move", "move-"] {
+        says(
+            &cluster,
+            &format!("{verb} {id:x}"),
+            0,
+            &["Leadership transferred"],
+        );
+    }
+}
