@@ -1,4 +1,4 @@
-//! Scratch copies, key files and sealed backups keep values private.
+//! Scratch copies, key files and sealed backups keep values private; members show no password.
 
 use std::{
     ffi::OsString,
@@ -10,12 +10,15 @@ use std::{
 use quoin_tests::{
     binaries,
     cluster::{Cluster, Options, files_under},
+    http, moving,
     process::Process,
     wait,
 };
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
 
 use crate::{
+    caller::Caller,
     client_tls::{command, finish, succeed},
     etcd_file::copy_recorded,
     support::put,
@@ -258,4 +261,87 @@ async fn a_backup_of_a_cluster_in_the_variable_comes_from_its_leader() {
         status != 0 && errors.contains("one selected node"),
         "{errors}"
     );
+}
+
+#[tokio::test]
+async fn the_password_of_a_source_reaches_no_log_status_or_debug_page() {
+    let source = Cluster::start(Options::new(1).flags(["--bcrypt-cost=4"]))
+        .await
+        .unwrap();
+    let root = Caller::new(&source, 0).enable_auth().await;
+    root.ok(
+        "Auth.UserChangePassword",
+        json!({"name": "root", "password": SECRET}),
+    )
+    .await;
+    let (both, wrong) = (format!("root:{SECRET}"), format!("root:={SECRET}"));
+    for (way, settings) in [
+        ("joined", &[("user", both.as_str())][..]),
+        ("joined", &[("user", "root"), ("password", SECRET)]),
+        ("apart", &[("user", wrong.as_str())]),
+        ("apart", &[("user", "root"), ("password", SECRET)]),
+        ("variable", &[("user", both.as_str())]),
+        ("variable", &[("user", "root"), ("password", SECRET)]),
+        ("file", &[("user", both.as_str())]),
+        ("file", &[("user", "root"), ("password", SECRET)]),
+    ] {
+        let mut cluster = start_follower(&source, way, settings);
+        let tried = wait::until("a login", moving::DEADLINE, async || {
+            let status = format!("{:?}", moving::status(&cluster, 0).await);
+            let ends = ["user name is empty", "authentication failed"];
+            match ends.iter().any(|text| status.contains(text)) {
+                true => Ok(status),
+                false => Err(status),
+            }
+        });
+        let mut texts = vec![tried.await.unwrap()];
+        for path in ["/debug/vars", "/debug/pprof/cmdline", "/metrics"] {
+            let (status, page) = http::get(cluster.member(0).unwrap().client_port, path)
+                .await
+                .unwrap();
+            assert_eq!(status, 200, "{path}");
+            texts.push(page);
+        }
+        texts.push(cluster.process(0).unwrap().output());
+        let mut lines = texts.iter().flat_map(|text| text.lines());
+        assert_eq!(lines.find(|line| line.contains(SECRET)), None, "{way}");
+    }
+}
+
+/// Starts a member at the level debug that gets its `--follow-*` settings in one `way`.
+fn start_follower(source: &Cluster, way: &str, settings: &[(&str, &str)]) -> Cluster {
+    let options = moving::following(Options::new(1), &source.urls());
+    let mut options = options.flags(["--log-level=debug"]);
+    for (name, value) in settings {
+        options = match way {
+            "joined" => options.flags([format!("--follow-{name}={value}")]),
+            "apart" => options.flags([format!("--follow-{name}").as_str(), value]),
+            "variable" => options.variable(&format!("ETCD_FOLLOW_{}", name.to_uppercase()), *value),
+            _ => options,
+        };
+    }
+    let mut cluster = Cluster::prepare(options).unwrap();
+    if way == "file" {
+        let member = cluster.member(0).unwrap();
+        let mut file = json!({
+            "data-dir": member.data,
+            "listen-client-urls": member.client_url(),
+            "advertise-client-urls": member.client_url(),
+            "listen-peer-urls": member.peer_url(),
+            "initial-advertise-peer-urls": member.peer_url(),
+            "initial-cluster": format!("default={}", member.peer_url()),
+            "log-level": "debug",
+            "follow": source.url(0),
+        });
+        for (name, value) in settings {
+            file[format!("follow-{name}")] = json!(value);
+        }
+        let path = member.log.with_extension("yaml");
+        fs::write(&path, file.to_string()).unwrap();
+        cluster
+            .set_flags(0, &[&format!("--config-file={}", path.display())])
+            .unwrap();
+    }
+    cluster.start_all().unwrap();
+    cluster
 }

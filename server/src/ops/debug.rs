@@ -1,6 +1,6 @@
 //! `/debug/vars`: the process in a few words of JSON.
 
-use quoin_base::telemetry::metrics::process;
+use quoin_base::{config::shown_arguments, telemetry::metrics::process};
 use serde_json::json;
 
 use super::http::HttpResponse;
@@ -8,7 +8,7 @@ use super::respond;
 
 /// Answers `/debug/vars`.
 pub(super) fn answer() -> HttpResponse {
-    let command_line: Vec<String> = std::env::args().collect();
+    let command_line = shown_arguments(&std::env::args().collect::<Vec<_>>());
     let body = json!({
         "cmdline": command_line,
         "file_descriptor_limit": process::descriptors_max(),

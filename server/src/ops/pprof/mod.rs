@@ -40,9 +40,9 @@ pub(super) async fn answer(
     }
 }
 
-/// The arguments of the process, a zero byte between two, as in Go.
+/// The arguments of the process without passwords, a zero byte between two, as in Go.
 fn command_line() -> HttpResponse {
-    let arguments: Vec<String> = std::env::args().collect();
+    let arguments = quoin_base::config::shown_arguments(&std::env::args().collect::<Vec<_>>());
     respond::text_as_is(StatusCode::OK, arguments.join("\0"))
 }
 
