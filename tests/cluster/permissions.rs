@@ -253,6 +253,7 @@ async fn every_method_refuses_nobody_a_user_without_rights_and_a_stale_token() {
         "Lease.LeaseGrant",
         "Quoin.RevisionAt",
         "Topology.Links",
+        "Move.Status",
     ];
     let scene = scene().await;
     scene.root.add_user("idle", &[]).await;

@@ -45,7 +45,7 @@ mod tests {
     });
 
     #[test]
-    fn every_method_but_range_stream_has_a_route() {
+    fn every_method_but_range_stream_and_those_of_standbys_has_a_route() {
         let public = METHODS.keys().filter(|path| !path.starts_with("quoin/"));
         assert_eq!(public.count(), ROUTES.len());
         let pool = find("/v3/watch").unwrap().parent_pool();
@@ -55,6 +55,13 @@ mod tests {
             let unrouted = methods.filter(|method| !METHODS.values().any(|known| known == method));
             missing.extend(unrouted.map(|method| method.full_name().to_owned()));
         }
-        assert_eq!(missing, ["etcdserverpb.KV.RangeStream"]);
+        assert_eq!(
+            missing,
+            [
+                "etcdserverpb.KV.RangeStream",
+                "quoinapipb.Move.Feed",
+                "quoinapipb.Move.Announce"
+            ]
+        );
     }
 }

@@ -77,8 +77,20 @@ fn table() -> Value {
             {"role": "r", "key": "k", "range_end": "l"}, {"role": "r", "keys": [range]},
         ],
     });
-    let parts = [of_keys, of_members, of_users].map(|it| it.as_object().unwrap().clone());
+    let parts =
+        [of_keys, of_members, of_users, of_moves()].map(|it| it.as_object().unwrap().clone());
     Value::Object(parts.into_iter().flatten().collect())
+}
+
+fn of_moves() -> Value {
+    json!({
+        "Act": [{"verb": "CUT", "force": true}, {"verb": "CUT", "force": true}],
+        "Feed": [{"after_revision": 5}, {"after_revision": 5}],
+        "Announce": [
+            {"cluster_id": 26, "phase": "MOVE_PHASE_OPEN", "is_promoted": true},
+            {"standby_cluster": "1a", "phase": "MOVE_PHASE_OPEN", "promoted": true},
+        ],
+    })
 }
 
 /// The line without the fields that every line has.

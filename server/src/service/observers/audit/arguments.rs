@@ -10,6 +10,7 @@ use quoin_proto::{
     etcdserverpb::{
         self as pb, AlarmType, alarm_request::AlarmAction, downgrade_request::DowngradeAction,
     },
+    quoinapipb::{AnnounceRequest, MovePhase, MoveRequest, move_request::Verb},
 };
 use quoin_state::auth;
 use serde_json::Value;
@@ -53,6 +54,18 @@ pub(super) fn add(line: &mut Line, member: Observed<'_>, name: &str, message: &[
             let pb::DowngradeRequest { action, version } = decode(message)?;
             fields.set("action", named(action, DowngradeAction::as_str_name));
             fields.set_text("version", version);
+        }
+        "Act" => {
+            let request: MoveRequest = decode(message)?;
+            fields.set("verb", named(request.verb, Verb::as_str_name));
+            fields.set_flag("force", request.force);
+        }
+        "Feed" => fields.set("after_revision", decode::<i64>(message)?),
+        "Announce" => {
+            let request: AnnounceRequest = decode(message)?;
+            fields.set_id("standby_cluster", request.cluster_id);
+            fields.set("phase", named(request.phase, MovePhase::as_str_name));
+            fields.set_flag("promoted", request.is_promoted);
         }
         "Authenticate" => {
             // An unknown name may be a password that was typed in the wrong place.
