@@ -187,3 +187,33 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: requests to the archive keep failing. See the leader's log."
+
+      # A member without a leader is left out, because it does not learn the leader's figures.
+      - alert: quoinMoveLags
+        expr: max by (job) (quoin_move_lag_seconds and etcd_server_has_leader == 1) > 30
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the copy is {{ $value | humanizeDuration }} behind. Run `quoinctl move status`."
+
+      # The window spans the leader's new attempts, each of which clears the problem for a while.
+      - alert: quoinMoveHasProblem
+        expr: max by (job) (max_over_time(quoin_move_has_problem[2m]) and etcd_server_has_leader == 1) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the move or standby has a problem. Run `quoinctl move status`."
+
+      - alert: quoinMoveStrayRevisions
+        expr: max by (job) (quoin_move_stray_revisions) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: etcd made {{ $value }} revisions after the cut. Run `quoinctl move status`."
+
+      # 3 is cutting, 5 returning, 6 fenced and 7 deposed.
+      - alert: quoinMoveBlocksWrites
+        expr: max by (job) (quoin_move_phase == 3 or quoin_move_phase >= 5)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} stays in a phase without writes. Run `quoinctl move status`."

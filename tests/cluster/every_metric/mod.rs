@@ -9,6 +9,7 @@
 mod archive;
 mod budgets;
 mod logs;
+mod moving;
 mod observer;
 mod one_member;
 mod outages;
@@ -33,6 +34,7 @@ async fn every_exported_metric_moves_or_is_a_checked_constant() {
         Box::pin(archive::its_objects_are_lost(&observer)),
         Box::pin(budgets::a_client_stalls(&observer)),
         Box::pin(logs::an_output_is_full(&observer)),
+        Box::pin(moving::its_fence_is_lifted(&observer)),
         Box::pin(outages::members_fail(&observer)),
         Box::pin(outages::a_state_differs(&observer)),
         Box::pin(snapshots::learners_catch_up(&observer)),

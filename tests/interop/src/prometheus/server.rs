@@ -52,7 +52,8 @@ impl Prometheus {
         run(check.args(["check", "rules"]).arg(&rules))?;
         let mut test = Command::new(programs.join("promtool"));
         test.current_dir(env!("CARGO_MANIFEST_DIR"));
-        run(test.args(["test", "rules", "src/prometheus/archive_alerts.yml"]))?;
+        test.args(["test", "rules", "src/prometheus/archive_alerts.yml"]);
+        run(test.arg("src/prometheus/move_alerts.yml"))?;
         let rules = fs::read_to_string(&rules).map_err(Error::io("docs/alerts.yml"))?;
         let targets = cluster
             .urls()
