@@ -1,4 +1,4 @@
-// Three members on free loopback ports, and a client for their JSON gateway.
+// Members on free loopback ports, and a client for their JSON gateway.
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -38,19 +38,24 @@ export class Cluster {
   members = [];
   token = "";
 
-  /** Each member logs to a file in `logs`. */
   async start(logs) {
-    const urls = await freeUrls(6);
+    await this.prepare(logs, ["m1", "m2", "m3"]);
+    await Promise.all(this.members.map((member) => this.launch(member)));
+  }
+
+  /** Returns the members, each of which will log to a file in `logs`. */
+  async prepare(logs, names) {
+    const urls = await freeUrls(2 * names.length);
     this.logs = logs;
-    this.members = [0, 1, 2].map((i) => ({ name: `m${i + 1}`, url: urls[i], peer: urls[i + 3] }));
+    this.members = names.map((name) => ({ name, url: urls.pop(), peer: urls.pop() }));
     process.on("exit", () => {
       for (const member of this.members) member.process?.kill("SIGKILL");
       rmSync(this.directory, { recursive: true, force: true, maxRetries: 5 });
     });
-    await Promise.all(this.members.map((member) => this.launch(member)));
+    return this.members;
   }
 
-  async launch(member, { archives = true } = {}) {
+  async launch(member, { archives = true, follow = "" } = {}) {
     const flags = {
       name: member.name,
       "data-dir": join(this.directory, member.name),
@@ -63,13 +68,16 @@ export class Cluster {
       // So that the page Top has slow calls to show.
       "warning-unary-request-duration": "5ms",
       ...(archives && { archive: `file://${this.archive}`, "archive-interval": "1s" }),
+      ...(follow && { follow }),
     };
     const args = Object.entries(flags).map(([name, value]) => `--${name}=${value}`);
     const log = openSync(join(this.logs, `${member.name}.log`), "a");
     const program = join(process.env.QUOIN_BIN_DIR, "quoin");
     member.process = spawn(program, [...args, "--enable-console"], { stdio: ["ignore", log, log] });
     closeSync(log);
-    await eventually(async () => (await fetch(`${member.url}/health`)).ok, 60_000);
+    // A follower is not healthy before it has seeded itself.
+    const path = follow ? "console/" : "health";
+    await eventually(async () => (await fetch(`${member.url}/${path}`)).ok, 60_000);
   }
 
   async kill({ process }) {

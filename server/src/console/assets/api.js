@@ -21,6 +21,10 @@ export class ApiError extends Error {
 /** @param {unknown} error @param {number} code */
 export const hasCode = (error, code) => error instanceof ApiError && error.code === code;
 
+/** Whether a standby, or a cluster that its standby has deposed, refused. @param {unknown} error */
+export const isReadOnly = (error) =>
+  error instanceof ApiError && /^this (cluster's )?standby /.test(error.message);
+
 /** `signIn` resolves when sessionStorage has a new token. The refused call is then repeated. */
 export const hooks = { signIn: async () => {} };
 
@@ -30,7 +34,11 @@ export const hooks = { signIn: async () => {} };
  * @returns {Promise<Replies[R] & {header: Header}>}
  */
 export async function call(route, request = {}, signal = undefined) {
-  return (await post(route, request, signal)).json().catch(unreachable);
+  const response = await post(route, request, signal).catch((error) => {
+    if (route !== "kv/range" || !isReadOnly(error)) throw error;
+    return post(route, { ...request, serializable: true }, signal);
+  });
+  return response.json().catch(unreachable);
 }
 
 /**

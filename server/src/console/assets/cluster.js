@@ -1,9 +1,10 @@
-// The page Cluster: members, leader, lag, alarms, the archive and plots.
+// The page Cluster: members, leader, lag, alarms, a move, the archive and plots.
 
 import { archiveCard, readArchive } from "./archive.js";
 import { badge, card, facts, h, note, poll, problem, refresh, table } from "./dom.js";
 import { count, duration, id, rate, size } from "./format.js";
-import { alarms, monitor, nameOf } from "./monitor.js";
+import { alarms, hasLoad, monitor, nameOf } from "./monitor.js";
+import { moveCard } from "./move.js";
 import { plot, swatch } from "./plot.js";
 import { session } from "./session.js";
 import { showText } from "./show.js";
@@ -18,7 +19,8 @@ export function clusterPage(main, signal) {
     if (!monitor.members.length) return;
     const warnings = alarms().map((alarm) => problem(`Alarm: ${alarm}`));
     const backup = archive !== undefined && archiveCard(archive);
-    refresh(main, warnings, summary(), members(), backup, session.isRoot && plots());
+    const move = moveCard(monitor.move);
+    refresh(main, warnings, summary(), move, members(), backup, hasLoad() && plots());
   };
   monitor.addEventListener("change", draw, { signal });
   draw();
@@ -39,8 +41,8 @@ function summary() {
     Term: count(monitor.header?.raft_term),
     Revision: `${Math.max(...column("revision"))}`,
     Database: size(Math.max(...column("db_size"))),
-    "Calls per second": session.isRoot && rate(total("calls_per_second")),
-    Watchers: session.isRoot && count(total("watchers")),
+    "Calls per second": hasLoad() && rate(total("calls_per_second")),
+    Watchers: hasLoad() && count(total("watchers")),
     Alarms: `${alarms().length || "None"}`,
   });
   return h("section.card.summary", {}, entries);
@@ -59,9 +61,9 @@ function members() {
     const lag = count(newest - Number(member.applied_index ?? 0));
     const load = [lag, size(member.db_size), count(member.watchers), rate(member.calls_per_second)];
     const known = load.map((text) => (member.error ? "\u2013" : text));
-    return session.isRoot ? [...cells, ...known] : cells;
+    return hasLoad() ? [...cells, ...known] : cells;
   });
-  const load = session.isRoot ? [">Entries behind", ">Database", ">Watchers", ">Calls/s"] : [];
+  const load = hasLoad() ? [">Entries behind", ">Database", ">Watchers", ">Calls/s"] : [];
   return card(
     "Members",
     [!!monitor.error && badge("last known state", "warn")],

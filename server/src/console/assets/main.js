@@ -3,10 +3,11 @@
 import { changesPage } from "./changes.js";
 import { clusterPage } from "./cluster.js";
 import { toasts } from "./dialog.js";
-import { badge, button, fill, h, problem } from "./dom.js";
+import { badge, button, fill, h, note, problem } from "./dom.js";
 import { keysPage } from "./keys.js";
 import { leasesPage } from "./leases.js";
 import { health, monitor, nameOf, startMonitor } from "./monitor.js";
+import { restriction } from "./move.js";
 import { session, signOut, startSession } from "./session.js";
 import { showText } from "./show.js";
 import { topPage } from "./top.js";
@@ -37,6 +38,7 @@ const links = PAGES.map(([title], i) =>
 const main = h("main", { tabindex: -1 });
 const status = h("span", { role: "status" });
 const outage = h("div");
+const notice = h("div", { "aria-live": "polite" });
 /** @type {{index: number, stop: AbortController, update: unknown} | undefined} */
 let current;
 
@@ -70,6 +72,11 @@ function showHealth() {
     return [h("a", { href }, "Open on ", showText(nameOf(member)))];
   });
   fill(outage, !!monitor.error && problem(monitor.error, "Trying again.", ...others));
+}
+
+function showRestriction() {
+  const text = restriction(monitor.move);
+  if (notice.textContent !== text) fill(notice, text && note(text));
 }
 
 /** @param {KeyboardEvent} event */
@@ -106,8 +113,9 @@ try {
   const brand = h("b", {}, h("img", { src: "icon.svg", alt: "" }), "Quoin");
   const account = user === null ? [] : [showText(user), button("Sign out", signOut, "quiet")];
   const bar = h("header.bar", {}, brand, h("nav", {}, links), status, theme, account);
-  document.body.prepend(bar, outage, main, toasts);
+  document.body.prepend(bar, outage, notice, main, toasts);
   monitor.addEventListener("change", showHealth);
+  monitor.addEventListener("change", showRestriction);
   addEventListener("hashchange", route);
   addEventListener("keydown", shortcut);
   startMonitor();

@@ -24,6 +24,9 @@
  *   users?: Load[], stored?: {prefix?: string, bytes?: string, revisions?: string}[],
  *   watchers?: {member_id: string, client?: string, key?: string, is_range?: boolean,
  *   revisions_behind?: string}[], slow_calls?: SlowCall[]}} Top
+ * @typedef {{phase?: string, source_kind?: string, source_endpoints?: string[],
+ *   lag_revisions?: string, lag_millis?: string, cut_revision?: string, way_back_until?: string,
+ *   stray_revisions?: string, activity?: string, problem?: string, next?: string}} Move
  *
  * @typedef {{
  *   "auth/authenticate": {token: string},
@@ -43,6 +46,7 @@
  *   "quoin/history": {versions?: Version[], more?: boolean, compact_revision?: string},
  *   "quoin/list": {entries?: {key: string, is_prefix?: boolean, count: string}[],
  *     next_key?: string},
+ *   "quoin/move/status": Move,
  *   "quoin/revert": {put?: string, deleted?: string},
  *   "quoin/revision-at": {revision: string},
  *   "quoin/top": Top,

@@ -5,7 +5,7 @@ import { poll } from "./dom.js";
 import { id } from "./format.js";
 import { session } from "./session.js";
 
-/** @import {Header, Member} from "./messages.js" */
+/** @import {Header, Member, Move} from "./messages.js" */
 
 export const WINDOW_MS = 60_000;
 
@@ -15,16 +15,23 @@ export const monitor = Object.assign(new EventTarget(), {
   members: [],
   /** @type {Header | undefined} */
   header: undefined,
+  /** @type {Move} */
+  move: {},
   /** Why the last poll failed, or null. @type {unknown} */
   error: null,
   /** The polls within the window, oldest first. @type {{time: number, members: Member[]}[]} */
   samples: [],
 });
 
+/** Whether quoin/top answers, which a seeding cluster refuses. */
+export const hasLoad = () => session.isRoot && monitor.move.phase !== "MOVE_PHASE_SEEDING";
+
 export function startMonitor() {
+  // Apart from the members, because without a leader the answer takes seconds.
+  poll(2000, null, readMove);
   poll(1000, null, async () => {
     try {
-      const { header, members = [] } = await (session.isRoot ? readTop() : readStatus());
+      const { header, members = [] } = await readMembers();
       members.sort((a, b) => nameOf(a).localeCompare(nameOf(b), "en", { numeric: true }));
       const time = Date.now();
       const kept = monitor.samples.filter((sample) => sample.time >= time - WINDOW_MS);
@@ -56,7 +63,22 @@ export function health() {
   if (!members.some((member) => member.is_leader)) return ["No leader", "bad"];
   if (alarms().length) return ["Alarm", "bad"];
   if (down) return [`${down} of ${members.length} down`, "warn"];
-  return [session.isRoot ? "Healthy" : "Has a leader", "good"];
+  return [hasLoad() ? "Healthy" : "Has a leader", "good"];
+}
+
+/** A failure keeps the last status; the poll of the members reports it. */
+async function readMove() {
+  const reply = call("quoin/move/status", {}, AbortSignal.timeout(5000));
+  monitor.move = await reply.catch(() => monitor.move);
+}
+
+function readMembers() {
+  if (!hasLoad()) return readStatus();
+  return readTop().catch(async (error) => {
+    if (!error.message.includes("copying its source")) throw error;
+    await readMove();
+    return readStatus();
+  });
 }
 
 const readTop = () => call("quoin/top", { members_only: true }, AbortSignal.timeout(5000));

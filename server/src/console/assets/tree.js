@@ -1,6 +1,6 @@
 // The keys as a tree. Each level is loaded a page at a time, when it is opened.
 
-import { call } from "./api.js";
+import { call, isReadOnly } from "./api.js";
 import { decode, encodeRange, isPrefix, rangeOf } from "./bytes.js";
 import { address, fill, go, h, problem } from "./dom.js";
 import { count } from "./format.js";
@@ -185,14 +185,25 @@ export class Tree {
  * @returns {Promise<{entries: Item[], next: string}>}
  */
 async function readPage(folder, start, search, signal) {
-  if (!isPrefix(folder)) {
-    // A role may grant a range that is no prefix, which quoin/list cannot read.
-    const range = encodeRange({ key: start || folder.key, end: folder.end });
-    const reply = await call("kv/range", { ...range, keys_only: true, limit: PAGE }, signal);
-    const keys = (reply.kvs ?? []).map((kv) => decode(kv.key));
-    const entries = keys.filter((key) => key.includes(search)).map((key) => rangeOf(key, false));
-    return { entries, next: reply.more ? `${keys.at(-1)}\0` : "" };
-  }
+  // quoin/list cannot read a range that is no prefix, which a role may grant, or on a standby.
+  if (!isPrefix(folder)) return readFlat(folder, start, search, signal);
+  return readLevel(folder, start, search, signal).catch((error) => {
+    if (!isReadOnly(error)) throw error;
+    return readFlat(folder, start, search, signal);
+  });
+}
+
+/** @type {typeof readPage} */
+async function readFlat(folder, start, search, signal) {
+  const range = encodeRange({ key: start || folder.key, end: folder.end });
+  const reply = await call("kv/range", { ...range, keys_only: true, limit: PAGE }, signal);
+  const keys = (reply.kvs ?? []).map((kv) => decode(kv.key));
+  const entries = keys.filter((key) => key.includes(search)).map((key) => rangeOf(key, false));
+  return { entries, next: reply.more ? `${keys.at(-1)}\0` : "" };
+}
+
+/** @type {typeof readPage} */
+async function readLevel(folder, start, search, signal) {
   const contains = btoa(search.startsWith(folder.key) ? search.slice(folder.key.length) : search);
   const request = { prefix: btoa(folder.key), start_key: btoa(start), contains, limit: PAGE };
   const reply = await call("quoin/list", request, signal);

@@ -1,0 +1,49 @@
+// A live move or a standby: its card on the page Cluster, and a notice above every page.
+
+import { badge, card, facts, h, note, problem } from "./dom.js";
+import { count, duration, plural, time } from "./format.js";
+
+/** @import {Move} from "./messages.js" */
+
+/** @type {Record<string, "good" | "bad">} */
+const TONES = { following: "good", open: "good", fenced: "bad", deposed: "bad" };
+const READ_ONLY = "Keys are listed flat; history, changes, leases and edits are refused.";
+
+/** @param {Move} move */
+const phaseOf = ({ phase = "" }) => phase.replace("MOVE_PHASE_", "").toLowerCase();
+
+/** @param {Move} move */
+export function moveCard(move) {
+  const phase = phaseOf(move);
+  const { lag_millis, way_back_until, source_endpoints, stray_revisions, next = "" } = move;
+  // Once --follow is removed, a finished move leaves only its phase behind.
+  if (!phase || (phase === "open" && !source_endpoints && !way_back_until)) return null;
+  const receives = phase === "following" || !!way_back_until || !!move.lag_revisions;
+  const lag = lag_millis || move.lag_revisions ? plural(move.lag_revisions, "revision") : "Unknown";
+  return card(
+    "Move",
+    [badge(phase, move.problem ? "bad" : (TONES[phase] ?? "warn"))],
+    facts({
+      Source: source_endpoints && h("code", {}, source_endpoints.join(", ")),
+      [way_back_until ? "Lag of etcd" : "Lag"]: receives && lag,
+      "Seen current": lag_millis && `${duration(+lag_millis / 1000)} ago`,
+      "Last cut at revision": move.cut_revision,
+      "Way back until": way_back_until && time(way_back_until),
+      "Stray revisions": stray_revisions && count(stray_revisions),
+      Activity: move.activity,
+    }),
+    move.problem && problem(`Problem: ${move.problem}`),
+    note("Next: ", ...next.split("`").map((part, i) => (i % 2 ? h("code", {}, part) : part))),
+  );
+}
+
+/** What the phase keeps the console from doing; empty if nothing. @param {Move} move */
+export function restriction(move) {
+  const phase = phaseOf(move);
+  if (phase === "seeding")
+    return "This cluster is copying its source. Only the page Cluster works.";
+  if (phase === "fenced") return "This cluster holds reads and writes while its standby cuts.";
+  if (phase === "deposed") return `This cluster's standby has taken over. ${READ_ONLY}`;
+  const isStandby = phase === "following" && move.source_kind === "SOURCE_KIND_QUOIN";
+  return isStandby ? `This is a standby, which may lag. ${READ_ONLY}` : "";
+}
