@@ -13,7 +13,7 @@ use quoin_proto::quoinapipb::{
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::error::{Error, Refusal};
+use crate::error::{Error, Refusal, within};
 use crate::member::{Figures, Local, Member, TICK};
 use crate::verbs::{Jobs, Work};
 use crate::{feed, forward::Forwarder, lead, source::Source, status};
@@ -152,6 +152,8 @@ impl Mover {
             _ => MoveStatusResponse {
                 problem: "no leader of this release answers, so the phase may have changed"
                     .to_owned(),
+                next: "start this cluster's members, and do not lift a fence by hand meanwhile"
+                    .to_owned(),
                 ..self.local_status()
             },
         }
@@ -234,6 +236,10 @@ impl Mover {
         if let Some(standby) = question.standby {
             answer.announced = Some(feed::hear(&self.local, standby).await?);
         }
+        if question.job == 0 && self.local.mark().unsettled() != MovePhase::None {
+            // This status advises lifting a fence by hand, which a deposed leader must not do.
+            within(STATUS_TIMEOUT, "a quorum", self.local.gate.pass()).await??;
+        }
         if question.job != 0 {
             let mut outcome = match (jobs.find(question.job), question.request) {
                 (Some(outcome), _) => outcome,
@@ -242,7 +248,10 @@ impl Mover {
                     .ok_or(Error::Busy)?,
                 (None, None) => return Err(Error::Superseded),
             };
-            let _ = timeout(POLL_TIMEOUT, outcome.wait_for(Option::is_some)).await;
+            // A shutdown drops the verb's task, which then never has an outcome.
+            if let Ok(Err(_)) = timeout(POLL_TIMEOUT, outcome.wait_for(Option::is_some)).await {
+                return Err(Error::Superseded);
+            }
             answer.outcome = outcome.borrow().clone();
         }
         Ok(())
