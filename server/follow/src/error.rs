@@ -47,7 +47,8 @@ pub enum Error {
     #[error("lease {0:x} has a shorter TTL in etcd; revoke it, or wait until it has ended")]
     ShortLease(i64),
     #[error(
-        "{0} has no metric etcd_debugging_auth_revision, so changes of users go unnoticed; upgrade it to the last 3.4"
+        "{0} has no metric etcd_debugging_auth_revision, so changes of users go unnoticed; \
+         upgrade it to the last 3.4"
     )]
     NoAuthRevision(String),
     #[error("timed out waiting for {0}")]
@@ -61,13 +62,25 @@ pub enum Error {
     #[error("this cluster has no whole copy of its own source yet")]
     NoCopy,
     #[error(
-        "this cluster was restored or founded anew since the standby copied it; start the standby again from empty data directories, or promote it"
+        "this cluster was restored or founded anew since the standby copied it; start the \
+         standby again from empty data directories, or promote it"
     )]
     Refounded,
+    #[error(
+        "the old source is not deposed, so it, or the cluster that it follows, takes writes \
+         too; stop that one"
+    )]
+    NotDeposed,
+    #[error(
+        "the old source does not know yet that this cluster has opened; if it is gone for good, \
+         remove --follow"
+    )]
+    NotReleased(#[source] Box<Self>),
     #[error("cannot store the source's snapshot in the data directory")]
     Io(#[from] std::io::Error),
     #[error(
-        "the source's snapshot has {total_bytes} bytes, and the leader's volume can spare {room_bytes}; make room"
+        "the source's snapshot has {total_bytes} bytes, and the leader's volume can spare \
+         {room_bytes}; make room"
     )]
     NoRoom { total_bytes: u64, room_bytes: u64 },
     #[error("cannot read the source's snapshot")]
@@ -109,7 +122,8 @@ pub enum Refusal {
 }
 
 impl Error {
-    /// Whether the source answered with an error that ends in `text`, as etcd's clients tell errors.
+    /// Whether the source answered with an error that ends in `text`, as etcd's clients tell
+    /// errors.
     pub(crate) fn says(&self, text: &str) -> bool {
         self.status()
             .is_some_and(|status| status.message().ends_with(text))

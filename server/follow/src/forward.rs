@@ -96,6 +96,7 @@ impl Forwarder {
         let Some((path, message)) = encode(request) else {
             return Ok(None);
         };
+        let known = local.revision();
         while let Some((mark, etcd)) = self.connect(Access::Write, deadline).await? {
             local
                 .state
@@ -110,7 +111,8 @@ impl Forwarder {
                 .await
             {
                 Ok(reply) => {
-                    let applied = timeout_at(deadline, self.apply(&mark, request, reply)).await;
+                    let applied =
+                        timeout_at(deadline, self.apply(&mark, known, request, reply)).await;
                     return applied.ok().flatten().map(Some).ok_or(Refusal::Unknown);
                 }
                 Err(error) if NOT_APPLIED.iter().any(|text| error.says(text)) => {}
@@ -167,12 +169,12 @@ impl Forwarder {
         let deadline = self.deadline();
         while let Some((mark, etcd)) = self.connect(Access::Lease, deadline).await? {
             tokio::select! {
-            biased;
-            () = self.local.state.moving.wait_for(|now| now.cuts_count != mark.cuts_count) => {}
-            reply = etcd.call_encoded(path, message.clone(), ATTEMPT_TIMEOUT) => match reply {
-            Ok(reply) => return Ok(Some(reply)),
-            Err(_) => self.pause(&mark, deadline).await?,
-            },
+                biased;
+                () = self.local.state.moving.wait_for(|now| now.cuts_count != mark.cuts_count) => {}
+                reply = etcd.call_encoded(path, message.clone(), ATTEMPT_TIMEOUT) => match reply {
+                    Ok(reply) => return Ok(Some(reply)),
+                    Err(_) => self.pause(&mark, deadline).await?,
+                },
             }
         }
         Ok(None)
@@ -252,6 +254,7 @@ impl Forwarder {
     async fn apply(
         &self,
         sent_under: &MoveMark,
+        known: i64,
         request: &Request,
         reply: Bytes,
     ) -> Option<Outcome> {
@@ -261,6 +264,10 @@ impl Forwarder {
             .ok()?
             .header?
             .revision;
+        if revision < known {
+            // etcd has lost history, which the leader is about to notice.
+            return None;
+        }
         reach(local, sent_under, revision).await;
         let mark = local.mark();
         match mark.cuts_count - sent_under.cuts_count {
@@ -321,22 +328,26 @@ impl Forwarder {
 
 /// Waits until this member has the revision that etcd has now.
 async fn reach_source(local: &Local) {
-    let mark = local.mark();
+    let (known, mark) = (local.revision(), local.mark());
     let asked = async {
         while mark.follows() && !quoin_failpoint::planted!("move-read-without-source") {
             if let Ok(link) = local.link()
                 && let Ok(etcd) = link.shared().await
             {
                 match timeout(ATTEMPT_TIMEOUT, etcd.revision()).await {
-                    Ok(Ok(revision)) => return local.reached(revision).await,
-                    Ok(Err(_)) => {}
+                    Ok(Ok(revision)) if revision >= known => return local.reached(revision).await,
+                    Ok(_) => {}
                     Err(_) => etcd.give_up(),
                 }
             }
             sleep(RETRY_PAUSE).await;
         }
     };
-    tokio::select! { biased; () = reach(local, &mark, i64::MAX) => {} () = asked => {} }
+    tokio::select! {
+        biased;
+        () = reach(local, &mark, i64::MAX) => {}
+        () = asked => {}
+    }
 }
 
 /// Waits for etcd's `revision`, or for the last one that it made before a later cut.

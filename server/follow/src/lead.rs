@@ -15,8 +15,6 @@ use crate::{inbound, session::Session, verbs::Work};
 
 /// The pause after a failed session doubles from this, up to a tick.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
-/// The pause after a failure that another download would most likely meet again.
-const LASTING_FAILURE_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Duty {
@@ -36,7 +34,11 @@ pub(crate) async fn run(local: &Arc<Local>, work: &watch::Sender<Work>) {
         .await
         .map(|view| view.term)
     {
-        tokio::select! { biased; () = local.deposed_from(term) => {} _ = Box::pin(lead(local, term, work)) => {} }
+        tokio::select! {
+            biased;
+            () = local.deposed_from(term) => {}
+            _ = Box::pin(lead(local, term, work)) => {}
+        }
         work.send_replace(Work::None);
     }
 }
@@ -60,15 +62,9 @@ async fn lead(local: &Arc<Local>, term: u64, work: &watch::Sender<Work>) -> Infa
         let Err(error) = ended else { continue };
         // A message over the limit is refused as OutOfRange, like a compacted revision.
         needs_snapshot |= error.is_compacted() || error.code() == Some(tonic::Code::OutOfRange);
-        pause = match error {
-            Error::TooLarge(_) | Error::Snapshot(_) | Error::Io(_) | Error::NoRoom { .. }
-                if local.mark().unsettled() == MovePhase::None
-                    && local.phase() != MovePhase::Cutting =>
-            {
-                LASTING_FAILURE_PAUSE
-            }
-            _ if began.elapsed() > TICK => Duration::ZERO,
-            _ => (pause * 2).clamp(RETRY_PAUSE, TICK),
+        pause = match began.elapsed() > TICK {
+            true => Duration::ZERO,
+            false => (pause * 2).clamp(RETRY_PAUSE, TICK),
         };
         let _ = timeout(pause, duty_ends(local, duty(local))).await;
     }
@@ -121,10 +117,10 @@ async fn run_session(
         }
     };
     let Err(error) = tokio::select! {
-    biased;
-    () = duty_ends(local, duty) => return Ok(()),
-    failed = running => failed,
-    () = session.ended.cancelled() => return Ok(()),
+        biased;
+        () = duty_ends(local, duty) => return Ok(()),
+        failed = running => failed,
+        () = session.ended.cancelled() => return Ok(()),
     };
     if let Error::Diverged(_) = error {
         tracing::error!(%error, "this cluster stops following; see `quoinctl move status`");
@@ -134,10 +130,16 @@ async fn run_session(
 }
 
 async fn release(session: &Session) -> Result<()> {
-    session
-        .announce(&*session.link()?.shared().await?)
-        .await
-        .map(drop)
+    let announced = async { session.announce(&*session.link()?.shared().await?).await };
+    match announced.await {
+        Ok(source) if session.mark().is_promoted && source.phase() != MovePhase::Deposed => {
+            Err(Error::NotDeposed)
+        }
+        Err(error) if !error.says(&Error::Refounded.to_string()) => {
+            Err(Error::NotReleased(error.into()))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn duty(local: &Local) -> Duty {
@@ -145,6 +147,7 @@ fn duty(local: &Local) -> Duty {
     let (mark, has_link) = (local.mark(), local.link.is_some());
     match (local.phase(), mark.source.kind()) {
         (Seeding | Following | Cutting, _) => Duty::Follow,
+        _ if mark.is_halted => Duty::None,
         (Open | Returning, SourceKind::Etcd) if has_link || mark.has_way_back() => Duty::Guard,
         (Open, SourceKind::Quoin) if has_link => Duty::Release,
         _ => Duty::None,

@@ -39,6 +39,8 @@ pub(crate) struct Local {
     pub(crate) link: Option<Link>,
     /// Written by the leader's sessions. Other members copy the leader's each second.
     pub(crate) figures: watch::Sender<Figures>,
+    /// The time spent on snapshots since one was last put to use.
+    pub(crate) wasted_downloads: parking_lot::Mutex<Duration>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -68,6 +70,7 @@ impl Local {
             member,
             link,
             figures: watch::Sender::default(),
+            wasted_downloads: Duration::ZERO.into(),
         }
     }
 

@@ -327,7 +327,8 @@ impl Mover {
                     tracing::warn!(reason = status.next, "--follow has no effect now")
                 }
                 phase => {
-                    tracing::info!(phase = ?phase, revision = status.revision, next = status.next, "the move is in a new phase")
+                    let (revision, next) = (status.revision, &status.next);
+                    tracing::info!(?phase, revision, next, "the move is in a new phase");
                 }
             }
             local

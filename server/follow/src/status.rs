@@ -39,10 +39,13 @@ pub(crate) fn of(local: &Local) -> MoveStatusResponse {
         stray_revisions: stray_revisions(local, &mark),
         activity: figures.activity,
         problem: match stray_revisions(local, &mark) {
-            0 if mark.problem.is_empty() => figures.problem,
+            0 if mark.problem.is_empty() || local.link.is_none() && mark.takes_writes() => {
+                figures.problem
+            }
             0 => mark.problem.clone(),
             _ => format!(
-                "etcd has taken writes that this cluster does not have, and is fenced again; `etcdctl watch --prefix '' --rev={}` there lists them",
+                "etcd has taken writes that this cluster does not have; `etcdctl watch --prefix \
+                 '' --rev={}` there lists them",
                 mark.mirrored_revision + 1
             ),
         },
@@ -62,48 +65,62 @@ fn next(mark: &MoveMark, phase: MovePhase, has_source: bool) -> &'static str {
     let is_unsettled = mark.unsettled() != MovePhase::None;
     match (phase, mark.source.kind()) {
         (MovePhase::None, _) if has_source => {
-            "this cluster had data, so it follows only after a switch to its standby; a move needs empty data directories"
+            "this cluster had data, so it follows only after a switch to its standby; a move \
+             needs empty data directories"
         }
         (MovePhase::None, _) => {
             "to move from etcd or to keep a standby, start a new cluster with --follow"
         }
-        _ if mark.is_halted => {
-            "point the clients at the source, and start this cluster again from empty data directories; or keep this copy with `quoinctl move promote`"
+        (Open, _) if has_source && mark.stray_revision != 0 => {
+            "save the writes that only etcd has; then stop etcd, and remove --follow"
+        }
+        _ if mark.is_halted && mark.follows() => {
+            "point the clients at the source, and start this cluster again from empty data \
+             directories; or keep this copy with `quoinctl move promote`"
         }
         (Seeding, _) => "wait for the phase following, with `quoinctl move status --wait`",
         (Following, SourceKind::Etcd) if is_unsettled => {
-            "the leader lifts its fence from etcd; if it cannot reach etcd, run `etcdctl alarm disarm` there"
+            "the leader lifts its fence from etcd; if it cannot reach etcd, `etcdctl alarm \
+             disarm` lifts it, with every other alarm"
         }
         (Following, _) if is_unsettled => {
-            "the leader lifts its fence from the source; if it cannot reach it, run `quoinctl move abort --force` there"
+            "the leader lifts its fence from the source; if it cannot reach it, run `quoinctl \
+             move abort --force` there"
         }
         (Following, SourceKind::Etcd) => {
-            "point etcd's clients at this cluster, then run `quoinctl move rehearse` and `quoinctl move cut`"
+            "point etcd's clients at this cluster, then run `quoinctl move rehearse` and \
+             `quoinctl move cut`"
         }
         (Following, _) => {
-            "`quoinctl move cut` switches to this standby; if the source is lost, `quoinctl move promote` does"
+            "`quoinctl move cut` switches to this standby; if the source is lost, `quoinctl \
+             move promote` does"
         }
         (Cutting | Returning, _) => {
-            "writes are held until the leader finishes or falls back; if there is no leader, start this cluster's members, and do not lift the fence by hand"
+            "writes are held until the leader finishes or falls back; if there is no leader, \
+             start this cluster's members, and do not lift the fence by hand"
         }
         (Open, _) if mark.has_way_back() => {
-            "`quoinctl move back` returns to etcd; to stay, run `quoinctl move finish`, then stop etcd"
+            "`quoinctl move back` returns to etcd; to stay, run `quoinctl move finish`, then \
+             stop etcd"
         }
         (Open, SourceKind::Etcd) if has_source => {
             "stop etcd, and remove --follow at the members' next restart"
         }
         (Open, SourceKind::Quoin) if mark.is_promoted => {
-            "point the clients at this cluster; the old source can follow it from empty data directories"
+            "point the clients at this cluster; the old source can follow it from empty data \
+             directories"
         }
         (Open, _) if !mark.standbys.is_empty() || !mark.is_of_etcd() => {
             "clients write to this cluster; `quoinctl move cut` on a standby switches over"
         }
         (Open, _) => "the move is complete",
         (Fenced, _) => {
-            "the standby ends this; if `quoinctl move status` there shows following, or if it is lost for good, run `quoinctl move abort --force` here"
+            "the standby ends this; if `quoinctl move status` there shows that it follows this \
+             cluster, or if it is lost for good, run `quoinctl move abort --force` here"
         }
         (Deposed, _) => {
-            "point the clients at the old standby; `quoinctl snapshot save` keeps this cluster's last writes, and it can follow again from empty data directories"
+            "point the clients at the old standby; `quoinctl snapshot save` keeps this \
+             cluster's last writes, and it can follow again from empty data directories"
         }
     }
 }

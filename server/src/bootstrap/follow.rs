@@ -105,11 +105,11 @@ pub(super) fn leader_unless(
             now.leader = now.leader.filter(|_| !was_paused);
             sender.send_if_modified(|view| std::mem::replace(view, now) != now);
             tokio::select! {
-            biased;
-            changed = leader.changed() => if changed.is_err() { return; },
-            () = moving.wait_for(|_| is_paused() != was_paused) => {}
-            // A member that replays its log can find that its cluster is not empty after all.
-            () = applied.wait_until(|| !is_paused()), if was_paused => {}
+                biased;
+                changed = leader.changed() => if changed.is_err() { return; },
+                () = moving.wait_for(|_| is_paused() != was_paused) => {}
+                // A member that replays its log can find that its cluster is not empty after all.
+                () = applied.wait_until(|| !is_paused()), if was_paused => {}
             }
         }
     });

@@ -24,7 +24,7 @@ use crate::source::{Connection, Prefer, Spool, fence};
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// So is one whose stream brings nothing for this long, although it has later revisions.
 const STALL_MAX: Duration = Duration::from_secs(30);
-/// The pause between two polls is this many times as long as a poll, within these bounds.
+/// Polls of the leases are this many times as far apart as one takes, up to the maximum.
 const POLL_PAUSE_FACTOR: u32 = 10;
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Probes that wait for their revision.
@@ -54,9 +54,14 @@ pub(crate) async fn run(
     }
     let source = session.link()?.connect(Prefer::Follower).await?;
     let id = greet(session, &source).await?;
-    session.report(None);
-    if mark.is_halted {
-        return std::future::pending().await;
+    while session.mark().is_halted {
+        if source.is_etcd() {
+            lift_abandoned_fences(session).await?;
+        }
+        sleep(TICK).await;
+    }
+    if session.wasted_downloads.lock().is_zero() {
+        session.report(None);
     }
     let spool = Box::pin(catch_up(session, &source, id, needs_snapshot)).await?;
     let polls = source
@@ -68,8 +73,14 @@ pub(crate) async fn run(
         polls,
         index: watch::Sender::new(0),
     });
+    session.report(None);
     on_stream(Arc::clone(&following));
-    tokio::select! { biased; failed = following.pump(spool) => failed, failed = following.probe() => failed, failed = following.poll() => failed }
+    tokio::select! {
+        biased;
+        failed = following.pump(spool) => failed,
+        failed = following.probe() => failed,
+        failed = following.poll() => failed,
+    }
 }
 
 /// Identifies the source, and releases a Quoin from an abandoned cut.
@@ -215,18 +226,21 @@ impl Following {
         let Some(polls) = &self.polls else {
             return std::future::pending().await;
         };
+        let mut leases_due = Instant::now();
         loop {
             let mut polls = polls.lock().await;
+            let mut result = Box::pin(polls.sync_access()).await;
             let began = Instant::now();
-            let failure = Box::pin(polls.sync(false)).await.err();
+            if began >= leases_due {
+                let synced = Box::pin(polls.sync_leases(false)).await;
+                if synced.is_ok() {
+                    leases_due = began + POLL_PAUSE_MAX.min(began.elapsed() * POLL_PAUSE_FACTOR);
+                }
+                result = result.and(synced);
+            }
             drop(polls);
-            self.session.report(failure.as_ref());
-            let pause = if failure.is_some() {
-                began.elapsed()
-            } else {
-                began.elapsed() * POLL_PAUSE_FACTOR
-            };
-            sleep(pause.clamp(TICK, POLL_PAUSE_MAX)).await;
+            self.session.report(result.err().as_ref());
+            sleep(TICK).await;
         }
     }
 }

@@ -21,6 +21,9 @@ const CHUNK_BYTES: usize = 4 << 20;
 
 /// Leaves the cluster in `Seeding`, unless it follows and the snapshot has every missing revision.
 pub(super) async fn load(session: &Session, source: &Connection, id: SourceId) -> Result<()> {
+    if session.mark().phase() == MovePhase::None {
+        session.check_releases()?;
+    }
     let snapshot = Snapshot::download(session, source).await?;
     let (after, image) = (session.revision(), &snapshot.image);
     if image.revision < after {
@@ -34,7 +37,6 @@ pub(super) async fn load(session: &Session, source: &Connection, id: SourceId) -
     let tombstones = blocking::spawn(move || superseded::tombstones(&view, &shared)).await??;
     let is_seed = session.phase() == MovePhase::Seeding || image.compact_revision > Some(after);
     if is_seed {
-        session.check_releases()?;
         let instance = rand::random_range(1..=u64::MAX);
         session
             .commit(MoveStep::Begin(Seeding {
@@ -76,7 +78,9 @@ pub(super) async fn load(session: &Session, source: &Connection, id: SourceId) -
     }
     let mut rows = snapshot.differences(session, &[Table::Lease]);
     rows.compact_revision = image.compact_revision;
-    commit_rows(session, rows).await
+    commit_rows(session, rows).await?;
+    Snapshot::note_used(session);
+    Ok(())
 }
 
 /// Sends the records after a revision, merged with `tombstones`, in chunks of whole revisions.

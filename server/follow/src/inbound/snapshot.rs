@@ -23,6 +23,7 @@ use crate::source::{Connection, path};
 pub(super) const AUTH_TABLES: [Table; 3] = [Table::Auth, Table::AuthUsers, Table::AuthRoles];
 /// A Quoin reads its whole state once before the first message.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(600);
+const BACKOFF_MAX: Duration = Duration::from_secs(300);
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Messages of 32 KiB in one write.
 const MESSAGES_PER_WRITE: usize = 64;
@@ -35,12 +36,27 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
+    /// Waits first for as long as the unused downloads before it took, so that a lasting failure
+    /// costs the source less and less.
     pub(super) async fn download(local: &Local, source: &Connection) -> Result<Arc<Self>> {
-        let activity = local.begin("downloading a snapshot");
+        let wasted = *local.wasted_downloads.lock();
+        tokio::time::sleep(wasted.min(BACKOFF_MAX)).await;
         step(|| {
             failpoint!("move-before-snapshot");
         })
         .await;
+        let began = tokio::time::Instant::now();
+        let snapshot = Box::pin(Self::receive(local, source)).await;
+        *local.wasted_downloads.lock() = wasted + began.elapsed();
+        snapshot
+    }
+
+    pub(super) fn note_used(local: &Local) {
+        *local.wasted_downloads.lock() = Duration::ZERO;
+    }
+
+    async fn receive(local: &Local, source: &Connection) -> Result<Arc<Self>> {
+        let activity = local.begin("downloading a snapshot");
         let settings = &local.link()?.source;
         let (folder, key_file) = (settings.scratch.clone(), settings.key_file.clone());
         let backend = local.state.backend.clone();

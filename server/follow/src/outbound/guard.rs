@@ -3,7 +3,8 @@
 //! Each round makes sure that the fence stands and that etcd has made no revision of its own.
 //! While the way back is open it then writes the new changes, and in `Returning` it hands over.
 
-use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
+use std::sync::{Arc, atomic::Ordering};
+use std::{collections::VecDeque, convert::Infallible, time::Duration};
 
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::MovePhase;
@@ -15,7 +16,7 @@ use super::window::{Guarding, Window};
 use super::{mirror::Mirror, renewals::Renewals};
 use crate::error::{Error, Result, within};
 use crate::member::{TICK, step};
-use crate::source::{Connection, Spool, fence};
+use crate::source::{Connection, Spool, fence, has_same_auth};
 use crate::tail::Tail;
 
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -49,7 +50,11 @@ pub(crate) async fn run(guarding: &Guarding) -> Infallible {
             }
         }
     };
-    tokio::select! { biased; never = renewals.run(session) => never, never = rounds => never }
+    tokio::select! {
+        biased;
+        never = renewals.run(session) => never,
+        never = rounds => never,
+    }
 }
 
 impl Mirror<'_> {
@@ -59,10 +64,13 @@ impl Mirror<'_> {
         if (1..=unix_milliseconds()).contains(&session.mark().way_back_until) {
             session.commit(MoveStep::Close(String::new())).await?;
         }
+        let began = Instant::now();
         let checked = self.check().await;
         if !session.mark().has_way_back() {
             self.tail = None;
-            return checked.map(|_| true);
+            checked?;
+            session.note_current(began);
+            return Ok(true);
         }
         let etcd = checked?;
         if !*knows_leases {
@@ -77,7 +85,7 @@ impl Mirror<'_> {
             // The quiet time counts from here.
             let _ = self.window.check_quiet(session).await;
         }
-        let (began, is_returning) = (Instant::now(), session.phase() == MovePhase::Returning);
+        let is_returning = session.phase() == MovePhase::Returning;
         // Apply publishes the phase before the writes of the same entry.
         session.confirm().await?;
         let written = self.write_all(&etcd, is_returning).await;
@@ -88,13 +96,15 @@ impl Mirror<'_> {
             Err(
                 error @ (Error::Compacted(_) | Error::TooLarge(_) | Error::NotReplayable { .. }),
             ) => {
-                tracing::error!(%error, "the way back to etcd has closed");
-                session
-                    .commit(MoveStep::Close(format!("the way back has closed: {error}")))
-                    .await?;
+                self.close(&error.to_string()).await?;
             }
             Ok(true) if is_returning => self.hand_over(&etcd).await?,
-            Ok(true) => session.note_current(began),
+            Ok(true) => {
+                if self.guarding.is_rehearsing.load(Ordering::Relaxed) {
+                    self.renewals.renew_all(session).await?;
+                }
+                session.note_current(began);
+            }
             behind => return behind,
         }
         Ok(true)
@@ -111,7 +121,7 @@ impl Mirror<'_> {
                 .filter_map(|id| Some((id, lessor.ttl(id)?)))
                 .collect();
             self.set_leases(etcd, &leases).await?;
-            self.renewals.check_fresh()?;
+
             if let Some((id, _)) = leases
                 .into_iter()
                 .find(|(id, ttl)| self.renewals.ttl(*id) < Some(*ttl))
@@ -124,6 +134,8 @@ impl Mirror<'_> {
 
     /// etcd is fenced now, and the next session lifts the fence once `Following` is committed.
     async fn hand_over(&self, etcd: &Connection) -> Result<()> {
+        // This cluster has promised whole TTLs until it held the renewals.
+        self.renewals.renew_all(&self.guarding.session).await?;
         step(|| {
             failpoint!("move-back-before-return");
         })
@@ -143,6 +155,14 @@ impl Mirror<'_> {
         let etcd = session.link()?.shared().await?;
         let standing = fence.standing(&etcd).await?;
         if standing.is_empty() {
+            let theirs = etcd.revision().await?;
+            if theirs < session.mark().cut_revision {
+                let reason = format!(
+                    "etcd was restored or founded anew at revision {theirs}, and is not fenced"
+                );
+                session.commit(MoveStep::Halt(reason)).await?;
+                return Err(Error::Superseded);
+            }
             session.confirm().await?;
             fence.raise(&etcd).await?;
             tracing::warn!("etcd was not fenced; raised the alarm CORRUPT there again");
@@ -169,20 +189,32 @@ impl Mirror<'_> {
                 "etcd has taken writes that this cluster does not have; see `quoinctl move status`"
             );
             session.commit(MoveStep::Stray(theirs)).await?;
-            if !standing.is_empty() && known_stray != 0 {
+            if !fence::holds(&etcd).await? {
                 // In etcd 3.4 and 3.5 a later NOSPACE overrides CORRUPT, until that is raised anew.
-                fence::lift(&etcd, &standing).await?;
+                fence::lift(&etcd, &fence.standing(&etcd).await?).await?;
                 fence.raise(&etcd).await?;
             }
         }
-        if theirs < self.revision && session.mark().has_way_back() {
-            session
-                .commit(MoveStep::Close(format!(
-                    "the way back has closed: etcd is back at revision {theirs}"
-                )))
-                .await?;
+        if session.mark().has_way_back() {
+            if theirs < self.revision {
+                self.close(&format!("etcd is back at revision {theirs}"))
+                    .await?;
+            } else if !has_same_auth(session.link()?, &etcd, &session.state.auth).await? {
+                // Under an alarm, etcd 3.4 and 3.5 let any client change them.
+                self.close("etcd's users or roles have changed").await?;
+            }
         }
         Ok(etcd)
+    }
+
+    async fn close(&self, reason: &str) -> Result<()> {
+        tracing::error!(reason, "the way back to etcd has closed");
+        self.guarding
+            .session
+            .commit(MoveStep::Close(format!(
+                "the way back has closed: {reason}"
+            )))
+            .await
     }
 
     /// Advances over the revisions that an earlier round or leader wrote without noting them.

@@ -71,7 +71,8 @@ impl Mirror<'_> {
         }
     }
 
-    /// Gives etcd exactly the `wanted` leases, by id and TTL. They must be those at `self.revision`.
+    /// Gives etcd exactly the `wanted` leases, by id and TTL. They must be those at
+    /// `self.revision`.
     pub(super) async fn set_leases(
         &mut self,
         etcd: &Connection,

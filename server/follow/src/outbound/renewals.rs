@@ -18,14 +18,19 @@ use crate::source::{Connection, Prefer, path};
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// Renewals between two looks for the most urgent ones, and how many of them are in flight.
 const STEP_COUNT: usize = 512;
-const CONCURRENCY: usize = 16;
+const CONCURRENCY: usize = 64;
 /// etcd does not answer the renewal of a lease that has run out.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+const NOT_RENEWED: Error =
+    Error::HeldBack("its leases are not all renewed yet; if this lasts, restart its leader");
 
 /// The leases that etcd has.
 #[derive(Debug, Default)]
 pub(super) struct Renewals {
     leases: Mutex<BTreeMap<i64, Lease>>,
+    /// A lease that has run out. Each attempt to renew it would leave a goroutine waiting in etcd.
+    expired: Mutex<Option<i64>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -65,11 +70,14 @@ impl Renewals {
     /// Succeeds if every lease has a third of its TTL left.
     pub(super) fn check_fresh(&self) -> Result<()> {
         match self.leases.lock().values().any(|lease| lease.has_used(2)) {
-            true => Err(Error::HeldBack(
-                "its leases are not all renewed yet; if this lasts, restart its leader",
-            )),
+            true => Err(NOT_RENEWED),
             false => Ok(()),
         }
+    }
+
+    /// Gives every lease its whole TTL from now.
+    pub(super) async fn renew_all(&self, session: &Session) -> Result<()> {
+        self.renew(session, self.ids()).await
     }
 
     /// Runs until dropped.
@@ -104,6 +112,12 @@ impl Renewals {
             return Ok(());
         }
         let etcd = &session.link()?.shared().await?;
+        let expired = *self.expired.lock();
+        if let Some(id) = expired {
+            // The other leases can wait: the fence stays up, and a revival restarts them all.
+            revive(session, etcd, id).await?;
+            *self.expired.lock() = None;
+        }
         let answers = stream::iter(ids).map(|id| async move {
             (
                 id,
@@ -114,15 +128,16 @@ impl Renewals {
         let mut answers = answers.buffer_unordered(CONCURRENCY);
         while let Some((id, sent, answer)) = answers.next().await {
             let Ok(ttl) = answer else {
-                return revive(session, etcd, id).await;
+                *self.expired.lock() = Some(id);
+                return Err(NOT_RENEWED);
             };
-            let mut leases = self.leases.lock();
+            let (ttl, mut leases) = (ttl?, self.leases.lock());
             // The mirror may have revoked the lease meanwhile, and granted it again.
             if leases
                 .get(&id)
                 .is_some_and(|lease| lease.renewed < Some(sent))
             {
-                match ttl? {
+                match ttl {
                     0 => leases.remove(&id),
                     ttl => leases.insert(
                         id,
@@ -151,7 +166,7 @@ async fn revive(session: &Session, etcd: &Connection, id: i64) -> Result<()> {
     let mut others = leader.voters().await?;
     others.retain(|member| member.id != leader.member_id);
     let Some(target_id) = others.choose(&mut rand::rng()).map(|member| member.id) else {
-        return Ok(());
+        return Err(NOT_RENEWED);
     };
     tracing::info!(
         "a lease has run out in the fenced etcd; moving its leadership to restart the TTLs"

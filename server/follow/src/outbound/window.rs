@@ -23,6 +23,8 @@ pub(crate) struct Guarding {
     pub(crate) wake: Notify,
     /// The operator has accepted the risk of etcd's other clients.
     pub(crate) is_forced: AtomicBool,
+    /// Each round also renews every lease, so that it takes as long as the last one will.
+    pub(crate) is_rehearsing: AtomicBool,
     pub(super) fence: Fence,
 }
 
@@ -41,6 +43,7 @@ impl Guarding {
             session,
             wake: Notify::new(),
             is_forced: false.into(),
+            is_rehearsing: false.into(),
         }
     }
 }
@@ -77,25 +80,28 @@ impl Window {
         Ok(())
     }
 
-    /// The wait of one request timeout also outlasts the writes that members forwarded before the cut.
+    /// The wait of one request timeout also outlasts the writes that members forwarded before the
+    /// cut.
     pub(super) async fn check_quiet(&mut self, session: &Session) -> Result<()> {
         let link = session.link()?;
         let all = join_all((0..link.source.endpoints.len()).map(|it| Census::take(link, it))).await;
-        let all: Vec<Census> = all.into_iter().flatten().collect();
+        let all: Vec<Census> = all.into_iter().collect::<Result<_>>().map_err(|_| {
+            Error::HeldBack("the /metrics of a member cannot be read, so it may have clients")
+        })?;
         let refused = all
             .iter()
             .map(|it| it.fenced_writes)
             .fold(0, i64::saturating_add);
         self.quiet.take_if(|(before, _)| *before != refused);
         let (_, since) = self.quiet.get_or_insert((refused, Instant::now()));
-        Err(Error::HeldBack(if all.is_empty() {
-            "its /metrics cannot be read, so it may have clients"
-        } else if all.iter().any(|it| it.watch_streams > 0) {
-            "a client still watches it; point that client at this cluster"
-        } else if since.elapsed() < session.proposer.timeout() {
-            "it must first go some seconds without a client's write"
-        } else {
-            return Ok(());
-        }))
+        Err(Error::HeldBack(
+            if all.iter().any(|it| it.watch_streams > 0) {
+                "a client still watches it; point that client at this cluster"
+            } else if since.elapsed() < session.proposer.timeout() {
+                "it must first go some seconds without a client's write"
+            } else {
+                return Ok(());
+            },
+        ))
     }
 }

@@ -9,7 +9,7 @@ use quoin_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use quoin_proto::quoinapipb::{MoveStatusResponse, SourceKind};
 use quoin_proto::raw;
 
-use super::connection::{AUTH_IS_OFF, AUTHENTICATE, Connection};
+use super::connection::Connection;
 use super::wire::Replies;
 use crate::error::{Result, within};
 
@@ -133,14 +133,5 @@ impl Connection {
         let mut reply: pb::MemberListResponse = self.call(path::MEMBERS, &()).await?;
         reply.members.retain(|member| !member.is_learner);
         Ok(reply.members)
-    }
-
-    /// For etcd 3.4, which has no AuthStatus. It logs a failed login if the answer is yes.
-    pub(crate) async fn is_auth_on(&self) -> Result<bool> {
-        match self.call::<()>(AUTHENTICATE, &()).await {
-            Err(error) if error.says(AUTH_IS_OFF) => Ok(false),
-            Err(error) if error.code() != Some(tonic::Code::InvalidArgument) => Err(error),
-            _ => Ok(true),
-        }
     }
 }

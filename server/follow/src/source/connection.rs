@@ -10,6 +10,7 @@ use prost::Message;
 use quoin_base::config::FollowLogin;
 use quoin_proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use quoin_state::moving::SourceId;
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::wire::{Call, Replies, Wire, WireError};
@@ -17,10 +18,14 @@ use crate::error::{Error, Result};
 
 /// Below the 7 s after which a member gives a client's call up.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Each attempt with a wrong password costs the source a bcrypt hash.
+const LOGIN_PAUSE: Duration = Duration::from_secs(5);
 pub(super) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 pub(super) const AUTH_IS_OFF: &str = "authentication is not enabled";
 /// The ends of the errors with which etcd refuses a credential. Such a call has had no effect.
-const DENIALS: [&str; 5] = [
+const DENIALS: [&str; 7] = [
+    "user name not found",
+    "auth: user not found",
     "invalid auth token",
     "user name is empty",
     "permission denied",
@@ -33,10 +38,12 @@ pub(crate) struct Connection {
     pub(crate) endpoint: String,
     /// The endpoint's position in `--follow`.
     pub(crate) position: usize,
-    /// This and the next two are what the member reported when the connection was opened.
+    /// This and the next three are what the member reported when the connection was opened.
     pub(crate) source: SourceId,
     pub(crate) member_id: u64,
-    pub(super) is_leader: bool,
+    pub(crate) is_leader: bool,
+    /// Of the API.
+    pub(crate) version: String,
     wire: Box<dyn Wire>,
     account: Arc<Account>,
     is_broken: AtomicBool,
@@ -47,6 +54,8 @@ pub(super) struct Account {
     login: Option<FollowLogin>,
     /// Locked during a login, so that concurrent calls cost the source one bcrypt hash.
     token: tokio::sync::Mutex<Option<Arc<str>>>,
+    /// When and why the source last refused the password.
+    refusal: parking_lot::Mutex<Option<(Instant, String)>>,
 }
 
 impl Account {
@@ -54,6 +63,7 @@ impl Account {
         Self {
             login,
             token: None.into(),
+            refusal: None.into(),
         }
     }
 }
@@ -77,6 +87,7 @@ impl Connection {
             source: SourceId::default(),
             member_id: 0,
             is_leader: false,
+            version: String::new(),
             wire,
             account,
             is_broken: false.into(),
@@ -192,6 +203,14 @@ impl Connection {
     ) -> Result<Option<Arc<str>>> {
         let mut token = self.account.token.lock().await;
         if *token == refused {
+            if let Some((at, reason)) = self.account.refusal.lock().clone()
+                && at.elapsed() < LOGIN_PAUSE
+            {
+                return Err(Error::Denied {
+                    endpoint: self.endpoint.clone(),
+                    reason,
+                });
+            }
             let request = AuthenticateRequest {
                 name: login.user.clone(),
                 password: login.password.clone(),
@@ -205,10 +224,9 @@ impl Connection {
                 Ok((reply, _)) => Some(AuthenticateResponse::decode(reply)?.token.into()),
                 Err(error) if error.says(AUTH_IS_OFF) => None,
                 Err(Error::Call { endpoint, status }) if status.code() == Code::InvalidArgument => {
-                    return Err(Error::Denied {
-                        endpoint,
-                        reason: status.message().to_owned(),
-                    });
+                    let reason = status.message().to_owned();
+                    *self.account.refusal.lock() = Some((Instant::now(), reason.clone()));
+                    return Err(Error::Denied { endpoint, reason });
                 }
                 Err(Error::Call { status, .. }) => return Err(self.not_sent(status.message())),
                 Err(error) => return Err(error),

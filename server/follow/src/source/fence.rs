@@ -5,7 +5,8 @@
 //! that is raised late is recognised as abandoned.
 
 use quoin_proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, alarm_request::AlarmAction,
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DeleteRangeRequest,
+    alarm_request::AlarmAction,
 };
 use quoin_state::moving::MoveMark;
 
@@ -57,6 +58,19 @@ pub(crate) async fn lift(etcd: &Connection, fences: &[AlarmMember]) -> Result<()
         change(etcd, AlarmAction::Deactivate, fence.member_id).await?;
     }
     Ok(())
+}
+
+/// Whether etcd refuses writes, as shown by the deletion of an empty range.
+pub(crate) async fn holds(etcd: &Connection) -> Result<bool> {
+    let nothing = DeleteRangeRequest {
+        key: "b".into(),
+        range_end: "a".into(),
+        prev_kv: false,
+    };
+    match etcd.call(path::DELETE, &nothing).await {
+        Err(error) if error.says("corrupt cluster") => Ok(true),
+        taken => taken.map(|()| false),
+    }
 }
 
 /// All active alarms, read through the source's log.

@@ -121,7 +121,15 @@ impl Link {
         Ok(Arc::new(chosen))
     }
 
-    pub(crate) fn dial_all(&self) -> FuturesUnordered<BoxFuture<'_, Result<Connection>>> {
+    /// A connection to each member that answers.
+    pub(crate) async fn connect_all(&self) -> Vec<Connection> {
+        self.dial_all()
+            .filter_map(async |dialled| dialled.ok())
+            .collect()
+            .await
+    }
+
+    fn dial_all(&self) -> FuturesUnordered<BoxFuture<'_, Result<Connection>>> {
         (0..self.source.endpoints.len())
             .map(|position| self.dial(position).boxed())
             .collect()
@@ -145,8 +153,12 @@ impl Link {
         (connection.source.cluster_id, connection.member_id) =
             (header.cluster_id, header.member_id);
         connection.is_leader = status.leader == header.member_id;
+        connection.version = status.version;
         if header.cluster_id == self.own_cluster_id {
-            return Err(connection.not_sent("it has this cluster's id; correct --follow, or found this cluster with another --initial-cluster-token"));
+            return Err(connection.not_sent(
+                "it has this cluster's id; correct --follow, or found this cluster with \
+                 another --initial-cluster-token",
+            ));
         }
         if !self.is_source(&connection) {
             return Err(Error::OtherCluster {

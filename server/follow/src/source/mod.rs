@@ -5,10 +5,12 @@ mod connection;
 mod link;
 mod wire;
 
+mod auth;
 pub(crate) mod census;
 pub(crate) mod fence;
 mod spool;
 
+pub(crate) use auth::has_same_auth;
 pub(crate) use calls::path;
 pub(crate) use connection::Connection;
 pub use link::Source;

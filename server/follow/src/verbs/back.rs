@@ -1,6 +1,6 @@
 //! The return to etcd: hold the writes, let the mirror finish, and follow again.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quoin_failpoint::failpoint;
@@ -8,7 +8,7 @@ use quoin_proto::quoinapipb::{MovePhase, finding::Kind};
 use quoin_state::moving::MoveStep;
 use tokio::time::{Instant, timeout};
 
-use super::verb::{Verb, Work};
+use super::verb::Verb;
 use crate::error::{Error, Result};
 use crate::member::{TICK, step};
 use crate::outbound::Guarding;
@@ -16,25 +16,21 @@ use crate::outbound::Guarding;
 /// How long etcd's lag may fail to shrink. Above the quiet time that precedes the first write.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Each round leaves a smaller backlog for the pause, if etcd keeps up.
-const ROUNDS_MAX: usize = 5;
+const ROUNDS_MAX: usize = 3;
 
-/// Lets the mirror write despite etcd's clients, until it is dropped.
-struct Forced<'a>(&'a Guarding);
+/// Resets the mirror's switches when the verb ends.
+struct Steering<'a>(&'a Guarding);
 
-impl Drop for Forced<'_> {
+impl Drop for Steering<'_> {
     fn drop(&mut self) {
         self.0.is_forced.store(false, Ordering::Relaxed);
+        self.0.is_rehearsing.store(false, Ordering::Relaxed);
     }
 }
 
 impl Verb {
     pub(super) async fn back(&mut self, is_rehearsal: bool) -> Result<()> {
-        let guarding = self
-            .wait_for("the leader's session", |work| match work {
-                Work::Guarding(it) => Some(Arc::clone(it)),
-                _ => None,
-            })
-            .await?;
+        let guarding = self.guarding().await?;
         let session = &guarding.session;
         let etcd = session.link()?.shared().await?;
         self.check_alarms(&etcd).await?;
@@ -42,20 +38,20 @@ impl Verb {
         if !self.may_go_on() {
             return Ok(());
         }
-        let forced = Forced(&guarding);
-        forced
-            .0
+        let _steering = Steering(&guarding);
+        guarding
             .is_forced
             .store(self.request.force && !is_rehearsal, Ordering::Relaxed);
         catch_up(&guarding).await?;
-        self.check_hash(&*session.link()?.shared().await?, None)
-            .await?;
+        self.check_hash(None).await?;
+        guarding.is_rehearsing.store(true, Ordering::Relaxed);
         let mut pause = Duration::MAX;
         for _ in 0..ROUNDS_MAX {
             if pause > self.pause_max() / 10 {
                 pause = catch_up(&guarding).await?;
             }
         }
+        guarding.is_rehearsing.store(false, Ordering::Relaxed);
         self.estimate_pause(pause);
         match is_rehearsal || !self.may_go_on() {
             true => Ok(()),

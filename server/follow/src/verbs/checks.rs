@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use futures_util::{StreamExt, future::join_all};
+use futures_util::future::join_all;
 use prost::Message;
 use quoin_base::blocking;
 use quoin_proto::etcdserverpb::{HashKvResponse, StatusResponse};
@@ -11,7 +11,7 @@ use quoin_state::alarm::describe;
 use tokio::time::{sleep, timeout};
 
 use super::verb::Verb;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::inbound::Following;
 use crate::source::fence::{self, Fence};
 use crate::source::{
@@ -73,7 +73,13 @@ impl Verb {
             .quota_bytes
             .filter(|quota| is_tight(bytes, *quota))
         {
-            self.note(Kind::Obstacle, format!("this cluster uses {bytes} bytes of its quota of {quota}; raise --quota-backend-bytes"));
+            self.note(
+                Kind::Obstacle,
+                format!(
+                    "this cluster uses {bytes} bytes of its quota of {quota}; raise \
+                 --quota-backend-bytes"
+                ),
+            );
         }
         if source.is_etcd() {
             let bytes = source
@@ -89,19 +95,44 @@ impl Verb {
                 .unwrap_or_default();
             let quota = census::sum(&metrics, "etcd_server_quota_backend_bytes", |_| true);
             if let Some(quota) = quota.filter(|quota| is_tight(bytes, quota.unsigned_abs())) {
-                self.note(Kind::Obstacle, format!("etcd uses {bytes} bytes of its quota of {quota}, and its NOSPACE can undo the fence; compact and defragment it"));
+                self.note(
+                    Kind::Obstacle,
+                    format!(
+                        "etcd uses {bytes} bytes of its quota of {quota}, and its NOSPACE can \
+                     undo the fence; compact and defragment it"
+                    ),
+                );
             }
         }
         Ok(())
     }
 
-    pub(super) async fn check_hash(
-        &mut self,
-        source: &Connection,
-        following: Option<&Following>,
-    ) -> Result<()> {
+    /// etcd applies nothing while it hashes, so this asks a member on which no write waits.
+    async fn idle_member(&mut self, following: Option<&Following>) -> Result<Connection> {
+        let watched = following.map(|it| it.source.member_id);
+        let is_busy = |it: &Connection| it.is_leader || watched == Some(it.member_id);
+        let chosen = self
+            .local
+            .link()?
+            .connect_all()
+            .await
+            .into_iter()
+            .min_by_key(is_busy);
+        let chosen = chosen.ok_or(Error::TimedOut("a member of the source"))?;
+        if chosen.is_etcd() && watched.is_some() && is_busy(&chosen) {
+            self.note(
+                Kind::Warning,
+                "etcd has no spare member, so writes also wait while it hashes its data",
+            );
+        }
+        Ok(chosen)
+    }
+
+    pub(super) async fn check_hash(&mut self, following: Option<&Following>) -> Result<()> {
         let local = self.local.clone();
         let (store, _activity) = (&local.state.store, local.begin("comparing hashes"));
+        let source = self.idle_member(following).await?;
+        source.revision().await?;
         for _ in 0..HASH_ATTEMPTS {
             let theirs = HashKvResponse::decode(
                 source
@@ -132,15 +163,29 @@ impl Verb {
             .await;
             let view = store.read();
             if is_comparable(view.revision(), view.compact_revision()) {
-                match blocking::spawn(move || view.hash_kv(revision)).await??.hash {
-own if own == theirs.hash => self.note(Kind::Ok, format!("keys and history are equal at revision {revision} (HashKV {own})")),
-own => self.note(Kind::Failure, format!("HashKV at revision {revision} is {own} here and {} at {}; compare the members there with `endpoint hashkv --cluster`, and seed a new cluster", theirs.hash, source.endpoint)),
-}
+                let own = blocking::spawn(move || view.hash_kv(revision)).await??.hash;
+                self.note_hashes(revision, own, theirs.hash, &source.endpoint);
                 return Ok(());
             }
         }
-        self.note(Kind::Obstacle, "the hashes could not be compared, because of the lag or of frequent compactions; try again");
+        self.note(
+            Kind::Obstacle,
+            "the hashes could not be compared, because the two sides were never at the same \
+             compact revision; try again after the next compaction",
+        );
         Ok(())
+    }
+
+    fn note_hashes(&mut self, revision: i64, own: u32, theirs: u32, endpoint: &str) {
+        if own == theirs {
+            let text = format!("keys and history are equal at revision {revision} (HashKV {own})");
+            return self.note(Kind::Ok, text);
+        }
+        let text = format!(
+            "HashKV at revision {revision} is {own} here and {theirs} at {endpoint}; compare the \
+             members there with `endpoint hashkv --cluster`, and seed a new cluster"
+        );
+        self.note(Kind::Failure, text);
     }
 
     /// `watched` is the member on which this cluster has a watch stream.
@@ -151,10 +196,9 @@ own => self.note(Kind::Failure, format!("HashKV at revision {revision} is {own} 
     ) -> Result<()> {
         let local = self.local.clone();
         let (link, _activity) = (local.link()?, local.begin("looking for clients of etcd"));
-        let dialled: Vec<_> = link.dial_all().collect().await;
+        let dialled: Vec<_> = link.connect_all().await;
         let positions: BTreeMap<_, _> = dialled
             .into_iter()
-            .flatten()
             .map(|it| (it.member_id, it.position))
             .collect();
         let (members, before) = (etcd.voters().await?, self.response.findings.len());
@@ -187,7 +231,14 @@ own => self.note(Kind::Failure, format!("HashKV at revision {revision} is {own} 
             }
         }
         if self.response.findings.len() == before {
-            self.note(Kind::Ok, format!("etcd had no other client's stream or call for {:?}; an idle client does not show", CENSUS_PAUSE * CENSUS_SAMPLES));
+            self.note(
+                Kind::Ok,
+                format!(
+                    "etcd had no other client's stream or call for {:?}; an idle client does \
+                 not show",
+                    CENSUS_PAUSE * CENSUS_SAMPLES
+                ),
+            );
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ use crate::error::{Error, Result, within};
 use crate::inbound::{Following, Polls};
 use crate::member::step;
 use crate::source::fence::{self, Fence};
-use crate::source::path;
+use crate::source::{has_same_auth, path};
 
 /// etcd's leader may apply a grant later than the member that lists it.
 const LEASE_RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -35,7 +35,18 @@ impl Verb {
         }
         self.check_alarms(source).await?;
         self.check_quotas(source).await?;
-        self.check_hash(source, Some(&following)).await?;
+        self.check_hash(Some(&following)).await?;
+        if session.state.auth.is_enforced()
+            && ["3.4.", "3.5."]
+                .iter()
+                .any(|old| source.version.starts_with(old))
+        {
+            self.note(
+                Kind::Warning,
+                "once fenced, this release of etcd lets any client make itself root; close \
+                 its client port to all but this cluster",
+            );
+        }
         match source.is_etcd() {
             true => self.check_clients(source, Some(source.member_id)).await?,
             false => self.check_primary(&source.call(path::MOVE_STATUS, &()).await?),
@@ -100,6 +111,13 @@ impl Verb {
             Kind::Ok,
             format!("fenced the source at revision {revision}; this cluster takes the writes"),
         );
+        if session.mark().has_way_back() {
+            self.note(
+                Kind::Warning,
+                "the way back lifts the fence for this cluster's writes; keep other clients \
+                 off etcd",
+            );
+        }
         if !following.source.is_etcd() {
             match self
                 .wait_for("the source", |work| {
@@ -165,7 +183,7 @@ impl Verb {
         }
         self.note(
             Kind::Ok,
-            "the source is not fenced and takes the writes; this cluster follows it",
+            "this cluster follows the source, and has no fence there",
         );
         Ok(())
     }
@@ -201,7 +219,7 @@ async fn dry_run(following: &Following) -> Result<Duration> {
     catch_up(following).await?;
     if let Some(polls) = &mut polls {
         polls.differences(false).await?;
-        polls.has_same_auth().await?;
+        has_same_auth(session.link()?, source, &session.state.auth).await?;
         fence::alarms(source).await?;
         source.revision().await?;
     }
@@ -230,7 +248,7 @@ async fn drain_etcd(
         failpoint!("move-before-check");
     })
     .await;
-    if !polls.has_same_auth().await? {
+    if !has_same_auth(session.link()?, source, &session.state.auth).await? {
         return Err(Error::Fence("etcd's users or roles have changed"));
     }
     let alarms = fence::alarms(source).await?;

@@ -75,10 +75,10 @@ impl Jobs {
             }
             let local = Arc::clone(&verb.local);
             let result = tokio::select! {
-            biased;
-            result = Box::pin(verb.run()) => result,
-            () = local.deposed_from(term) => Err(Error::Superseded),
-            () = aborted.cancelled() => Err(Error::Aborted),
+                biased;
+                result = Box::pin(verb.run()) => result,
+                () = local.deposed_from(term) => Err(Error::Superseded),
+                () = aborted.cancelled() => Err(Error::Aborted),
             };
             if let Err(error) = result {
                 verb.note(Kind::Failure, error_chain(&error));
@@ -122,6 +122,13 @@ impl Verb {
             (Abort, Seeding | Following | Cutting) => return self.await_settled().await,
             (Abort, Fenced | Deposed) => return self.reopen().await,
             (Abort, Open | Returning) if !self.response.findings.is_empty() => {
+                if mark.has_way_back() {
+                    // An aborted return is decided once a session runs again.
+                    self.wait_for("the leader's session", |_| Some(())).await?;
+                }
+                if self.local.mark().follows() {
+                    return self.await_settled().await;
+                }
                 self.note(
                     Kind::Warning,
                     "the cut had been made, and this cluster takes the writes",
@@ -130,7 +137,8 @@ impl Verb {
             }
             (Abort, Open) => "this cluster takes the writes, and there is no cut to abort",
             (Rehearse | Back, Open) if mark.is_of_etcd() => {
-                "the way back is closed; `quoinctl export --to-etcd` returns to etcd with a stop"
+                "the way back is closed; `quoinctl export --to-etcd` returns to etcd, once this \
+                 cluster has stopped"
             }
             (Rehearse | Back, Open) => {
                 "this cluster takes the writes; `quoinctl move cut` on its standby switches over"

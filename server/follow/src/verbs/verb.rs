@@ -73,7 +73,13 @@ impl Verb {
         self.set_pause(pause);
         let max = self.pause_max();
         if pause > max {
-            self.note(Kind::Obstacle, format!("writes would pause for about {pause:.1?}, and at most {max:?} is allowed; raise --max-pause"));
+            self.note(
+                Kind::Obstacle,
+                format!(
+                    "writes would pause for about {pause:.1?}, and at most {max:?} is allowed; \
+                 raise --max-pause"
+                ),
+            );
         }
     }
 
@@ -96,6 +102,14 @@ impl Verb {
     pub(super) async fn following(&mut self) -> Result<Arc<Following>> {
         self.wait_for("the leader to follow the source", |work| match work {
             Work::Following(it) => Some(Arc::clone(it)),
+            _ => None,
+        })
+        .await
+    }
+
+    pub(super) async fn guarding(&mut self) -> Result<Arc<Guarding>> {
+        self.wait_for("the leader's session", |work| match work {
+            Work::Guarding(it) => Some(Arc::clone(it)),
             _ => None,
         })
         .await

@@ -88,7 +88,8 @@ impl Context {
         }
     }
 
-    /// Makes a write on whichever side takes it. One that apply refused for the phase is routed again.
+    /// Makes a write on whichever side takes it. One that apply refused for the phase is routed
+    /// again.
     pub(super) async fn write_during_move(
         &self,
         call: &Call,

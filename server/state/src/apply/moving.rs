@@ -75,7 +75,8 @@ fn change_mark(
             context.tx.hold_history(None);
             mark.enter(Following);
         }
-        (MoveStep::Halt(reason), Seeding | Following | Cutting) => {
+        (MoveStep::Halt(reason), Seeding | Following | Cutting | Open | Returning) => {
+            mark.way_back_until = 0;
             (mark.is_halted, mark.problem) = (true, reason.clone())
         }
         (MoveStep::Settled(()), Seeding | Following) => mark.set_unsettled(MovePhase::None),

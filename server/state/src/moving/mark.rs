@@ -47,7 +47,7 @@ pub struct MoveMark {
     /// `Cutting` or `Returning` while the source may still have the fence of that phase.
     #[prost(enumeration = "MovePhase", tag = "13")]
     pub unsettled: i32,
-    /// The source has another history, so the cluster no longer follows or forwards.
+    /// The source has another history, so the cluster no longer follows or guards it.
     #[prost(bool, tag = "14")]
     pub is_halted: bool,
     /// Why the cluster halted, or why the way back closed early.
@@ -161,6 +161,7 @@ impl MoveMark {
                     instance: standby.instance,
                 };
                 (self.fenced_by, self.is_promoted, self.stray_revision) = (0, false, 0);
+                self.is_halted = false;
                 self.problem.clear();
                 self.enter(Following);
             }
