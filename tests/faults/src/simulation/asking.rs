@@ -16,7 +16,7 @@ use quoin_proto::raw;
 
 use super::Plant;
 use super::clients::Shared;
-use super::hosts::{Ended, Host};
+use super::hosts::{Ended, Host, is_of_standby};
 use super::random::Random;
 use super::wire;
 use crate::checker::operation::{Answer, Key, Operation, Pair};
@@ -226,7 +226,7 @@ impl Asker {
         let revision = begun.floor - i64::try_from(self.random.below(40)).unwrap_or(0);
         let revision = revision.max(1);
         let keys = self.keys();
-        let (compacted, _) = self.shared.oracle.compaction();
+        let compacted = self.shared.oracle.compacted_for(host.id);
         let request = RangeRequest {
             key: wire::name(keys.start).into(),
             range_end: wire::name(keys.end).into(),
@@ -241,7 +241,7 @@ impl Asker {
             Ended::Answered(_) if revision < compacted => record.violated(|| {
                 format!("revision {revision} was read, after it was compacted at {compacted}")
             }),
-            Ended::Refused(status) if revision >= asked => record
+            Ended::Refused(status) if revision >= asked && !is_of_standby(status) => record
                 .violated(|| format!("revision {revision} cannot be read: {}", status.message())),
             _ => {}
         }
@@ -274,7 +274,7 @@ impl Asker {
             .await;
         let is_done = matches!(ended, Ended::Answered(_));
         if is_done {
-            self.shared.oracle.compacted(revision);
+            self.shared.oracle.compacted(id, revision);
         }
         self.shared.record.note(
             "compact",
@@ -303,7 +303,7 @@ impl Asker {
             }
             Ended::Refused(status) => {
                 shared.record.note("refused", &[member]);
-                if !begun.is_of_past {
+                if !begun.is_of_past && !is_of_standby(&status) {
                     let violated = format!("a {kind} was refused: {}", status.message());
                     shared.record.violated(|| violated);
                 }

@@ -2,6 +2,7 @@
 //! answers, watches, leases and the stores of members are compared with.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use prost::Message;
@@ -24,7 +25,7 @@ struct Life {
 }
 
 /// All changes so far.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Changes {
     keys: BTreeMap<Bytes, Vec<Life>>,
     /// Changes of keys that clients read and write, for judges.
@@ -136,6 +137,47 @@ impl Changes {
                 "{found_count} of {count} changes between {after} and {revision} are here"
             )),
         }
+    }
+
+    /// Compares the live keys of a store and their revisions with the changes. Reads no disk.
+    pub(super) fn compare_index(&self, store: &Store) -> Result<(), String> {
+        let (view, mut found, mut expected) = (store.read(), BTreeMap::new(), BTreeMap::new());
+        view.for_each_live_key(|key, at| {
+            found.insert(Bytes::copy_from_slice(key), at);
+        });
+        for (key, at, record) in self.within(&(1..=view.revision())) {
+            match record {
+                Some(_) => expected.insert(key.clone(), at),
+                None => expected.remove(key),
+            };
+        }
+        match found == expected {
+            true => Ok(()),
+            false => Err(format!("the copy has the keys {found:?}, not {expected:?}")),
+        }
+    }
+
+    /// The changes of some revisions, ordered by key and then by revision.
+    pub(super) fn within(
+        &self,
+        revisions: &RangeInclusive<i64>,
+    ) -> impl Iterator<Item = (&Bytes, i64, Option<&Bytes>)> {
+        let all = self.keys.iter().flat_map(|(key, lives)| {
+            lives
+                .iter()
+                .map(move |life| (key, life.from, life.record.as_ref()))
+        });
+        all.filter(|(_, at, _)| revisions.contains(at))
+    }
+
+    /// The changes up to `revision`.
+    pub(super) fn prefix(&self, revision: i64) -> Self {
+        let mut prefix = self.clone();
+        prefix.log.retain(|(at, _)| *at <= revision);
+        for lives in prefix.keys.values_mut() {
+            lives.retain(|life| life.from <= revision);
+        }
+        prefix
     }
 
     /// When a key was deleted, milliseconds, if it was put and is gone.

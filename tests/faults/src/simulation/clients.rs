@@ -57,6 +57,24 @@ pub(super) struct Shared {
     pub(super) reads_count: AtomicU64,
 }
 
+/// The workloads that only some runs have.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Workloads {
+    pub(super) has_tenants: bool,
+    pub(super) has_reverts: bool,
+    pub(super) has_foreign: bool,
+}
+
+impl Workloads {
+    pub(super) fn of(seed: u64) -> Self {
+        Self {
+            has_tenants: seed % AUTHENTICATED_SEEDS == 1,
+            has_reverts: seed % REVERTING_SEEDS == 1,
+            has_foreign: (5..9).contains(&(seed % FOREIGN_SEEDS)),
+        }
+    }
+}
+
 impl Shared {
     /// Nanoseconds on the clients' clock.
     pub(super) fn now(&self) -> u64 {
@@ -86,7 +104,7 @@ impl Clients {
         oracle: Oracle,
         hosts: Hosts,
         plant: Option<Plant>,
-        seed: u64,
+        workloads: Workloads,
         mut random: Random,
     ) -> std::io::Result<Self> {
         let runtime = SteppedRuntime::new()?;
@@ -125,15 +143,15 @@ impl Clients {
             shared.watching.fetch_add(1, Ordering::Relaxed);
             tasks.spawn(Watcher::new(Arc::clone(&shared), random.fork()).run());
         }
-        if seed % AUTHENTICATED_SEEDS == 1 {
+        if workloads.has_tenants {
             askers.push(tasks.spawn(Tenants::new(Arc::clone(&shared), random.fork()).run()));
         }
-        if seed % REVERTING_SEEDS == 1 {
+        if workloads.has_reverts {
             let (shared, random) = (Arc::clone(&shared), random.fork());
             askers.push(tasks.spawn(Reverter { shared, random }.run()));
         }
         // Outside a process that simulates, these long entries would be applied on real threads.
-        if (5..9).contains(&(seed % FOREIGN_SEEDS)) && process::time().is_some() {
+        if workloads.has_foreign && process::time().is_some() {
             askers.push(tasks.spawn(foreign::run(Arc::clone(&shared), random.fork())));
         }
         Ok(Self {

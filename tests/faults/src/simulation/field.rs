@@ -42,7 +42,7 @@ impl World {
                 self.strike(Fault::Heal);
             }
             Situation::Priorities => self.expect_highest_priority_to_lead(),
-            Situation::LatePut | Situation::Strangers => {}
+            _ => {}
         }
         self.expect_service(&what, None);
         if matches!(situation, Situation::SlowDisks | Situation::Blips) {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -29,6 +29,8 @@ pub(super) struct Host {
     pub(super) member: Arc<Running>,
     /// Newest revision that it has told clients since it started.
     pub(super) told: Arc<AtomicI64>,
+    /// It belongs to an etcd that clients have left at a cut.
+    pub(super) is_retired: Arc<AtomicBool>,
 }
 
 /// How a call ended.
@@ -69,6 +71,20 @@ impl Hosts {
         // Dropped outside of the lock.
         let host = self.0.lock().remove(&id);
         drop(host);
+    }
+
+    pub(super) fn replace(&self, hosts: impl Iterator<Item = Host>) {
+        *self.0.lock() = hosts.map(|host| (host.id, host)).collect();
+    }
+
+    pub(super) fn set_retired(&self, is_retired: bool) {
+        for host in self.0.lock().values() {
+            host.is_retired.store(is_retired, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn all(&self) -> Vec<Host> {
+        self.0.lock().values().cloned().collect()
     }
 
     /// Any of them.
@@ -115,6 +131,11 @@ impl Host {
             Err(_) | Ok(Err(_)) => Ended::Open,
         }
     }
+}
+
+/// Whether a call was refused only because it went to a standby.
+pub(super) fn is_of_standby(status: &Status) -> bool {
+    status.message().starts_with("quoin: this standby")
 }
 
 /// Refusals that depend on the member and the moment. The last two come from a member that

@@ -10,7 +10,7 @@ use quoin_proto::etcdserverpb::{
 };
 
 use super::clients::Shared;
-use super::hosts::Ended;
+use super::hosts::{Ended, is_of_standby};
 use super::random::Random;
 use super::wire;
 use crate::checker::lease::{LeaseHistory, Renewal};
@@ -105,6 +105,7 @@ impl Holder {
                 ..Answer::default()
             }),
             Ended::Open => None,
+            Ended::Refused(status) if is_of_standby(&status) => return,
             Ended::Refused(_) => {
                 lease.missed.get_or_insert(self.shared.now() + STEPS_MAX);
                 return;

@@ -191,11 +191,12 @@ impl SimulatedMember {
             metrics: Arc::clone(&around.metrics),
             observer: Arc::new(eye),
         };
+        let source = around.dialer.get().map(|dialer| dialer.source());
         let target = around.archive.map(|archive| archive.target.clone());
         let started = Arc::new(Mutex::new(None));
         let result = Arc::clone(&started);
         tasks.spawn(async move {
-            let running = Running::start_archiving(ground, target).await;
+            let running = Running::start_following(ground, target, source).await;
             *result.lock() = Some(running.map_err(|error| why(&error)));
         });
         Ok(Process {
@@ -299,6 +300,7 @@ impl SimulatedMember {
                     runtime: process.runtime.handle().clone(),
                     member: Arc::clone(&running),
                     told: Arc::default(),
+                    is_retired: Arc::default(),
                 });
                 process.running = Some(running);
             }

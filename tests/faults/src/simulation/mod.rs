@@ -27,15 +27,19 @@ mod foreign;
 mod hosts;
 mod judge;
 mod leases;
+mod ledger;
+mod link;
 mod member;
 mod misdirected;
 mod nemesis;
 pub mod network;
 mod oracle;
+mod pair;
 pub mod process;
 pub mod random;
 pub mod record;
 mod reverts;
+mod side;
 mod situation;
 #[cfg(test)]
 mod staged;
@@ -54,7 +58,7 @@ use serde::{Deserialize, Serialize};
 pub use apart::run_apart;
 pub use situation::Situation;
 
-/// Of all simulated clusters.
+/// Of a simulated cluster; its follower has the next.
 const CLUSTER_ID: u64 = 7;
 
 /// A fault of the simulation itself, to prove that it would be seen.
@@ -144,7 +148,14 @@ pub struct Outcome {
 /// The system gave no runtime, or what is to be armed is not in this build.
 pub fn run(seed: u64, settings: &Settings) -> std::io::Result<Outcome> {
     arm(&settings.armed)?;
-    Ok(world::World::new(seed, settings)?.run(settings))
+    let is_free = !settings.is_calm && settings.plant.is_none();
+    let drawn = Situation::of_pair(seed).filter(|_| is_free && process::time().is_some());
+    Ok(match settings.situation.or(drawn) {
+        Some(situation) if Situation::OF_A_PAIR.contains(&situation) => {
+            pair::Pair::new(seed, settings, situation)?.run(settings)
+        }
+        _ => world::World::new(seed, settings)?.run(settings),
+    })
 }
 
 #[cfg(debug_assertions)]

@@ -13,12 +13,12 @@
 //! - A change of the membership that was confirmed stays.
 //!
 //! What the store's changes are is read once, from the member that applies an entry
-//! first; all others are compared with it (`changes`).
+//! first; all others are compared with it (`changes`), also those of a follower (`ledger`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use quoin_raft::LogId;
 use quoin_server::backend::Digest;
 use quoin_server::bootstrap::{Observer, Seen};
@@ -26,6 +26,7 @@ use quoin_server::mvcc::Store;
 
 use super::archive::SimulatedArchive;
 use super::changes::Changes;
+use super::ledger::{FOLLOWER, History, IDS_PER_CLUSTER, Ledger, SOURCE};
 use super::record::Record;
 
 /// Watches a cluster. Clones share it.
@@ -33,6 +34,10 @@ use super::record::Record;
 pub(super) struct Oracle {
     record: Record,
     known: Arc<Mutex<Known>>,
+    /// Locked after `known`.
+    ledger: Arc<Mutex<Ledger>>,
+    /// The cluster's index in the ledger.
+    pub(super) side: usize,
 }
 
 /// What an entry was, and the state after it.
@@ -49,32 +54,15 @@ struct Step {
 struct Known {
     /// What was applied, from index 1 on.
     applied: Vec<Step>,
-    changes: Changes,
     leaders: BTreeMap<u64, u64>,
     /// When a leader was last seen for the first time, milliseconds.
     led_at: u64,
     /// Entries seen in logs by index and term: hash, and the term before.
     logged: BTreeMap<(u64, u64), (u64, Option<u64>)>,
-    /// Highest revision that a client was told.
-    answered: i64,
-    /// Highest revision at which somebody has asked for a compaction, and at which
-    /// it was confirmed.
-    compaction_asked: i64,
-    compacted: i64,
     /// Members that have joined, those that were asked to leave, and those that have.
     joined: BTreeSet<u64>,
     leaving: BTreeSet<u64>,
     left: BTreeSet<u64>,
-}
-
-impl Known {
-    /// Compares what a store has, and what it knows of the past, with the changes.
-    fn compare(&self, store: &Store) -> Result<(), String> {
-        let revision = store.revision();
-        self.changes.compare(store, revision)?;
-        let compacted = self.compaction_asked.max(1);
-        self.changes.compare_past(store, compacted, revision)
-    }
 }
 
 /// What entries hold, as far as comparing goes.
@@ -105,14 +93,30 @@ impl Observer for Eye {
 
 impl Oracle {
     pub(super) fn new(record: Record) -> Self {
-        let known = Known {
-            answered: 1,
-            ..Known::default()
-        };
         Self {
+            ledger: Arc::new(Mutex::new(Ledger::new(record.clone()))),
             record,
-            known: Arc::new(Mutex::new(known)),
+            known: Arc::default(),
+            side: SOURCE,
         }
+    }
+
+    /// The oracle of a second cluster, which shares this one's history.
+    pub(super) fn for_follower(&self) -> Self {
+        self.ledger().is_pair = true;
+        Self {
+            known: Arc::default(),
+            side: FOLLOWER,
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock()
+    }
+
+    fn history(&self) -> MappedMutexGuard<'_, History> {
+        MutexGuard::map(self.ledger(), |ledger| ledger.history(self.side))
     }
 
     fn applied(&self, member: u64, at: LogId, bytes: &[u8], state: &Seen<'_>) {
@@ -136,8 +140,7 @@ impl Oracle {
                     )
                 });
             }
-            let now = self.record.now();
-            let read = known.changes.read(state.store, before, step.revision, now);
+            let read = self.ledger().applied(self.side, before, state.store);
             if let Err(problem) = read {
                 self.record
                     .violated(|| format!("changes of entry {at:?}: {problem}"));
@@ -168,7 +171,7 @@ impl Oracle {
                 .map(|step| (step.term, step.digest, step.revision)),
         };
         let found = Some((term, state.digest, revision));
-        let content = known.compare(state.store);
+        let content = self.ledger().compare(self.side, state.store);
         drop(known);
         if found != expected {
             self.record.violated(|| {
@@ -186,9 +189,7 @@ impl Oracle {
 
     /// Compares what a member has in its store with what the changes say.
     pub(super) fn compare(&self, member: u64, store: &Store) {
-        let known = self.known.lock();
-        let compared = known.compare(store);
-        drop(known);
+        let compared = self.ledger().compare(self.side, store);
         if let Err(problem) = compared {
             self.record
                 .violated(|| format!("the store of member {member}: {problem}"));
@@ -250,15 +251,15 @@ impl Oracle {
 
     /// An operation begins: its answer must not be older than this revision.
     pub(super) fn called(&self) -> i64 {
-        self.known.lock().answered
+        self.history().answered
     }
 
     /// A client was told this revision, as the newest.
     pub(super) fn answered(&self, kind: &str, revision: i64, called: i64) {
-        let mut known = self.known.lock();
-        known.answered = known.answered.max(revision);
-        let newest = known.applied.last().map_or(1, |step| step.revision);
-        drop(known);
+        let mut history = self.history();
+        history.answered = history.answered.max(revision);
+        let newest = history.newest;
+        drop(history);
         if revision < called || revision > newest {
             self.record.violated(|| {
                 format!(
@@ -271,20 +272,36 @@ impl Oracle {
 
     /// Somebody asks for a compaction at this revision.
     pub(super) fn asks_to_compact(&self, revision: i64) {
-        let mut known = self.known.lock();
-        known.compaction_asked = known.compaction_asked.max(revision);
+        let mut history = self.history();
+        history.compaction_asked = history.compaction_asked.max(revision);
     }
 
-    /// A compaction at this revision was confirmed.
-    pub(super) fn compacted(&self, revision: i64) {
-        let mut known = self.known.lock();
-        known.compacted = known.compacted.max(revision);
+    /// A member has confirmed a compaction at this revision.
+    pub(super) fn compacted(&self, member: u64, revision: i64) {
+        let mut history = self.history();
+        history.compacted = history.compacted.max(revision);
+        if member > IDS_PER_CLUSTER {
+            history.compacted_by_follower = history.compacted_by_follower.max(revision);
+        }
+    }
+
+    /// The revision below which a member must refuse reads. A follower learns of the compactions of
+    /// etcd's own clients only by polling, and serves the older revisions until then.
+    pub(super) fn compacted_for(&self, member: u64) -> i64 {
+        let mut ledger = self.ledger();
+        let polls = member > IDS_PER_CLUSTER && ledger.is_of_etcd && !ledger.is_etcd_retired();
+        let history = ledger.history(self.side);
+        if polls {
+            history.compacted_by_follower
+        } else {
+            history.compacted
+        }
     }
 
     /// Bounds of the compact revision: what was confirmed, and what was asked for.
     pub(super) fn compaction(&self) -> (i64, i64) {
-        let known = self.known.lock();
-        (known.compacted, known.compaction_asked)
+        let history = self.history();
+        (history.compacted, history.compaction_asked)
     }
 
     /// Somebody asks for the removal of a member.
@@ -323,7 +340,7 @@ impl Oracle {
 
     /// All changes.
     pub(super) fn changes<T>(&self, look: impl FnOnce(&Changes) -> T) -> T {
-        look(&self.known.lock().changes)
+        look(&self.history().changes)
     }
 }
 

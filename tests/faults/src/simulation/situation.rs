@@ -29,6 +29,12 @@ pub enum Situation {
     LargePacketsLost,
     /// The members have the leader priorities 0, 1 and 2.
     Priorities,
+    /// A second cluster is a standby, and the two switch back and forth.
+    Standby,
+    /// The same, and in the end the standby is promoted.
+    Promotion,
+    /// A second cluster takes the first for an etcd, cuts over and returns.
+    MoveFromEtcd,
 }
 
 impl Situation {
@@ -41,6 +47,19 @@ impl Situation {
         Self::LargePacketsLost,
         Self::Priorities,
     ];
+
+    /// Those with two clusters (`pair`).
+    pub const OF_A_PAIR: [Self; 3] = [Self::Standby, Self::Promotion, Self::MoveFromEtcd];
+
+    /// Three seeds of 13 have one of those without the setting.
+    pub(super) fn of_pair(seed: u64) -> Option<Self> {
+        match seed % 13 {
+            8 => Some(Self::Standby),
+            10 => Some(Self::Promotion),
+            11 => Some(Self::MoveFromEtcd),
+            _ => None,
+        }
+    }
 }
 
 impl World {

@@ -1,21 +1,23 @@
 //! What all members of a run share, and how each is set up.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quoin_raft::{Blocking, Cipher, Member, Placement, WalConfig};
 use quoin_server::backend::{self, SimulatedEngine};
 use quoin_server::config::{self, ServerConfig};
+use quoin_server::encryption::{KeyFile, Keyring};
 use quoin_server::telemetry::metrics::Metrics;
 
 use super::archive::SimulatedArchive;
 use super::hosts::Hosts;
-use super::network::Network;
+use super::link::Dialer;
+use super::network::{Network, Weather};
 use super::oracle::Oracle;
 use super::random::Random;
 use super::record::Record;
-use super::{CLUSTER_ID, Plant};
+use super::{CLUSTER_ID, Plant, Settings, process};
 
 /// What all members share.
 #[derive(Clone)]
@@ -30,6 +32,8 @@ pub(super) struct Surroundings {
     /// Encrypts every member's log and state.
     pub(super) cipher: Option<Arc<dyn Cipher>>,
     pub(super) archive: Option<Arc<SimulatedArchive>>,
+    /// Once it is set, members start with `--follow`.
+    pub(super) dialer: Arc<OnceLock<Arc<Dialer>>>,
     /// The members differ in their leader priority.
     pub(super) has_priorities: bool,
     sizes: Sizes,
@@ -54,7 +58,38 @@ struct Sizes {
 }
 
 impl Surroundings {
-    pub(super) fn draw(
+    pub(super) fn of_seed(
+        seed: u64,
+        settings: &Settings,
+        record: &Record,
+        oracle: &Oracle,
+        random: &mut Random,
+    ) -> std::io::Result<Self> {
+        let weather = Weather {
+            latency_max: 3,
+            lost: 0,
+            resend_after: 200,
+        };
+        let is_gathering = !seed.is_multiple_of(SCATTERED_SEEDS);
+        let network = Network::new(record.clone(), random.fork(), weather, is_gathering);
+        let (plant, is_alone) = (settings.plant, !oracle.ledger().is_pair);
+        let mut around = Self::draw(record.clone(), oracle.clone(), network, plant, random)?;
+        if seed % ENCRYPTED_SEEDS < 3 {
+            around.cipher = Some(Arc::new(Keyring::new(&KeyFile::ephemeral())));
+            record.count("encrypted");
+        }
+        // Outside a process that simulates, the archive's work would run on real threads.
+        if (3..7).contains(&(seed % ARCHIVED_SEEDS)) && is_alone && process::time().is_some() {
+            let archive = SimulatedArchive::draw(seed, record);
+            if settings.is_calm {
+                archive.heal();
+            }
+            around.archive = Some(Arc::new(archive));
+        }
+        Ok(around)
+    }
+
+    fn draw(
         record: Record,
         oracle: Oracle,
         network: Network,
@@ -87,6 +122,7 @@ impl Surroundings {
             metrics: Arc::new(Metrics::new(false).map_err(std::io::Error::other)?),
             cipher: None,
             archive: None,
+            dialer: Arc::default(),
             has_priorities: false,
             sizes,
         })
@@ -121,7 +157,8 @@ impl Surroundings {
         let mut wal = WalConfig::new(PathBuf::from("/wal"));
         wal.segment_bytes = self.sizes.segment_bytes;
         wal.cipher = self.cipher.clone();
-        let mut config = quoin_raft::Config::new(id, CLUSTER_ID, founders, wal);
+        let cluster_id = CLUSTER_ID + self.oracle.side as u64;
+        let mut config = quoin_raft::Config::new(id, cluster_id, founders, wal);
         config.snapshot_count = self.sizes.snapshot_count;
         config.kept_entries_count = self.sizes.kept_entries_count;
         if self.keeps_few_bytes() {
@@ -172,5 +209,11 @@ impl Surroundings {
     }
 }
 
+/// In one seed of so many the parts of a frame travel each by itself.
+const SCATTERED_SEEDS: u64 = 4;
+/// In the first three of so many seeds the members encrypt their logs and states.
+const ENCRYPTED_SEEDS: u64 = 7;
+/// Four of so many seeds have an archive.
+const ARCHIVED_SEEDS: u64 = 11;
 /// Nothing is ever there.
 const DATA_DIRECTORY: &str = "/simulated";

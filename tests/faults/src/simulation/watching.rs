@@ -2,7 +2,7 @@
 //! behind what it has been told whenever it is broken off.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -142,13 +142,18 @@ impl Watcher {
             .note("watch", &[host.id, wish.start_revision.unsigned_abs()]);
         let (sender, mut told) = mpsc::unbounded_channel();
         let serving = host.runtime.spawn(serve(host.root(), wish, sender));
+        let is_retired = Arc::clone(&host.is_retired);
         drop(host);
-        let why = self.listen(&mut told).await;
+        let why = self.listen(&mut told, &is_retired).await;
         serving.abort();
         why
     }
 
-    async fn listen(&mut self, told: &mut mpsc::UnboundedReceiver<Told>) -> Break {
+    async fn listen(
+        &mut self,
+        told: &mut mpsc::UnboundedReceiver<Told>,
+        is_retired: &AtomicBool,
+    ) -> Break {
         let patience = Duration::from_millis(self.random.between(2000, 30_000));
         let until = tokio::time::Instant::now() + patience;
         loop {
@@ -160,6 +165,9 @@ impl Watcher {
             let Ok(Some(response)) = next.await else {
                 return Break::Lost;
             };
+            if is_retired.load(Ordering::Relaxed) {
+                return Break::Lost;
+            }
             match self.take(response) {
                 Some(why) => return why,
                 None if tokio::time::Instant::now() > until => return Break::Lost,

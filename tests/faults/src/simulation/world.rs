@@ -7,17 +7,16 @@
 //! `strike`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use quoin_raft::StopReason;
 use quoin_raft::storage::Loss;
-use quoin_server::encryption::{KeyFile, Keyring};
+use quoin_server::bootstrap::SimulatedMember as Running;
 
-use super::archive::SimulatedArchive;
 use super::changes::Changes;
-use super::clients::Clients;
+use super::clients::{Clients, Workloads};
 use super::judge::{Times, judge};
+use super::ledger::IDS_PER_CLUSTER;
 use super::member::{SimulatedMember, identity};
 use super::nemesis::{self, DISCARD_MAX, Fault, Kinds};
 use super::network::{Network, Weather};
@@ -43,11 +42,11 @@ pub(super) struct World {
     pub(super) random: Random,
     pub(super) kinds: Kinds,
     /// Milliseconds of a step.
-    step: u64,
+    pub(super) step: u64,
     /// By how much timers may be late, but for those of disks.
-    slack: Duration,
+    pub(super) slack: Duration,
     pub(super) next_id: u64,
-    next_fault: u64,
+    pub(super) next_fault: u64,
     /// Longest time between two faults.
     fault_gap_max: u64,
     /// Members that come back, and when.
@@ -67,49 +66,32 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(seed: u64, settings: &Settings) -> std::io::Result<Self> {
-        let mut random = Random::new(seed);
         let record = Record::new(settings.is_told);
-        let oracle = Oracle::new(record.clone());
-        let weather = Weather {
-            latency_max: 3,
-            lost: 0,
-            resend_after: 200,
-        };
-        let is_gathering = !seed.is_multiple_of(SCATTERED_SEEDS);
-        let network = Network::new(record.clone(), random.fork(), weather, is_gathering);
-        let plant = settings.plant;
-        let mut around = Surroundings::draw(
-            record.clone(),
-            oracle.clone(),
-            network.clone(),
-            plant,
-            &mut random,
-        )?;
-        if seed % ENCRYPTED_SEEDS < 3 {
-            around.cipher = Some(Arc::new(Keyring::new(&KeyFile::ephemeral())));
-            record.count("encrypted");
-        }
-        // Outside a process that simulates, the archive's work would run on real threads.
-        if (3..7).contains(&(seed % ARCHIVED_SEEDS)) && process::time().is_some() {
-            let archive = around
-                .archive
-                .insert(Arc::new(SimulatedArchive::draw(seed, &record)));
-            if settings.is_calm {
-                archive.heal();
-            }
-        }
+        Self::observed_by(seed, settings, record.clone(), Oracle::new(record))
+    }
+
+    /// A cluster of a pair has no situation of the field, and no faults until `next_fault` is set.
+    pub(super) fn observed_by(
+        seed: u64,
+        settings: &Settings,
+        record: Record,
+        oracle: Oracle,
+    ) -> std::io::Result<Self> {
+        let (mut random, is_alone) = (Random::new(seed), !oracle.ledger().is_pair);
+        let has_faults = is_alone && !settings.is_calm;
+        let mut around = Surroundings::of_seed(seed, settings, &record, &oracle, &mut random)?;
         let count = random.pick(&[1, 3, 3, 3, 3, 4, 5, 5]).unwrap_or(3);
         let drawn = Situation::OF_THE_FIELD.get((seed % FIELD_SEEDS) as usize);
-        let field = settings
-            .situation
-            .or(drawn.copied().filter(|_| !settings.is_calm));
+        let field = settings.situation.or(drawn.copied().filter(|_| has_faults));
         let field = field.filter(|field| Situation::OF_THE_FIELD.contains(field));
         around.has_priorities = field == Some(Situation::Priorities);
         let count = if settings.is_calm { 3 } else { count };
         let count = if field.is_some() { count.max(3) } else { count };
-        let founders: Vec<_> = (1..=count).map(identity).collect();
+        let first_id = 1 + oracle.side as u64 * IDS_PER_CLUSTER;
+        let ids = first_id..first_id + count;
+        let founders: Vec<_> = ids.clone().map(identity).collect();
         let mut members = BTreeMap::new();
-        for id in 1..=count {
+        for id in ids {
             let member = SimulatedMember::new(id, founders.clone(), around.clone(), random.fork());
             member.pace.set_latency(random.between(0, 8));
             members.insert(id, member);
@@ -119,8 +101,12 @@ impl World {
             record.clone(),
             oracle.clone(),
             around.hosts.clone(),
-            plant,
-            seed,
+            settings.plant,
+            if is_alone {
+                Workloads::of(seed)
+            } else {
+                Workloads::default()
+            },
             random.fork(),
         )?;
         let kinds = Kinds::draw(&mut random);
@@ -136,15 +122,15 @@ impl World {
             quorum_min,
             record,
             oracle,
-            network,
+            network: around.network.clone(),
             around,
             members,
             clients,
             kinds,
             step: random.pick(&[1, 3, 6, 10]).unwrap_or(3),
             slack: slack(seed),
-            next_id: count + 1,
-            next_fault: if settings.is_calm { u64::MAX } else { 3000 },
+            next_id: first_id + count,
+            next_fault: if has_faults { 3000 } else { u64::MAX },
             fault_gap_max: random.between(500, 8000),
             returns: BTreeMap::new(),
             dying: BTreeMap::new(),
@@ -161,9 +147,7 @@ impl World {
         if settings.situation == Some(Situation::Strangers) {
             self.create_strangers();
         }
-        for member in self.members.values_mut() {
-            member.start();
-        }
+        self.start();
         if let Some(situation) = self.field {
             let next_fault = std::mem::replace(&mut self.next_fault, u64::MAX);
             self.endure(situation);
@@ -210,7 +194,11 @@ impl World {
                 self.record.violated(|| self.unsettled());
             }
         }
-        self.outcome()
+        self.outcome(&self.clients)
+    }
+
+    pub(super) fn start(&mut self) {
+        self.members.values_mut().for_each(SimulatedMember::start);
     }
 
     /// Steps until `until` or until it `is_over`, which is returned.
@@ -226,6 +214,14 @@ impl World {
 
     fn step(&mut self) {
         let now = self.record.now() + self.step;
+        let ran = self.run_members(now);
+        self.clients
+            .run(Duration::from_millis(self.step), self.slack);
+        self.inspect(now, &ran);
+    }
+
+    /// Advances the faults, the network and the members to `now`. Returns the members that ran.
+    pub(super) fn run_members(&mut self, now: u64) -> Vec<u64> {
         self.record.set_now(now);
         process::set_now(now * 1000);
         if now >= self.next_fault {
@@ -243,9 +239,12 @@ impl World {
         self.random.shuffle(&mut ran);
         ran.retain(|id| self.run_member(*id, now));
         ran.sort_unstable();
-        self.clients
-            .run(Duration::from_millis(self.step), self.slack);
-        for id in &ran {
+        ran
+    }
+
+    /// The checks at the end of a step.
+    pub(super) fn inspect(&mut self, now: u64, ran: &[u64]) {
+        for id in ran {
             self.members.entry(*id).and_modify(SimulatedMember::look);
         }
         if now.is_multiple_of(FORGET_EVERY) {
@@ -253,7 +252,7 @@ impl World {
             self.oracle.forget_below(applied.min().unwrap_or(0));
         }
         self.check_durable();
-        self.see_who_stopped(&ran);
+        self.see_who_stopped(ran);
         if let Some(panic) = process::panicked() {
             self.record.violated(|| format!("panic: {panic}"));
         }
@@ -364,7 +363,7 @@ impl World {
     }
 
     /// Ends all trouble: everything is as on a good day.
-    fn heal(&mut self) {
+    pub(super) fn heal(&mut self) {
         let now = self.record.now();
         self.record.note("calm", &[]);
         self.next_fault = u64::MAX;
@@ -423,21 +422,30 @@ impl World {
     /// Every member that belongs to the cluster and is not lost is where the newest is, no
     /// lease lives, no client is in the midst of anything, and all watches were told.
     pub(super) fn is_settled(&self) -> bool {
+        let last = self.oracle.changes(Changes::last_revision);
+        self.do_members_agree()
+            && self.has_no_leases()
+            && self.clients.have_asked()
+            && self.clients.have_watched(last)
+    }
+
+    pub(super) fn do_members_agree(&self) -> bool {
+        self.all_members(|running| running.position() == self.oracle.newest())
+    }
+
+    pub(super) fn has_no_leases(&self) -> bool {
+        self.all_members(|running| running.leases().is_empty())
+    }
+
+    /// Whether there is a leader, and each of its members is lost or meets `condition`.
+    fn all_members(&self, condition: impl Fn(&Running) -> bool) -> bool {
         let Some(node) = self.leader().and_then(SimulatedMember::node) else {
             return false;
         };
-        let newest = self.oracle.newest();
-        let are_equal = node.membership().iter().all(|member| {
+        node.membership().iter().all(|member| {
             let member = self.members.get(&member.id);
-            if member.is_some_and(|member| member.is_lost) {
-                return true;
-            }
-            let running = member.and_then(SimulatedMember::running);
-            running
-                .is_some_and(|running| running.position() == newest && running.leases().is_empty())
-        });
-        let last = self.oracle.changes(Changes::last_revision);
-        are_equal && self.clients.have_asked() && self.clients.have_watched(last)
+            member.is_some_and(|it| it.is_lost || it.running().is_some_and(|it| condition(it)))
+        })
     }
 
     fn unsettled(&self) -> String {
@@ -466,25 +474,9 @@ impl World {
                 let violated = format!("member {id} has alarms: {alarms:?}");
                 self.record.violated(|| violated);
             }
-            self.oracle.compare(id, running.store());
-            if member.is_leader() && running.position() == self.oracle.newest() {
-                let members = running.node().membership();
-                let members = members.iter().map(|member| member.id).collect();
-                self.oracle.compare_members(&members);
-            }
         }
-        let led = self.oracle.led_at();
-        let led = led.max(calm.max(self.hung_until) + CALM_MIN / 2);
-        // A leader whose quorum needs a member that installs a snapshot commits nothing, and so
-        // ends no lease, until the install is done.
-        let install = self.around.install_duration().as_secs() * 1000;
-        let times = Times {
-            ended: self.record.now(),
-            calm: led + install,
-            fastest: if self.kinds.clocks { CLOCK_MAX } else { 1000 },
-        };
-        let is_searched = self.seed.is_multiple_of(SEARCHED_SEEDS);
-        if let Err(broken) = judge(&self.clients.shared, times, is_searched) {
+        self.compare_members();
+        if let Err(broken) = judge(&self.clients.shared, self.times(calm), self.is_searched()) {
             self.record.violated(|| broken);
         }
         if let Some(archive) = &self.around.archive {
@@ -492,9 +484,41 @@ impl World {
         }
     }
 
-    fn outcome(self) -> Outcome {
+    /// Compares every store, and the leader's member list, with the oracle's.
+    pub(super) fn compare_members(&self) {
+        for member in self.members.values() {
+            let Some(running) = member.running() else {
+                continue;
+            };
+            self.oracle.compare(member.id, running.store());
+            if member.is_leader() && running.position() == self.oracle.newest() {
+                let members = running.node().membership();
+                let members = members.iter().map(|member| member.id).collect();
+                self.oracle.compare_members(&members);
+            }
+        }
+    }
+
+    pub(super) fn times(&self, calm: u64) -> Times {
+        let led = self.oracle.led_at();
+        let led = led.max(calm.max(self.hung_until) + CALM_MIN / 2);
+        // A leader whose quorum needs a member that installs a snapshot commits nothing, and so
+        // ends no lease, until the install is done.
+        let install = self.around.install_duration().as_secs() * 1000;
+        Times {
+            ended: self.record.now(),
+            calm: led + install,
+            fastest: if self.kinds.clocks { CLOCK_MAX } else { 1000 },
+        }
+    }
+
+    pub(super) fn is_searched(&self) -> bool {
+        self.seed.is_multiple_of(SEARCHED_SEEDS)
+    }
+
+    pub(super) fn outcome(&self, clients: &Clients) -> Outcome {
         let (hash, events) = self.record.hash();
-        let (writes, reads) = self.clients.counts();
+        let (writes, reads) = clients.counts();
         Outcome {
             seed: self.seed,
             hash: format!("{hash:016x}"),
@@ -525,12 +549,6 @@ fn slack(seed: u64) -> Duration {
 
 /// Of so many seeds, one begins with each situation of the field.
 const FIELD_SEEDS: u64 = 23;
-/// In one seed of so many the parts of a frame travel each by itself.
-const SCATTERED_SEEDS: u64 = 4;
-/// In the first three of so many seeds the members encrypt their logs and states.
-const ENCRYPTED_SEEDS: u64 = 7;
-/// Four of so many seeds have an archive.
-const ARCHIVED_SEEDS: u64 = 11;
 /// In one seed of so many the leader keeps changing while the clients end (`churn`).
 const CHURNED_SEEDS: u64 = 5;
 /// Milliseconds after which the oracle forgets what no member can hold any more.
@@ -538,7 +556,7 @@ const FORGET_EVERY: u64 = 1000;
 /// Milliseconds without trouble in which clients go on.
 const CALM_MIN: u64 = 3000;
 /// Milliseconds without trouble within which everything must be well again.
-const RECOVERY_MAX: u64 = 60_000;
+pub(super) const RECOVERY_MAX: u64 = 60_000;
 /// Milliseconds that pass at least between the end of the clients and the verdict.
 const LAST_ANSWERS: u64 = 3500;
 /// One seed in so many is judged by search as well, which takes its time.

@@ -72,7 +72,8 @@ impl Totals {
 
     fn faults(&self) -> BTreeMap<String, u64> {
         let kinds = self.by_kind.iter();
-        let faults = kinds.filter(|(kind, _)| !ORDINARY.contains(&kind.as_str()));
+        let faults =
+            kinds.filter(|(kind, _)| !ORDINARY.contains(&kind.as_str()) && !kind.starts_with(MOVE));
         faults.map(|(kind, count)| (kind.clone(), *count)).collect()
     }
 
@@ -89,8 +90,11 @@ impl Totals {
     }
 }
 
+/// Begins the kinds that count the steps of a pair of clusters.
+const MOVE: &str = "move-";
+
 /// Kinds of events that are no faults.
-const ORDINARY: [&str; 39] = [
+const ORDINARY: [&str; 41] = [
     "apply",
     "archive",
     "archive-expiry",
@@ -114,6 +118,7 @@ const ORDINARY: [&str; 39] = [
     "late-put",
     "late-put-in-history",
     "lead",
+    "link-call",
     "lost",
     "put",
     "read",
@@ -128,6 +133,7 @@ const ORDINARY: [&str; 39] = [
     "told",
     "txn",
     "unstarted",
+    "verb",
     "watch",
     "write",
 ];
@@ -166,6 +172,13 @@ impl Many<'_> {
             totals.simulated_hours(),
             totals.speed(),
         );
+        let kinds = totals.by_kind.iter();
+        let moves: Vec<_> = kinds
+            .filter_map(|(kind, count)| Some(format!("{} {count}", kind.strip_prefix(MOVE)?)))
+            .collect();
+        if !moves.is_empty() {
+            println!("pairs of clusters: {}", moves.join(", "));
+        }
         Ok(totals)
     }
 }

@@ -1,0 +1,250 @@
+//! The link between two clusters, over which a follower calls its source's router.
+//!
+//! A call runs on the runtime of the called member, so it arrives even after its caller has given
+//! up or crashed. Calls overtake each other; the replies of one call keep their order.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
+use prost::Message;
+use quoin_follow::{Call, Dial, Opaque, Replies, Source, Wire, WireError};
+use quoin_proto::{etcdserverpb::SnapshotResponse, quoinapipb::MovePhase};
+use quoin_server::bootstrap::SimulatedMember as Running;
+use quoin_store::etcd_file::Export;
+use tokio::{runtime::Handle, sync::mpsc, time::sleep};
+use tonic::Status;
+
+use super::hosts::{Host, Hosts};
+use super::random::Random;
+use super::record::Record;
+use super::side::mark_of;
+
+/// Endpoint N is the Nth running member. Removed members may still run.
+const ENDPOINTS_COUNT: usize = 8;
+/// Replies that travel together.
+const WINDOW: usize = 16;
+const SNAPSHOT_PIECE_BYTES: usize = 4 << 10;
+/// Milliseconds by which a message is late at most: longer than every timeout of a call.
+pub(super) const LATE_MAX: u64 = 9000;
+/// An etcd without other clients.
+const METRICS: &str =
+    "etcd_debugging_mvcc_watch_stream_total 0\netcd_server_client_requests_total 0\n";
+
+#[derive(Debug)]
+pub(super) struct Link {
+    pub(super) quality: Mutex<Quality>,
+    /// The called members hide the Move service, and so pass for an etcd.
+    pub(super) is_to_etcd: bool,
+    record: Record,
+    random: Mutex<Random>,
+    /// Holds downloaded snapshots, which are real files.
+    scratch: tempfile::TempDir,
+}
+
+/// The default is a link without faults.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Quality {
+    /// Milliseconds one way.
+    pub(super) latency_max: u64,
+    /// Of 1000 messages, so many are lost with their connection, and as many are late.
+    pub(super) faulty: u64,
+    /// Messages are held until this time.
+    pub(super) cut_until: u64,
+}
+
+/// One cluster's `--follow`.
+#[derive(Debug)]
+pub(super) struct Dialer {
+    pub(super) link: Arc<Link>,
+    /// The other cluster's members.
+    pub(super) hosts: Hosts,
+}
+
+#[derive(Clone, Debug)]
+struct Connection {
+    link: Arc<Link>,
+    id: u64,
+    runtime: Handle,
+    member: Weak<Running>,
+    is_broken: Arc<AtomicBool>,
+}
+
+/// `None` is the regular end of the replies.
+type Reply = Option<Result<Bytes, Status>>;
+
+impl Link {
+    pub(super) fn open(record: Record, random: Random, is_to_etcd: bool) -> io::Result<Self> {
+        // Simulating processes draw equal names, and a collision would draw entropy.
+        let scratch = tempfile::TempDir::with_prefix(format!("quoin-{}-", std::process::id()))?;
+        Ok(Self {
+            quality: Mutex::default(),
+            is_to_etcd,
+            record,
+            random: random.into(),
+            scratch,
+        })
+    }
+
+    /// Waits for as long as a message travels. `None` if it is lost.
+    async fn travel(&self) -> Option<()> {
+        let (quality, mut random) = (*self.quality.lock(), self.random.lock().fork());
+        let mut delay = random.between(1, quality.latency_max);
+        if random.chance(quality.faulty) {
+            self.record.note("link-late", &[]);
+            delay = random.between(1, LATE_MAX);
+        }
+        sleep(Duration::from_millis(delay)).await;
+        while self.record.now() < self.quality.lock().cut_until {
+            sleep(Duration::from_millis(random.between(50, 400))).await;
+        }
+        if random.chance(quality.faulty) {
+            self.record.note("link-loss", &[]);
+            return None;
+        }
+        Some(())
+    }
+}
+
+impl Dialer {
+    /// Draws the limits of a member that starts.
+    pub(super) fn source(self: &Arc<Self>) -> Source {
+        let mut random = self.link.random.lock();
+        Source {
+            endpoints: (0..ENDPOINTS_COUNT).map(|it| format!("e{it}")).collect(),
+            dial: Arc::clone(self) as _,
+            login: None,
+            scratch: self.link.scratch.path().to_owned(),
+            key_file: None,
+            spool_bytes: random.pick(&[300, 4000, 1 << 20]).unwrap_or(300),
+            batch_bytes: random.pick(&[1, 300, 64 << 10]).unwrap_or(1),
+            backlog_revisions_max: random.pick(&[2, 20, 20_000]).unwrap_or(2),
+        }
+    }
+
+    async fn reach(&self, endpoint: usize) -> io::Result<Host> {
+        self.link
+            .travel()
+            .await
+            .ok_or(io::ErrorKind::ConnectionReset)?;
+        let host = self.hosts.all().into_iter().nth(endpoint);
+        Ok(host.ok_or(io::ErrorKind::ConnectionRefused)?)
+    }
+}
+
+impl Dial for Dialer {
+    fn connect(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Box<dyn Wire>>> {
+        Box::pin(async move {
+            let host = self.reach(endpoint).await?;
+            Ok(Box::new(Connection {
+                link: Arc::clone(&self.link),
+                id: host.id,
+                runtime: host.runtime,
+                member: Arc::downgrade(&host.member),
+                is_broken: Arc::default(),
+            }) as _)
+        })
+    }
+
+    fn metrics(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Bytes>> {
+        Box::pin(async move { self.reach(endpoint).await.map(|_| METRICS.into()) })
+    }
+}
+
+impl Wire for Connection {
+    fn call(&self, call: Call) -> BoxFuture<'_, Result<Replies, WireError>> {
+        Box::pin(async move {
+            if self.is_broken.load(Ordering::Relaxed) || self.member.strong_count() == 0 {
+                return Err(WireError::Closed);
+            }
+            let (sender, replies) = mpsc::channel(WINDOW);
+            self.runtime.spawn(self.clone().serve(call, sender));
+            let replies = stream::try_unfold(replies, |mut replies| async move {
+                let reply = replies.recv().await.ok_or_else(reset)?;
+                Ok(reply.transpose()?.map(|reply| (reply, replies)))
+            });
+            Ok(replies.boxed())
+        })
+    }
+}
+
+impl Connection {
+    /// `None` if the connection broke, or the caller left.
+    async fn serve(self, call: Call, sender: mpsc::Sender<Reply>) -> Option<()> {
+        let sent = self.link.record.now();
+        self.travel().await?;
+        let (record, message) = (&self.link.record, &call.message);
+        record.note("link-call", &[self.id, crc32fast::hash(message).into()]);
+        record.tell(|| {
+            format!(
+                "{} of {sent} ms: {:?}",
+                call.path,
+                message.slice(..message.len().min(40))
+            )
+        });
+        let replies = self.answer(call).await;
+        let replies = replies.unwrap_or_else(|status| stream::iter([Err(status)]).boxed());
+        let mut windows = replies
+            .map(Some)
+            .chain(stream::iter([None]))
+            .ready_chunks(WINDOW);
+        loop {
+            let window = tokio::select! {
+                biased;
+                window = windows.next() => window?,
+                () = sender.closed() => return None,
+            };
+            self.travel().await?;
+            for reply in window {
+                sender.send(reply).await.ok()?;
+            }
+        }
+    }
+
+    async fn travel(&self) -> Option<()> {
+        let arrived = self.link.travel().await;
+        self.is_broken
+            .fetch_or(arrived.is_none(), Ordering::Relaxed);
+        arrived
+    }
+
+    async fn answer(&self, call: Call) -> Result<Replies, Status> {
+        let member = self.member.upgrade().ok_or_else(reset)?;
+        if self.link.is_to_etcd && call.path.starts_with("/quoinapipb.") {
+            return Err(Status::unimplemented("unknown service"));
+        }
+        if call.path == "/etcdserverpb.Maintenance/Snapshot" {
+            return snapshot(&member);
+        }
+        let (client, request) = (member.client(Some("root")), Opaque(call.message));
+        let replies = client.stream(call.path, stream::iter([request])).await?;
+        Ok(replies.map_ok(|Opaque(reply)| reply).boxed())
+    }
+}
+
+/// Stands in for the real handler, which needs a thread.
+fn snapshot(member: &Running) -> Result<Replies, Status> {
+    let (view, mut file) = (member.store().read(), Vec::new());
+    if mark_of(&view).phase() == MovePhase::Seeding {
+        return Err(Status::unavailable("seeding"));
+    }
+    let saved = Export::new(view, Vec::new()).save(&mut file);
+    saved.map_err(|error| Status::internal(error.to_string()))?;
+    let pieces = file.chunks(SNAPSHOT_PIECE_BYTES).map(|piece| {
+        let piece = SnapshotResponse {
+            blob: Bytes::copy_from_slice(piece),
+            ..Default::default()
+        };
+        Ok(piece.encode_to_vec().into())
+    });
+    Ok(stream::iter(Vec::from_iter(pieces)).boxed())
+}
+
+fn reset() -> Status {
+    Status::unavailable("the connection was reset")
+}
