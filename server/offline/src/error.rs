@@ -87,6 +87,15 @@ pub enum OfflineError {
     /// No directory has a state that can be read to its end.
     #[error("no directory can be used: {0}")]
     Unusable(String),
+    /// The member had loaded only a part of its source's snapshot.
+    #[error(
+        "{} holds a partial copy, because its cluster was still seeding; take the data from the \
+         cluster that it follows, or start it with --follow and let it finish", path.display()
+    )]
+    Seeding {
+        /// The data directory.
+        path: PathBuf,
+    },
     /// There is no room for copies of states, which says nothing of the states.
     #[error(
         "{} has no room for copies of the two largest states; choose another --work-dir",

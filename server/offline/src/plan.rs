@@ -235,7 +235,7 @@ impl Plan {
     /// The state that a new cluster is made from.
     ///
     /// # Errors
-    /// There is none.
+    /// There is none, or it is a partial copy.
     pub(crate) fn into_state(self) -> Result<(Report, State), OfflineError> {
         let reports = self.survivors.iter().map(|survivor| &survivor.report);
         let damage = reports.flat_map(|report| &report.damage);
@@ -245,7 +245,12 @@ impl Plan {
         if position >= survivors.len() {
             return Err(OfflineError::Unusable(damage));
         }
-        Ok((survivors.swap_remove(position).report, state))
+        let report = survivors.swap_remove(position).report;
+        if state.is_seeding() {
+            let path = report.directory;
+            return Err(OfflineError::Seeding { path });
+        }
+        Ok((report, state))
     }
 }
 
@@ -359,6 +364,10 @@ fn read_state(
     if state.is_log_overruled || state.checkpoint.index > report.last.index {
         // A snapshot was installed, and the log had not given way yet.
         report.last = state.checkpoint;
+    }
+    if state.is_seeding() {
+        let text = "its cluster was still seeding, so the state is a partial copy";
+        report.damage.push(text.to_owned());
     }
     report.is_usable = true;
     report.name = state.name_of(report.member_id).unwrap_or_default();

@@ -8,12 +8,14 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use quoin_base::{error_chain::error_chain, telemetry::metrics::Metrics};
+use quoin_proto::quoinapipb::MovePhase;
 use quoin_raft::{Cipher, LogExamination, Payload, Quorums, StateMachine as _};
 use quoin_state::{
     apply::{self, Applier, Parts},
     auth::AuthStore,
     cluster::Cluster,
     lease,
+    moving::Moving,
     proposal::Registry,
 };
 use quoin_store::{
@@ -34,6 +36,7 @@ pub(crate) struct State {
     pub(crate) backend: Backend,
     pub(crate) store: Store,
     cluster: Cluster,
+    moving: Moving,
     pub(crate) engine: Option<EngineKind>,
     /// Last entry that the checkpoint holds.
     pub(crate) checkpoint: Position,
@@ -117,14 +120,15 @@ impl State {
         let backend = open(config)?;
         verify(&backend, from, told)?;
         let store = Store::open(backend.clone()).map_err(OfflineError::state(from))?;
-        let (mut applier, cluster, _) =
+        let (mut applier, parts, _) =
             applier(&backend, &store, owner).map_err(OfflineError::state(from))?;
         let recovered = applier.applied();
         let checkpoint = recovered.log_id.map_or(Position::default(), Into::into);
         let mut state = Self {
             backend,
             store,
-            cluster,
+            cluster: parts.cluster,
+            moving: parts.moving,
             engine,
             checkpoint,
             last: checkpoint,
@@ -146,6 +150,11 @@ impl State {
         let newest = self.memberships.newest.as_ref();
         let members = newest.map(|quorums| quorums.members.clone());
         self.cluster.members(members.unwrap_or_default())
+    }
+
+    /// Whether the state is a partial copy of another cluster's.
+    pub(crate) fn is_seeding(&self) -> bool {
+        self.moving.mark().phase() == MovePhase::Seeding
     }
 
     /// The name that a member published.
@@ -212,18 +221,18 @@ fn verify(backend: &Backend, from: &Path, told: Told<'_>) -> Result<(), OfflineE
     Ok(())
 }
 
-/// The applier of members, without clients or watchers, the cluster state that it changes, and
+/// The applier of members, without clients or watchers, the state that it changes, and
 /// the registry to which it reports outcomes.
 pub(crate) fn applier(
     backend: &Backend,
     store: &Store,
     owner: backend::Identity,
-) -> Result<(Applier, Cluster, Registry), Box<dyn std::error::Error + Send + Sync>> {
+) -> Result<(Applier, apply::State, Registry), Box<dyn std::error::Error + Send + Sync>> {
     let leases = lease::Config::new(ELECTION_TIMEOUT);
     let state = apply::State::open(backend.clone(), store.clone(), leases, AuthStore::default())?;
     let parts = Parts::new(&state, owner, Arc::new(Metrics::new(false)?));
-    let (cluster, registry) = (state.cluster.clone(), parts.registry.clone());
-    Ok((Applier::new(state, parts), cluster, registry))
+    let registry = parts.registry.clone();
+    Ok((Applier::new(state.clone(), parts), state, registry))
 }
 
 /// Of no effect here: nothing expires while a log is replayed.

@@ -6,13 +6,16 @@ use std::{
     sync::Arc,
 };
 
+use prost::Message;
+use quoin_proto::quoinapipb::MovePhase;
+use quoin_state::moving::MoveMark;
 use quoin_store::{
-    backend::{self, Applied, Backend, EngineKind, Table, Unlogged},
+    backend::{self, Applied, Backend, EngineKind, MOVE_ROW, Table, Unlogged},
     mvcc::{Store, WriteTransaction},
 };
 
 use crate::{
-    Founder, NewDirectory, OfflineError, Plan, Position, Source, plan::contradict,
+    Founder, NewDirectory, OfflineError, Plan, Position, Source, StateExport, plan::contradict,
     survivor::Survivor,
 };
 
@@ -101,8 +104,11 @@ fn a_log_named_where_it_would_be_anyway_is_made_with_its_member() {
 
 /// A directory with these keys, in which a log ends at [`POSITION`] without an entry.
 fn made(data: PathBuf, keys: &[&'static str]) -> Source {
+    made_of(data, &state_of(keys, |_| {}))
+}
+
+fn made_of(data: PathBuf, state: &Backend) -> Source {
     let mut new = NewDirectory::create(founder(&data, "redb", &[])).unwrap();
-    let state = state_of(keys, |_| {});
     new.write_all(state.snapshot(), &mut |_| {}).unwrap();
     new.finish(POSITION).unwrap();
     Source {
@@ -336,4 +342,41 @@ fn the_default_initial_cluster_follows_the_name() {
     let flags = [flags[0], flags[1], "--data-dir=d"].map(str::to_owned);
     let restore = Founder::from_flags(&flags).unwrap_err();
     assert!(restore.to_string().contains("couldn't find local name"));
+}
+
+#[test]
+fn a_partial_copy_is_refused_and_a_recovered_follower_keeps_its_phase() {
+    for phase in [MovePhase::Seeding, MovePhase::Following] {
+        let root = tempfile::tempdir().unwrap();
+        let mark = MoveMark {
+            phase: phase.into(),
+            ..MoveMark::default()
+        }
+        .encode_to_vec();
+        let state = state_of(&["a"], |tx| tx.put_row(Table::Meta, MOVE_ROW, &mark));
+        let source = made_of(root.path().join("old"), &state);
+        let exported = StateExport::open(&source, root.path(), &mut |_| {});
+        let plan = Plan::make(&[source], root.path(), &mut |_| {}).unwrap();
+        let (new, token) = (
+            root.path().join("new"),
+            "--initial-cluster-token=new".into(),
+        );
+        let recovered = plan.apply(founder(&new, "redb", &[token]), true, &mut |_| {});
+        if phase == MovePhase::Seeding {
+            assert!(matches!(exported, Err(OfflineError::Seeding { .. })));
+            assert!(matches!(recovered, Err(OfflineError::Seeding { .. })));
+            continue;
+        }
+        let mut file = Vec::new();
+        exported.unwrap().write(&mut file).unwrap();
+        assert!(!file.windows(MOVE_ROW.len()).any(|part| part == MOVE_ROW));
+        recovered.unwrap();
+        let new = Source::parse(new.to_str().unwrap());
+        let plan = Plan::make(&[new], root.path(), &mut |_| {}).unwrap();
+        let (_, state) = plan.into_state().unwrap();
+        assert_eq!(
+            state.backend.read().row(Table::Meta, MOVE_ROW),
+            Some(mark.into())
+        );
+    }
 }
