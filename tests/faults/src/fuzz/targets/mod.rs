@@ -11,6 +11,7 @@ mod frames;
 mod json;
 mod listener;
 mod log;
+mod move_steps;
 mod peer_stream;
 mod peers;
 mod plants;

@@ -15,7 +15,9 @@ use quoin_server::backend::fuzzing as rows;
 use quoin_server::base::key_range::KeyRange;
 use quoin_server::fuzzing::{State, frame};
 use quoin_server::mvcc::{ChangesQuery, RangeQuery};
+use quoin_state::proposal::Envelope;
 
+use super::move_steps;
 use crate::fuzz::parts::{Parts, put_part};
 use crate::fuzz::{Shape, Target, Verdict};
 
@@ -79,7 +81,7 @@ fn commands_of(mut message: &[u8]) -> Vec<Bytes> {
             break;
         };
         // Commands that do not decode stop a member: that is another target.
-        if Command::decode(command).is_ok() {
+        if Envelope::decode(command).is_ok() {
             commands.push(Bytes::copy_from_slice(command));
         }
         message = behind;
@@ -422,8 +424,12 @@ fn requests() -> Vec<Request> {
 }
 
 fn message(requests: &[Request]) -> Vec<u8> {
+    message_of(requests.iter().flat_map(|request| encoded(request, 1)))
+}
+
+fn message_of(commands: impl IntoIterator<Item = Bytes>) -> Vec<u8> {
     let mut message = Vec::new();
-    for command in requests.iter().flat_map(|request| encoded(request, 1)) {
+    for command in commands {
         message.push(10);
         let _ = prost::encode_length_delimiter(command.len(), &mut message);
         message.extend_from_slice(&command);
@@ -439,6 +445,12 @@ fn command_seeds() -> Vec<Vec<u8>> {
     for request in requests() {
         let with = [put("a", 0), request, delete(b"a", b"")];
         seeds.push([&[ONE_EACH, 0][..], &message(&with)].concat());
+    }
+    let writes = message(&[put("a", 7), delete(b"a", b"z")]);
+    for steps in move_steps::histories().map(message_of) {
+        for switches in [0, ONE_EACH | SNAPSHOT_BETWEEN] {
+            seeds.push([&[switches, 0][..], &steps, &writes].concat());
+        }
     }
     seeds
 }
