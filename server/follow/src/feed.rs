@@ -48,7 +48,7 @@ pub(crate) async fn open(
         is_behind: true,
     };
     let first = sender.message(&ChangeSet::default());
-    let rest = stream::try_unfold(sender, async |mut sender| {
+    let rest = stream::try_unfold(sender, |mut sender| async move {
         Ok(Some((sender.next().await?, sender)))
     });
     Ok(stream::iter([Ok(first)]).chain(rest))

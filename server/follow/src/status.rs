@@ -78,7 +78,9 @@ fn next(mark: &MoveMark, phase: MovePhase, has_source: bool) -> &'static str {
             "point the clients at the source, and start this cluster again from empty data \
              directories; or keep this copy with `quoinctl move promote`"
         }
-        (Seeding, _) => "wait for the phase following, with `quoinctl move status --wait`",
+        (Seeding, _) => {
+            "correct any problem shown; `quoinctl move status --wait` waits for the copy"
+        }
         (Following, SourceKind::Etcd) if is_unsettled => {
             "the leader lifts its fence from etcd; if it cannot reach etcd, `etcdctl alarm \
              disarm` lifts it, with every other alarm"

@@ -20,7 +20,7 @@ use crate::source::{Connection, path};
 use crate::tail::Tail;
 
 /// Changes between two looks at the age of the window.
-const BATCH_BYTES: usize = 16 << 10;
+const BATCH_BYTES: usize = 2 << 10;
 
 /// What the leader knows of the old etcd.
 #[derive(Debug)]

@@ -124,7 +124,7 @@ impl Link {
     /// A connection to each member that answers.
     pub(crate) async fn connect_all(&self) -> Vec<Connection> {
         self.dial_all()
-            .filter_map(async |dialled| dialled.ok())
+            .filter_map(|dialled| std::future::ready(dialled.ok()))
             .collect()
             .await
     }

@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::member::{TICK, step};
 use crate::outbound::Guarding;
 
-/// How long etcd's lag may fail to shrink. Above the quiet time that precedes the first write.
+/// How long etcd's lag may fail to shrink, beyond the quiet time that precedes the first write.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Each round leaves a smaller backlog for the pause, if etcd keeps up.
 const ROUNDS_MAX: usize = 3;
@@ -120,7 +120,7 @@ async fn catch_up(Guarding { session, wake, .. }: &Guarding) -> Result<Duration>
         if !session.mark().has_way_back() || session.ended.is_cancelled() {
             return Err(Error::Superseded);
         }
-        if shrunk.elapsed() > STALL_TIMEOUT {
+        if shrunk.elapsed() > STALL_TIMEOUT + session.proposer.timeout() {
             return Err(Error::TimedOut(
                 "etcd to catch up; if the status names no problem, write less",
             ));

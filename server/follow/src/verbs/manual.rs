@@ -74,6 +74,7 @@ impl Verb {
             })
             .await;
             local.commit(MoveStep::Promote(bump)).await?;
+            local.report(None);
             let revision = local.mark().cut_revision + i64::from(bump);
             self.note(
                 Kind::Ok,
