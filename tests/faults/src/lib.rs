@@ -4,13 +4,15 @@
 //! members at named places, [`soak`] runs them through plans of faults, and [`power_loss`] opens
 //! what their disks could hold. [`simulation`] runs members without processes or real time, and
 //! [`fuzz`] generates input for parsers. [`planted`] tests the checkers with deliberate bugs, and
-//! [`record`] keeps the results of long runs. The reference is docs/fault-tools.md.
+//! [`record`] keeps the results of long runs. [`moving`] injects faults into a live move.
+//! The reference is docs/fault-tools.md.
 
 mod archive;
 pub mod checker;
 pub mod failpoints;
 pub mod fuzz;
 mod logs;
+pub mod moving;
 pub mod planted;
 pub mod power_loss;
 pub mod record;

@@ -37,7 +37,7 @@ pub struct Outcome {
     pub played: Result<Played, String>,
 }
 
-/// Every point with everything it can do, scene by scene.
+/// Every point outside a move with everything it can do, scene by scene.
 #[must_use]
 pub fn all_cases() -> Vec<Case> {
     let cases = POINTS.iter().flat_map(|point| {
@@ -45,6 +45,7 @@ pub fn all_cases() -> Vec<Case> {
         deeds.map(move |deed| Case { point, deed })
     });
     let mut cases: Vec<Case> = cases.collect();
+    cases.retain(|case| scene_of(case.point.name) != Scene::Move);
     cases.sort_by_key(|case| scene_of(case.point.name));
     cases
 }
@@ -109,7 +110,7 @@ mod tests {
     #[test]
     fn every_point_is_played_with_all_it_can_do_and_a_seed_samples_the_same() {
         let cases = all_cases();
-        for point in POINTS {
+        for point in POINTS.iter().filter(|it| !it.name.starts_with("move-")) {
             let count = cases
                 .iter()
                 .filter(|case| case.point.name == point.name)

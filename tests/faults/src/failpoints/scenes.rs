@@ -41,10 +41,13 @@ pub enum Scene {
     Encryption,
     /// The leader of three uploads to an archive and expires its objects.
     Archive,
+    /// A live move, which needs two clusters and is left to `faults move`.
+    Move,
 }
 
 /// The points that are not met in [`Scene::Steady`], by the beginning of their names.
-const SCENES: [(&str, Scene); 29] = [
+const SCENES: [(&str, Scene); 30] = [
+    ("move-", Scene::Move),
     ("archive-", Scene::Archive),
     ("wal-open-", Scene::Start),
     ("wal-close-", Scene::Stop),

@@ -71,9 +71,9 @@ fn results(page: &mut String, runs: &[&Run]) {
 /// The counts that a run has, in words.
 fn covered(run: &Run) -> String {
     let figures = &run.figures;
-    // Only a soak checks that each fault had its effect.
+    // Only these verbs check that each fault had its effect.
     let faults = match run.verb {
-        Verb::Soak => figures.faults.values().sum(),
+        Verb::Soak | Verb::Move => figures.faults.values().sum(),
         _ => 0,
     };
     let counts = [

@@ -22,6 +22,8 @@ pub enum Verb {
     PowerLoss,
     /// Named places in the code at which a member is killed, failed or delayed.
     Failpoints,
+    /// A live move with a fault at each step.
+    Move,
 }
 
 impl Verb {
@@ -35,6 +37,7 @@ impl Verb {
             Self::Fuzz => "fuzz",
             Self::PowerLoss => "power-loss",
             Self::Failpoints => "failpoints",
+            Self::Move => "move",
         }
     }
 }

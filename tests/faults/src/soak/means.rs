@@ -40,6 +40,8 @@ pub struct Means {
     pub encrypted: bool,
     /// Members write an archive, which must restore their state in the end.
     pub archive: bool,
+    /// A standby follows the cluster, and must take over in the end.
+    pub standby: bool,
     /// Constant delays, of which a round's seed draws one; none if it is empty.
     pub delays: Vec<Delays>,
     /// Further flags of every member.
@@ -60,6 +62,7 @@ impl Default for Means {
             tls: false,
             encrypted: false,
             archive: false,
+            standby: false,
             delays: Vec::new(),
             flags: Vec::new(),
             variables: Vec::new(),

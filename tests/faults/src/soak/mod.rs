@@ -24,6 +24,7 @@ pub mod plan;
 pub mod recorder;
 pub mod report;
 pub mod round;
+mod standby;
 pub mod told;
 pub mod verdict;
 pub mod watcher;

@@ -30,6 +30,7 @@ use super::{
     plaintext,
     plan::{Planned, plan},
     recorder::{Asked, Call, Recorder},
+    standby::Standby,
     told::Told,
     verdict::{self, Seen, Verdict},
     watcher::{self, End, Shape, Watched},
@@ -141,6 +142,10 @@ async fn own_round(means: &Means, settings: &Settings, plan: &[Planned]) -> Resu
         plaintext::write_canary(&cluster).await?;
     }
     let addresses = Addresses::new(cluster.wired_urls());
+    let mut standby = match means.standby {
+        true => Some(Standby::start(means, settings.seed, &cluster, addresses.clone()).await?),
+        false => None,
+    };
     let round = Round::begin(addresses.clone(), "", 1, settings, plan);
     // The key that `Round::last_revision` writes.
     let last_key = round.shared.wire.name(round.workload.keys_count());
@@ -151,7 +156,14 @@ async fn own_round(means: &Means, settings: &Settings, plan: &[Planned]) -> Resu
     let mut nemesis = Nemesis::new(cluster, means.clone(), recorder, told, addresses.clone());
     nemesis.set_delays(Delays::draw(settings.seed, &means.delays))?;
     let mut problems = Vec::new();
-    problems.extend(nemesis.run(plan).await.err());
+    let disturbed = async {
+        if let Some(standby) = &mut standby {
+            problems.extend(standby.disturb(settings.seed).await.err());
+        }
+        std::future::pending().await
+    };
+    let ran = tokio::select! { ran = nemesis.run(plan) => ran, never = disturbed => never };
+    problems.extend(ran.err());
     let healed = Instant::now();
     problems.extend(nemesis.recovered(RECOVERY_MAX).await.err());
     let healed = (problems, healed.elapsed());
@@ -166,8 +178,13 @@ async fn own_round(means: &Means, settings: &Settings, plan: &[Planned]) -> Resu
             .violations
             .extend(problem.map(|error| error.to_string()));
     }
-    outcome.logs = nemesis.cluster.logs();
     let violations = &mut outcome.verdict.violations;
+    if let Some(mut standby) = standby {
+        let problem = standby.take_over().await.err();
+        violations.extend(problem.map(|error| format!("the standby: {error}")));
+        outcome.logs = standby.logs();
+    }
+    outcome.logs.extend(nemesis.cluster.logs());
     violations.append(&mut nemesis.problems);
     violations.extend(crate::logs::panics(&outcome.logs));
     violations.extend(verdict::divergences(&outcome.logs, &outcome.spans));

@@ -17,6 +17,8 @@ use quoin_faults::soak::{
 mod engines;
 #[cfg(debug_assertions)]
 mod failpoints;
+#[cfg(debug_assertions)]
+mod moving;
 mod outside;
 mod power_loss;
 mod record;

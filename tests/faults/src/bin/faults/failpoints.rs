@@ -4,7 +4,7 @@ use std::{process::ExitCode, time::Instant};
 
 use clap::Args;
 use quoin_faults::{
-    failpoints::{self, Case, Deed, Outcome, scene_of},
+    failpoints::{self, Case, Deed, Outcome, Scene, scene_of},
     record::{Figures, RecordTo, Verb},
 };
 use quoin_tests::Result;
@@ -36,7 +36,11 @@ pub(crate) fn list() {
     println!("\nfailpoints (faults failpoints)");
     for point in quoin_failpoint::POINTS {
         let deeds: Vec<_> = Deed::of(point).iter().map(Deed::to_string).collect();
-        println!("{:<36} {:<17} {}", point.name, deeds.join(","), point.says);
+        let deeds = match scene_of(point.name) {
+            Scene::Move => "(faults move)".to_owned(),
+            _ => deeds.join(","),
+        };
+        println!("{:<36} {deeds:<17} {}", point.name, point.says);
     }
     println!("\nplanted bugs (faults planted)");
     for plant in quoin_failpoint::PLANTS {

@@ -10,6 +10,7 @@ mod failpoints;
 mod fuzz;
 mod jobs;
 mod matrix;
+mod moving;
 mod planted;
 mod power_loss;
 mod record;
@@ -36,10 +37,12 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Lists faults and workloads of `soak`, the failpoints, and the planted bugs.
+    /// Lists faults and workloads of `soak`, failpoints, planted bugs, and the cases of `move`.
     List,
     /// Brings members to every failpoint and checks that they survive it.
     Failpoints(failpoints::Failpoints),
+    /// Moves from etcd and back, with a fault at each step.
+    Move(moving::Move),
     /// Runs rounds of faults on clusters of real processes.
     Soak(soak::Soak),
     /// Runs the same rounds on Quoin and on etcd and prints one table.
@@ -86,8 +89,10 @@ fn run(verb: Verb) -> simulate::Fallible<ExitCode> {
         Verb::List => {
             soak::list();
             failpoints::list();
+            moving::list();
             Ok(ExitCode::SUCCESS)
         }
+        Verb::Move(moving) => moving.run(),
         Verb::Soak(soak) => Ok(soak.run()?.status()),
         Verb::Failpoints(failpoints) => {
             let runtime = tokio::runtime::Runtime::new()?;

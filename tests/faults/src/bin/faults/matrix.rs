@@ -279,6 +279,7 @@ impl Matrix {
                 command.push_str(if means.tls { " --tls" } else { "" });
                 command.push_str(if means.encrypted { " --encrypted" } else { "" });
                 command.push_str(if means.archive { " --archive" } else { "" });
+                command.push_str(if means.standby { " --standby" } else { "" });
             }
             round::Target::Outside(outside) => {
                 if side.may_disturb {

@@ -63,6 +63,10 @@ pub(crate) struct Soak {
     /// verify, and its latest state must equal the cluster's.
     #[arg(long)]
     archive: bool,
+    /// Starts a standby of each cluster, and kills its members now and then. After each round it
+    /// must have the cluster's keys, leases and users, and take a planned switch.
+    #[arg(long, conflicts_with = "archive")]
+    standby: bool,
     /// Delays that all peer links and syncs have for a whole round, separated by commas: each
     /// round's seed draws one of these; all if none is named. etcd's syncs are not delayed.
     #[arg(long, value_delimiter = ',')]
@@ -126,6 +130,9 @@ impl Soak {
         if self.archive && self.target != Target::Quoin {
             return Err("--archive needs --target quoin".into());
         }
+        if self.standby && self.target != Target::Quoin {
+            return Err("--standby needs --target quoin".into());
+        }
         if !self.delays.is_empty() && matches!(self.target, Target::Urls(_)) {
             return Err("--delays needs --target quoin or etcd".into());
         }
@@ -138,6 +145,7 @@ impl Soak {
             tls: self.tls,
             encrypted: self.encrypted,
             archive: self.archive,
+            standby: self.standby,
             delays: match self.delays.as_slice() {
                 [] => Delays::value_variants().to_vec(),
                 named => named.to_vec(),
