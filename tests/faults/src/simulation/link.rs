@@ -20,7 +20,7 @@ use quoin_store::etcd_file::Export;
 use tokio::{runtime::Handle, sync::mpsc, time::sleep};
 use tonic::Status;
 
-use super::hosts::{Host, Hosts};
+use super::hosts::Hosts;
 use super::random::Random;
 use super::record::Record;
 use super::side::mark_of;
@@ -127,20 +127,21 @@ impl Dialer {
         }
     }
 
-    async fn reach(&self, endpoint: usize) -> io::Result<Host> {
-        self.link
+    async fn reach(&self) -> io::Result<()> {
+        Ok(self
+            .link
             .travel()
             .await
-            .ok_or(io::ErrorKind::ConnectionReset)?;
-        let host = self.hosts.all().into_iter().nth(endpoint);
-        Ok(host.ok_or(io::ErrorKind::ConnectionRefused)?)
+            .ok_or(io::ErrorKind::ConnectionReset)?)
     }
 }
 
 impl Dial for Dialer {
     fn connect(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Box<dyn Wire>>> {
         Box::pin(async move {
-            let host = self.reach(endpoint).await?;
+            self.reach().await?;
+            let host = self.hosts.all().into_iter().nth(endpoint);
+            let host = host.ok_or(io::ErrorKind::ConnectionRefused)?;
             Ok(Box::new(Connection {
                 link: Arc::clone(&self.link),
                 id: host.id,
@@ -151,8 +152,9 @@ impl Dial for Dialer {
         })
     }
 
-    fn metrics(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Bytes>> {
-        Box::pin(async move { self.reach(endpoint).await.map(|_| METRICS.into()) })
+    /// Also an endpoint without a member answers, or the way back would wait for it.
+    fn metrics(&self, _endpoint: usize) -> BoxFuture<'_, io::Result<Bytes>> {
+        Box::pin(async move { self.reach().await.map(|()| METRICS.into()) })
     }
 }
 

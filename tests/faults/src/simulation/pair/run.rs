@@ -23,8 +23,10 @@ impl Pair {
             |pair| pair.switch(0),
             |pair| {
                 let (mark, ledger) = (pair.mark(FOLLOWER), pair.ledger());
-                ledger.switches_count > switches_count
-                    || ledger.is_etcd_retired() && !mark.has_way_back()
+                match ledger.is_etcd_retired() {
+                    true => !mark.has_way_back(),
+                    false => ledger.switches_count > switches_count,
+                }
             },
         );
         let before = self.clients.counts().0;
