@@ -41,6 +41,7 @@ test("a standby shows its move, and its keys once it has them", async (context) 
   await see("Healthy");
   await source.kill(first);
   await see("Problem:", card);
+  await see("Move has a problem");
   await shot("move-standby");
 
   await page.getByRole("link", { name: "Keys" }).click();

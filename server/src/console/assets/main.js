@@ -38,7 +38,7 @@ const links = PAGES.map(([title], i) =>
 const main = h("main", { tabindex: -1 });
 const status = h("span", { role: "status" });
 const outage = h("div");
-const notice = h("div", { "aria-live": "polite" });
+const notice = h("div.notice", { "aria-live": "polite" });
 /** @type {{index: number, stop: AbortController, update: unknown} | undefined} */
 let current;
 

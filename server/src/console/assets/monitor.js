@@ -63,6 +63,7 @@ export function health() {
   if (!members.some((member) => member.is_leader)) return ["No leader", "bad"];
   if (alarms().length) return ["Alarm", "bad"];
   if (down) return [`${down} of ${members.length} down`, "warn"];
+  if (monitor.move.phase && monitor.move.problem) return ["Move has a problem", "warn"];
   return [hasLoad() ? "Healthy" : "Has a leader", "good"];
 }
 
