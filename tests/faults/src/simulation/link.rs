@@ -52,6 +52,8 @@ pub(super) struct Link {
 pub(super) struct Quality {
     /// Milliseconds one way.
     pub(super) latency_max: u64,
+    /// Milliseconds for which a stream stalls after each window, so that calls overtake it.
+    pub(super) stall: u64,
     /// Of 1000 messages, so many are lost with their connection, and as many are late.
     pub(super) faulty: u64,
     /// Messages are held until this time.
@@ -189,6 +191,7 @@ impl Connection {
                 message.slice(..message.len().min(40))
             )
         });
+        let is_stream = call.path.ends_with("/Feed") || call.path.ends_with("/Watch");
         let replies = self.answer(call).await;
         let replies = replies.unwrap_or_else(|status| stream::iter([Err(status)]).boxed());
         let mut windows = replies
@@ -204,6 +207,10 @@ impl Connection {
             self.travel().await?;
             for reply in window {
                 sender.send(reply).await.ok()?;
+            }
+            if is_stream {
+                let stall = self.link.quality.lock().stall;
+                sleep(Duration::from_millis(stall)).await;
             }
         }
     }

@@ -97,6 +97,7 @@ impl Pair {
         self.set_follow(FOLLOWER);
         self.worlds[FOLLOWER].start();
         self.link.quality.lock().latency_max = self.random.pick(&[1, 10, 80]).unwrap_or(1);
+        self.link.quality.lock().stall = self.random.pick(&[0, 100, 400]).unwrap_or(0);
         for world in self.worlds.iter_mut().filter(|_| !settings.is_calm) {
             world.next_fault = self.record.now() + self.random.between(1000, 8000);
         }
