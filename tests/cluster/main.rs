@@ -44,6 +44,7 @@ mod logins;
 mod membership;
 mod metrics;
 mod move_cli;
+mod move_recorded;
 mod nested;
 mod observers;
 mod offline;

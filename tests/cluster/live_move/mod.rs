@@ -1,0 +1,6 @@
+//! A live move and a standby. A Quoin stands in for etcd here; `interop` has the real ones.
+
+mod etcd;
+mod manual;
+mod standby;
+mod support;

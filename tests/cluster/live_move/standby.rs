@@ -1,0 +1,150 @@
+//! A cluster that follows a Quoin.
+
+use quoin_proto::etcdserverpb::MemberAddRequest;
+use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::moving;
+
+use super::support::{assert_same, ctl, eventually, force, grant, pair, refusal};
+use crate::support::{Watch, get, key, put, put_once};
+
+#[tokio::test]
+async fn a_switch_and_its_reverse_lose_nothing() {
+    let (mut first, second) = pair(Options::new(1), 3).await;
+    first.terminate(0).await.unwrap();
+    first
+        .set_flags(0, &[&format!("--follow={}", second.urls().join(","))])
+        .unwrap();
+    first.start_all().unwrap();
+    first.wait_ready().await.unwrap();
+    let watches = [
+        Watch::open(&first, 0, key("k")).await,
+        Watch::open(&second, 1, key("k")).await,
+    ];
+    for (round, source, standby) in [("there", &first, &second), ("back", &second, &first)] {
+        assert!(refusal(standby).await.contains("standby"));
+        assert!(
+            ctl(standby, "get k")
+                .unwrap_err()
+                .contains("--consistency=s")
+        );
+        let lease = grant(source, 600);
+        ctl(source, &format!("role add {round}")).unwrap();
+        ctl(source, &format!("put k {round} --lease={lease}")).unwrap();
+        moving::complete(standby, 0, moving::request(Verb::Cut))
+            .await
+            .unwrap();
+        ctl(standby, &format!("role get {round}")).unwrap();
+        assert!(
+            ctl(source, &format!("lease keep-alive --once {lease}"))
+                .unwrap_err()
+                .contains("standby")
+        );
+        ctl(standby, &format!("lease revoke {lease}")).unwrap();
+    }
+    for mut watch in watches {
+        assert_eq!(watch.values(4).await, ["there", "", "back", ""]);
+    }
+    assert_same(&first, &second).await;
+}
+
+#[tokio::test]
+async fn a_promotion_cancels_watchers_and_deposes_the_source() {
+    let (mut source, mut standby) = pair(Options::new(1), 1).await;
+    let promote = async |standby: &Cluster| {
+        moving::findings(
+            &moving::act(standby, 0, moving::request(Verb::Promote))
+                .await
+                .unwrap(),
+        )
+    };
+    assert!(promote(&standby).await.contains("the source answers"));
+    standby.kill_all().unwrap();
+    put_once(&source, 0, "lost", "1").await;
+    source.kill_all().unwrap();
+    standby.start_all().unwrap();
+    moving::wait_phase(&standby, MovePhase::Following)
+        .await
+        .unwrap();
+    let mut watch = Watch::open(&standby, 0, key("lost")).await;
+    assert!(promote(&standby).await.contains("after revision 6"));
+    assert!(refusal(&standby).await.contains("standby"));
+
+    force(&standby, Verb::Promote).await;
+    assert_eq!(watch.next().await.unwrap().compact_revision, 1_000_000_006);
+    standby.terminate(0).await.unwrap();
+    standby.start_all().unwrap();
+    assert_eq!(put(&standby, 0, "new", "1").await, 1_000_000_007);
+    assert_eq!(get(&standby, 0, "lost").await, None);
+
+    source.start_all().unwrap();
+    moving::wait_phase(&source, MovePhase::Deposed)
+        .await
+        .unwrap();
+    assert!(refusal(&source).await.contains("taken over"));
+    assert_eq!(ctl(&source, "get --consistency=s lost").unwrap(), "lost\n1");
+}
+
+#[tokio::test]
+async fn a_sealed_standby_archives_across_a_promotion() {
+    let (mut source, archive) = (
+        Cluster::start(Options::new(1)).await.unwrap(),
+        tempfile::tempdir().unwrap(),
+    );
+    let url = format!("file://{}", archive.path().display());
+    put(&source, 0, "k", "seeded").await;
+    let options = Options::new(1)
+        .encrypted()
+        .flags([&format!("--archive={url}"), "--archive-interval=200ms"]);
+    let standby = moving::start_follower(options, &source.urls())
+        .await
+        .unwrap();
+    let key_file = standby.key_file().unwrap().display();
+    let verify = format!("archive verify {url} --encryption-key-file={key_file}");
+    eventually(&standby, &format!("archive list {url}"), "Bases: 1").await;
+    put(&source, 0, "k", "followed").await;
+    assert_same(&source, &standby).await;
+    source.kill_all().unwrap();
+    force(&standby, Verb::Promote).await;
+    let revision = put(&standby, 0, "k", "promoted").await;
+    eventually(
+        &standby,
+        &format!("archive list {url}"),
+        &revision.to_string(),
+    )
+    .await;
+    let (Ok(verdict) | Err(verdict)) = ctl(&standby, &verify);
+    assert!(
+        verdict.contains(&revision.to_string())
+            && verdict.contains("No object is missing or damaged"),
+        "{verdict}"
+    );
+}
+
+#[tokio::test]
+async fn an_empty_follower_takes_no_write_and_no_member_before_its_seed() {
+    let source = Cluster::prepare(Options::new(1)).unwrap();
+    let mut follower =
+        Cluster::prepare(moving::following(Options::new(1), &source.urls())).unwrap();
+    follower.start_all().unwrap();
+    moving::wait_status(&follower, "the problem", |it| {
+        it.problem.contains(&source.url(0))
+    })
+    .await
+    .unwrap();
+    assert!(refusal(&follower).await.contains("copying its source"));
+    let request = MemberAddRequest {
+        peer_urls: vec![source.member(0).unwrap().peer_url()],
+        is_learner: true,
+    };
+    let refused = follower
+        .cluster(0)
+        .unwrap()
+        .member_add(request)
+        .await
+        .unwrap_err();
+    assert!(
+        refused.message().contains("copying its source"),
+        "{refused}"
+    );
+}
