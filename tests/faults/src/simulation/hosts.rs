@@ -133,9 +133,12 @@ impl Host {
     }
 }
 
-/// Whether a call was refused only because it went to a standby.
+/// Whether a call was refused only because it went to a standby. The second text comes from a
+/// member that replays its log, and has not reached the first standby's announcement.
 pub(super) fn is_of_standby(status: &Status) -> bool {
-    status.message().starts_with("quoin: this standby")
+    ["quoin: this standby", "quoin: another cluster takes"]
+        .iter()
+        .any(|start| status.message().starts_with(start))
 }
 
 /// Refusals that depend on the member and the moment. The last two come from a member that

@@ -17,6 +17,9 @@ const WITH_ARCHIVE: u64 = 5;
 /// A seed in which unnoticed lost frames stall a follower. Few seeds do, and each takes seconds.
 const STALLS: u64 = 120;
 
+/// A seed whose clients compact so often that a standby seeds again.
+const RESEEDS: u64 = 36;
+
 fn run(seed: u64, settings: &Settings) -> Outcome {
     run_apart(Path::new(env!("CARGO_BIN_EXE_faults")), seed, settings).unwrap()
 }
@@ -214,4 +217,66 @@ fn an_archive_on_a_failing_storage_restores_and_its_planted_bugs_are_seen() {
         let seen = (first..30).find_map(|seed| run(seed, &settings).violation);
         assert!(seen.is_some_and(|text| text.contains("archive: ")), "{bug}");
     }
+}
+
+fn calm_pair(situation: Situation) -> Settings {
+    Settings {
+        situation: Some(situation),
+        is_calm: true,
+        trouble_seconds: 1,
+        ..Settings::default()
+    }
+}
+
+/// Runs seeds, none with a violation, until all `kinds` occur in one.
+fn assert_occur(kinds: &[&str], settings: &Settings) {
+    let has_all = |seed| {
+        let outcome = run(seed, settings);
+        assert_eq!(outcome.violation, None, "seed {seed}");
+        kinds.iter().all(|kind| outcome.by_kind.contains_key(*kind))
+    };
+    assert!((5..15).any(has_all), "{kinds:?}");
+}
+
+/// Finds the planted `bug` from the seed `first` on, by one of its `signs`, and again in a replay.
+fn assert_seen(bug: &str, first: u64, mut settings: Settings, signs: &[&str]) {
+    settings.armed = format!("{bug}=on");
+    let mut outcomes = (first..first + 40).map(|seed| run(seed, &settings));
+    let seen = outcomes.find(|it| it.violation.is_some()).unwrap();
+    let violation = seen.violation.unwrap();
+    assert!(signs.iter().any(|it| violation.contains(it)), "{violation}");
+    assert_eq!(run(seen.seed, &settings).hash, seen.hash);
+}
+
+#[test]
+fn a_pair_switches_and_promotes_and_an_opening_before_the_drain_is_seen() {
+    let settings = calm_pair(Situation::Promotion);
+    assert_occur(&["move-switch", "move-promotion"], &settings);
+    assert_seen("move-open-before-drain", 2, settings, &["opens without"]);
+}
+
+#[test]
+fn a_pair_moves_from_etcd_and_back_and_a_stale_read_is_seen() {
+    let settings = calm_pair(Situation::MoveFromEtcd);
+    assert_occur(&["move-cut-from-etcd", "move-back"], &settings);
+    assert_seen(
+        "move-read-without-source",
+        2,
+        settings,
+        &["answered before", "cannot be read"],
+    );
+}
+
+#[test]
+fn a_pair_whose_second_seed_keeps_deleted_keys_is_seen() {
+    let settings = Settings {
+        situation: Some(Situation::Standby),
+        ..short()
+    };
+    assert_seen(
+        "move-seed-keeps-deleted",
+        RESEEDS,
+        settings,
+        &["the copy has the keys", "has halted"],
+    );
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use parking_lot::MutexGuard;
 use quoin_state::moving::MoveMark;
 
+use crate::simulation::asking::Asker;
 use crate::simulation::clients::{Clients, Workloads};
 use crate::simulation::hosts::Hosts;
 use crate::simulation::ledger::{FOLLOWER, Ledger, SOURCE};
@@ -118,12 +119,25 @@ impl Pair {
             .shared
             .hosts
             .replace(served.flat_map(|world| world.around.hosts.all()));
+        if self.ledger().changed_at == now && !self.clients.shared.is_ended() {
+            self.put_everywhere();
+        }
         self.clients.run(time, slack);
         for (side, world) in self.worlds.iter_mut().enumerate() {
             if self.has_own_clients[side] {
                 world.clients.run(time, slack);
             }
             world.inspect(now, &ran[side]);
+        }
+    }
+
+    /// Sends a put to every member. The regular clients seldom write during a short phase.
+    fn put_everywhere(&mut self) {
+        for host in self.clients.shared.hosts.all() {
+            let shared = Arc::clone(&self.clients.shared);
+            let client = u32::MAX - shared.new_number() as u32;
+            let mut asker = Asker::new(client, shared, self.random.fork(), 1, 1);
+            self.clients.spawn(async move { asker.put(host).await });
         }
     }
 }

@@ -98,6 +98,14 @@ impl Pair {
         self.worlds[FOLLOWER].start();
         self.link.quality.lock().latency_max = self.random.pick(&[1, 10, 80]).unwrap_or(1);
         self.link.quality.lock().stall = self.random.pick(&[0, 100, 400]).unwrap_or(0);
+        if self.link.is_to_etcd && !settings.is_calm && self.random.chance(600) {
+            // Under faults a cut from etcd succeeds late, so few of them would meet the way back.
+            self.repeat(
+                "no cut succeeds without faults",
+                |pair| pair.switch(0),
+                |pair| pair.ledger().is_etcd_retired(),
+            );
+        }
         for world in self.worlds.iter_mut().filter(|_| !settings.is_calm) {
             world.next_fault = self.record.now() + self.random.between(1000, 8000);
         }
