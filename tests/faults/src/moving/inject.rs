@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
+use quoin_proto::quoinapipb::move_request::Verb;
 use quoin_tests::{cluster::refused, moving, wait, wires::Trouble};
 
 use super::{
@@ -84,15 +84,10 @@ impl Pair {
 
     async fn lose_quorum(&mut self, leader: usize) -> Result<()> {
         let survivor = (leader + 1) % MEMBERS_COUNT;
-        let index = self.quoin.status(leader).await?.raft_applied_index;
-        self.quoin.wait_applied(survivor, index).await?;
         self.quoin.kill((leader + 2) % MEMBERS_COUNT)?;
         self.quoin.kill(leader)?;
         let status = moving::status(&self.quoin, survivor).await?;
-        let advice = match status.phase() {
-            MovePhase::Following => "etcdctl alarm disarm",
-            _ => "start this cluster's members, and do not lift the fence",
-        };
+        let advice = "start this cluster's members, and do not lift a fence by hand";
         ensure(
             status.problem.contains("no leader") && status.next.contains(advice),
             format!("the status does not say {advice:?}: {status:?}"),

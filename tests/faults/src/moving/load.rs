@@ -6,7 +6,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
@@ -31,8 +31,10 @@ pub(super) const LEASED_KEY: &str = "leased";
 /// Twice the longest outage of a case: a cut link, and the timeout of a dial after it.
 const LEASE_SECONDS: i64 = 20;
 
-/// Between two puts of a writer.
+/// Between two puts of a writer. The pause grows with the latency, because the way back writes one
+/// revision at a time and would fall behind on a loaded machine.
 const PUT_PAUSE: Duration = Duration::from_millis(600);
+const PUT_PAUSE_MAX: Duration = Duration::from_secs(3);
 const RENEWAL_PAUSE: Duration = Duration::from_secs(2);
 
 /// The acknowledged puts of some writers. Clones share them.
@@ -91,8 +93,9 @@ impl Clients {
             let is_stopped = Arc::clone(&clients.is_stopped);
             clients.tasks.spawn(async move {
                 while !is_stopped.load(Ordering::Relaxed) {
+                    let sent = Instant::now();
                     let _ = timeout(limit, ledger.put(kv.clone())).await;
-                    sleep(PUT_PAUSE).await;
+                    sleep((sent.elapsed() * 20).clamp(PUT_PAUSE, PUT_PAUSE_MAX)).await;
                 }
             });
         }
