@@ -103,6 +103,10 @@ fn fields(config: &ServerConfig) -> BTreeMap<String, String> {
         let text = fields.get_mut("registry").unwrap();
         text.extend([name.as_str(), password.as_str()]);
     }
+    let follow = config.extended().follow.as_ref();
+    if let Some(login) = follow.and_then(|it| it.login.as_ref()) {
+        fields.get_mut("follow").unwrap().push_str(&login.password);
+    }
     fields
 }
 
