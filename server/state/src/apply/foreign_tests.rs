@@ -38,7 +38,7 @@ impl Bed {
     }
 
     /// The hash of records and rows, after a check that a restart would find the same leases.
-    fn content(&self) -> u32 {
+    pub(super) fn content(&self) -> u32 {
         let (backend, config) = (
             self.limit.backend.clone(),
             lease::Config::new(Duration::ZERO),
@@ -55,7 +55,7 @@ fn at(revision: i64, index: u64) -> Position {
 }
 
 /// A tombstone has the create revision and version 0.
-fn record(
+pub(super) fn record(
     revision: i64,
     key: &'static str,
     (create_revision, version): (i64, i64),

@@ -2,8 +2,12 @@
 
 #[path = "archive_tests.rs"]
 mod archive;
+#[path = "followed_tests.rs"]
+mod followed;
 #[path = "foreign_tests.rs"]
 mod foreign;
+#[path = "moving_tests.rs"]
+mod moving;
 
 use std::{
     sync::{Arc, mpsc},
@@ -55,12 +59,15 @@ struct Bed {
 
 impl Bed {
     fn new() -> Self {
-        let directory = TempDir::new().unwrap();
+        Self::on(TempDir::new().unwrap(), EngineKind::Memory)
+    }
+
+    fn on(directory: TempDir, engine: EngineKind) -> Self {
         let identity = Identity {
             cluster_id: 1,
             member_id: 2,
         };
-        let config = Config::new(directory.path(), EngineKind::Memory, identity);
+        let config = Config::new(directory.path(), engine, identity);
         let backend = Backend::open(config, Arc::new(Unlogged)).unwrap();
         let store = Store::open(backend.clone()).unwrap();
         let leases = lease::Config::new(Duration::from_secs(1));
