@@ -11,7 +11,7 @@ use crate::{
     field,
     flags::{Command, LoadFlags, RangeFlags, ReadyFlags, WatchFlags},
     load::{self, Options},
-    overload,
+    moving, overload,
     progress::{note, print},
     ready,
     workload::{
@@ -74,6 +74,7 @@ pub fn run(command: Command) -> Result<()> {
         Command::Field(flags) => local(field::run(&flags))?,
         Command::Costs(flags) => local(costs::run(&flags))?,
         Command::Archive(flags) => local(archive::run(&flags))?,
+        Command::Move(flags) => local(moving::run(&flags))?,
         Command::Compaction(flags) => local(compaction::run(&flags))?,
         Command::Overload(flags) => local(overload::run(&flags))?,
     }

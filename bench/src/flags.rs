@@ -43,6 +43,8 @@ pub enum Command {
     Costs(CostsFlags),
     /// Measure what --archive costs a cluster, and the speed of `quoinctl archive extract`.
     Archive(ArchiveFlags),
+    /// Measure a live move from etcd: the lag, the cost to etcd, and the pauses.
+    Move(MoveFlags),
     /// Put beside a compaction of a large history, and without.
     Compaction(CompactionFlags),
     /// Run heavy clients beside a light one, on Quoin and etcd; fails if Quoin misses a bound.
@@ -297,6 +299,38 @@ pub enum ArchivePart {
     Extract,
     /// Objects written without changes.
     Idle,
+}
+
+/// Flags of `move`.
+#[derive(Args, Clone, Debug)]
+pub struct MoveFlags {
+    /// The etcd binary; without it, the one in PATH.
+    #[arg(long)]
+    pub etcd: Option<PathBuf>,
+    /// The Quoin binary; without it, built first if necessary.
+    #[arg(long)]
+    pub quoin: Option<PathBuf>,
+    /// Run only these parts; may be repeated.
+    #[arg(long, value_delimiter = ',')]
+    pub only: Vec<MovePart>,
+    /// Rounds of the part follow.
+    #[arg(long, default_value = "3")]
+    pub rounds: NonZero<usize>,
+    /// Size and length of every load, as a multiple of the usual ones; 0.001 to 100.
+    #[arg(long, default_value_t = 1.0, value_parser = scale)]
+    pub scale: f64,
+    /// File of the report.
+    #[arg(long, default_value = "docs/benchmarks/move.md")]
+    pub output: PathBuf,
+}
+
+/// The parts of `move`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum MovePart {
+    /// Lag, cost to etcd, and latency of forwarded calls.
+    Follow,
+    /// Seed, cut and way back with a million keys.
+    Cut,
 }
 
 /// Flags of `compaction`.

@@ -8,7 +8,8 @@
 //! what a client does, [`arrivals`] when. [`usage`] reads what each server
 //! process spent. [`compare`] starts two systems in turn and [`report`] writes
 //! what came out. [`overload`] runs heavy clients beside a light one, and [`field`]
-//! everyday loads over delayed links and disks. [`archive`] measures the continuous backup.
+//! everyday loads over delayed links and disks. [`archive`] measures the continuous backup,
+//! and [`moving`] a live move.
 
 pub mod archive;
 pub mod arrivals;
@@ -22,6 +23,7 @@ pub mod field;
 pub mod flags;
 pub mod load;
 pub mod machine;
+pub mod moving;
 pub mod overload;
 pub mod progress;
 pub mod random;

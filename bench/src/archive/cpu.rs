@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use quoin_tests::cluster::Options;
 
-use super::report::{Target, row};
 use super::testbed::{Testbed, total, wait_archived, wait_at_rest};
+use crate::report::figures::{Target, row};
 use crate::{
     Result,
     compare::costs::{SLICE_PUTS_COUNT, cpu_seconds, idle_share, put_slices},

@@ -8,8 +8,8 @@ use std::{path::Path, slice, thread};
 
 use quoin_tests::{binaries, cluster::Options as ClusterOptions};
 
-use super::report::{Target, row};
 use super::testbed::{Testbed, total, wait_archived, wait_at_rest};
+use crate::report::figures::{Target, row};
 use crate::{
     Error, Result,
     compare::{costs, deployment::complete, plan::KEYS_WRITTEN_COUNT},

@@ -8,8 +8,8 @@ use quoin_proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseK
 use quoin_tests::cluster::{Options, files_under};
 use tokio::time::sleep;
 
-use super::report::{Target, row};
 use super::testbed::{Archive, Testbed, total, wait_archived};
+use crate::report::figures::{Target, row};
 use crate::{
     Result,
     compare::deployment::Deployment,

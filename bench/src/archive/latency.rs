@@ -6,8 +6,8 @@ use std::{fs, thread, time::Duration};
 
 use quoin_tests::cluster::Options as ClusterOptions;
 
-use super::report::{Target, row};
 use super::testbed::{Testbed, wait_archived, wait_at_rest};
+use crate::report::figures::{Target, row};
 use crate::{
     Error, Result,
     compare::deployment::{Deployment, complete},

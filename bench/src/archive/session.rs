@@ -1,16 +1,14 @@
 //! Runs the chosen parts and writes the page.
 
-use std::fs;
-
 use clap::ValueEnum as _;
 
-use super::{cpu, extract, idle, latency, report, testbed::Testbed};
+use super::{cpu, extract, idle, latency, testbed::Testbed};
 use crate::{
-    Error, Result,
-    error::ensure,
+    Result,
     flags::{ArchiveFlags, ArchivePart},
     machine::Machine,
-    progress::{note, print},
+    progress::note,
+    report::figures::Page,
 };
 
 /// Measures the chosen parts and writes the page. A missed target is no error.
@@ -20,12 +18,16 @@ use crate::{
 /// failed is an error too.
 pub async fn run(flags: &ArchiveFlags) -> Result<()> {
     let testbed = Testbed::new(flags)?;
-    let mut page = report::head(flags, &Machine::survey()?);
+    let (rounds, scale, rate) = (flags.rounds, flags.scale, flags.rate);
+    let command = format!("archive --rounds {rounds} --scale {scale} --rate {rate}");
+    let url = flags.url.as_ref().map(ToString::to_string);
+    let storage = url.as_deref().unwrap_or("a directory on the members' disk");
+    let fact = ("archive", storage);
+    let mut page = Page::new("Continuous backup", &command, &Machine::survey()?, fact);
     let parts = match flags.only.as_slice() {
         [] => ArchivePart::value_variants(),
         chosen => chosen,
     };
-    let mut failures = Vec::new();
     for part in parts {
         note(&format!("{part:?}: starting its clusters"));
         let rows = match part {
@@ -34,17 +36,7 @@ pub async fn run(flags: &ArchiveFlags) -> Result<()> {
             ArchivePart::Extract => extract::measure(&testbed).await,
             ArchivePart::Idle => idle::measure(&testbed).await,
         };
-        match rows {
-            Ok(rows) => page.extend(rows),
-            Err(error) => {
-                page += &format!("| {part:?} | | | | **FAILED** |\n");
-                failures.push(format!("{part:?}: {error}"));
-            }
-        }
+        page.add(part, rows);
     }
-    print(&page);
-    let path = flags.output.display();
-    fs::write(&flags.output, page).map_err(Error::io(path.to_string()))?;
-    note(&format!("wrote {path}"));
-    ensure(failures.is_empty(), || failures.join("\n"))
+    page.write(&flags.output)
 }

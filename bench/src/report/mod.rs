@@ -11,6 +11,7 @@ pub(crate) mod text;
 
 mod axes;
 mod facts;
+pub(crate) mod figures;
 mod growth;
 mod plot;
 mod plots;
