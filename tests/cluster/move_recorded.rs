@@ -1,0 +1,106 @@
+//! Moves on recorded data: the promise on stored data, and members of a release without moves.
+//!
+//! `v6-standby` is one member that followed a Quoin, and was killed. Its backend is a copy from
+//! the end of the seed, so that a start replays the later steps:
+//!
+//! | revisions | where | steps |
+//! |---|---|---|
+//! | 1 to 6 | checkpoint | a seed behind a compaction at 5, with a lease and a user |
+//! | 7, 8 | log | changes with a second lease |
+//! | 9 | log | a cut, and a client's put |
+//! | 10 | log | the old source's cut, and its put |
+
+use quoin_proto::etcdserverpb::MemberRemoveRequest;
+use quoin_proto::etcdserverpb::{
+    HashKvRequest, LeaseLeasesRequest, maintenance_client::MaintenanceClient,
+};
+use quoin_proto::quoinapipb::{MovePhase, MoveRequest, move_request::Verb};
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::{golden::testdata, moving, upgrade::unpack};
+
+use crate::support::{put, put_request};
+
+/// A voter without keys, whose learner last ran 0.5.0.
+const OUTDATED: &str = "v5-empty-with-learner";
+const LEARNER_ID: u64 = 0x8dfd_7ad9_edd7_994c;
+/// The source's HashKV at the end of `v6-standby`.
+const STANDBY_HASH: u32 = 3_698_966_397;
+
+fn start(options: Options, recording: Option<&str>) -> Cluster {
+    let mut cluster = Cluster::prepare(options).unwrap();
+    if let Some(name) = recording {
+        let path = testdata().join(format!("upgrade/{name}.tar.gz"));
+        unpack(&path, &cluster.member(0).unwrap().data).unwrap();
+    }
+    cluster.start_all().unwrap();
+    cluster
+}
+
+#[tokio::test]
+async fn no_step_is_proposed_while_a_member_of_source_or_follower_lacks_the_feature() {
+    for is_source in [true, false] {
+        let mut source = start(Options::new(1), is_source.then_some(OUTDATED));
+        source.wait_ready().await.unwrap();
+        let options = moving::following(Options::new(1), &source.urls());
+        let follower = start(options, (!is_source).then_some(OUTDATED));
+        let text = format!("member {LEARNER_ID:x} runs a release without moves");
+        let named = moving::wait_status(&follower, &text, |it| it.problem.contains(&text));
+        // Begin would have stored the source, and Announce the phase open.
+        assert_eq!(named.await.unwrap().source_cluster_id, 0);
+        // Before its first seed a follower refuses changes of members.
+        if !is_source {
+            continue;
+        }
+        let phase = moving::status(&source, 0).await.unwrap().phase();
+        assert_eq!(phase, MovePhase::None);
+        let removal = MemberRemoveRequest { id: LEARNER_ID };
+        source
+            .cluster(0)
+            .unwrap()
+            .member_remove(removal)
+            .await
+            .unwrap();
+        moving::wait_phase(&follower, MovePhase::Following)
+            .await
+            .unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_recorded_standby_keeps_its_phase_and_data_and_can_be_promoted() {
+    let standby = start(Options::new(1), Some("v6-standby"));
+    let replayed = moving::wait_status(&standby, "the log's end", |it| it.revision == 10);
+    let status = replayed.await.unwrap();
+    assert_eq!(
+        (status.phase(), status.cut_revision),
+        (MovePhase::Following, 8)
+    );
+    standby.wait_leader().await.unwrap();
+    let mut maintenance = MaintenanceClient::new(standby.channel(0).unwrap());
+    let found = maintenance
+        .hash_kv(HashKvRequest::default())
+        .await
+        .unwrap()
+        .into_inner();
+    assert_eq!((found.hash, found.compact_revision), (STANDBY_HASH, 5));
+    standby
+        .kv(0)
+        .unwrap()
+        .put(put_request("a", ""))
+        .await
+        .unwrap_err();
+
+    let promote = MoveRequest {
+        force: true,
+        bump_revision: 100,
+        ..moving::request(Verb::Promote)
+    };
+    moving::complete(&standby, 0, promote).await.unwrap();
+    assert_eq!(put(&standby, 0, "a", "").await, 111);
+    let leases = standby
+        .lease(0)
+        .unwrap()
+        .lease_leases(LeaseLeasesRequest {})
+        .await;
+    assert_eq!(leases.unwrap().into_inner().leases.len(), 2);
+}
