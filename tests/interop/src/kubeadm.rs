@@ -14,7 +14,7 @@ use std::{
     process::Command,
 };
 
-use quoin_tests::{binaries, http, process::Process};
+use quoin_tests::{binaries, http, process::Process, wait};
 use serde_json::Value;
 
 use super::programs::{self, STEP_DEADLINE, Tell, find_or_install, output, same, spawn, wait_for};
@@ -27,7 +27,7 @@ pub const INSIDE_FLAG: &str = "kubeadm-inside";
 pub const MOVE_FLAG: &str = "kubeadm-move";
 
 /// The node's address, from the range for documentation, on the namespace's loopback device.
-const ADDRESS: &str = "192.0.2.10";
+pub(crate) const ADDRESS: &str = "192.0.2.10";
 
 /// Installed when Kubernetes (1.31 or later) is not in `PATH`.
 const PACKAGES: [&str; 2] = ["kubernetes-server=1.34", "kubernetes-client=1.34"];
@@ -56,7 +56,7 @@ pub async fn run_move(etcd: &Path, etcdutl: &Path, tell: Tell<'_>) -> Result<()>
     enter(&binaries::quoin()?, &flags, tell).await
 }
 
-async fn enter(server: &Path, flags: &[&OsStr], tell: Tell<'_>) -> Result<()> {
+pub(crate) async fn enter(server: &Path, flags: &[&OsStr], tell: Tell<'_>) -> Result<()> {
     // Installed here, because the namespace has no network.
     kubernetes()?;
     let mut command = Command::new("unshare");
@@ -74,8 +74,15 @@ async fn enter(server: &Path, flags: &[&OsStr], tell: Tell<'_>) -> Result<()> {
         .args(flags);
     let logs = tempfile::tempdir().map_err(Error::io("temporary folder"))?;
     let mut inside = spawn("kubeadm", &command, logs.path())?;
-    let status = inside.wait_ended(5 * STEP_DEADLINE).await;
-    inside.output().lines().for_each(tell);
+    let mut told_bytes = 0;
+    let ended = wait::until("the case to end", 5 * STEP_DEADLINE, async || {
+        let (status, output) = (inside.ended(), inside.output());
+        let new = output.get(told_bytes..).unwrap_or_default();
+        new.lines().for_each(tell);
+        told_bytes = output.len();
+        status.ok_or("running")
+    });
+    let status = ended.await;
     same("exit code; see the output above", Some(0), status?.code())
 }
 
@@ -84,12 +91,8 @@ async fn enter(server: &Path, flags: &[&OsStr], tell: Tell<'_>) -> Result<()> {
 /// # Errors
 /// A step fails.
 pub async fn run_inside(server: &Path, tell: Tell<'_>) -> Result<()> {
-    set_up_network()?;
     let temporary = tempfile::tempdir().map_err(Error::io("temporary folder"))?;
-    let node = Node {
-        folder: temporary.path().to_owned(),
-        programs: kubernetes()?,
-    };
+    let node = Node::set_up(temporary.path())?;
     let version = node.generate()?;
     tell(&format!(
         "kubeadm {version} generated certificates and manifests"
@@ -116,12 +119,8 @@ pub async fn run_inside(server: &Path, tell: Tell<'_>) -> Result<()> {
 /// # Errors
 /// A step fails.
 pub async fn move_inside(quoin: &Path, etcd: &Path, etcdutl: &Path, tell: Tell<'_>) -> Result<()> {
-    set_up_network()?;
     let temporary = tempfile::tempdir().map_err(Error::io("temporary folder"))?;
-    let node = Node {
-        folder: temporary.path().to_owned(),
-        programs: kubernetes()?,
-    };
+    let node = Node::set_up(temporary.path())?;
     node.generate()?;
     // With this interval the last writes are certain to be in etcd's log alone.
     let mut store = node
@@ -183,16 +182,25 @@ fn kubernetes() -> Result<PathBuf> {
 }
 
 /// A control plane node without a kubelet.
-struct Node {
+pub(crate) struct Node {
     /// Holds the logs, and kubeadm's root directory as `root`.
-    folder: PathBuf,
+    pub(crate) folder: PathBuf,
     /// Holds the programs of Kubernetes.
-    programs: PathBuf,
+    pub(crate) programs: PathBuf,
 }
 
 impl Node {
+    /// Gives the empty network namespace the node's address.
+    pub(crate) fn set_up(folder: &Path) -> Result<Self> {
+        set_up_network()?;
+        Ok(Self {
+            folder: folder.to_owned(),
+            programs: kubernetes()?,
+        })
+    }
+
     /// Runs the phases of `kubeadm init` that only write files; returns kubeadm's version.
-    fn generate(&self) -> Result<String> {
+    pub(crate) fn generate(&self) -> Result<String> {
         let kubeadm = || Command::new(self.programs.join("kubeadm"));
         let version = output(kubeadm().args(["version", "--output=short"]))?;
         // The link makes the paths in the manifests valid outside kubeadm's root too.
@@ -248,7 +256,7 @@ impl Node {
     }
 
     /// The command line of a manifest, with `program` in place of its first word.
-    fn command(&self, pod: &str, program: &Path) -> Result<Command> {
+    pub(crate) fn command(&self, pod: &str, program: &Path) -> Result<Command> {
         let container = self.container(pod)?;
         let words = container["command"].as_array().into_iter().flatten();
         let mut command = Command::new(program);
@@ -257,7 +265,7 @@ impl Node {
     }
 
     /// Starts the etcd manifest's command with more `flags`, and waits for each of its probes.
-    async fn start_store(&self, server: &Path, flags: &[&str]) -> Result<Process> {
+    pub(crate) async fn start_store(&self, server: &Path, flags: &[&str]) -> Result<Process> {
         let mut command = self.command("etcd", server)?;
         let mut store = spawn("store", command.args(flags), &self.folder)?;
         let container = self.container("etcd")?;
@@ -315,7 +323,7 @@ impl Node {
         programs::run(restore.arg(format!("--initial-advertise-peer-urls={peer}")))
     }
 
-    fn kubectl(&self, line: &str) -> Command {
+    pub(crate) fn kubectl(&self, line: &str) -> Command {
         let mut command = Command::new(self.programs.join("kubectl"));
         command.arg("--kubeconfig");
         command.arg(self.folder.join("root/etc/kubernetes/super-admin.conf"));

@@ -6,7 +6,8 @@
 //! prints against the reference server, reading and writing (`ctl`) and taking care
 //! of the cluster (`care`). `etcd_files` carries a store from the reference server to
 //! Quoin and back. `kubeadm`, `patroni` and `grpc_proxy` run whole programs on top of it, and
-//! `prometheus` evaluates alerts on its metrics. `s3` keeps its archive in SeaweedFS.
+//! `prometheus` evaluates alerts on its metrics. `s3` keeps its archive in SeaweedFS. `live_move`
+//! moves a running etcd under its clients.
 
 pub mod care;
 pub mod ctl;
@@ -14,6 +15,7 @@ pub mod etcd_files;
 pub mod grpc_proxy;
 pub mod kubeadm;
 pub mod languages;
+pub mod live_move;
 pub mod normalise;
 pub mod patroni;
 pub mod programs;

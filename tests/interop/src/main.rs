@@ -14,7 +14,8 @@ use std::{
 
 use clap::{Parser, ValueEnum};
 use quoin_interop::{
-    care, ctl, etcd_files, grpc_proxy, kubeadm, languages::Language, patroni, prometheus, s3,
+    care, ctl, etcd_files, grpc_proxy, kubeadm, languages::Language, live_move, patroni,
+    prometheus, s3,
 };
 use quoin_tests::{
     Error, Result,
@@ -36,8 +37,8 @@ struct Arguments {
     /// The reference server's tool for files.
     #[arg(long, default_value = "etcdutl")]
     etcdutl: PathBuf,
-    /// A folder with etcd, etcdctl and etcdutl of one release, for `etcd-releases`. Give it once
-    /// for each of 3.4 to 3.7 that is not in PATH.
+    /// A folder with etcd, etcdctl and etcdutl of one release, for `etcd-releases` and
+    /// `live-move`. Give it once for each of 3.4 to 3.7 that is not in PATH.
     #[arg(long)]
     etcd_release: Vec<PathBuf>,
     /// Runs the kubeadm case on this server, inside the namespace that the case has created.
@@ -46,18 +47,23 @@ struct Arguments {
     /// With that flag: moves the data of `--etcd` to the server and back instead.
     #[arg(long = kubeadm::MOVE_FLAG, hide = true)]
     kubeadm_move: bool,
+    /// With that flag: does so while the API server runs.
+    #[arg(long = live_move::kubernetes::CASE, hide = true)]
+    kubeadm_live: bool,
     /// Only these cases.
     #[arg(value_parser = case_names())]
     only: Vec<String>,
 }
 
 /// The cases that run etcd or etcdctl, whatever the target is.
-const NEED_REFERENCE: [&str; 6] = [
+const NEED_REFERENCE: [&str; 8] = [
     "etcdctl",
     "care",
     "etcd-files",
     "grpc-proxy",
     "kubeadm-move",
+    "kubeadm-live",
+    "patroni-live",
     "patroni-tls",
 ];
 
@@ -66,7 +72,14 @@ fn case_names() -> Vec<&'static str> {
     [
         &languages[..],
         &NEED_REFERENCE,
-        &["etcd-releases", "patroni", "kubeadm", "prometheus", "s3"],
+        &[
+            "etcd-releases",
+            "live-move",
+            "patroni",
+            "kubeadm",
+            "prometheus",
+            "s3",
+        ],
     ]
     .concat()
 }
@@ -153,11 +166,13 @@ impl Session {
 #[tokio::main]
 async fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
-    let tell = |line: &str| println!("{line}");
     if let Some(server) = &arguments.kubeadm_inside {
-        let run = match arguments.kubeadm_move {
-            true => kubeadm::move_inside(server, &arguments.etcd, &arguments.etcdutl, &tell).await,
-            false => kubeadm::run_inside(server, &tell).await,
+        let run = if arguments.kubeadm_live {
+            live_move::kubernetes::run_inside(server, &arguments.etcd, &tell).await
+        } else if arguments.kubeadm_move {
+            kubeadm::move_inside(server, &arguments.etcd, &arguments.etcdutl, &tell).await
+        } else {
+            kubeadm::run_inside(server, &tell).await
         };
         let failed = run.inspect_err(|error| tell(&error.to_string())).is_err();
         return Ok(ExitCode::from(u8::from(failed)));
@@ -184,24 +199,12 @@ async fn main() -> Result<ExitCode> {
             rows.push(session.row(&arguments.etcdctl, &reference, &target).await?);
         }
     }
-    if wanted("etcd-files") {
-        let mut tell = tell;
-        let case = etcd_files::run(etcd, etcdctl, &arguments.etcdutl, &mut tell);
-        rows.push(Row::of("etcd-files", case).await);
-    }
-    if wanted("etcd-releases") {
-        let case = etcd_files::releases::run(&arguments.etcd_release, &tell);
-        rows.push(Row::of("etcd-releases", case).await);
-    }
+    rows.extend(moves(&arguments, wanted).await);
     if wanted("grpc-proxy") {
         rows.push(Row::of("grpc-proxy", grpc_proxy::run(etcd, target.clone())).await);
     }
     if wanted("kubeadm") {
         rows.push(Row::of("kubeadm", kubeadm::run(target.binary.clone(), &tell)).await);
-    }
-    if wanted("kubeadm-move") {
-        let case = kubeadm::run_move(etcd, &arguments.etcdutl, &tell);
-        rows.push(Row::of("kubeadm-move", case).await);
     }
     if wanted("prometheus") {
         rows.push(Row::of("prometheus", prometheus::run(target.clone(), &tell)).await);
@@ -225,6 +228,41 @@ async fn main() -> Result<ExitCode> {
         }
     }
     Ok(report(&rows))
+}
+
+/// The cases that carry data between etcd and Quoin, whatever the target is.
+async fn moves(arguments: &Arguments, wanted: impl Fn(&str) -> bool) -> Vec<Row> {
+    let (etcd, etcdctl) = (&arguments.etcd, &arguments.etcdctl);
+    let mut rows = Vec::new();
+    if wanted("etcd-files") {
+        let mut tell = tell;
+        let case = etcd_files::run(etcd, etcdctl, &arguments.etcdutl, &mut tell);
+        rows.push(Row::of("etcd-files", case).await);
+    }
+    if wanted("etcd-releases") {
+        let case = etcd_files::releases::run(&arguments.etcd_release, &tell);
+        rows.push(Row::of("etcd-releases", case).await);
+    }
+    if wanted("kubeadm-move") {
+        let case = kubeadm::run_move(etcd, &arguments.etcdutl, &tell);
+        rows.push(Row::of("kubeadm-move", case).await);
+    }
+    if wanted("live-move") {
+        let case = live_move::releases::run(&arguments.etcd_release, &tell);
+        rows.push(Row::of("live-move", case).await);
+    }
+    if wanted("kubeadm-live") {
+        rows.push(Row::of("kubeadm-live", live_move::kubernetes::run(etcd, &tell)).await);
+    }
+    if wanted("patroni-live") {
+        let case = live_move::postgres::run(etcd, etcdctl, &tell);
+        rows.push(Row::of("patroni-live", case).await);
+    }
+    rows
+}
+
+fn tell(line: &str) {
+    println!("{line}");
 }
 
 async fn run(language: Language, cluster: &Cluster) -> Row {

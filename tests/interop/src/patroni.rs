@@ -26,7 +26,7 @@ use crate::{Error, Result};
 
 /// Patroni's user in the secured cluster; it may only use the keys below `NAMESPACE`.
 const USER: &str = "patroni";
-const PASSWORD: &str = "interop-only";
+pub(crate) const PASSWORD: &str = "interop-only";
 const NAMESPACE: &str = "/service/";
 
 /// Where Debian installs each major version of PostgreSQL, outside `PATH`.
@@ -87,7 +87,7 @@ async fn leader(cluster: &Cluster) -> Result<usize> {
 }
 
 /// The folder with PostgreSQL's programs.
-fn postgres() -> Result<PathBuf> {
+pub(crate) fn postgres() -> Result<PathBuf> {
     let versions = fs::read_dir(DEBIAN_VERSIONS)
         .into_iter()
         .flatten()
@@ -106,24 +106,13 @@ async fn start_plain(cluster: &mut Cluster) -> Result<Value> {
     Ok(json!({"hosts": cluster.urls().join(",").replace("http://", "")}))
 }
 
-/// Like [`start_plain`], with authentication. Members advertise a TLS port only, so Patroni
-/// never learns of the plain one that the harness uses.
-async fn start_secured(cluster: &mut Cluster, etcdctl: &Path, folder: &Path) -> Result<Value> {
-    let issued = Authority::new(folder, "ca").and_then(|authority| authority.member("member"));
-    let issued = issued.map_err(Error::io("certificates"))?;
-    let mut hosts = Vec::new();
-    for (position, plain) in cluster.urls().iter().enumerate() {
-        let host = format!("127.0.0.1:{}", ports::free()?);
-        let flags = [
-            &*format!("--listen-client-urls={plain},https://{host}"),
-            &format!("--advertise-client-urls=https://{host}"),
-            &format!("--cert-file={}", issued.certificate.display()),
-            &format!("--key-file={}", issued.key.display()),
-            "--bcrypt-cost=4",
-        ];
-        cluster.set_flags(position, &flags)?;
-        hosts.push(host);
-    }
+/// Like [`start_plain`], with TLS and authentication.
+pub(crate) async fn start_secured(
+    cluster: &mut Cluster,
+    etcdctl: &Path,
+    folder: &Path,
+) -> Result<Value> {
+    let store = secure(cluster, folder)?;
     start_plain(cluster).await?;
     for line in [
         &*format!("user add root:{PASSWORD}"),
@@ -141,6 +130,27 @@ async fn start_secured(cluster: &mut Cluster, etcdctl: &Path, folder: &Path) -> 
                 .args(line.split(' ')),
         )?;
     }
+    Ok(store)
+}
+
+/// Makes the members advertise a TLS port only, so Patroni never learns of the plain one that
+/// the harness uses. Returns the `etcd3` section.
+pub(crate) fn secure(cluster: &mut Cluster, folder: &Path) -> Result<Value> {
+    let issued = Authority::new(folder, "ca").and_then(|authority| authority.member("member"));
+    let issued = issued.map_err(Error::io("certificates"))?;
+    let mut hosts = Vec::new();
+    for (position, plain) in cluster.urls().iter().enumerate() {
+        let host = format!("127.0.0.1:{}", ports::free()?);
+        let flags = [
+            &*format!("--listen-client-urls={plain},https://{host}"),
+            &format!("--advertise-client-urls=https://{host}"),
+            &format!("--cert-file={}", issued.certificate.display()),
+            &format!("--key-file={}", issued.key.display()),
+            "--bcrypt-cost=4",
+        ];
+        cluster.set_flags(position, &flags)?;
+        hosts.push(host);
+    }
     Ok(json!({
         "hosts": hosts,
         "protocol": "https",
@@ -151,11 +161,12 @@ async fn start_secured(cluster: &mut Cluster, etcdctl: &Path, folder: &Path) -> 
 }
 
 /// One Patroni with its PostgreSQL.
-struct Node {
+pub(crate) struct Node {
     name: &'static str,
     folder: PathBuf,
-    /// Starts Patroni.
-    command: Command,
+    patroni: PathBuf,
+    /// Patroni's configuration, as JSON.
+    pub(crate) file: PathBuf,
     psql: PathBuf,
     api: Reservation,
     database: Reservation,
@@ -163,7 +174,7 @@ struct Node {
 
 impl Node {
     /// Writes the node's configuration; `store` is its `etcd3` section.
-    fn prepare(
+    pub(crate) fn prepare(
         name: &'static str,
         folder: &Path,
         python: &Path,
@@ -207,6 +218,24 @@ impl Node {
         });
         let file = folder.join(format!("{name}.yml"));
         fs::write(&file, configuration.to_string()).map_err(Error::io("Patroni's file"))?;
+        Ok(Self {
+            name,
+            folder: folder.to_owned(),
+            patroni: python.join("patroni"),
+            file,
+            psql: postgres.join("psql"),
+            api,
+            database,
+        })
+    }
+
+    /// Starts the node and waits until it has `role`.
+    async fn start_as(&self, role: &str) -> Result<Process> {
+        self.start_under(&[], role).await
+    }
+
+    /// The same, with the words of `supervisor` before Patroni's command line.
+    pub(crate) async fn start_under(&self, supervisor: &[&str], role: &str) -> Result<Process> {
         let mut command = Command::new("unshare");
         command.args([
             "--map-user=65534",
@@ -216,27 +245,15 @@ impl Node {
             "--kill-child",
             "--mount-proc",
         ]);
-        command.arg(python.join("patroni")).arg(file);
-        Ok(Self {
-            name,
-            folder: folder.to_owned(),
-            command,
-            psql: postgres.join("psql"),
-            api,
-            database,
-        })
-    }
-
-    /// Starts the node and waits until it has `role`.
-    async fn start_as(&self, role: &str) -> Result<Process> {
-        let mut process = spawn(self.name, &self.command, &self.folder)?;
+        command.args(supervisor).arg(&self.patroni).arg(&self.file);
+        let mut process = spawn(self.name, &command, &self.folder)?;
         self.wait_role(&mut process, role).await?;
         Ok(process)
     }
 
     /// Waits until Patroni's health check for `role` passes. A primary must also take writes,
     /// which it does a moment later.
-    async fn wait_role(&self, process: &mut Process, role: &str) -> Result<()> {
+    pub(crate) async fn wait_role(&self, process: &mut Process, role: &str) -> Result<()> {
         let what = format!("node {} to be the {role}", self.name);
         let has_role = async || {
             let (status, body) = http::get(self.api.port(), &format!("/{role}")).await?;
@@ -253,7 +270,7 @@ impl Node {
         wait_for(&format!("rows on node {}", self.name), process, has_rows).await
     }
 
-    fn sql(&self, statement: &str) -> Result<String> {
+    pub(crate) fn sql(&self, statement: &str) -> Result<String> {
         let mut psql = Command::new(&self.psql);
         psql.args([
             "--no-psqlrc",

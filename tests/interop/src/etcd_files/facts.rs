@@ -29,13 +29,13 @@ const LEASE_SECONDS_MAX: i64 = 600;
 
 /// A member, and who asks it.
 #[derive(Clone, Debug)]
-pub(super) struct Access {
-    pub(super) channel: Channel,
+pub(crate) struct Access {
+    pub(crate) channel: Channel,
     token: Option<AsciiMetadataValue>,
 }
 
 impl Access {
-    pub(super) fn open(cluster: &Cluster, member: usize) -> Result<Self> {
+    pub(crate) fn open(cluster: &Cluster, member: usize) -> Result<Self> {
         let channel = cluster.channel(member)?;
         Ok(Self {
             channel,
@@ -44,7 +44,7 @@ impl Access {
     }
 
     /// Waits until the server takes this password.
-    pub(super) async fn sign_in(mut self, name: &str, password: &str) -> Result<Self> {
+    pub(crate) async fn sign_in(mut self, name: &str, password: &str) -> Result<Self> {
         let request = AuthenticateRequest {
             name: name.to_owned(),
             password: password.to_owned(),
@@ -58,7 +58,7 @@ impl Access {
         Ok(self)
     }
 
-    pub(super) fn request<M>(&self, message: M) -> Request<M> {
+    pub(crate) fn request<M>(&self, message: M) -> Request<M> {
         let mut request = Request::new(message);
         if let Some(token) = &self.token {
             request.metadata_mut().insert("token", token.clone());
@@ -66,11 +66,11 @@ impl Access {
         request
     }
 
-    pub(super) fn kv(&self) -> KvClient<Channel> {
+    pub(crate) fn kv(&self) -> KvClient<Channel> {
         KvClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX)
     }
 
-    async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
+    pub(crate) async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
         let reply = self.kv().range(self.request(request)).await;
         Ok(reply.map_err(refused("range"))?.into_inner())
     }
@@ -96,7 +96,7 @@ impl Access {
 }
 
 /// Waits until a member has this revision, read locally.
-pub(super) async fn wait_revision(access: &Access, revision: i64) -> Result<()> {
+pub(crate) async fn wait_revision(access: &Access, revision: i64) -> Result<()> {
     let what = format!("revision {revision}");
     let reached = wait::until(&what, wait::DEADLINE, async || {
         let found = access
@@ -113,7 +113,7 @@ pub(super) async fn wait_revision(access: &Access, revision: i64) -> Result<()> 
 }
 
 /// Revisions from the oldest that can be read to the newest.
-pub(super) async fn spread(access: &Access, count: i64) -> Result<Vec<i64>> {
+pub(crate) async fn spread(access: &Access, count: i64) -> Result<Vec<i64>> {
     let (newest, compacted) = access.revisions().await?;
     let oldest = compacted.max(1);
     let mut revisions: Vec<_> = (0..count)
@@ -125,8 +125,8 @@ pub(super) async fn spread(access: &Access, count: i64) -> Result<Vec<i64>> {
 
 /// Everything at some revisions, as numbers, and all of the newest.
 #[derive(Debug)]
-pub(super) struct Facts {
-    pub(super) revision: i64,
+pub(crate) struct Facts {
+    pub(crate) revision: i64,
     compact_revision: i64,
     /// By revision: HashKV, keys, a hash over all pairs with all their fields.
     states: BTreeMap<i64, (Option<u32>, usize, u64)>,
@@ -136,7 +136,7 @@ pub(super) struct Facts {
 }
 
 impl Facts {
-    pub(super) async fn take(access: &Access, revisions: &[i64]) -> Result<Self> {
+    pub(crate) async fn take(access: &Access, revisions: &[i64]) -> Result<Self> {
         let (revision, compact_revision) = access.revisions().await?;
         let mut states = BTreeMap::new();
         let mut newest = Vec::new();
@@ -165,11 +165,11 @@ impl Facts {
         })
     }
 
-    pub(super) fn revisions(&self) -> Vec<i64> {
+    pub(crate) fn revisions(&self) -> Vec<i64> {
         self.states.keys().copied().collect()
     }
 
-    pub(super) fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         format!(
             "{} keys at revision {}, history from {} on at {} revisions, {} leases with {} keys",
             self.newest.len(),
@@ -185,7 +185,7 @@ impl Facts {
     }
 
     /// Names the first difference.
-    pub(super) fn compare(&self, found: &Self, whose: &str) -> Result<()> {
+    pub(crate) fn compare(&self, found: &Self, whose: &str) -> Result<()> {
         let differs = |what: String| Err(Error::malformed(whose, what));
         let ends = |facts: &Self| (facts.revision, facts.compact_revision);
         if ends(self) != ends(found) {

@@ -11,8 +11,8 @@ use super::{facts::Access, tools::Tools};
 use crate::{Error, Result};
 
 /// Password of root.
-pub(super) const ROOT_PASSWORD: &str = "rootpw";
-const READER_PASSWORD: &str = "readerpw";
+pub(crate) const ROOT_PASSWORD: &str = "rootpw";
+pub(crate) const READER_PASSWORD: &str = "readerpw";
 /// Revisions that [`more`] makes.
 pub(super) const MORE_REVISIONS: i64 = 200;
 
@@ -23,7 +23,7 @@ const PUTS: usize = 1000;
 const CHANGES: usize = 6000;
 const LEASES: i64 = 20;
 
-fn put(key: String, value: Vec<u8>, lease: i64) -> PutRequest {
+pub(crate) fn put(key: String, value: Vec<u8>, lease: i64) -> PutRequest {
     PutRequest {
         key: key.into(),
         value: value.into(),
@@ -32,7 +32,7 @@ fn put(key: String, value: Vec<u8>, lease: i64) -> PutRequest {
     }
 }
 
-fn delete(key: String, range_end: String) -> DeleteRangeRequest {
+pub(crate) fn delete(key: String, range_end: String) -> DeleteRangeRequest {
     DeleteRangeRequest {
         key: key.into(),
         range_end: range_end.into(),
@@ -40,7 +40,7 @@ fn delete(key: String, range_end: String) -> DeleteRangeRequest {
     }
 }
 
-fn operation(request: Operation) -> RequestOp {
+pub(crate) fn operation(request: Operation) -> RequestOp {
     RequestOp {
         request: Some(request),
     }
@@ -86,7 +86,7 @@ pub(super) async fn history(access: &Access) -> Result<()> {
 }
 
 /// The same kinds of changes as [`history`], a few hundred in all.
-pub(super) async fn short_history(access: &Access) -> Result<()> {
+pub(crate) async fn short_history(access: &Access) -> Result<()> {
     grant_leases(access).await?;
     for change in 0..300 {
         one_change(access, change).await?;
@@ -201,7 +201,7 @@ pub(super) async fn more(access: &Access) -> Result<()> {
 }
 
 /// Users, roles and permissions; then authentication is on.
-pub(super) fn users(tools: &Tools, endpoints: &[String]) -> Result<()> {
+pub(crate) fn users(tools: &Tools, endpoints: &[String]) -> Result<()> {
     let root = format!("root:{ROOT_PASSWORD}");
     let reader = format!("reader:{READER_PASSWORD}");
     let lines: [&[&str]; 11] = [

@@ -6,10 +6,10 @@
 //! revisions, version and lease at many revisions, HashKV, leases, and in the last
 //! etcd, which enforces them, users, roles and permissions.
 
-mod facts;
-mod fill;
+pub(crate) mod facts;
+pub(crate) mod fill;
 pub mod releases;
-mod tools;
+pub(crate) mod tools;
 
 use std::path::Path;
 

@@ -36,6 +36,15 @@ const RELEASES: [&str; 4] = ["3.4", "3.5", "3.6", "3.7"];
 /// # Errors
 /// A release is not found, a tool fails, or something differs.
 pub async fn run(folders: &[PathBuf], tell: Tell<'_>) -> Result<()> {
+    for_each(folders, tell, Release::there_and_back).await
+}
+
+/// Runs `case` on each release, and prints the summary that it returns.
+pub(crate) async fn for_each(
+    folders: &[PathBuf],
+    tell: Tell<'_>,
+    case: impl AsyncFn(&Release) -> Result<String>,
+) -> Result<()> {
     let path = env::var_os("PATH").unwrap_or_default();
     let folders = folders.iter().cloned().chain(env::split_paths(&path));
     let found: Vec<_> = folders.filter_map(Release::in_folder).collect();
@@ -48,7 +57,7 @@ pub async fn run(folders: &[PathBuf], tell: Tell<'_>) -> Result<()> {
             ));
             continue;
         };
-        match release.there_and_back().await {
+        match case(release).await {
             Ok(summary) => tell(&format!("etcd {}: {summary}", release.version)),
             Err(error) => problems.push(format!("etcd {}: {error}", release.version)),
         }
@@ -60,10 +69,10 @@ pub async fn run(folders: &[PathBuf], tell: Tell<'_>) -> Result<()> {
 }
 
 /// The programs of one release.
-struct Release {
-    version: String,
+pub(crate) struct Release {
+    pub(crate) version: String,
     etcd: PathBuf,
-    tools: Tools,
+    pub(crate) tools: Tools,
 }
 
 /// What every member must show.
@@ -117,7 +126,7 @@ impl Release {
         Ok(format!("{}, there and back", expected.facts.summary()))
     }
 
-    fn options(&self, members_count: usize) -> Options {
+    pub(crate) fn options(&self, members_count: usize) -> Options {
         Options::new(members_count).binary(Some(self.etcd.clone()))
     }
 
@@ -207,7 +216,7 @@ async fn adopt(cluster: &mut Cluster) -> Result<()> {
     process.wait_output(ready, wait::DEADLINE).await.map(drop)
 }
 
-async fn as_root(cluster: &Cluster, member: usize) -> Result<Access> {
+pub(crate) async fn as_root(cluster: &Cluster, member: usize) -> Result<Access> {
     let access = Access::open(cluster, member)?;
     access.sign_in("root", fill::ROOT_PASSWORD).await
 }

@@ -11,11 +11,13 @@ use super::fill::ROOT_PASSWORD;
 use crate::{Error, Result};
 
 /// Where the tools are.
-#[derive(Debug)]
-pub(super) struct Tools {
+#[derive(Clone, Debug)]
+pub(crate) struct Tools {
     etcdctl: PathBuf,
     etcdutl: PathBuf,
     quoinctl: PathBuf,
+    /// Given to each run of etcdctl.
+    pub(crate) ctl_flags: Vec<String>,
 }
 
 impl Tools {
@@ -24,18 +26,20 @@ impl Tools {
             etcdctl: etcdctl.to_owned(),
             etcdutl: etcdutl.to_owned(),
             quoinctl: binaries::quoinctl()?,
+            ctl_flags: Vec::new(),
         })
     }
 
     /// What etcdctl prints. It signs in as root, which servers without
     /// authentication ignore.
-    pub(super) fn ctl(&self, endpoints: &[String], line: &[&str]) -> Result<String> {
+    pub(crate) fn ctl(&self, endpoints: &[String], line: &[&str]) -> Result<String> {
         let endpoints = format!("--endpoints={}", endpoints.join(","));
         let mut arguments = vec![
             endpoints.as_str(),
             "--dial-timeout=30s",
             "--command-timeout=30s",
         ];
+        arguments.extend(self.ctl_flags.iter().map(String::as_str));
         arguments.extend(line);
         let open = run(&self.etcdctl, &arguments);
         if open.is_ok() {
@@ -60,7 +64,7 @@ impl Tools {
     }
 
     /// Users with their roles, and roles with their permissions, as text.
-    pub(super) fn users_and_roles(&self, endpoints: &[String]) -> Result<String> {
+    pub(crate) fn users_and_roles(&self, endpoints: &[String]) -> Result<String> {
         let mut text = String::new();
         for (list, get) in [("user", "user"), ("role", "role")] {
             let names = self.ctl(endpoints, &[list, "list"])?;

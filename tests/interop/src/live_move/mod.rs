@@ -1,0 +1,14 @@
+//! A running etcd moves to Quoin and back, under its clients.
+//!
+//! [`releases`] moves each release of etcd under clients that record their histories.
+//! [`kubernetes`] and [`postgres`] move the stores of kube-apiserver and Patroni with `quoinctl`.
+
+mod client;
+mod history;
+pub mod kubernetes;
+mod load;
+mod operator;
+pub mod postgres;
+pub mod releases;
+mod workloads;
+mod writer;
