@@ -12,6 +12,12 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 pub enum Error {
     #[error("the leader has no --follow; restart the members with it, one at a time")]
     NoSource,
+    #[error(
+        "member {0:x} has no --follow, so it cannot reach the source; restart it with the flag"
+    )]
+    Unconfigured(u64),
+    #[error("the source follows another cluster, and has a problem: {0}")]
+    Upstream(String),
     #[error("member {0:x} runs a release without moves; upgrade or remove it")]
     Outdated(u64),
     #[error("{endpoint}: {reason}")]

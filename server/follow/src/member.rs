@@ -39,6 +39,9 @@ pub(crate) struct Local {
     pub(crate) link: Option<Link>,
     /// Written by the leader's sessions. Other members copy the leader's each second.
     pub(crate) figures: watch::Sender<Figures>,
+    /// On the leader: the last member that asked for the figures without having `--follow`, and
+    /// when.
+    pub(crate) unconfigured: parking_lot::Mutex<Option<(u64, Instant)>>,
     /// The time spent on snapshots since one was last put to use.
     pub(crate) wasted_downloads: parking_lot::Mutex<Duration>,
 }
@@ -70,6 +73,7 @@ impl Local {
             member,
             link,
             figures: watch::Sender::default(),
+            unconfigured: None.into(),
             wasted_downloads: Duration::ZERO.into(),
         }
     }
@@ -114,6 +118,20 @@ impl Local {
         self.applied
             .wait_until(|| self.revision() >= revision)
             .await;
+    }
+
+    /// Whether a leader has work to do at the source.
+    pub(crate) fn needs_source(&self) -> bool {
+        let mark = self.mark();
+        mark.follows() || mark.has_way_back()
+    }
+
+    /// Fails if a running member lacks `--follow`.
+    pub(crate) fn check_flags(&self) -> Result<()> {
+        match *self.unconfigured.lock() {
+            Some((id, asked)) if asked.elapsed() < 3 * TICK => Err(Error::Unconfigured(id)),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn check_releases(&self) -> Result<()> {

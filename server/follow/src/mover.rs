@@ -8,7 +8,7 @@ use prost::Message;
 use quoin_base::error_chain::error_chain;
 use quoin_proto::quoinapipb::{
     AnnounceRequest, AnnounceResponse, FeedResponse, MovePhase, MoveRequest, MoveResponse,
-    MoveStatusResponse, SourceKind,
+    MoveStatusResponse,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -53,6 +53,11 @@ struct Question {
     request: Option<MoveRequest>,
     #[prost(message, optional, tag = "3")]
     standby: Option<AnnounceRequest>,
+    /// A member that asks for the figures, and whether it has `--follow`.
+    #[prost(uint64, tag = "4")]
+    member_id: u64,
+    #[prost(bool, tag = "5")]
+    has_source: bool,
 }
 
 #[derive(Message)]
@@ -167,7 +172,7 @@ impl Mover {
         let mut question = Question {
             job: rand::random_range(1..=u64::MAX),
             request: Some(request),
-            standby: None,
+            ..Question::default()
         };
         loop {
             let answer = self.ask(&question).await?;
@@ -233,6 +238,10 @@ impl Mover {
         answer: &mut Answer,
     ) -> Result<(), Error> {
         let Shared { jobs, work, .. } = &*self.shared;
+        if question.member_id != 0 {
+            self.compare_flags(question.member_id, question.has_source)
+                .await;
+        }
         if let Some(standby) = question.standby {
             answer.announced = Some(feed::hear(&self.local, standby).await?);
         }
@@ -255,6 +264,22 @@ impl Mover {
             answer.outcome = outcome.borrow().clone();
         }
         Ok(())
+    }
+
+    /// Notes a member without `--follow`. A leader without it makes way for a member that has it.
+    async fn compare_flags(&self, member_id: u64, has_source: bool) {
+        let local = &self.local;
+        let awaits_seed = local.phase() == MovePhase::None && local.state.is_empty();
+        if !has_source {
+            *local.unconfigured.lock() = Some((member_id, Instant::now()));
+        } else if local.link.is_none()
+            && (local.needs_source() || awaits_seed)
+            && local.node.voters().contains(&member_id)
+        {
+            tracing::warn!("this member has no --follow, and hands leadership to one that has");
+            // That member asks again in a second.
+            let _ = local.node.transfer_leadership(Some(member_id), TICK).await;
+        }
     }
 
     async fn ask(&self, question: &Question) -> Result<Answer, Refusal> {
@@ -289,14 +314,16 @@ impl Mover {
             local
                 .state
                 .moving
-                .wait_for(|mark| {
-                    local.link.is_some()
-                        || mark.source.kind() != SourceKind::None && !mark.takes_writes()
-                })
+                .wait_for(|_| local.link.is_some() || local.needs_source())
                 .await;
             let asked = Instant::now();
+            let question = Question {
+                member_id: local.member_id,
+                has_source: local.link.is_some(),
+                ..Question::default()
+            };
             if local.term().is_none()
-                && let Ok(Answer { status, .. }) = self.ask(&Question::default()).await
+                && let Ok(Answer { status, .. }) = self.ask(&question).await
                 && local.term().is_none()
             {
                 let current_at = status
@@ -331,11 +358,13 @@ impl Mover {
                     tracing::info!(?phase, revision, next, "the move is in a new phase");
                 }
             }
-            local
-                .state
-                .moving
-                .wait_for(|_| local.phase() != status.phase())
-                .await;
+            let has_changed = || local.phase() != status.phase();
+            match status.phase() {
+                // Another member's client can end the wait for a seed, without a change of the
+                // mark.
+                MovePhase::Seeding => local.applied.wait_until(has_changed).await,
+                _ => local.state.moving.wait_for(|_| has_changed()).await,
+            }
         }
     }
 }

@@ -6,7 +6,12 @@ use quoin_state::moving::MoveMark;
 use crate::member::Local;
 
 pub(crate) fn of(local: &Local) -> MoveStatusResponse {
-    let (mark, figures) = (local.mark(), local.figures.borrow().clone());
+    let (mark, mut figures) = (local.mark(), local.figures.borrow().clone());
+    if figures.problem.is_empty()
+        && let Err(error) = local.check_flags()
+    {
+        figures.problem = error.to_string();
+    }
     let (phase, revision) = (local.phase(), local.revision());
     let lag_revisions = match phase {
         MovePhase::Seeding | MovePhase::Following | MovePhase::Cutting => {
@@ -28,7 +33,13 @@ pub(crate) fn of(local: &Local) -> MoveStatusResponse {
         phase: phase.into(),
         source_kind: mark.source.kind,
         source_cluster_id: mark.source.cluster_id,
-        next: next(&mark, phase, endpoints.is_some()).to_owned(),
+        next: next(
+            &mark,
+            phase,
+            endpoints.is_some(),
+            !figures.problem.is_empty(),
+        )
+        .to_owned(),
         source_endpoints: endpoints.unwrap_or_default(),
         revision,
         source_revision: figures.source_revision,
@@ -60,7 +71,7 @@ fn stray_revisions(local: &Local, mark: &MoveMark) -> i64 {
     }
 }
 
-fn next(mark: &MoveMark, phase: MovePhase, has_source: bool) -> &'static str {
+fn next(mark: &MoveMark, phase: MovePhase, has_source: bool, has_problem: bool) -> &'static str {
     use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning, Seeding};
     let is_unsettled = mark.unsettled() != MovePhase::None;
     match (phase, mark.source.kind()) {
@@ -88,6 +99,12 @@ fn next(mark: &MoveMark, phase: MovePhase, has_source: bool) -> &'static str {
         (Following, _) if is_unsettled => {
             "the leader lifts its fence from the source; if it cannot reach it, run `quoinctl \
              move abort --force` there"
+        }
+        (Following, _) if has_problem => {
+            "correct the problem; if the source is lost for good, run `quoinctl move promote`"
+        }
+        (Following, SourceKind::Etcd) if mark.cuts_count > 0 => {
+            "point the clients at etcd and stop this cluster, or run `quoinctl move cut` again"
         }
         (Following, SourceKind::Etcd) => {
             "point etcd's clients at this cluster, then run `quoinctl move rehearse` and \

@@ -209,7 +209,8 @@ pub enum RegistryError {
 /// Why an etcd cannot be a peer, and what to do instead.
 pub const MIGRATION_ADVICE: &str = "etcd and quoin members cannot form one cluster. To \
     migrate, stop the writers, run `etcdctl snapshot save`, make every member of a new cluster \
-    from that file with `quoinctl import --from-etcd`, and move the clients there";
+    from that file with `quoinctl import --from-etcd`, and move the clients there. To move \
+    without a stop, start a separate cluster with --follow";
 
 /// More members than a cluster can have.
 pub const REGISTRY_SIZE_MAX: usize = 128;

@@ -375,7 +375,7 @@ pub(crate) fn apply(error: &ApplyError) -> Status {
         )),
         ApplyError::RevertTooLarge => revert_too_large(),
         ApplyError::Moved => Status::failed_precondition(
-            "quoin: another cluster takes this change now; see `quoinctl move status`",
+            "quoin: make this change at the cluster that takes the writes; see `quoinctl move status`",
         ),
         ApplyError::WayBackOpen => {
             Status::failed_precondition(format!("quoin: {error}; `quoinctl move finish` closes it"))

@@ -2,11 +2,11 @@
 
 use quoin_proto::etcdserverpb::{PutRequest, WatchCreateRequest};
 use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
-use quoin_tests::cluster::Options;
+use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving::{self, as_etcd};
 
 use super::support::{assert_same, ctl, eventually, force, grant, pair, refusal};
-use crate::support::{Watch, get, key, put, put_once};
+use crate::support::{CALM, Watch, get, key, put, put_once};
 
 #[tokio::test]
 async fn leases_ranges_and_compactions_go_there_and_back() {
@@ -23,7 +23,7 @@ async fn leases_ranges_and_compactions_go_there_and_back() {
     assert!(
         ctl(&quoin, "role add r")
             .unwrap_err()
-            .contains("another cluster takes this change")
+            .contains("make this change at")
     );
 
     let on_etcd = Watch::open(&etcd, 0, key("k")).await;
@@ -192,4 +192,24 @@ async fn the_guard_notices_new_users_and_leaves_a_new_etcd_alone() {
     .await
     .unwrap();
     put_once(&etcd, 0, "taken", "").await;
+}
+
+#[tokio::test]
+async fn a_member_without_the_flag_makes_way_and_is_named() {
+    let etcd = Cluster::start(as_etcd(Options::new(1))).await.unwrap();
+    put(&etcd, 0, "k", "of etcd").await;
+    let mut quoin = Cluster::prepare(Options::new(3).flags(CALM)).unwrap();
+    quoin.start_member(1).unwrap();
+    quoin.start_member(2).unwrap();
+    quoin.wait_leader().await.unwrap();
+    quoin
+        .set_flags(0, &[&format!("--follow={}", etcd.url(0))])
+        .unwrap();
+    quoin.start_member(0).unwrap();
+    assert_eq!(get(&quoin, 0, "k").await.unwrap(), "of etcd");
+    moving::wait_status(&quoin, "the member", |it| {
+        it.problem.contains("restart it with the flag")
+    })
+    .await
+    .unwrap();
 }

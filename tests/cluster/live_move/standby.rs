@@ -133,6 +133,7 @@ async fn an_empty_follower_takes_no_write_and_no_member_before_its_seed() {
     .await
     .unwrap();
     assert!(refusal(&follower).await.contains("copying its source"));
+    force(&follower, Verb::Abort).await;
     let request = MemberAddRequest {
         peer_urls: vec![source.member(0).unwrap().peer_url()],
         is_learner: true,
@@ -147,4 +148,18 @@ async fn an_empty_follower_takes_no_write_and_no_member_before_its_seed() {
         refused.message().contains("copying its source"),
         "{refused}"
     );
+}
+
+#[tokio::test]
+async fn a_standby_of_a_stalled_standby_reports_the_problem() {
+    let (source, first) = pair(Options::new(1), 1).await;
+    let second = moving::start_follower(Options::new(1), &source.urls())
+        .await
+        .unwrap();
+    force(&first, Verb::Cut).await;
+    moving::wait_status(&second, "the lag", |it| {
+        it.problem.contains("no --follow") && it.lag_millis.is_none_or(|lag| lag > 2000)
+    })
+    .await
+    .unwrap();
 }

@@ -6,7 +6,8 @@
 use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
 
 use quoin_failpoint::failpoint;
-use quoin_proto::{etcdserverpb::AlarmType, quoinapipb::MovePhase};
+use quoin_proto::etcdserverpb::AlarmType;
+use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse};
 use quoin_state::moving::{MoveStep, SourceId};
 use quoin_store::mvcc::change_set::{Change, Effect};
 use quoin_store::mvcc::record;
@@ -18,7 +19,7 @@ use super::{batches::commit_changes, seed};
 use crate::error::{Error, Result, within};
 use crate::member::{TICK, step};
 use crate::session::Session;
-use crate::source::{Connection, Prefer, Spool, fence};
+use crate::source::{Connection, Prefer, Spool, fence, path};
 
 /// A member of the source that fails every read for this long is left for another.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -203,12 +204,12 @@ impl Following {
         let (mut probes, mut answered) = (VecDeque::new(), Instant::now());
         loop {
             let asked = Instant::now();
-            match self.source.revision().await {
-                Ok(revision) => {
+            match self.ask_revision(asked).await {
+                Ok((revision, as_of)) => {
                     answered = Instant::now();
                     session.note_source_revision(revision);
                     probes.truncate(PROBES_MAX);
-                    probes.push_back((revision, asked));
+                    probes.extend(as_of.map(|as_of| (revision, as_of)));
                     let _ = timeout_at(asked + TICK, session.reached(revision)).await;
                 }
                 Err(error) if answered.elapsed() > SILENCE_MAX => return Err(error),
@@ -220,6 +221,22 @@ impl Following {
             }
             sleep_until(asked + TICK).await;
         }
+    }
+
+    /// The source's revision, and when that was the newest: a Quoin may lag behind its own source.
+    async fn ask_revision(&self, now: Instant) -> Result<(i64, Option<Instant>)> {
+        if self.source.is_etcd() {
+            return Ok((self.source.revision().await?, Some(now)));
+        }
+        let status: MoveStatusResponse = self.source.call(path::MOVE_STATUS, &()).await?;
+        let follows = status.phase() == MovePhase::Following;
+        let problem = Some(status.problem).filter(|it| follows && !it.is_empty());
+        self.session.report(problem.map(Error::Upstream).as_ref());
+        let lag = if follows { status.lag_millis } else { Some(0) };
+        Ok((
+            status.revision,
+            lag.and_then(|lag| now.checked_sub(Duration::from_millis(lag))),
+        ))
     }
 
     async fn poll(&self) -> Result<Infallible> {

@@ -98,7 +98,7 @@ impl Window {
             if all.iter().any(|it| it.watch_streams > 0) {
                 "a client still watches it; point that client at this cluster"
             } else if since.elapsed() < session.proposer.timeout() {
-                "it must first go some seconds without a client's write"
+                "the leader watches it for other clients' writes, for some seconds after the last"
             } else {
                 return Ok(());
             },

@@ -148,7 +148,14 @@ impl Link {
             .await?;
         let endpoint = self.source.endpoints[position].clone();
         let mut connection = Connection::new(endpoint, position, wire, Arc::clone(&self.account));
-        let status: StatusResponse = connection.call(path::STATUS, &()).await?;
+        let status: StatusResponse = connection.call(path::STATUS, &()).await.map_err(|error| {
+            match error.says("transport error") || error.to_string().ends_with("has ended") {
+                true => connection.not_sent(
+                    "it closed the connection; check the scheme, the port and --follow-cert",
+                ),
+                false => error,
+            }
+        })?;
         let header = status.header.unwrap_or_default();
         (connection.source.cluster_id, connection.member_id) =
             (header.cluster_id, header.member_id);

@@ -122,7 +122,7 @@ impl Verb {
         if chosen.is_etcd() && watched.is_some() && is_busy(&chosen) {
             self.note(
                 Kind::Warning,
-                "etcd has no spare member, so writes also wait while it hashes its data",
+                "no spare member of etcd answers, so writes also wait while it hashes",
             );
         }
         Ok(chosen)

@@ -33,6 +33,9 @@ impl Verb {
             let _activity = session.begin("comparing leases and users");
             polls.lock().await.sync(true).await?;
         }
+        if let Err(error) = session.check_flags() {
+            self.note(Kind::Obstacle, error.to_string());
+        }
         self.check_alarms(source).await?;
         self.check_quotas(source).await?;
         self.check_hash(Some(&following)).await?;
@@ -125,7 +128,10 @@ impl Verb {
                 })
                 .await
             {
-                Ok(()) => self.note(Kind::Ok, "the old source is a standby of this cluster now"),
+                Ok(()) => self.note(
+                    Kind::Ok,
+                    "the old source takes no writes, and follows this cluster if it has --follow",
+                ),
                 Err(_) => self.note(
                     Kind::Warning,
                     "the old source stays fenced, and becomes a standby when it is reached again",
@@ -178,7 +184,7 @@ impl Verb {
             settled,
         )
         .await?;
-        if !self.local.mark().follows() {
+        if self.local.mark().phase() == MovePhase::Open {
             return Err(Error::Superseded);
         }
         self.note(

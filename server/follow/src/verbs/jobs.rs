@@ -137,8 +137,7 @@ impl Verb {
             }
             (Abort, Open) => "this cluster takes the writes, and there is no cut to abort",
             (Rehearse | Back, Open) if mark.is_of_etcd() => {
-                "the way back is closed; `quoinctl export --to-etcd` returns to etcd, once this \
-                 cluster has stopped"
+                "the way back is closed; `quoinctl export --to-etcd` returns to etcd, with a stop"
             }
             (Rehearse | Back, Open) => {
                 "this cluster takes the writes; `quoinctl move cut` on its standby switches over"

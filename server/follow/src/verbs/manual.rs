@@ -42,7 +42,7 @@ impl Verb {
             });
         let known = match figures.source_revision - revision {
             ..=0 => String::new(),
-            count => format!(", at least {count} revisions"),
+            count => format!(", at least up to revision {}", revision + count),
         };
         self.note(
             Kind::Obstacle,

@@ -10,10 +10,14 @@ use quoin_client::{Client, Error};
 
 use super::report;
 use super::status::{self, Monitor, POLL_PAUSE};
+use crate::command::lock::Stop;
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR, describe};
 use crate::flags::Flags;
 use crate::output;
+
+const INTERRUPTED: &str = "interrupted, but the leader goes on with the verb\nNext: `quoinctl move \
+    abort` ends it, and `quoinctl move status` shows how far it is";
 
 pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     let (is_json, request) = (connect::printer(flags)?.is_json()?, request(verb, flags)?);
@@ -64,7 +68,11 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     if let Some(question) = question {
         confirm(question).await?;
     }
-    let mut reply = send(&client, request).await?;
+    let mut stop = Stop::new()?;
+    let mut reply = tokio::select! {
+        reply = send(&client, request) => reply?,
+        () = stop.asked() => return Err(Failure::new(STATUS_ERROR, INTERRUPTED)),
+    };
     if reply.is_done && !is_json {
         reply.findings.retain(|finding| !shown.contains(finding));
     }
