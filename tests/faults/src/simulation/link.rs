@@ -52,7 +52,7 @@ pub(super) struct Link {
 pub(super) struct Quality {
     /// Milliseconds one way.
     pub(super) latency_max: u64,
-    /// Milliseconds for which a stream stalls after each window, so that calls overtake it.
+    /// Milliseconds for which a stream stalls before each window, so that calls overtake it.
     pub(super) stall: u64,
     /// Of 1000 messages, so many are lost with their connection, and as many are late.
     pub(super) faulty: u64,
@@ -204,13 +204,13 @@ impl Connection {
                 window = windows.next() => window?,
                 () = sender.closed() => return None,
             };
-            self.travel().await?;
-            for reply in window {
-                sender.send(reply).await.ok()?;
-            }
             if is_stream {
                 let stall = self.link.quality.lock().stall;
                 sleep(Duration::from_millis(stall)).await;
+            }
+            self.travel().await?;
+            for reply in window {
+                sender.send(reply).await.ok()?;
             }
         }
     }

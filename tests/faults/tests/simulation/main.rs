@@ -252,7 +252,7 @@ fn assert_seen(bug: &str, first: u64, mut settings: Settings, signs: &[&str]) {
 fn a_pair_switches_and_promotes_and_an_opening_before_the_drain_is_seen() {
     let settings = calm_pair(Situation::Promotion);
     assert_occur(&["move-switch", "move-promotion"], &settings);
-    assert_seen("move-open-before-drain", 2, settings, &["opens without"]);
+    assert_seen("move-open-before-drain", 3, settings, &["opens without"]);
 }
 
 #[test]

@@ -50,7 +50,11 @@ impl Pair {
 
     pub(super) fn heal(&mut self) {
         self.worlds.iter_mut().for_each(World::heal);
-        *self.link.quality.lock() = Quality::default();
+        let mut quality = self.link.quality.lock();
+        *quality = Quality {
+            stall: quality.stall,
+            ..Quality::default()
+        };
     }
 
     pub(super) fn expect(&mut self, failure: &str, is_over: impl Fn(&Self) -> bool) {
@@ -97,7 +101,7 @@ impl Pair {
         self.set_follow(FOLLOWER);
         self.worlds[FOLLOWER].start();
         self.link.quality.lock().latency_max = self.random.pick(&[1, 10, 80]).unwrap_or(1);
-        self.link.quality.lock().stall = self.random.pick(&[0, 100, 400]).unwrap_or(0);
+        self.link.quality.lock().stall = self.random.pick(&[0, 100, 250]).unwrap_or(0);
         if self.link.is_to_etcd && !settings.is_calm && self.random.chance(600) {
             // Under faults a cut from etcd succeeds late, so few of them would meet the way back.
             self.repeat(
