@@ -136,7 +136,7 @@ impl Host {
 /// Whether a call was refused only because it went to a standby. The second text comes from a
 /// member that replays its log, and has not reached the first standby's announcement.
 pub(super) fn is_of_standby(status: &Status) -> bool {
-    ["quoin: this standby", "quoin: another cluster takes"]
+    ["quoin: this standby", "quoin: make this change at"]
         .iter()
         .any(|start| status.message().starts_with(start))
 }
