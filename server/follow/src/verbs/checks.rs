@@ -244,8 +244,8 @@ impl Verb {
     }
 }
 
-/// The signs of clients at one member. Only streams that are open in every sample count, which
-/// leaves out this cluster's short ones.
+/// The signs of clients at one member, without this cluster's short streams. etcd reads the
+/// counters of begun and ended renewals at different moments, so one sample can err either way.
 async fn clients(
     link: &Link,
     position: Option<usize>,
@@ -255,19 +255,19 @@ async fn clients(
         return Ok(None);
     };
     let first = Census::take(link, position).await?;
-    let (mut watches, mut renewals, mut calls) = (first.watch_streams, first.renewal_streams, 0);
+    let (mut watches, mut renewals, mut calls) =
+        (first.watch_streams, vec![first.renewal_streams], 0);
     for _ in 0..CENSUS_SAMPLES {
         sleep(CENSUS_PAUSE).await;
         let next = Census::take(link, position).await?;
-        (watches, renewals) = (
-            watches.min(next.watch_streams),
-            renewals.min(next.renewal_streams),
-        );
+        watches = watches.min(next.watch_streams);
+        renewals.push(next.renewal_streams);
         calls = next.foreign_calls - first.foreign_calls;
     }
+    renewals.sort_unstable();
     let signs = [
         (watches - i64::from(is_watched), "watch streams"),
-        (renewals, "keepalive streams"),
+        (renewals[renewals.len() / 2], "keepalive streams"),
         (calls, "new calls"),
     ];
     let seen = signs.into_iter().filter(|(count, _)| *count > 0);
