@@ -28,6 +28,7 @@ use super::transfer::export::Snapshot;
 use super::transfer::stage::Staging;
 use super::view::read_transaction::ReadTransaction;
 use super::view::read_view::View;
+use super::view::record_infos::RecordInfos;
 
 impl From<(u64, u64)> for Applied {
     fn from((index, term): (u64, u64)) -> Self {
@@ -124,11 +125,18 @@ impl Backend {
     ///
     /// A key row could not be read or is corrupt.
     pub fn for_each_record_info(&self, f: &mut dyn FnMut(RecordInfo)) -> Result<(), Error> {
-        let (view, dead) = {
-            let collector = self.shared().collector.lock();
-            (self.shared().view.load_full(), collector.dead_records())
-        };
-        view.for_each_record_info(&dead, f)
+        let infos = self.record_infos();
+        let read = |part| infos.read(&part, |info, buffer| f(info.shared_with(buffer)));
+        infos.parts(usize::MAX).into_iter().try_for_each(read)
+    }
+
+    /// Pins the records that [`Self::for_each_record_info`] lists.
+    pub(crate) fn record_infos(&self) -> RecordInfos {
+        let collector = self.shared().collector.lock();
+        RecordInfos {
+            view: self.shared().view.load_full(),
+            dead: collector.dead_records(),
+        }
     }
 
     /// Begins the batch of one Raft entry; waits while another one is open.

@@ -56,7 +56,7 @@ impl Change {
     }
 
     /// The change that a stored record made.
-    pub(super) fn of(info: &RecordInfo) -> Self {
+    pub(super) fn of<Key>(info: &RecordInfo<Key>) -> Self {
         match info.tombstone {
             true => Self::tombstone(info.revision),
             false => Self::put(

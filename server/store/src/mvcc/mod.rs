@@ -18,8 +18,10 @@ mod generation;
 mod history;
 mod index_builder;
 mod key_index;
+mod key_sort;
 mod key_tree;
 mod sorted_keys;
+mod sorted_run;
 mod tree_index;
 mod undo;
 
@@ -36,6 +38,7 @@ mod journal;
 mod kept;
 mod listing;
 mod live_checksums;
+mod parallel;
 mod past;
 mod range;
 mod read_transaction;

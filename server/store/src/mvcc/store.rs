@@ -25,7 +25,7 @@ use super::change_set::Position;
 use super::compaction::{self, Compactor};
 use super::epoch::{Epoch, Epochs};
 use super::generation::Change;
-use super::index_builder::IndexBuilder;
+use super::index_builder::{self, PART_BYTES};
 use super::journal::Journal;
 use super::tree_index::TreeIndex;
 use super::{
@@ -304,11 +304,12 @@ impl Published {
             records.row(Table::Meta, compaction::SCHEDULED_ROW),
         )?;
         let revision = records.revision().max(FIRST_REVISION).max(compact_revision);
-        let mut index = IndexBuilder::new(compact_revision);
-        backend.for_each_record_info(&mut |info| {
-            index.push(&info.key, Change::of(&info));
+        let infos = backend.record_infos();
+        let parts = infos.parts(PART_BYTES);
+        let index = index_builder::build(compact_revision, &parts, |part, visit| {
+            infos.read(part, |info, _| visit(info.key, Change::of(&info)))
         })?;
-        let index = Arc::new(RwLock::new(index.finish()));
+        let index = Arc::new(RwLock::new(index));
         Ok(Self {
             revision,
             compact_revision,

@@ -3,6 +3,7 @@
 //! redb reads one page at a time. Blocks lie roughly in order, but the small pages between them
 //! interrupt the kernel's read-ahead. Those small pages hold the key rows, which a start scans.
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::thread;
 
@@ -27,6 +28,16 @@ const SCANNERS_COUNT: u64 = 8;
 /// A smaller table is read in a tenth of a second anyway.
 const SCANNED_ROWS_MIN: u64 = if cfg!(test) { 64 } else { 4096 };
 
+/// redb's buddy allocator cuts small pages from extents of this size, those of a block.
+const EXTENT_BYTES: u64 = 32 << 10;
+/// The file's header, which precedes the first extent.
+const HEADER_BYTES: u64 = 4096;
+
+thread_local! {
+    /// During a scan, the start of the extent that this thread requested last.
+    static SCANNED_EXTENT: Cell<Option<u64>> = const { Cell::new(None) };
+}
+
 /// Detects a reader that moves forward through the file.
 #[derive(Debug, Default)]
 pub(super) struct ReadAhead(Mutex<Run>);
@@ -41,7 +52,10 @@ struct Run {
 impl ReadAhead {
     /// Notes a read, and returns the bytes to ask the kernel for.
     pub(super) fn after(&self, offset: u64, bytes: usize) -> Option<Range<u64>> {
-        let mut run = (bytes >= BLOCK_BYTES_MIN).then(|| self.0.try_lock())??;
+        if bytes < BLOCK_BYTES_MIN {
+            return extent_to_scan(offset);
+        }
+        let mut run = self.0.try_lock()?;
         if offset.abs_diff(run.offset) > GAP_BYTES_MAX {
             *run = Run::default();
         }
@@ -53,6 +67,24 @@ impl ReadAhead {
         run.requested_to = start.saturating_add(STEP_BYTES);
         Some(start..run.requested_to)
     }
+}
+
+/// The extent of a small page, if a scan has just entered it. Left alone, the kernel would take its
+/// pages for a sequential read, and fetch four times as many bytes of the blocks behind them.
+fn extent_to_scan(offset: u64) -> Option<Range<u64>> {
+    let start = offset - offset.checked_sub(HEADER_BYTES)? % EXTENT_BYTES;
+    (SCANNED_EXTENT.get()? != start).then(|| {
+        SCANNED_EXTENT.set(Some(start));
+        start..start.saturating_add(EXTENT_BYTES)
+    })
+}
+
+/// Runs `scan` with [`extent_to_scan`] enabled on this thread.
+fn by_extents<T>(scan: impl FnOnce() -> T) -> T {
+    SCANNED_EXTENT.set(Some(0));
+    let result = scan();
+    SCANNED_EXTENT.set(None);
+    result
 }
 
 /// Runs `scan` while other threads bring the later parts of `table` into the page cache. They
@@ -88,15 +120,23 @@ pub(super) fn beside_scan<T>(
                 rows.map_or(0, |rows| rows.map_while(Result::ok).count())
             };
             let thread = thread::Builder::new().name("read-ahead".to_owned());
-            drop(thread.spawn_scoped(scope, move || drop(contained::run(touch))));
+            drop(thread.spawn_scoped(scope, move || drop(by_extents(|| contained::run(touch)))));
         }
-        scan()
+        by_extents(scan)
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_scan_requests_the_extents_of_small_pages_each_once() {
+        let ahead = ReadAhead::default();
+        let requests = || Vec::from_iter((3..12).filter_map(|page| ahead.after(page << 12, 4096)));
+        assert_eq!(by_extents(requests), [4096..36_864, 36_864..69_632]);
+        assert_eq!(requests(), []);
+    }
 
     #[test]
     fn only_a_run_of_blocks_is_read_ahead_and_no_byte_twice() {

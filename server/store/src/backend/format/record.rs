@@ -90,7 +90,7 @@ impl<'a> RecordInfo<&'a [u8]> {
     }
 
     /// As [`RecordInfo::decode`], without counting references.
-    pub(super) fn decode_borrowed(
+    pub(crate) fn decode_borrowed(
         revision: Revision,
         input: &mut &'a [u8],
     ) -> Result<Self, &'static str> {

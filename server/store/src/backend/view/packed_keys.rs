@@ -28,10 +28,7 @@ pub(crate) struct KeyCursor<'a> {
 impl PackedKeys {
     /// A cursor before the first key.
     pub(crate) fn cursor(&self) -> KeyCursor<'_> {
-        KeyCursor {
-            rest: &self.0,
-            key: Vec::new(),
-        }
+        KeyCursor::new(&self.0)
     }
 
     /// Size of the packed list.
@@ -57,13 +54,26 @@ impl KeyPacker {
         &self.last
     }
 
+    /// The keys so far, for [`KeyCursor::new`].
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// The keys so far.
     pub(crate) fn pack(&self) -> PackedKeys {
         PackedKeys(self.bytes.as_slice().into())
     }
 }
 
-impl KeyCursor<'_> {
+impl<'a> KeyCursor<'a> {
+    /// A cursor before the first of the `packed` keys.
+    pub(crate) fn new(packed: &'a [u8]) -> Self {
+        Self {
+            rest: packed,
+            key: Vec::new(),
+        }
+    }
+
     /// Moves to the next key and returns it.
     pub(crate) fn advance(&mut self) -> Option<&[u8]> {
         let shared = decode_varint(&mut self.rest).ok()? as usize;

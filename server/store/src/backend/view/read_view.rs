@@ -5,23 +5,17 @@
 //! blocks through its directory, whose engine rows are not removed while a view
 //! that knows them lives.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quoin_base::revision::Revision;
 
-use super::dead_marks::DeadRecords;
 use super::directory::Directory;
-use super::prefetch;
 use super::row_table::RowTable;
 use super::segment::HotItem;
 use super::segment_list::SegmentList;
-use crate::backend::engine::EngineTable;
-use crate::backend::error::Error;
 use crate::backend::format::digest::Digest;
 use crate::backend::format::position::{Applied, Recovered};
-use crate::backend::format::record::RecordInfo;
 use crate::backend::format::table::{AUTH_ENFORCED_ROW, MOVE_ROW, Table};
 use crate::backend::format::version::StateVersion;
 
@@ -103,48 +97,5 @@ impl View {
             revision: self.revision,
             digest: self.digest,
         }
-    }
-}
-
-impl View {
-    /// Calls `f` with the info of every record that is not `dead`, in revision order.
-    ///
-    /// # Errors
-    ///
-    /// A key row could not be read or is corrupt.
-    pub(crate) fn for_each_record_info(
-        &self,
-        dead: &DeadRecords,
-        f: &mut dyn FnMut(RecordInfo),
-    ) -> Result<(), Error> {
-        if let Some(cold) = &self.directory.cold {
-            let blocks = Vec::from_iter(self.directory.blocks());
-            prefetch::for_each(
-                &blocks,
-                |entry| cold.key_row(entry),
-                |row| {
-                    let row = row?;
-                    let (entry, dead) = (row.entry, dead.in_blocks.get(&row.entry.id));
-                    let mut ordinal = 0;
-                    row.for_each_borrowed(|info, _| {
-                        if !dead.is_some_and(|dead| dead.contains(ordinal)) {
-                            f(info.shared_with(row.bytes()));
-                        }
-                        ordinal += 1;
-                    })
-                    .map_err(|reason| cold.corrupt(EngineTable::KeyRow, entry.id, reason))
-                },
-            )?;
-        }
-        self.segments
-            .for_each_after(self.checkpointed, self.last_revision(), &mut |hot| {
-                // Our own bytes, encoded in this process: decoding them cannot fail.
-                if !dead.in_memory.contains(&hot.revision)
-                    && let Ok(info) = RecordInfo::decode(hot.revision, &mut hot.info())
-                {
-                    f(info);
-                }
-                Ok(ControlFlow::Continue(()))
-            })
     }
 }

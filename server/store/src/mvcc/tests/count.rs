@@ -9,8 +9,7 @@ use proptest::prelude::*;
 use quoin_base::{key_range::KeyRange, revision::Revision};
 
 use crate::mvcc::{
-    RangeQuery, count,
-    index_builder::IndexBuilder,
+    RangeQuery, count, index_builder,
     tree_index::{TreeIndex, for_each_alive, for_each_key},
 };
 
@@ -90,11 +89,12 @@ impl Pair {
             ControlFlow::Continue(())
         });
         all.sort_by_key(|(_, change)| change.revision());
-        let mut builder = IndexBuilder::new(compact_revision);
-        for (key, change) in all {
-            builder.push(&key, change);
-        }
-        self.index = builder.finish().into();
+        let parts = Vec::from_iter(all.chunks(16));
+        let built = index_builder::build(compact_revision, &parts, |part, visit| {
+            part.iter().for_each(|(key, change)| visit(key, *change));
+            Ok::<_, ()>(())
+        });
+        self.index = built.unwrap().into();
     }
 
     fn check(&self, range: &KeyRange, main: i64) {
