@@ -237,11 +237,8 @@ impl Shared {
 
     /// Makes the changes of one batch visible.
     fn publish_changes(&self, changes: Changes) {
-        let bytes: usize = changes
-            .records
-            .iter()
-            .map(|record| record.memory_bytes())
-            .sum();
+        let bytes: usize = changes.records.iter().map(HotItem::memory_bytes).sum();
+        let stored_bytes = changes.records.iter().map(HotItem::stored_bytes).sum();
         failpoint!("backend-batch-before-publish");
         {
             let mut unwritten = self.publish.lock();
@@ -264,6 +261,8 @@ impl Shared {
             view.tables = changes.tables;
             unwritten.changed_rows.extend(changes.changed_rows);
             self.unwritten_bytes.fetch_add(bytes, Ordering::AcqRel);
+            self.unwritten_stored_bytes
+                .fetch_add(stored_bytes, Ordering::AcqRel);
             self.view.store(Arc::new(view));
         }
         self.note_commit();

@@ -237,7 +237,7 @@ impl Backend {
     /// with every put.
     pub fn sizes(&self) -> Sizes {
         let shared = self.shared();
-        let hot_bytes = shared.unwritten_bytes.load(Ordering::Relaxed) as u64;
+        let hot_bytes = shared.unwritten_stored_bytes.load(Ordering::Relaxed) as u64;
         shared.space.sizes(hot_bytes)
     }
 

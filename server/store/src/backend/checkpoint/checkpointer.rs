@@ -94,7 +94,9 @@ impl Checkpointer {
         ));
         self.shared.give_way().await;
         let mut writer = BlockWriter::new(cold.engine()?, self.next_id);
-        let (checkpointed, packed_bytes) = pack_hot(job, &mut writer)?;
+        let checkpointed = pack_hot(job, &mut writer)?;
+        let sum = |measure| (job.view.segments).sum(job.view.checkpointed, checkpointed, measure);
+        let (memory_bytes, stored_bytes) = (sum(HotItem::memory_bytes), sum(HotItem::stored_bytes));
         for run in &mut job.plan.runs {
             if !rewrite(cold, run, &mut writer)? {
                 self.collect_not_before = Some(Instant::now() + RETRY_PAUSE);
@@ -137,7 +139,10 @@ impl Checkpointer {
         *self.shared.durable.lock() = position.clone();
         self.shared
             .unwritten_bytes
-            .fetch_sub(packed_bytes, Ordering::AcqRel);
+            .fetch_sub(memory_bytes, Ordering::AcqRel);
+        self.shared
+            .unwritten_stored_bytes
+            .fetch_sub(stored_bytes, Ordering::AcqRel);
         self.shared.below_hot_limit.notify_waiters();
         for grave in &job.plan.graves {
             cold.forget(grave.id);
@@ -296,9 +301,8 @@ impl Checkpointer {
     }
 }
 
-/// Packs the records of the view that are not in blocks. Returns the last one's
-/// revision and the memory of all of them.
-fn pack_hot(job: &Job, writer: &mut BlockWriter<'_>) -> Result<(Revision, usize), Error> {
+/// Packs the records of the view that are not in blocks. Returns the last one's revision.
+fn pack_hot(job: &Job, writer: &mut BlockWriter<'_>) -> Result<Revision, Error> {
     let mut last = job.view.checkpointed;
     let (after, mut to) = (job.view.checkpointed, job.view.last_revision());
     to.main -= i64::from(planted!("backend-checkpoint-ahead"));
@@ -310,8 +314,7 @@ fn pack_hot(job: &Job, writer: &mut BlockWriter<'_>) -> Result<(Revision, usize)
         Ok(ControlFlow::Continue(()))
     })?;
     writer.end_block()?;
-    let bytes = job.view.segments.sum(after, to, HotItem::memory_bytes);
-    Ok((last, bytes))
+    Ok(last)
 }
 
 /// Packs what lives in neighbouring blocks anew. A corrupt block stays where it is, and

@@ -56,7 +56,7 @@ impl Checkpointer {
     }
 
     fn hot_bytes(&self) -> u64 {
-        self.shared.unwritten_bytes.load(Ordering::Acquire) as u64
+        self.shared.unwritten_stored_bytes.load(Ordering::Acquire) as u64
     }
 
     /// The files were replaced or shrunk: ends the defragmentation, if there is one.

@@ -84,6 +84,7 @@ impl Shared {
         self.has_garbage
             .store(collector.has_graves(), Ordering::SeqCst);
         self.unwritten_bytes.store(0, Ordering::Release);
+        self.unwritten_stored_bytes.store(0, Ordering::Release);
         self.space.note_pages(pages.bytes());
         self.space.note_disk(cold.disk_bytes());
         *self.durable.lock() = meta.position;

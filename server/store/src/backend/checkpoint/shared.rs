@@ -74,6 +74,8 @@ pub(crate) struct Shared {
     pub(crate) publish: Mutex<Unwritten>,
     /// Memory of committed records that no checkpoint has written yet.
     pub(crate) unwritten_bytes: AtomicUsize,
+    /// What those records add to the state's size. Packed tombstones take far less memory.
+    pub(crate) unwritten_stored_bytes: AtomicUsize,
     /// Whether anything was committed since the last checkpoint began.
     pub(super) is_dirty: AtomicBool,
     /// Whether there may be space to give back.
@@ -125,6 +127,7 @@ impl Shared {
             collector: Mutex::new(collector),
             publish: Mutex::default(),
             unwritten_bytes: AtomicUsize::new(0),
+            unwritten_stored_bytes: AtomicUsize::new(0),
             is_dirty: AtomicBool::new(false),
             // What an earlier run left is looked at like what this one makes.
             has_garbage: AtomicBool::new(true),

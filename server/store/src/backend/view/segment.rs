@@ -90,14 +90,21 @@ impl HotItem {
         }
     }
 
+    /// At least their size in full blocks with key rows, and for tombstones not much more.
+    pub(crate) fn stored_bytes(&self) -> usize {
+        /// A record's entries in the offset table and in the shape.
+        const ENTRIES_BYTES: usize = 18;
+        match self {
+            Self::Record(_) => self.memory_bytes(),
+            Self::Tombstones(run) => run.count() * ENTRIES_BYTES + run.encoded_bytes,
+        }
+    }
+
     /// Memory that the records take one by one, which exceeds their size in a full block.
     pub(crate) fn expanded_bytes(&self) -> usize {
         match self {
             Self::Record(_) => self.memory_bytes(),
-            Self::Tombstones(run) => {
-                let count = (run.last.sub - run.first.sub + 1) as usize;
-                count * size_of::<Self>() + run.encoded_bytes
-            }
+            Self::Tombstones(run) => run.count() * size_of::<Self>() + run.encoded_bytes,
         }
     }
 }

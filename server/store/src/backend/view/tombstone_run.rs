@@ -50,6 +50,11 @@ impl TombstoneRun {
         }
     }
 
+    /// Number of tombstones.
+    pub(super) fn count(&self) -> usize {
+        (self.last.sub - self.first.sub + 1) as usize
+    }
+
     /// Memory taken.
     pub(super) fn memory_bytes(&self) -> usize {
         size_of::<Self>() + self.keys.bytes()

@@ -37,7 +37,7 @@ fn packed_tombstones_differ_from_single_ones_only_in_their_memory() {
     assert!(events == expected);
 
     let bytes = |harness: &Harness| harness.backend.sizes().in_use_bytes;
-    assert!(bytes(&packed) + 2000 * 80 < bytes(&single));
+    assert!(bytes(&packed) + 2000 * 20 < bytes(&single));
     let observe = |harness: &Harness| {
         let (records, store) = (harness.backend.read(), &harness.store);
         let subs = (0..KEYS_COUNT as i64).step_by(37);
@@ -63,6 +63,25 @@ fn packed_tombstones_differ_from_single_ones_only_in_their_memory() {
     packed.compact_fully(revision);
     packed.restart();
     assert_eq!(packed.store.indexed_keys_count(), 3);
+}
+
+#[test]
+fn the_size_counts_packed_tombstones_before_their_checkpoint() {
+    let mut harness = Harness::new();
+    let long = |at| format!("long/{at:01000}");
+    let keys = (0..REVISION_EVENTS_MAX).map(key).chain((0..3000).map(long));
+    harness.apply(vec![Request::Write(
+        keys.map(|key| put(&key, "", 0)).collect(),
+    )]);
+    harness.checkpoint();
+    harness.delete("key/", "m");
+    let before = harness.backend.sizes().in_use_bytes;
+    harness.checkpoint();
+    let after = harness.backend.sizes().in_use_bytes;
+    assert!(
+        (after..after + after / 4).contains(&before),
+        "{before}, then {after}"
+    );
 }
 
 #[test]
