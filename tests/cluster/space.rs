@@ -259,3 +259,12 @@ async fn a_start_defragments_above_its_threshold_and_says_so_below() {
     cluster.wait_ready().await.unwrap();
     assert!(cluster.status(0).await.unwrap().db_size < 500_000);
 }
+
+#[tokio::test]
+async fn status_reports_the_quota_as_etcd_does() {
+    for (flag, expected) in [(-1, -1), (0, 2 << 30), (65536, 65536)] {
+        let options = Options::new(1).flags([format!("--quota-backend-bytes={flag}")]);
+        let cluster = Cluster::start(options).await.unwrap();
+        assert_eq!(cluster.status(0).await.unwrap().db_size_quota, expected);
+    }
+}

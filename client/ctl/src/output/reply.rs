@@ -119,7 +119,8 @@ fn status_row(endpoint: &str, status: &pb::StatusResponse) -> Vec<String> {
         .db_size_in_use
         .saturating_mul(100)
         .checked_div(status.db_size);
-    let size = |bytes: i64| super::unit::size(u64::try_from(bytes).unwrap_or(0));
+    // As in etcdctl, a negative quota, which means none, prints as 18 EB.
+    let size = |bytes: i64| super::unit::size(bytes.cast_unsigned());
     vec![
         endpoint.to_owned(),
         format!("{member_id:x}"),

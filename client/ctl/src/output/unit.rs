@@ -38,6 +38,7 @@ mod tests {
             (20_480, "20 kB"),
             (2_147_483_648, "2.1 GB"),
             (9_960_000, "10 MB"),
+            (u64::MAX, "18 EB"),
         ] {
             assert_eq!(size(bytes), text);
         }

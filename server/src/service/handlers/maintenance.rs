@@ -26,8 +26,8 @@ use crate::service::{
     status,
 };
 
-/// Quota that etcd reports where none was set, bytes.
-const QUOTA_DEFAULT_BYTES: i64 = 2 * 1024 * 1024 * 1024;
+/// Reported without a quota. etcd reports the negative value of its flag.
+const NO_QUOTA: i64 = -1;
 
 /// Care of this member.
 #[derive(Debug)]
@@ -65,10 +65,7 @@ impl MaintenanceService {
             db_size_in_use: signed(sizes.in_use_bytes),
             is_learner: raft.is_learner,
             storage_version: version::STORAGE.to_owned(),
-            db_size_quota: context
-                .limits
-                .quota_bytes
-                .map_or(QUOTA_DEFAULT_BYTES, signed),
+            db_size_quota: context.limits.quota_bytes.map_or(NO_QUOTA, signed),
             downgrade_info: Some(DowngradeInfo::default()),
         }
     }
