@@ -97,6 +97,12 @@ async fn a_deleted_namespace_comes_back_alone_also_after_a_compaction() {
     site.run(&put_namespace("{}"), 0);
     let before = site.run(all, 0).0;
     site.says(revert, 1, "exists and is not being deleted");
+    let diff = |name| {
+        site.run(&format!("diff /registry/ --from=8 --namespace={name}"), 0)
+            .1
+    };
+    assert!(diff("shpo").contains("/registry/namespaces/shpo does not exist"));
+    assert_eq!(diff("shop"), "");
     let deletion = [
         &put_namespace(r#"{"deletionTimestamp":"now"}"#),
         "del / --prefix",

@@ -59,6 +59,9 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         ..DiffRequest::default()
     };
     let mut found = compare(flags, &client, &past, later.as_ref(), request).await?;
+    if let (Some(namespace), []) = (Namespace::of(flags)?, &found.changes[..]) {
+        namespace.warn_if_absent(&client).await;
+    }
     if keys_only {
         let sides = found
             .changes

@@ -102,6 +102,22 @@ impl<'a> Namespace<'a> {
         })
     }
 
+    /// Explains an empty diff if the cluster has no such Namespace. A refused read tells nothing.
+    pub(super) async fn warn_if_absent(&self, client: &Client) {
+        if client
+            .get(self.key())
+            .await
+            .is_ok_and(|reply| reply.kvs.is_empty())
+        {
+            crate::complain(&format!(
+                "Warning: {} does not exist. `quoinctl get {}namespaces/ --prefix --keys-only` \
+                 lists the namespaces.",
+                plain(&self.key()),
+                plain(&self.root)
+            ));
+        }
+    }
+
     fn key(&self) -> Vec<u8> {
         [&self.root[..], b"namespaces/", self.name.as_bytes()].concat()
     }
