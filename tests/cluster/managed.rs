@@ -30,6 +30,18 @@ async fn wait_logged(cluster: &Cluster, text: &str) {
         .unwrap();
 }
 
+async fn wait_archived(cluster: &Cluster, revision: i64) {
+    let port = cluster.member(0).unwrap().client_port;
+    let archived = wait::until("the archive", wait::DEADLINE, async || {
+        let reached = http::metric(port, "quoin_archive_revision").await;
+        reached
+            .ok()
+            .filter(|it| *it >= revision as f64)
+            .ok_or("behind")
+    });
+    archived.await.unwrap();
+}
+
 async fn start(cluster: &mut Cluster, positions: &[usize]) {
     positions
         .iter()
@@ -37,6 +49,51 @@ async fn start(cluster: &mut Cluster, positions: &[usize]) {
     for position in positions {
         cluster.wait_member_ready(*position).await.unwrap();
     }
+}
+
+/// Starts a founder with a separate log, after killing it at two points of its restore.
+async fn restore_despite_kills(flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(Options::new(1).flags(flags)).unwrap();
+    cluster.set_flags(0, &[&separate_log(&cluster, 0)]).unwrap();
+    for point in [
+        "offline-directory-before-identity",
+        "offline-place-after-rename",
+    ] {
+        let armed = ("QUOIN_FAILPOINTS", format!("{point}=kill"));
+        cluster.start_member_with(0, &[armed]).unwrap();
+        wait_ended(&mut cluster, 0).await;
+        let log = cluster.member(0).unwrap().data.with_extension("wal");
+        assert!(log.join("PARTIAL").exists(), "{point}");
+    }
+    start(&mut cluster, &[0]).await;
+    cluster
+}
+
+async fn wait_ended(cluster: &mut Cluster, position: usize) {
+    let process = cluster.process(position).unwrap();
+    assert!(!process.wait_ended(wait::DEADLINE).await.unwrap().success());
+    cluster.kill(position).unwrap();
+}
+
+#[tokio::test]
+async fn a_learner_returns_as_one_and_a_member_that_missed_its_removal_sets_its_data_aside() {
+    let mut cluster = Cluster::start(Options::new(1).flags([MANAGED]))
+        .await
+        .unwrap();
+    let learner = cluster.add_member(0, true).await.unwrap();
+    start(&mut cluster, &[learner]).await;
+    let former = cluster.member_id(0, learner).await.unwrap();
+    lose_disk(&mut cluster, learner);
+    start(&mut cluster, &[learner]).await;
+    let members = cluster.members(0).await.unwrap();
+    assert!(members.len() == 2 && members.iter().any(|it| it.is_learner && it.id != former));
+
+    cluster.kill(learner).unwrap();
+    cluster.remove_member(0, learner).await.unwrap();
+    cluster.start_member(learner).unwrap();
+    wait_ended(&mut cluster, learner).await;
+    let data = &cluster.member(learner).unwrap().data;
+    assert!(data.join("member.removed/identity.json").exists() && !data.join("member").exists());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -100,15 +157,7 @@ async fn empty_members_wait_while_any_disk_is_left_and_then_restore_the_archive(
     });
     start(&mut cluster, &[0, 1, 2]).await;
     let written = put(&cluster, 0, "key", "kept").await;
-    let port = cluster.member(0).unwrap().client_port;
-    let archived = wait::until("the archive", wait::DEADLINE, async || {
-        let reached = http::metric(port, "quoin_archive_revision").await;
-        reached
-            .ok()
-            .filter(|it| *it >= written as f64)
-            .ok_or("behind")
-    });
-    archived.await.unwrap();
+    wait_archived(&cluster, written).await;
 
     cluster.kill_all().unwrap();
     for position in [0, 1] {
@@ -120,25 +169,28 @@ async fn empty_members_wait_while_any_disk_is_left_and_then_restore_the_archive(
     cluster.start_member(2).unwrap();
     wait_logged(&cluster, "quoinctl recover").await;
 
-    lose_disk(&mut cluster, 2);
-    start(&mut cluster, &[0, 1, 2]).await;
-    for position in 0..3 {
-        assert_eq!(
-            get(&cluster, position, "key").await.as_deref(),
-            Some("kept")
-        );
+    // Neither return may use a revision again.
+    for count in 1..=2 {
+        (0..3).for_each(|it| lose_disk(&mut cluster, it));
+        start(&mut cluster, &[0, 1, 2]).await;
+        for position in 0..3 {
+            assert_eq!(
+                get(&cluster, position, "key").await.as_deref(),
+                Some("kept")
+            );
+        }
+        let expected = written + count * 1_000_000_000;
+        assert_eq!(revision(&cluster, 0).await, expected);
+        wait_archived(&cluster, expected).await;
     }
-    assert_eq!(revision(&cluster, 0).await, written + 1_000_000_000);
 
     let copy = url.replace("--archive", "--restore-from");
-    let copy = Cluster::start(Options::new(1).flags([MANAGED, &copy]).flags([format!(
+    let key = format!(
         "--encryption-key-file={}",
         cluster.key_file().unwrap().display()
-    )]));
-    assert_eq!(
-        get(&copy.await.unwrap(), 0, "key").await.as_deref(),
-        Some("kept")
     );
+    let copy = restore_despite_kills(&[MANAGED, &copy, &key]).await;
+    assert_eq!(get(&copy, 0, "key").await.as_deref(), Some("kept"));
 
     let nowhere = format!("--restore-from=file://{}/none", archive.path().display());
     let follow = format!("--follow={}", cluster.url(0));

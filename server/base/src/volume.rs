@@ -11,3 +11,11 @@ pub fn names_in(directory: &Path) -> io::Result<Vec<OsString>> {
     names.retain(|name| name != "lost+found");
     Ok(names)
 }
+
+/// Turns the error for a missing file or directory into `None`.
+pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}

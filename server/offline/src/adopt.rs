@@ -26,11 +26,11 @@ use rustix::{
 };
 
 use crate::{
-    EtcdError, Founder, HashCheck, KeyFile, OfflineError,
+    EtcdError, Founder, HashCheck, OfflineError,
     etcd::PLACE,
     etcd_member::EtcdMember,
     etcd_plan::prove,
-    founder::{engine, separate_log},
+    founder::separate_log,
     identity::Ids,
     place::{make_directory, sync, sync_tree},
 };
@@ -185,19 +185,15 @@ fn founder(
         peer_urls: member.peer_urls.clone(),
         is_learner: member.is_learner,
     });
-    let key = config.encryption_key_file.as_deref().map(KeyFile::read);
+    let ids = Ids {
+        cluster_id: log.cluster_id,
+        member_id: log.member_id,
+        joined: false,
+    };
     let founder = Founder {
         data_directory: staging.to_owned(),
         wal_directory: None,
-        engine: engine(config)?,
-        key: key.transpose().map_err(OfflineError::from)?,
-        ids: Ids {
-            cluster_id: log.cluster_id,
-            member_id: log.member_id,
-            joined: false,
-        },
-        token: config.initial_cluster_token.clone(),
-        members: members.collect(),
+        ..Founder::new(config, ids, members.collect())?
     };
     // Restored members begin where those of `quoinctl snapshot restore` do. An adopted one
     // goes on from etcd's term, so that clients never see the same cluster's term fall.

@@ -174,7 +174,7 @@ impl NewDirectory {
             place.complete()?;
         }
         member.publish()?;
-        if let Some(place) = log {
+        if let Some(place) = log.filter(|_| !founder.is_staged) {
             place.unmark()?;
         }
         Ok(made)

@@ -24,6 +24,8 @@ pub struct Founder {
     pub(crate) data_directory: PathBuf,
     /// Directory of the log, if it is not below `data_directory`.
     pub(crate) wal_directory: Option<PathBuf>,
+    /// The caller has yet to move the member into place, so a separate log keeps its mark.
+    pub(crate) is_staged: bool,
     pub(crate) engine: EngineKind,
     /// Encrypts the directory, if there is one.
     pub(crate) key: Option<KeyFile>,
@@ -66,26 +68,37 @@ impl Founder {
         let (members, cluster_id) = config.bootstrap_members();
         let own = members.iter().find(|member| member.name == config.name);
         let member_id = own.map(|member| member.id).unwrap_or_default();
-        let engine = engine(&config)?;
-        let key = config.encryption_key_file.as_deref().map(KeyFile::read);
+
         let members = members.into_iter().map(|member| quoin_raft::Member {
             id: member.id,
             name: member.name,
             peer_urls: member.peer_urls,
             is_learner: false,
         });
+        let ids = Ids {
+            cluster_id,
+            member_id,
+            joined: false,
+        };
+        Self::new(&config, ids, members.collect())
+    }
+
+    /// A founder with the directories, engine, key and token of `config`.
+    pub(crate) fn new(
+        config: &ServerConfig,
+        ids: Ids,
+        members: Vec<quoin_raft::Member>,
+    ) -> Result<Self, OfflineError> {
+        let key = config.encryption_key_file.as_deref().map(KeyFile::read);
         Ok(Self {
-            wal_directory: separate_log(&config)?,
-            data_directory: config.data_directory,
-            token: config.initial_cluster_token,
-            engine,
+            engine: engine(config)?,
+            wal_directory: separate_log(config)?,
+            data_directory: config.data_directory.clone(),
+            is_staged: false,
+            token: config.initial_cluster_token.clone(),
             key: key.transpose()?,
-            ids: Ids {
-                cluster_id,
-                member_id,
-                joined: false,
-            },
-            members: members.collect(),
+            ids,
+            members,
         })
     }
 
@@ -115,7 +128,7 @@ impl Founder {
 }
 
 /// The engine that `--backend-engine` names, which must keep its data on disk.
-pub(crate) fn engine(config: &ServerConfig) -> Result<EngineKind, OfflineError> {
+fn engine(config: &ServerConfig) -> Result<EngineKind, OfflineError> {
     match config.backend.engine.map(Into::into).unwrap_or_default() {
         EngineKind::Memory => {
             let text = "--backend-engine=memory keeps nothing on disk; choose redb or sled";

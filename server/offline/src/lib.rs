@@ -41,6 +41,7 @@ pub use etcd::{EtcdError, EtcdSource, HashCheck, etcd_file_status};
 pub use etcd_plan::EtcdPlan;
 pub use export::StateExport;
 pub use founder::Founder;
+pub use place::discard_log_made_for;
 pub use plan::{Plan, Source};
 pub use progress::Progress;
 pub use recover::Recovery;

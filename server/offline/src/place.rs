@@ -16,8 +16,9 @@ use std::{
 };
 
 use quoin_base::{
+    atomic_file,
     markers::{LOG_MARK, PARTIAL_MEMBER},
-    volume::names_in,
+    volume::{if_present, names_in},
 };
 use quoin_failpoint::failpoint;
 use quoin_raft::storage::create_directory;
@@ -183,11 +184,32 @@ fn is_left_over(mark: &Path) -> bool {
 impl Drop for LogPlace {
     fn drop(&mut self) {
         if self.is_given_up {
-            // What is left without its mark would pass for the log of a member.
-            let unmark = |()| fs::remove_file(self.path.join(LOG_MARK));
-            let _ = remove_marked(&self.path).and_then(unmark);
+            let _ = remove_with_mark(&self.path);
         }
     }
+}
+
+/// Removes the log in `log` if its mark names the data directory `data`. No member has used such
+/// a log, because a start removes the mark.
+///
+/// # Errors
+/// The mark cannot be read, or a file cannot be removed.
+pub fn discard_log_made_for(log: &Path, data: &Path) -> io::Result<()> {
+    let data = std::path::absolute(data)?;
+    match if_present(fs::read(log.join(LOG_MARK)))? {
+        // An empty mark is that of an interrupted claim.
+        Some(name) if name.is_empty() || name == data.as_os_str().as_bytes() => {
+            remove_with_mark(log)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Removes the mark last: what is left without it would pass for the log of a member.
+fn remove_with_mark(log: &Path) -> io::Result<()> {
+    remove_marked(log)?;
+    File::open(log)?.sync_all()?;
+    atomic_file::remove(&log.join(LOG_MARK))
 }
 
 /// Removes the files of a log, but not the mark beside them.
@@ -205,10 +227,7 @@ pub(crate) fn make_directory(path: &Path) -> Result<(), OfflineError> {
 
 /// What is in a directory besides `lost+found`; `None` when there is no directory.
 fn names(directory: &Path) -> io::Result<Option<Vec<OsString>>> {
-    match names_in(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        names => names.map(Some),
-    }
+    if_present(names_in(directory))
 }
 
 /// Makes the name of a directory durable. The parent of a mount point may be unreadable or

@@ -8,10 +8,10 @@ use quoin_archive::{Timeline, storage};
 use quoin_base::config::{ArchiveUrl, ServerConfig};
 
 use super::{ArchiveError, Catalog, Past, Reader, Target, choose};
-use crate::founder::{Founder, engine, separate_log};
+use crate::founder::Founder;
 use crate::identity::Ids;
 use crate::progress::Told;
-use crate::{Changes, EtcdError, KeyFile, OfflineError};
+use crate::{Changes, EtcdError, OfflineError};
 
 /// Revisions that a restore skips: more than a week of 1,500 writes a second.
 pub const REVISION_BUMP: i64 = 1_000_000_000;
@@ -85,15 +85,10 @@ impl History {
         members: Vec<quoin_raft::Member>,
         told: Told<'_>,
     ) -> Result<i64, FoundingError> {
-        let key = config.encryption_key_file.as_deref().map(KeyFile::read);
         let founder = Founder {
             data_directory: directory.to_owned(),
-            wal_directory: separate_log(config)?,
-            engine: engine(config)?,
-            key: key.transpose().map_err(OfflineError::from)?,
-            ids,
-            token: config.initial_cluster_token.clone(),
-            members,
+            is_staged: true,
+            ..Founder::new(config, ids, members)?
         };
         let source = {
             let timeline = &self.newest.timeline;

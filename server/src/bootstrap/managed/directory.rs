@@ -11,7 +11,8 @@ use std::time::SystemTime;
 use quoin_base::atomic_file;
 use quoin_base::config::ServerConfig;
 use quoin_base::markers::{REMOVED_MEMBER, RESTORING};
-use quoin_offline::identity::Ids;
+use quoin_base::volume::{if_present, names_in};
+use quoin_offline::{discard_log_made_for, identity::Ids};
 use quoin_raft::Member;
 use quoin_raft::storage::create_directory;
 use serde::{Deserialize, Serialize};
@@ -99,7 +100,8 @@ impl Directory {
         let stored = file.map(|file| serde_json::from_reader(file.take(ENROLMENT_BYTES_MAX)));
         stored.transpose().map_err(|error| {
             io::Error::other(format!(
-                "member/{ENROLMENT_FILE} is damaged; delete it: {error}"
+                "member/{ENROLMENT_FILE} is damaged ({error}); move the directory `member` aside, \
+                 and this member enrols again"
             ))
         })
     }
@@ -124,9 +126,7 @@ impl Directory {
             return Ok(());
         }
         if Ids::read(&self.member).map_err(io::Error::other)?.is_none() {
-            files_in(&self.wal)?
-                .iter()
-                .try_for_each(|file| atomic_file::remove(file))?;
+            discard_log_made_for(&self.wal, &path)?;
         }
         fs::remove_dir_all(path)?;
         File::open(&self.data)?.sync_all()
@@ -143,15 +143,21 @@ impl Directory {
         self.delete_removed()?;
         // A new file sets the directory's time, also where this user does not own it.
         File::create(self.member.join("removed"))?;
+        if !self.wal.starts_with(&self.member) {
+            create_directory(&self.wal.join(REMOVED_MEMBER), 0o700)?;
+        }
         rename(&self.member, &self.data.join(REMOVED_MEMBER))?;
         self.set_aside_log()
     }
 
-    /// A separate log stays on its disk.
+    /// A separate log stays on its disk. Without the directory that `set_aside` made for it, the
+    /// log is another member's.
     fn set_aside_log(&self) -> io::Result<()> {
         let aside = self.wal.join(REMOVED_MEMBER);
+        if !aside.try_exists()? {
+            return Ok(());
+        }
         for file in files_in(&self.wal)? {
-            create_directory(&aside, 0o700)?;
             rename(&file, &aside.join(file.file_name().unwrap_or_default()))?;
         }
         Ok(())
@@ -181,12 +187,9 @@ impl Directory {
 }
 
 fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let entries = if_present(fs::read_dir(directory))?.into_iter().flatten();
-    let mut paths = entries
-        .map(|entry| Ok(entry?.path()))
-        .collect::<io::Result<Vec<_>>>()?;
-    paths.retain(|path| path.is_file());
-    Ok(paths)
+    let names = if_present(names_in(directory))?.into_iter().flatten();
+    let paths = names.map(|name| directory.join(name));
+    Ok(paths.filter(|path| path.is_file()).collect())
 }
 
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
@@ -195,9 +198,87 @@ fn rename(from: &Path, to: &Path) -> io::Result<()> {
     parents.try_for_each(|parent| File::open(parent)?.sync_all())
 }
 
-fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
+#[cfg(test)]
+mod tests {
+    use quoin_base::markers::LOG_MARK;
+    use quoin_state::cluster::origin;
+
+    use super::*;
+
+    /// An applicant's directory, with a segment in its separate log.
+    fn with_log(root: &Path) -> (Directory, PathBuf) {
+        let (data, wal) = (root.join("data"), root.join("wal"));
+        let (member, segment) = (data.join("member"), wal.join("segment"));
+        fs::create_dir_all(&member).unwrap();
+        fs::create_dir_all(&wal).unwrap();
+        fs::write(&segment, "entries").unwrap();
+        (Directory { data, member, wal }, segment)
+    }
+
+    fn join(directory: &Directory, cluster_id: u64) {
+        let ids = Ids {
+            cluster_id,
+            member_id: 1,
+            joined: true,
+        };
+        fs::create_dir_all(&directory.member).unwrap();
+        ids.write(&directory.member, &origin::inherited(1)).unwrap();
+    }
+
+    #[test]
+    fn an_interrupted_restore_discards_only_the_log_that_it_made_and_did_not_publish() {
+        for (marked_for, is_published, stays) in [
+            (None, false, true),
+            (Some("other"), false, true),
+            (Some(RESTORING), true, true),
+            (Some(RESTORING), false, false),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let (directory, segment) = with_log(root.path());
+            let staging = directory.begin_restore().unwrap();
+            if let Some(data) = marked_for.map(|name| directory.data.join(name)) {
+                fs::write(directory.wal.join(LOG_MARK), data.to_str().unwrap()).unwrap();
+            }
+            if is_published {
+                join(&directory, 1);
+            }
+            directory.discard_restore().unwrap();
+            assert_eq!((staging.exists(), segment.exists()), (false, stays));
+            assert_eq!(directory.applicant_id().is_err(), stays);
+        }
+    }
+
+    #[test]
+    fn a_removed_member_sets_aside_only_its_own_log() {
+        let root = tempfile::tempdir().unwrap();
+        let (mut directory, segment) = with_log(root.path());
+        directory.set_aside().unwrap();
+        // As after a crash before the log's rename.
+        let aside = directory.wal.join(REMOVED_MEMBER).join("segment");
+        fs::rename(&aside, segment).unwrap();
+        assert!(directory.applicant_id().is_ok() && aside.exists());
+
+        let (other, segment) = with_log(&root.path().join("other"));
+        directory.wal = other.wal;
+        assert!(directory.applicant_id().is_err() && segment.exists());
+    }
+
+    #[test]
+    fn data_that_was_set_aside_is_deleted_only_in_the_same_cluster() {
+        for (cluster_id, is_kept) in [(0xa, false), (0xb, true)] {
+            let root = tempfile::tempdir().unwrap();
+            let (directory, _) = with_log(root.path());
+            join(&directory, 0xa);
+            directory.set_aside().unwrap();
+            join(&directory, cluster_id);
+            directory.delete_removed().unwrap();
+            for (parent, file) in [
+                (directory.data, "identity.json"),
+                (directory.wal, "segment"),
+            ] {
+                assert!(!parent.join(REMOVED_MEMBER).exists());
+                assert_eq!(parent.join("member.removed.a").join(file).exists(), is_kept);
+            }
+        }
     }
 }
