@@ -20,7 +20,7 @@ export function clusterPage(main, signal) {
     if (!monitor.members.length) return;
     const warnings = alarms().map((alarm) => problem(`Alarm: ${alarm}`));
     const backup = metrics !== undefined && archiveCard(metrics);
-    // Status of 0.7.0 and earlier reports the default for a member that has no quota.
+    // Status of 0.7.0 and earlier reports the default for a member without a quota.
     const quota = metrics?.etcd_server_quota_backend_bytes;
     const move = moveCard(monitor.move);
     refresh(main, warnings, summary(quota), move, members(), backup, hasLoad() && plots());
