@@ -69,6 +69,15 @@ async fn restore_despite_kills(flags: &[&str]) -> Cluster {
     cluster
 }
 
+/// A learner refuses the read that `start` waits for.
+async fn start_learner(cluster: &mut Cluster, position: usize) {
+    cluster.start_member(position).unwrap();
+    let status = wait::until("the learner", wait::DEADLINE, async || {
+        cluster.status(position).await
+    });
+    assert!(status.await.unwrap().is_learner);
+}
+
 async fn wait_ended(cluster: &mut Cluster, position: usize) {
     let process = cluster.process(position).unwrap();
     assert!(!process.wait_ended(wait::DEADLINE).await.unwrap().success());
@@ -81,10 +90,10 @@ async fn a_learner_returns_as_one_and_a_member_that_missed_its_removal_sets_its_
         .await
         .unwrap();
     let learner = cluster.add_member(0, true).await.unwrap();
-    start(&mut cluster, &[learner]).await;
+    start_learner(&mut cluster, learner).await;
     let former = cluster.member_id(0, learner).await.unwrap();
     lose_disk(&mut cluster, learner);
-    start(&mut cluster, &[learner]).await;
+    start_learner(&mut cluster, learner).await;
     let members = cluster.members(0).await.unwrap();
     assert!(members.len() == 2 && members.iter().any(|it| it.is_learner && it.id != former));
 

@@ -17,7 +17,7 @@ use std::{
 
 use quoin_base::{
     atomic_file,
-    markers::{LOG_MARK, PARTIAL_MEMBER},
+    markers::{LOG_MARK, PARTIAL_MEMBER, RESTORING},
     volume::{if_present, names_in},
 };
 use quoin_failpoint::failpoint;
@@ -178,7 +178,8 @@ fn is_left_over(mark: &Path) -> bool {
     };
     let data = PathBuf::from(OsString::from_vec(name));
     let is_absent = || matches!(data.join("member").try_exists(), Ok(false));
-    data.as_os_str().is_empty() || data.is_dir() && is_absent()
+    // A managed founder moves its complete member out of the directory that the mark names.
+    data.as_os_str().is_empty() || data.is_dir() && is_absent() && !data.ends_with(RESTORING)
 }
 
 impl Drop for LogPlace {

@@ -1,8 +1,9 @@
 //! What tells a directory that is being made (`offline/place`) from a member's.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
 use quoin_base::{
+    atomic_file,
     config::ServerConfig,
     markers::{LOG_MARK, PARTIAL_MEMBER},
 };
@@ -30,13 +31,20 @@ pub(super) fn check_finished(config: &ServerConfig) -> Result<(), StartError> {
 
 /// A member has opened the log in `directory`: from now on nothing may take it for one
 /// that was never completed, wherever the data directory is by then.
-pub(super) fn adopt_log(directory: &Path) {
-    // As a rule there is none. Should it come back with a crash, the next start removes it.
-    let _ = fs::remove_file(directory.join(LOG_MARK));
+pub(super) fn adopt_log(directory: &Path) -> Result<(), StartError> {
+    atomic_file::remove(&directory.join(LOG_MARK)).map_err(|source| StartError::Directory {
+        path: format!(
+            "the log in {}, whose {LOG_MARK} file must go",
+            directory.display()
+        ),
+        source,
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

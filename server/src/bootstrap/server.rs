@@ -222,7 +222,7 @@ async fn open_data(
     let mut raft = raft_config(config, identity);
     raft.wal.cipher = encryption.map(Encryption::cipher);
     let mut log = LogStore::open(&raft)?;
-    adopt_log(&config.wal_directory);
+    adopt_log(&config.wal_directory)?;
     if let Some(encryption) = encryption {
         log = encryption.convert(config, identity, &raft, log).await?;
     }

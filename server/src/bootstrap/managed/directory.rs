@@ -12,7 +12,10 @@ use quoin_base::atomic_file;
 use quoin_base::config::ServerConfig;
 use quoin_base::markers::{REMOVED_MEMBER, RESTORING};
 use quoin_base::volume::{if_present, names_in};
-use quoin_offline::{discard_log_made_for, identity::Ids};
+use quoin_offline::{
+    discard_log_made_for,
+    identity::{self, Ids},
+};
 use quoin_raft::Member;
 use quoin_raft::storage::create_directory;
 use serde::{Deserialize, Serialize};
@@ -125,7 +128,7 @@ impl Directory {
         if !path.try_exists()? {
             return Ok(());
         }
-        if Ids::read(&self.member).map_err(io::Error::other)?.is_none() {
+        if ids_in(&self.member)?.is_none() {
             discard_log_made_for(&self.wal, &path)?;
         }
         fs::remove_dir_all(path)?;
@@ -144,17 +147,21 @@ impl Directory {
         // A new file sets the directory's time, also where this user does not own it.
         File::create(self.member.join("removed"))?;
         if !self.wal.starts_with(&self.member) {
-            create_directory(&self.wal.join(REMOVED_MEMBER), 0o700)?;
+            let aside = self.wal.join(REMOVED_MEMBER);
+            create_directory(&aside, 0o700)?;
+            let owner = fs::read(self.member.join(identity::FILE_NAME))?;
+            atomic_file::write(&aside.join(identity::FILE_NAME), &owner)?;
         }
         rename(&self.member, &self.data.join(REMOVED_MEMBER))?;
         self.set_aside_log()
     }
 
-    /// A separate log stays on its disk. Without the directory that `set_aside` made for it, the
-    /// log is another member's.
+    /// A separate log stays on its disk. It is this member's only if `set_aside` has copied the
+    /// identity there.
     fn set_aside_log(&self) -> io::Result<()> {
         let aside = self.wal.join(REMOVED_MEMBER);
-        if !aside.try_exists()? {
+        let owner = ids_in(&aside)?;
+        if owner.is_none() || owner != ids_in(&self.data.join(REMOVED_MEMBER))? {
             return Ok(());
         }
         for file in files_in(&self.wal)? {
@@ -166,24 +173,25 @@ impl Directory {
     /// Deletes the files that were set aside, unless they may be the last copy of another cluster.
     pub(crate) fn delete_removed(&self) -> io::Result<()> {
         let removed = self.data.join(REMOVED_MEMBER);
-        let cluster_of = |path| Ids::read(path).map(|ids| ids.map(|it| it.cluster_id));
-        let former = cluster_of(&removed).map_err(io::Error::other)?;
-        let own = cluster_of(&self.member).map_err(io::Error::other)?;
-        for path in [&self.wal.join(REMOVED_MEMBER), &removed]
-            .into_iter()
-            .filter(|it| it.exists())
-        {
-            match former.filter(|_| former != own) {
-                Some(other) => {
-                    let kept = path.with_added_extension(format!("{other:x}"));
-                    rename(path, &kept)?;
-                    tracing::warn!(path = %kept.display(), "kept the data of an earlier cluster");
-                }
-                None => fs::remove_dir_all(path)?,
+        let (former, own) = (ids_in(&removed)?, ids_in(&self.member)?);
+        // Release 0.7.0 copied no identity to the log. Data has none once its deletion has begun.
+        let places = [(self.wal.join(REMOVED_MEMBER), former), (removed, own)];
+        for (path, presumed) in places.iter().filter(|(path, _)| path.exists()) {
+            let cluster_id = ids_in(path)?.or(*presumed).map_or(0, |ids| ids.cluster_id);
+            if own.is_some_and(|own| own.cluster_id == cluster_id) {
+                fs::remove_dir_all(path)?;
+            } else {
+                let kept = path.with_added_extension(format!("{cluster_id:x}"));
+                rename(path, &kept)?;
+                tracing::warn!(path = %kept.display(), "kept the data of an earlier cluster");
             }
         }
         Ok(())
     }
+}
+
+fn ids_in(directory: &Path) -> io::Result<Option<Ids>> {
+    Ids::read(directory).map_err(io::Error::other)
 }
 
 fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
@@ -252,6 +260,7 @@ mod tests {
     fn a_removed_member_sets_aside_only_its_own_log() {
         let root = tempfile::tempdir().unwrap();
         let (mut directory, segment) = with_log(root.path());
+        join(&directory, 1);
         directory.set_aside().unwrap();
         // As after a crash before the log's rename.
         let aside = directory.wal.join(REMOVED_MEMBER).join("segment");
@@ -259,8 +268,16 @@ mod tests {
         assert!(directory.applicant_id().is_ok() && aside.exists());
 
         let (other, segment) = with_log(&root.path().join("other"));
-        directory.wal = other.wal;
+        directory.wal.clone_from(&other.wal);
         assert!(directory.applicant_id().is_err() && segment.exists());
+        // The other member was removed too, and has a new log.
+        join(&other, 2);
+        other.set_aside().unwrap();
+        fs::write(&segment, "new").unwrap();
+        assert!(directory.applicant_id().is_err() && segment.exists());
+        join(&directory, 1);
+        directory.delete_removed().unwrap();
+        assert!(other.wal.join("member.removed.2/segment").exists());
     }
 
     #[test]

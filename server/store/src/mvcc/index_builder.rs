@@ -20,7 +20,7 @@ use super::sorted_keys::SortedKeys;
 use super::sorted_run::{self, Batch, Run};
 use super::tree_index::TreeIndex;
 
-/// Key rows that are sorted at once. Unit tests make many runs.
+/// Bytes of key rows that are sorted at once. Unit tests make many runs.
 pub(super) const PART_BYTES: usize = if cfg!(test) { 512 } else { 2 << 20 };
 /// Parts between two checks of the runs' memory. A store with fewer, as in every simulation, is
 /// loaded without threads.

@@ -1,4 +1,4 @@
-//! A parallel map on threads that end with it. Only builds with sled have rayon.
+//! A parallel map on threads that end with it. rayon is a dependency only with the sled feature.
 
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -36,7 +36,7 @@ pub(super) struct Partition<'a> {
     end: Option<&'a [u8]>,
 }
 
-/// The next change of a run. The smallest is the greatest, for [`BinaryHeap`].
+/// The next change of a run. Ordered in reverse, because [`BinaryHeap`] is a max-heap.
 struct Head<'a> {
     keys: KeyCursor<'a>,
     change: Change,

@@ -12,6 +12,7 @@ use quoin_base::contained;
 use redb::{ReadOnlyTable, ReadableTable, ReadableTableMetadata};
 
 use super::RowKey;
+use crate::backend::format::block::BLOCK_BYTES_MAX;
 
 /// A smaller read is no block's.
 const BLOCK_BYTES_MIN: usize = 16 << 10;
@@ -28,13 +29,14 @@ const SCANNERS_COUNT: u64 = 8;
 /// A smaller table is read in a tenth of a second anyway.
 const SCANNED_ROWS_MIN: u64 = if cfg!(test) { 64 } else { 4096 };
 
-/// redb's buddy allocator cuts small pages from extents of this size, those of a block.
-const EXTENT_BYTES: u64 = 32 << 10;
+/// A block's page. redb's buddy allocator aligns these, so the small pages between them come in
+/// groups of this size.
+const EXTENT_BYTES: u64 = BLOCK_BYTES_MAX.next_power_of_two() as u64;
 /// The file's header, which precedes the first extent.
 const HEADER_BYTES: u64 = 4096;
 
 thread_local! {
-    /// During a scan, the start of the extent that this thread requested last.
+    /// During a scan, the start of the extent that this thread requested last; at first 0.
     static SCANNED_EXTENT: Cell<Option<u64>> = const { Cell::new(None) };
 }
 

@@ -90,7 +90,7 @@ impl HotItem {
         }
     }
 
-    /// At least their size in full blocks with key rows, and for tombstones not much more.
+    /// An upper bound on the records' size in full blocks and key rows; tight for tombstones.
     pub(crate) fn stored_bytes(&self) -> usize {
         /// A record's entries in the offset table and in the shape.
         const ENTRIES_BYTES: usize = 18;
