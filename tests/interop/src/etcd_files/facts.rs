@@ -76,7 +76,7 @@ impl Access {
     }
 
     /// The newest and the compact revision.
-    async fn revisions(&self) -> Result<(i64, i64)> {
+    pub(super) async fn revisions(&self) -> Result<(i64, i64)> {
         let reply = self.hash_kv(0).await?;
         // Releases before 3.6 lack `hash_revision`.
         let newest = reply.header.map_or(0, |header| header.revision);

@@ -113,7 +113,10 @@ impl Release {
         let user = format!("--user=root:{}", fill::ROOT_PASSWORD);
         self.export(&online, &[&endpoints, &user])?;
         let log = cluster.process(0)?.output();
-        let is_finished = log.contains("finished scheduled compaction");
+        // The start has repeated etcd's last compaction, and logged that.
+        let (_, revision) = access.revisions().await?;
+        let line = format!(r#""finished scheduled compaction","compact_revision":{revision},"#);
+        let is_finished = log.contains(&line);
         same("the compaction has finished", false, is_finished)?;
         cluster.kill_all()?;
         let data = format!("--data-dir={}", cluster.member(0)?.data.display());
