@@ -1,5 +1,7 @@
 //! The course of a pair's run: switches under faults, one more after healing, and the verdict.
 
+use std::time::Duration;
+
 use quoin_proto::quoinapipb::MovePhase;
 use quoin_raft::storage::Loss;
 
@@ -17,6 +19,11 @@ impl Pair {
         self.start(settings);
         self.operate(settings.trouble_seconds * 1000, !settings.is_calm);
         self.heal();
+        if self.link.is_to_etcd {
+            // The link's timers run in etcd's members, so their slack delays every call. The way
+            // back makes one call for each revision, and would fall behind the clients for good.
+            self.worlds[SOURCE].slack = Duration::ZERO;
+        }
         let (calm, switches_count) = (self.record.now(), self.ledger().switches_count);
         self.repeat(
             "no switch succeeds after healing",
