@@ -178,9 +178,9 @@ async fn empty_members_wait_while_any_disk_is_left_and_then_restore_the_archive(
     cluster.start_member(2).unwrap();
     wait_logged(&cluster, "quoinctl recover").await;
 
-    // Neither return may use a revision again.
-    for count in 1..=2 {
-        (0..3).for_each(|it| lose_disk(&mut cluster, it));
+    // The waiting members go on without a restart. Neither return may use a revision again.
+    for (count, lost) in [(1, 2..3), (2, 0..3)] {
+        lost.for_each(|it| lose_disk(&mut cluster, it));
         start(&mut cluster, &[0, 1, 2]).await;
         for position in 0..3 {
             assert_eq!(

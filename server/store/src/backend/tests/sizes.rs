@@ -50,3 +50,11 @@ fn checkpoints_of_little_data_stay_within_a_small_quota() {
         }
     }
 }
+
+impl Backend {
+    /// The memory that counts towards the hot limit.
+    pub(crate) fn hot_memory_bytes(&self) -> usize {
+        let bytes = &self.shared().unwritten_bytes;
+        bytes.load(std::sync::atomic::Ordering::Acquire)
+    }
+}

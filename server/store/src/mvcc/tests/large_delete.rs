@@ -38,6 +38,7 @@ fn packed_tombstones_differ_from_single_ones_only_in_their_memory() {
 
     let bytes = |harness: &Harness| harness.backend.sizes().in_use_bytes;
     assert!(bytes(&packed) + 2000 * 20 < bytes(&single));
+    assert!(packed.backend.hot_memory_bytes() + 2000 * 80 < single.backend.hot_memory_bytes());
     let observe = |harness: &Harness| {
         let (records, store) = (harness.backend.read(), &harness.store);
         let subs = (0..KEYS_COUNT as i64).step_by(37);
