@@ -338,3 +338,22 @@ async fn the_timeline_of_a_corrupt_leader_is_marked_and_left() {
         .await
         .unwrap();
 }
+
+#[tokio::test]
+async fn objects_that_were_away_for_a_while_do_not_expire() {
+    let place = Place::new();
+    let cluster = place.cluster(1, &["--archive-interval=100ms"]).await;
+    put_archived(&cluster).await;
+    let (before, catalog) = (files_under(&place.path("works")), &place.catalogs()[0]);
+    let name = catalog.timeline.name_of(&catalog.bases[0]);
+    let base = place.path("works").join(name);
+    fs::rename(&base, place.path("away")).unwrap();
+    wait_metric(&cluster, "quoin_archive_bases_total", 2).await;
+    put_archived(&cluster).await;
+    fs::rename(place.path("away"), &base).unwrap();
+    let is_listed = || place.spans()[0][0] == (1, 2);
+    wait::until_true("the old base", wait::DEADLINE, is_listed)
+        .await
+        .unwrap();
+    assert!(before.iter().all(|file| file.exists()));
+}

@@ -21,6 +21,8 @@ pub(super) struct Chain {
     pub(super) last: Object,
     /// The size of the segments after the base.
     pub(super) segments_bytes: u64,
+    /// The newest listed base that is older than the retention. Only objects before it expire.
+    pub(super) horizon: Option<Position>,
 }
 
 /// The result of listing a timeline from its newest base on.
@@ -39,6 +41,7 @@ impl Chain {
             base,
             last: base,
             segments_bytes: 0,
+            horizon: None,
         }
     }
 
@@ -83,24 +86,22 @@ impl Survey {
             .max(self.head.and_then(|head| head.end))
     }
 
-    /// The oldest base to keep: the newest from before the retention, or else the same as before.
-    pub(super) fn start(&self, now: i64, retention: Option<Duration>) -> Option<Position> {
+    /// The newest base from before the retention.
+    pub(super) fn horizon(&self, now: i64, retention: Option<Duration>) -> Option<Position> {
         let is_old = |base: &&Object| {
             let age = Duration::from_millis(u64::try_from(now - base.time).unwrap_or(0));
             retention.is_some_and(|retention| age >= retention)
         };
-        let newest_old = self
-            .bases
-            .iter()
-            .take_while(is_old)
-            .last()
-            .map(|base| base.to);
+        let old = self.bases.iter().take_while(is_old);
+        old.last().map(|base| base.to)
+    }
+
+    /// The oldest base that the timeline has had since its last expiry. A listing may be short,
+    /// so it can only lower the recorded one.
+    pub(super) fn start(&self) -> Option<Position> {
         let recorded = self.head.and_then(|head| head.start);
-        let start = recorded
-            .or(self.bases.first().map(|base| base.to))
-            .max(newest_old);
-        // Expiry must leave a base, even if the recorded one is lost.
-        start.min(self.bases.last().map(|base| base.to))
+        let listed = self.bases.first().map(|base| base.to);
+        recorded.into_iter().chain(listed).min()
     }
 
     /// The newest base and the segments that continue it; empty if there is no base.

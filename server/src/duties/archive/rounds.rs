@@ -134,10 +134,11 @@ impl Rounds<'_> {
         }
         let objects = survey.unbroken();
         let reached = objects.last().map(|last| last.to);
+        let horizon = survey.horizon(archive.now(), archive.config.retention);
         let head = Head {
             cluster_id: mark.cluster_id,
             first_revision: mark.first_revision,
-            start: survey.start(archive.now(), archive.config.retention),
+            start: survey.start().max(horizon),
             end: survey
                 .head
                 .and_then(|head| head.end)
@@ -159,6 +160,7 @@ impl Rounds<'_> {
             return self.rebase(timeline, head).await;
         };
         let mut chain = Chain::new(timeline, head, *base);
+        chain.horizon = horizon;
         chain.extend(segments);
         self.chain.send_replace(Some(chain.clone()));
         Ok(chain)

@@ -68,20 +68,22 @@ async fn renew_base(
     Ok(())
 }
 
-/// Deletes the objects before the head's start, whenever a survey has moved that.
+/// Deletes the objects before the chain's horizon, whenever a survey has moved that.
 async fn expire(worker: &Worker, chain: &watch::Sender<Option<Chain>>) {
     let config = &worker.archive.config;
     let mut expired = None;
     while config.retention.is_some()
-        && let Some(Chain { timeline, head, .. }) = wait_for(chain, |chain| {
-            chain.is_some_and(|chain| chain.head.start > expired)
+        && let Some(Chain {
+            timeline, horizon, ..
+        }) = wait_for(chain, |chain| {
+            chain.is_some_and(|chain| chain.horizon > expired)
         })
         .await
     {
-        let start = head.start.unwrap_or_default();
+        let start = horizon.unwrap_or_default();
         match worker.run(move |_| Ok(timeline.expire(start)?)).await {
             Ok(objects) => {
-                expired = head.start;
+                expired = horizon;
                 if objects > 0 {
                     let oldest_revision = start.revision;
                     tracing::info!(objects, oldest_revision, "expired objects of the archive");
