@@ -12,6 +12,7 @@ pub mod change_set;
 mod error;
 mod event;
 mod key_info;
+pub mod lineage;
 pub mod record;
 
 mod generation;
