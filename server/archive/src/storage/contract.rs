@@ -19,6 +19,7 @@ pub fn check(storage: &dyn Storage, objects_count: usize, large_bytes: usize) ->
     let absent = read(storage, "a/object").map_err(|error| error.kind());
     assert_eq!(absent, Err(io::ErrorKind::NotFound));
     check_uploads(storage, large_bytes)?;
+    check_readers(storage, large_bytes)?;
     check_listings(storage, objects_count)
 }
 
@@ -45,6 +46,27 @@ fn check_uploads(storage: &dyn Storage, large_bytes: usize) -> io::Result<()> {
         full.map_err(|error| error.kind()),
         Err(io::ErrorKind::WriteZero)
     );
+    Ok(())
+}
+
+fn check_readers(storage: &dyn Storage, large_bytes: usize) -> io::Result<()> {
+    let large: Vec<_> = (0..large_bytes).map(|index| (index % 251) as u8).collect();
+    let name = "a/object";
+    write(storage, name, &large)?;
+    for offset in [1, large_bytes - 1, large_bytes, large_bytes + 1] {
+        let mut rest = Vec::new();
+        storage.open(name, offset as u64)?.read_to_end(&mut rest)?;
+        assert!(rest == large[offset.min(large_bytes)..], "from {offset}");
+    }
+    let absent = storage.open("a/absent", 1).err().map(|error| error.kind());
+    assert_eq!(absent, Some(io::ErrorKind::NotFound));
+
+    let (mut reader, mut content) = (storage.open(name, 0)?, vec![0; 2]);
+    reader.read_exact(&mut content)?;
+    write(storage, name, &vec![0; large_bytes])?;
+    let is_whole = reader.read_to_end(&mut content).is_ok();
+    assert!(large.starts_with(&content), "two versions are spliced");
+    assert!(!is_whole || content.len() == large_bytes, "it ends early");
     Ok(())
 }
 

@@ -5,7 +5,7 @@
 //! Every system call runs under the [`Watchdog`].
 
 use std::fs::{self, DirBuilder, DirEntry, File};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, BufRead, Cursor, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -41,6 +41,14 @@ struct FileUpload {
     file: Option<NamedTempFile>,
     /// At most `STEP_BYTES` that are not in the file yet.
     buffer: Vec<u8>,
+}
+
+struct FileDownload {
+    watchdog: Watchdog,
+    /// `None` at the end, and after a failed step.
+    file: Option<File>,
+    is_at_end: bool,
+    buffer: Cursor<Vec<u8>>,
 }
 
 impl Directory {
@@ -94,20 +102,21 @@ impl Storage for Directory {
         }))
     }
 
-    fn read(&self, name: &str, out: &mut dyn Write) -> io::Result<()> {
-        let step = |file: File, mut buffer: Vec<u8>| {
-            buffer.clear();
-            let count = (&file).take(STEP_BYTES as u64).read_to_end(&mut buffer)?;
-            Ok(((count == STEP_BYTES).then_some(file), buffer))
-        };
+    fn open(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read + Send>> {
         let path = self.root.join(name);
-        let first = move || step(File::open(path)?, Vec::new());
-        let (mut rest, mut buffer) = self.watchdog.begin(first)?;
-        while let Some(file) = rest {
-            out.write_all(&buffer)?;
-            (rest, buffer) = self.watchdog.proceed(move || step(file, buffer))?;
-        }
-        out.write_all(&buffer)
+        let (file, buffer) = self.watchdog.begin(move || {
+            let mut file = File::open(path)?;
+            if offset > 0 {
+                file.seek(SeekFrom::Start(offset))?;
+            }
+            read_step(file, Vec::new())
+        })?;
+        Ok(Box::new(FileDownload {
+            watchdog: self.watchdog.clone(),
+            is_at_end: file.is_none(),
+            file,
+            buffer,
+        }))
     }
 
     fn exists(&self, name: &str) -> io::Result<bool> {
@@ -156,6 +165,31 @@ impl Storage for Directory {
 
     fn local_path(&self, name: &str) -> Option<PathBuf> {
         Some(self.root.join(name))
+    }
+}
+
+impl Read for FileDownload {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.buffer.fill_buf()?.is_empty() && !self.is_at_end {
+            let file = self.file.take();
+            let file = file.ok_or_else(|| io::Error::other("an earlier read failed"))?;
+            let buffer = std::mem::take(&mut self.buffer).into_inner();
+            (self.file, self.buffer) = self.watchdog.proceed(|| read_step(file, buffer))?;
+            self.is_at_end = self.file.is_none();
+        }
+        self.buffer.read(out)
+    }
+}
+
+impl Drop for FileDownload {
+    fn drop(&mut self) {
+        if let Some(file) = self.file.take() {
+            // On a hung FUSE mount, closing a file blocks too.
+            let _ = self.watchdog.proceed(|| {
+                drop(file);
+                Ok(())
+            });
+        }
     }
 }
 
@@ -215,6 +249,13 @@ impl Drop for FileUpload {
             let _ = self.watchdog.proceed(|| file.close());
         }
     }
+}
+
+/// Refills `buffer`, and closes the file at its end.
+fn read_step(file: File, mut buffer: Vec<u8>) -> io::Result<(Option<File>, Cursor<Vec<u8>>)> {
+    buffer.clear();
+    let count = (&file).take(STEP_BYTES as u64).read_to_end(&mut buffer)?;
+    Ok(((count == STEP_BYTES).then_some(file), Cursor::new(buffer)))
 }
 
 /// Creates a file of mode 0600, and removes abandoned ones as far as it can.

@@ -2,6 +2,8 @@
 
 use std::{fmt::Debug, io, path::PathBuf};
 
+const COPY_BYTES: usize = 64 << 10;
+
 /// Named objects, in folders that are separated by `/`.
 ///
 /// Calls block, and any number of threads may make them at once. Every call, also of an
@@ -11,8 +13,16 @@ pub trait Storage: Debug + Send + Sync {
     /// Begins an object, which appears or replaces another of that name at [`Upload::finish`].
     fn create(&self, name: &str) -> io::Result<Box<dyn Upload>>;
 
-    /// Copies an object to `out`, in bounded memory. An absent one is `ErrorKind::NotFound`.
-    fn read(&self, name: &str, out: &mut dyn io::Write) -> io::Result<()>;
+    /// Reads an object from `offset` on, in bounded memory; past its end there are no bytes. An
+    /// absent object is `ErrorKind::NotFound`. The consumer may pause for any time, or drop the
+    /// reader early. If the object is replaced meanwhile, the reader keeps to the old one or fails.
+    fn open(&self, name: &str, offset: u64) -> io::Result<Box<dyn io::Read + Send>>;
+
+    /// Copies an object to `out`. Fails as [`Self::open`] does.
+    fn read(&self, name: &str, out: &mut dyn io::Write) -> io::Result<()> {
+        let mut object = io::BufReader::with_capacity(COPY_BYTES, self.open(name, 0)?);
+        io::copy(&mut object, out).map(drop)
+    }
 
     /// Whether the object is there.
     fn exists(&self, name: &str) -> io::Result<bool>;

@@ -29,9 +29,11 @@ impl Storage for Memory {
         }))
     }
 
-    fn read(&self, name: &str, out: &mut dyn io::Write) -> io::Result<()> {
+    fn open(&self, name: &str, offset: u64) -> io::Result<Box<dyn io::Read + Send>> {
         let content = self.objects.lock().get(name).cloned();
-        out.write_all(&content.ok_or(io::ErrorKind::NotFound)?)
+        let mut reader = io::Cursor::new(content.ok_or(io::ErrorKind::NotFound)?);
+        reader.set_position(offset);
+        Ok(Box::new(reader))
     }
 
     fn exists(&self, name: &str) -> io::Result<bool> {

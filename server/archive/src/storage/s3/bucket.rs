@@ -4,11 +4,11 @@ use std::{fmt, io, ops::ControlFlow, sync::Arc};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
-use object_store::{GetOptions, ListResult, ObjectStore, ObjectStoreExt, path::Path};
+use object_store::{ListResult, ObjectStore, ObjectStoreExt, path::Path};
 use quoin_base::config::BucketLocation;
 
 use super::driver::{Driver, TIMEOUT};
-use super::{client, transport::Download, upload::ObjectUpload};
+use super::{client, download::ObjectDownload, upload::ObjectUpload};
 use crate::storage::{Storage, Upload};
 
 /// A quarter of S3's limit, so that a server which deletes one by one answers within the timeout.
@@ -99,20 +99,9 @@ impl Storage for Bucket {
         Ok(Box::new(ObjectUpload::new(driver, self.key(name)?)))
     }
 
-    fn read(&self, name: &str, out: &mut dyn io::Write) -> io::Result<()> {
-        let (key, mut options) = (self.key(name)?, GetOptions::default());
-        options.extensions.insert(Download);
-        let mut body = self.driver.call(TIMEOUT, |s3| async move {
-            Ok(s3.get_opts(&key, options).await?.into_stream())
-        })?;
-        loop {
-            let next = |_| async move { Ok(body.try_next().await?.zip(Some(body))) };
-            let Some((chunk, rest)) = self.driver.call(TIMEOUT, next)? else {
-                return Ok(());
-            };
-            out.write_all(&chunk)?;
-            body = rest;
-        }
+    fn open(&self, name: &str, offset: u64) -> io::Result<Box<dyn io::Read + Send>> {
+        let (driver, key) = (Arc::clone(&self.driver), self.key(name)?);
+        Ok(Box::new(ObjectDownload::open(driver, key, offset)?))
     }
 
     fn exists(&self, name: &str) -> io::Result<bool> {

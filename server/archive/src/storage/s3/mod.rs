@@ -2,6 +2,7 @@
 
 mod bucket;
 mod client;
+mod download;
 mod driver;
 mod failure;
 mod profile;

@@ -155,9 +155,9 @@ impl Storage for FailingStorage {
         }))
     }
 
-    fn read(&self, name: &str, out: &mut dyn io::Write) -> io::Result<()> {
+    fn open(&self, name: &str, offset: u64) -> io::Result<Box<dyn io::Read + Send>> {
         self.admit(false)?;
-        self.present.read(name, out)
+        self.present.open(name, offset)
     }
 
     fn exists(&self, name: &str) -> io::Result<bool> {
