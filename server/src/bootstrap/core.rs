@@ -380,6 +380,18 @@ fn read_index_fn(
     })
 }
 
+/// The parts of `context` that publish its member.
+pub(super) fn publisher(context: &Context) -> duties::Publisher {
+    duties::Publisher {
+        node: context.node.clone(),
+        backend: context.backend.clone(),
+        cluster: context.cluster.clone(),
+        proposer: context.proposer.clone(),
+        gate: context.gate.clone(),
+        timeout: context.limits.timeout,
+    }
+}
+
 /// Starts what the member does by itself; the channel tells of a failure
 /// that must stop the process.
 fn spawn_duties(
@@ -460,6 +472,7 @@ fn spawn_duties(
     let seeded = follow::leader_unless(context, tasks, |phase| phase == MovePhase::Seeding);
     let marks = duties::mark_time(member_id, store, cluster, writer, gate, seeded);
     tasks.spawn_until_stopped("time marks", marks);
+    tasks.spawn_until_stopped("finalization", publisher(context).await_finalization());
     tasks.spawn_until_stopped(
         "cluster version",
         duties::decide_version(member_id, proposer, context.cluster.clone(), leader),

@@ -27,7 +27,7 @@ use quoin_state::watch::Hub;
 use tokio::{sync::watch, time::timeout};
 
 use super::{
-    core::{Core, Peers, Plan},
+    core::{Core, Peers, Plan, publisher},
     encryption::Encryption,
     file_check, forced,
     identity::{Identity, open_origin},
@@ -422,7 +422,7 @@ impl Server {
 
     async fn publish_and_serve(&mut self) -> Result<(), StartError> {
         let (context, attributes) = (&self.context, self.attributes.clone());
-        duties::publish_attributes(&context.proposer, &context.cluster, attributes).await;
+        publisher(context).publish_member(attributes).await;
         catch_up(context).await;
         if let Some(directory) = self.managed.take()
             && let Ok(Err(error)) = blocking::spawn(move || directory.delete_removed()).await

@@ -23,16 +23,13 @@ use quoin_store::{
 };
 
 use super::{
-    core::{Core, Peers, Plan},
+    core::{Core, Peers, Plan, publisher},
     identity::Identity,
     start_error::StartError,
     stores::{self, Stores},
 };
 pub use crate::duties::archive::ArchiveTarget;
-use crate::{
-    duties,
-    service::{Call, Loopback, Observers, Router},
-};
+use crate::service::{Call, Loopback, Observers, Router};
 
 /// What a simulation gives a member to stand on.
 pub struct Ground {
@@ -166,9 +163,9 @@ impl SimulatedMember {
             name: config.name.clone(),
             client_urls: Vec::new(),
         };
-        let (proposer, cluster) = (core.context.proposer.clone(), stores.cluster.clone());
+        let publisher = publisher(&core.context);
         core.tasks.spawn_until_stopped("publish", async move {
-            duties::publish_attributes(&proposer, &cluster, attributes).await;
+            publisher.publish_member(attributes).await;
         });
         Ok(Self {
             node,

@@ -17,7 +17,7 @@ use quoin_raft::{Committed, LogId, Payload, StateMachineError};
 use quoin_store::{backend::Table, mvcc::WriteTransaction};
 
 use super::{
-    Parts, State, archive, authorize, foreign, kv, long, moving, revert, snapshot,
+    Parts, State, archive, authorize, epochs, foreign, kv, long, moving, revert, snapshot,
     tally::{SlowApplies, Stopwatch, Tally},
     txn,
 };
@@ -27,7 +27,7 @@ use crate::{
     lease::{GrantError, LeaseRow, Lessor},
     proposal::{
         ApplyError, Envelope, Outcome, Passage, Reply,
-        frame::{FrameError, FrameReader, has_auth_command, may_be_bulk},
+        frame::{BatchId, FrameError, FrameReader, has_auth_command, may_be_bulk},
     },
     watch::Published,
 };
@@ -38,6 +38,8 @@ pub struct Applier {
     pub(super) state: State,
     pub(super) parts: Parts,
     slow: SlowApplies,
+    /// The term of the last batch. It only saves its later batches a look at the list of epochs.
+    pub(super) entered_term: Option<u64>,
 }
 
 /// One entry while it is applied.
@@ -48,6 +50,8 @@ pub(super) struct EntryContext<'a> {
     pub(super) index: u64,
     /// The entry's term.
     pub(super) term: u64,
+    /// The id of the entry's batch.
+    pub(super) batch: BatchId,
     /// There are watchers, who are shown the changes.
     is_watched: bool,
     /// Changes so far, per revision, if there are watchers.
@@ -89,7 +93,12 @@ impl Applier {
     /// An applier that changes `state`.
     pub fn new(state: State, parts: Parts) -> Self {
         let slow = SlowApplies::new(parts.warn_apply_above);
-        Self { state, parts, slow }
+        Self {
+            state,
+            parts,
+            slow,
+            entered_term: None,
+        }
     }
 
     fn apply_entry(&mut self, entry: Committed) -> Result<(), StateMachineError> {
@@ -101,18 +110,26 @@ impl Applier {
         let mut commits = Vec::new();
         let mut begins_hash = false;
         match entry.payload {
-            Payload::Blank => {}
+            Payload::Blank => epochs::enter(&mut tx, term, None),
             Payload::Membership {
                 encoded, removed, ..
-            } => self.change_members(&mut tx, encoded, &removed),
+            } => {
+                epochs::enter(&mut tx, term, None);
+                self.change_members(&mut tx, encoded, &removed);
+            }
             Payload::Normal(frame) => {
                 let reader = FrameReader::open(frame).map_err(at(index))?;
                 let id = reader.id();
+                if self.entered_term != Some(term) {
+                    epochs::enter(&mut tx, term, Some(id));
+                    self.entered_term = Some(term);
+                }
                 let reply = self.parts.registry.is_awaited(id);
                 let mut context = EntryContext {
                     tx: &mut tx,
                     index,
                     term,
+                    batch: id,
                     is_watched,
                     commits: Vec::new(),
                     reply,
@@ -202,6 +219,8 @@ impl Applier {
             foreign::apply(&self.state, context, command)
         } else if let Some(command) = &envelope.moving {
             moving::apply(&self.state, context, command)
+        } else if envelope.level > 0 {
+            epochs::finalize(&self.state, context, envelope)
         } else {
             Err(ApplyError::Unknown)
         };

@@ -11,6 +11,7 @@ mod archive;
 mod authorize;
 mod brief;
 mod compaction;
+mod epochs;
 mod followed;
 mod foreign;
 mod kv;

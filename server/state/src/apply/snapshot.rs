@@ -181,6 +181,7 @@ impl Applier {
             .into_any()
             .downcast::<Incoming>()
             .map_err(|_other| StateMachineError::new("snapshot was received elsewhere"))?;
+        self.entered_term = None;
         self.state.store.hold_readers();
         failpoint!("apply-install-before-backend", |text| Err(
             StateMachineError::new(text)

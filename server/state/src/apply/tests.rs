@@ -2,6 +2,8 @@
 
 #[path = "archive_tests.rs"]
 mod archive;
+#[path = "epochs_tests.rs"]
+mod epochs;
 #[path = "followed_tests.rs"]
 mod followed;
 #[path = "foreign_tests.rs"]

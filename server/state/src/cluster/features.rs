@@ -23,6 +23,8 @@ pub enum Feature {
     Archive,
     /// The steps of a live move and of a standby.
     Move,
+    /// The command that finalizes an upgrade, up to level 1.
+    Epochs,
 }
 
 impl Feature {
@@ -34,6 +36,7 @@ impl Feature {
             Self::Revert => "revert",
             Self::Archive => "archive",
             Self::Move => "move",
+            Self::Epochs => "epochs",
         }
     }
 
@@ -45,6 +48,7 @@ impl Feature {
             Self::Revert => "reverts",
             Self::Archive => "the archive",
             Self::Move => "moves and standbys",
+            Self::Epochs => "epochs",
         }
     }
 }
@@ -57,6 +61,7 @@ pub fn announcement(member_id: u64) -> MemberAttributes {
         Feature::Revert,
         Feature::Archive,
         Feature::Move,
+        Feature::Epochs,
     ]
     .map(Feature::name);
     MemberAttributes {
@@ -66,7 +71,33 @@ pub fn announcement(member_id: u64) -> MemberAttributes {
     }
 }
 
+/// The attributes which record that an older release has run in the cluster. An upgraded member
+/// publishes them first, because its new announcement replaces the evidence.
+pub fn upgrade_mark() -> MemberAttributes {
+    MemberAttributes {
+        member_id: u64::from_be_bytes(*b"upgraded"),
+        ..MemberAttributes::default()
+    }
+}
+
 impl Cluster {
+    /// Whether the last announcement of the member `id` lists `feature`.
+    pub fn has_announced(&self, id: u64, feature: Feature) -> bool {
+        lists(&self.published_name(!id).unwrap_or_default(), feature)
+    }
+
+    /// Whether one of `members`, or a removed one, has ever published itself on an older release.
+    pub fn has_had_older_member(&self, members: &[quoin_raft::Member]) -> bool {
+        let has_run = |id: u64| {
+            [id, !id]
+                .iter()
+                .any(|id| self.published_name(*id).is_some())
+        };
+        let mut ids = members.iter().map(|it| it.id).chain(self.removed());
+        ids.any(|id| has_run(id) && !self.has_announced(id, Feature::Epochs))
+            || self.has(&upgrade_mark())
+    }
+
     /// The first of `members` that [`Self::lacks`] `feature`.
     pub fn first_without(&self, members: Vec<quoin_raft::Member>, feature: Feature) -> Option<u64> {
         let mut members = self.members(members).into_iter();
@@ -76,8 +107,7 @@ impl Cluster {
     /// Whether `member` has joined the cluster on a release without `feature`, and has not been
     /// upgraded since. A member that has never started lacks nothing.
     pub fn lacks(&self, member: &Member, feature: Feature) -> bool {
-        let announced = self.published_name(!member.id).unwrap_or_default();
-        self.published_name(member.id).is_some() && !lists(&announced, feature)
+        self.published_name(member.id).is_some() && !self.has_announced(member.id, feature)
     }
 }
 

@@ -26,7 +26,7 @@ use quoin_proto::{
 
 pub(crate) use archive_mark::ARCHIVE_ROW;
 pub use archive_mark::{ArchiveCommand, ArchiveMark, ArchiveStep};
-pub use features::{Feature, announcement};
+pub use features::{Feature, announcement, upgrade_mark};
 pub use reconfiguration::{Candidate, Reconfiguration, ReconfigurationError, Rules, View};
 pub use time_marks::{TimeMark, unix_milliseconds};
 

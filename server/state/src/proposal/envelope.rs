@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use quoin_proto::{quoinapipb::RevertRequest, quoinpb::command::Request};
+use quoin_store::backend::RELEASE_LEVEL;
 use quoin_store::mvcc::change_set::{Change, Position};
 
 use crate::auth::{Action, AuthCommand, Caller, Identity};
@@ -20,7 +21,7 @@ pub const REVERT_MESSAGE_BYTES_MAX: usize = REVERT_BYTES_MAX + 32 * REVERT_KEYS_
 /// Longest encoded command with foreign changes: a revert's revision with each record's numbers.
 pub const CHANGES_MESSAGE_BYTES_MAX: usize = REVERT_BYTES_MAX + 80 * REVERT_KEYS_MAX;
 
-/// One command of a batch frame. It holds `request` or one of the boxed messages.
+/// One command of a batch frame. It holds `request`, `level` or one of the boxed messages.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Envelope {
     #[prost(
@@ -35,7 +36,7 @@ pub struct Envelope {
     /// The auth revision at which the client was identified.
     #[prost(uint64, tag = "101")]
     auth_revision: u64,
-    /// A member proposed this compaction or alarm for itself. No client input sets this.
+    /// A member proposed this compaction, alarm or finalization itself. No client input sets this.
     #[prost(bool, tag = "102")]
     pub(crate) is_internal: bool,
     #[prost(message, optional, boxed, tag = "103")]
@@ -48,6 +49,9 @@ pub struct Envelope {
     pub(crate) changes: Option<Box<ForeignChanges>>,
     #[prost(message, optional, boxed, tag = "107")]
     pub(crate) moving: Option<Box<MoveCommand>>,
+    /// Unless 0, the command finalizes the formats of this level.
+    #[prost(uint32, tag = "108")]
+    pub(crate) level: u32,
 }
 
 /// See [`Envelope::changes`].
@@ -120,6 +124,22 @@ impl Envelope {
         Self {
             moving: Some(Box::new(command)),
             ..Self::default()
+        }
+    }
+
+    /// A client's finalization of an upgrade. Every member must have `Feature::Epochs`.
+    pub fn finalize(identity: Option<&Identity>) -> Self {
+        Self {
+            level: RELEASE_LEVEL,
+            ..Self::of(identity)
+        }
+    }
+
+    /// The same command from a member, which needs no permission.
+    pub fn finalize_new_cluster() -> Self {
+        Self {
+            is_internal: true,
+            ..Self::finalize(None)
         }
     }
 

@@ -10,6 +10,7 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use quoin_proto::quoinpb::command::Request;
 use quoin_raft::{EntryBuffer, EntryPool};
+use quoin_store::backend::RELEASE_LEVEL;
 
 use super::{Envelope, nesting};
 
@@ -25,6 +26,8 @@ const VERSION_REVERT: u8 = 3;
 const VERSION_ARCHIVE: u8 = 4;
 /// The version of a frame with a step of a move, and perhaps any other command.
 const VERSION_MOVE: u8 = 5;
+/// The version of a frame that finalizes an upgrade, and perhaps has any other command.
+const VERSION_FINALIZE: u8 = 6;
 /// Version, origin, batch, count.
 const HEADER_BYTES: usize = 1 + 8 + 8 + 4;
 /// Length prefix of a command.
@@ -44,7 +47,7 @@ pub struct BatchId {
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// Written by a newer build, or damaged.
-    #[error("batch frame has version {found}, this build reads versions up to {VERSION_MOVE}")]
+    #[error("batch frame has version {found}, this build reads versions up to {VERSION_FINALIZE}")]
     Version {
         /// The version found.
         found: u8,
@@ -63,6 +66,9 @@ pub enum FrameError {
     /// No release proposes this: the frame is damaged, or of a newer build.
     #[error("transaction in a batch frame is nested too deeply")]
     TooDeep,
+    /// The cluster has finalized the upgrade to a later release.
+    #[error("the cluster uses formats of level {0}, which need a later release on this member")]
+    Level(u32),
 }
 
 /// Collects encoded commands into one frame.
@@ -89,7 +95,8 @@ impl FrameBuilder {
     pub fn push(&mut self, command: &Envelope, encoded_bytes: usize) {
         let frame = self.buffer.bytes_mut();
         match frame.first_mut() {
-            Some(version) if command.moving.is_some() => *version = VERSION_MOVE,
+            Some(version) if command.level > 0 => *version = VERSION_FINALIZE,
+            Some(version) if command.moving.is_some() => *version = VERSION_MOVE.max(*version),
             Some(version) if command.archive.is_some() || command.changes.is_some() => {
                 *version = VERSION_ARCHIVE.max(*version)
             }
@@ -130,7 +137,7 @@ impl FrameReader {
     pub fn open(mut frame: Bytes) -> Result<Self, FrameError> {
         need(&frame, HEADER_BYTES)?;
         let version = frame.get_u8();
-        if !(VERSION..=VERSION_MOVE).contains(&version) {
+        if !(VERSION..=VERSION_FINALIZE).contains(&version) {
             return Err(FrameError::Version { found: version });
         }
         let id = BatchId {
@@ -191,6 +198,7 @@ fn next_command(rest: &mut Bytes) -> Result<Envelope, FrameError> {
         Some(Request::Txn(txn)) if nesting::depth(txn) > nesting::DEPTH_MAX => {
             Err(FrameError::TooDeep)
         }
+        _ if command.level > RELEASE_LEVEL => Err(FrameError::Level(command.level)),
         _ => Ok(command),
     }
 }

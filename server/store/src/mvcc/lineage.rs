@@ -5,9 +5,12 @@
 //! [`Epoch`] with a random id, and the state lists its last epochs. A copy remembers a [`Point`],
 //! and [`Lineage::ancestry`] places that point. Bytes: docs/formats/backend.md.
 
+use bytes::Bytes;
+use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
 use super::change_set::Position;
+use crate::backend::{self, LINEAGE_ROW, Table};
 
 /// The epochs in a list. The row is rewritten at each election, and takes about 4 KiB when full.
 pub const EPOCHS_MAX: usize = 128;
@@ -74,7 +77,25 @@ pub struct Lineage {
     dropped_term: u64,
 }
 
+/// The revision and the log index of the last entry in `view`.
+pub fn reached(view: &backend::ReadTransaction) -> Position {
+    Position {
+        revision: view.revision(),
+        index: view.applied().map_or(0, |at| at.index),
+    }
+}
+
 impl Lineage {
+    /// The list of the state in `view`, which stands at [`reached`].
+    pub fn read(view: &backend::ReadTransaction) -> Self {
+        Self::of_row(view.row(Table::Meta, LINEAGE_ROW))
+    }
+
+    /// A row that does not decode gives the empty list, which proves no ancestry.
+    pub(super) fn of_row(row: Option<Bytes>) -> Self {
+        Self::decode(row.unwrap_or_default()).unwrap_or_default()
+    }
+
     /// Ends the last epoch at `reached`, unless it has ended already.
     pub fn end(&mut self, reached: Position) {
         if let Some(last) = self.epochs.last_mut() {

@@ -17,6 +17,7 @@ use super::{
     changes::{self, Changes, ChangesQuery},
     epoch::{Hold, RevocableHold},
     hash::{self, HashKv},
+    lineage::{Ancestry, Lineage, Point, reached},
     range::{self, RangeQuery, RangeResult, RecordSource},
     record::Record,
     store::{Published, Shared},
@@ -91,6 +92,22 @@ impl ReadTransaction {
     /// this view's revision.
     pub fn backend(&self) -> &backend::ReadTransaction {
         &self.records
+    }
+
+    /// The last epochs of this history; empty until the upgrade is finalized.
+    pub fn lineage(&self) -> Lineage {
+        Lineage::read(&self.records)
+    }
+
+    /// The point for a copy of this view to remember; `None` without an epoch. It covers the rows
+    /// of [`Self::backend`], so it can be later than [`Self::revision`].
+    pub fn point(&self) -> Option<Point> {
+        self.lineage().point(reached(&self.records))
+    }
+
+    /// Places `point` relative to the state at [`Self::point`].
+    pub fn ancestry(&self, point: Point) -> Ancestry {
+        self.lineage().ancestry(reached(&self.records), point)
     }
 
     /// Runs a range query.

@@ -23,6 +23,7 @@ use super::{
     compaction,
     generation::Change,
     hold::{HOLD_ROW, held_revision},
+    lineage::{self, Lineage},
     range::{self, RangeQuery, RangeResult, RecordSource},
     record::{self, Fields, Record},
     store::Shared,
@@ -30,7 +31,7 @@ use super::{
     undo::Undo,
 };
 use crate::backend::packed_keys::KeyPacker;
-use crate::backend::{Applied, BatchTransaction, Digest, RecordInfo, Table};
+use crate::backend::{Applied, BatchTransaction, Digest, LINEAGE_ROW, RecordInfo, Table};
 
 /// Whether a write should return what it replaces. Reading it may cost a look
 /// into cold storage.
@@ -467,6 +468,25 @@ impl WriteTransaction {
     /// All rows of a small table in key order, own changes included.
     pub fn rows(&self, table: Table) -> Vec<(Bytes, Bytes)> {
         self.batch.rows(table)
+    }
+
+    /// The last epochs of this history, own changes included.
+    pub fn lineage(&self) -> Lineage {
+        Lineage::of_row(self.row(Table::Meta, LINEAGE_ROW))
+    }
+
+    /// Replaces the list of epochs.
+    pub fn set_lineage(&mut self, lineage: &Lineage) {
+        self.put_row(
+            Table::Meta,
+            LINEAGE_ROW,
+            &prost::Message::encode_to_vec(lineage),
+        );
+    }
+
+    /// The revision and the log index of the entry before this one.
+    pub fn position_before(&self) -> Position {
+        lineage::reached(self.batch.base())
     }
 
     /// Records the Raft membership that this entry establishes, opaque.

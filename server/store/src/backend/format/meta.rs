@@ -262,7 +262,7 @@ mod tests {
         meta.position.digest = Digest::UNKNOWN;
         assert_eq!(found, meta);
         assert_eq!(Meta::decode(&meta.encode()), Ok(meta.clone()));
-        let newer = Meta::decode(&rewritten(&meta, 6, 0..0));
-        assert_eq!(newer, Err(MetaError::Version(6)));
+        let newer = Meta::decode(&rewritten(&meta, 7, 0..0));
+        assert_eq!(newer, Err(MetaError::Version(7)));
     }
 }

@@ -13,13 +13,15 @@ pub(crate) enum StateVersion {
     Auth = 3,
     /// The state has `MOVE_ROW`.
     Move = 5,
+    /// The state has `LEVEL_ROW`.
+    Epochs = 6,
 }
 
 impl StateVersion {
-    pub(crate) const LATEST: u32 = Self::Move as u32;
+    pub(crate) const LATEST: u32 = Self::Epochs as u32;
 
     pub(crate) fn from_number(number: u32) -> Option<Self> {
-        let all = [Self::Plain, Self::Auth, Self::Move];
+        let all = [Self::Plain, Self::Auth, Self::Move, Self::Epochs];
         all.into_iter().find(|version| *version as u32 == number)
     }
 }

@@ -189,6 +189,7 @@ fn a_row_that_older_releases_would_ignore_raises_the_version_of_checkpoint_and_s
         (Table::Meta, &b"other"[..], 2_u8),
         (Table::Auth, AUTH_ENFORCED_ROW, 3),
         (Table::Meta, MOVE_ROW, 5),
+        (Table::Meta, crate::backend::LEVEL_ROW, 6),
     ] {
         let (sender, receiver) = (from.open(), to.open());
         let mut batch = sender.batch();

@@ -27,6 +27,7 @@ use crate::backend::checkpoint::shared::Shared;
 use crate::backend::error::Error;
 use crate::backend::format::block::{Block, KeyRow, PackedBlock};
 use crate::backend::format::digest::{DIGEST_BYTES, Digest};
+use crate::backend::format::level::{IMPORTED_ROW, LINEAGE_ROW};
 use crate::backend::format::meta::Meta;
 use crate::backend::format::position::{Applied, Recovered};
 use crate::backend::format::record::RecordInfo;
@@ -157,8 +158,20 @@ impl Staging {
     }
 
     /// Gives a completely received state another place in a log: that of a new
-    /// cluster with this membership. Nothing of the sender's members stays.
+    /// cluster with this membership. Nothing of the sender's members stays, and none of its
+    /// epochs, because the new log may reuse their terms. Its level stays.
     pub fn found(&mut self, applied: Applied, membership: Bytes) {
+        let meta = self.tables.table_mut(Table::Meta);
+        meta.remove(LINEAGE_ROW);
+        self.rows.remove(&(Table::Meta, LINEAGE_ROW.into()));
+        // Only the state of a Quoin member comes with a membership.
+        if self.position.membership.is_none() {
+            meta.insert(
+                IMPORTED_ROW.into(),
+                applied.index.to_be_bytes().to_vec().into(),
+            );
+            self.rows.insert((Table::Meta, IMPORTED_ROW.into()));
+        }
         self.position.applied = Some(applied);
         self.position.membership = Some(membership);
         // Begun anew by all founders; those that were made from different streams

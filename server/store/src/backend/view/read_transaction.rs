@@ -18,6 +18,7 @@ use super::segment::HotRecord;
 use crate::backend::error::Error;
 use crate::backend::format::block::{BLOCK_BYTES_MAX, Block, BlockEntry};
 use crate::backend::format::digest::Digest;
+use crate::backend::format::level::{IMPORTED_ROW, LEVEL_ROW, RELEASE_LEVEL, level_of};
 use crate::backend::format::position::Applied;
 use crate::backend::format::table::Table;
 
@@ -110,6 +111,23 @@ impl ReadTransaction {
     /// Raft membership at this version, opaque.
     pub fn membership(&self) -> Option<Bytes> {
         self.view.membership.clone()
+    }
+
+    /// The level of the formats that the cluster has finalized.
+    pub fn level(&self) -> u32 {
+        level_of(self.row(Table::Meta, LEVEL_ROW).as_deref())
+    }
+
+    /// Whether the cluster uses the formats of this release, so that no member can go back.
+    pub fn is_finalized(&self) -> bool {
+        self.level() >= RELEASE_LEVEL
+    }
+
+    /// Whether the log is known to have begun without the state of an earlier Quoin cluster.
+    pub fn began_empty_or_imported(&self) -> bool {
+        // A recovery copies the row, but begins its digest at a later index.
+        let imported = self.row(Table::Meta, IMPORTED_ROW).unwrap_or_default();
+        (self.digest().base).is_some_and(|base| base == 0 || imported[..] == base.to_be_bytes())
     }
 
     /// The encoded record named `revision`, `None` when there is none (any more).

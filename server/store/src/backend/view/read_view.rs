@@ -15,6 +15,7 @@ use super::row_table::RowTable;
 use super::segment::HotItem;
 use super::segment_list::SegmentList;
 use crate::backend::format::digest::Digest;
+use crate::backend::format::level::LEVEL_ROW;
 use crate::backend::format::position::{Applied, Recovered};
 use crate::backend::format::table::{AUTH_ENFORCED_ROW, MOVE_ROW, Table};
 use crate::backend::format::version::StateVersion;
@@ -28,7 +29,9 @@ pub(crate) struct Tables {
 impl Tables {
     /// The version under which these rows are stored and sent.
     pub(crate) fn version(&self) -> StateVersion {
-        if self.table(Table::Meta).row(MOVE_ROW).is_some() {
+        if self.table(Table::Meta).row(LEVEL_ROW).is_some() {
+            StateVersion::Epochs
+        } else if self.table(Table::Meta).row(MOVE_ROW).is_some() {
             StateVersion::Move
         } else if self.table(Table::Auth).row(AUTH_ENFORCED_ROW).is_some() {
             StateVersion::Auth
