@@ -141,17 +141,7 @@ fn refusal(name: &str, text: &str, reason: &str) -> Failure {
 
 /// `10m`, `2d`, `1d12h`, `5 m ago`: a duration of Go, after any days of 24 hours.
 fn parse_age(text: &str) -> Option<Duration> {
-    let text = text.trim_end_matches(" ago").replace(' ', "");
-    let Some((days, rest)) = text.split_once('d') else {
-        return parse_unsigned_duration(&text);
-    };
-    days.parse::<f64>().ok()?;
-    let days = parse_unsigned_duration(&format!("{days}h"))?.checked_mul(24)?;
-    days.checked_add(parse_unsigned_duration(if rest.is_empty() {
-        "0"
-    } else {
-        rest
-    })?)
+    parse_unsigned_duration(&text.trim_end_matches(" ago").replace(' ', ""))
 }
 
 /// A time in milliseconds as local RFC 3339, which the flags take back.

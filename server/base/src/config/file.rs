@@ -171,6 +171,7 @@ fn flag_text(flag: &Flag, path: &str, value: &Value) -> Result<Option<String>, S
         },
         (Kind::Duration, _) => match integer(value) {
             Some(number) => format!("{number}ns"),
+            None if flag.support == Support::QuoinOnly => word(value),
             // etcd does not read these flag names as keys, and so takes `2s`.
             None if path.starts_with("discovery-") && path == flag.name => word(value),
             None => {

@@ -208,3 +208,18 @@ fn data_that_an_earlier_build_put_elsewhere_is_not_left_behind() {
     fs::rename(&old, &new).unwrap();
     loaded(&files[0].1).unwrap();
 }
+
+#[test]
+fn only_the_durations_that_etcd_lacks_take_days() {
+    use super::super::table::{Kind, SECTIONS, Support};
+    let flags = SECTIONS.iter().flat_map(|section| section.flags);
+    for flag in flags.filter(|flag| flag.kind == Kind::Duration) {
+        let (name, is_own) = (flag.name, flag.support == Support::QuoinOnly);
+        let arguments = [format!("--{name}=1d12h"), "--archive=file:///a".into()];
+        assert_eq!(load(&arguments, &[]).is_ok(), is_own, "{name}");
+        if is_own {
+            let values = parse(&format!("{name}: 1d12h")).unwrap();
+            assert_eq!(values.duration(name), Duration::from_hours(36), "{name}");
+        }
+    }
+}

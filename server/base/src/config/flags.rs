@@ -9,8 +9,11 @@
 use std::collections::BTreeMap;
 
 use super::feature_gates::FeatureGates;
-use super::go_values::{IntegerError, parse_bool, parse_duration, parse_signed, parse_unsigned};
-use super::table::{self, Flag, Kind};
+use super::go_values::{
+    IntegerError, parse_bool, parse_duration, parse_duration_with_days, parse_signed,
+    parse_unsigned,
+};
+use super::table::{self, Flag, Kind, Support};
 use super::url::Url;
 
 /// Flag values by name, as set from one or more sources.
@@ -88,7 +91,7 @@ impl Values {
     /// Sets a flag after checking the value's grammar; the error is the reason
     /// alone. An empty list of URLs leaves the default, as it does with etcd.
     pub(crate) fn set(&mut self, flag: &'static Flag, value: &str) -> Result<(), String> {
-        check(flag.kind, value)?;
+        check(flag, value)?;
         let value = match flag.kind {
             Kind::Urls if value.is_empty() => flag.default,
             _ => value,
@@ -144,7 +147,7 @@ impl Values {
 
     /// A duration flag; negative ones count as zero.
     pub(crate) fn duration(&self, name: &str) -> std::time::Duration {
-        match parse_duration(self.text(name)) {
+        match parse_duration_with_days(self.text(name)) {
             Some((false, duration)) => duration,
             _ => std::time::Duration::ZERO,
         }
@@ -176,8 +179,8 @@ fn strip_dashes(argument: &str) -> Result<Option<&str>, FlagError> {
     Ok(Some(name))
 }
 
-fn check(kind: Kind, value: &str) -> Result<(), String> {
-    match kind {
+fn check(flag: &Flag, value: &str) -> Result<(), String> {
+    match flag.kind {
         Kind::Text | Kind::Ignored => Ok(()),
         Kind::Bool => parse_bool(value)
             .map(drop)
@@ -185,6 +188,9 @@ fn check(kind: Kind, value: &str) -> Result<(), String> {
         Kind::Unsigned => parse_unsigned(value).map(drop).map_err(integer_reason),
         Kind::Signed => parse_signed(value).map(drop).map_err(integer_reason),
         Kind::Unsigned32 => check_unsigned32(value),
+        Kind::Duration if flag.support == Support::QuoinOnly => parse_duration_with_days(value)
+            .map(drop)
+            .ok_or_else(|| "parse error".to_owned()),
         Kind::Duration => parse_duration(value)
             .map(drop)
             .ok_or_else(|| "parse error".to_owned()),

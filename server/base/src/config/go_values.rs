@@ -58,6 +58,11 @@ pub(crate) fn parse_signed(text: &str) -> Result<i64, IntegerError> {
 /// Parses a Go duration. Negative ones are accepted and clamped to zero by the
 /// caller's choice, hence the sign is returned.
 pub fn parse_duration(text: &str) -> Option<(bool, Duration)> {
+    parse_duration_with_days(text).filter(|_| !text.contains('d'))
+}
+
+/// Like [`parse_duration`], with the unit `d` of 24 hours too. For the flags that etcd lacks.
+pub(super) fn parse_duration_with_days(text: &str) -> Option<(bool, Duration)> {
     let (negative, rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
         None => (false, text.strip_prefix('+').unwrap_or(text)),
@@ -68,7 +73,7 @@ pub fn parse_duration(text: &str) -> Option<(bool, Duration)> {
     Some((negative && rest != "0", duration))
 }
 
-/// Parses a Go duration that has no sign, up to [`Duration::MAX`].
+/// Parses a Go duration that has no sign and may begin with days, up to [`Duration::MAX`].
 pub fn parse_unsigned_duration(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
@@ -79,7 +84,7 @@ pub fn parse_unsigned_duration(text: &str) -> Option<Duration> {
     let mut nanoseconds: u128 = 0;
     let mut rest = text;
     while !rest.is_empty() {
-        let (part, after) = duration_part(rest)?;
+        let (part, after) = duration_part(rest).filter(|(_, after)| !after.contains('d'))?;
         nanoseconds = nanoseconds.checked_add(part)?;
         rest = after;
     }
@@ -138,6 +143,7 @@ fn duration_part(text: &str) -> Option<(u128, &str)> {
         "s" => 1_000_000_000,
         "m" => 60_000_000_000,
         "h" => 3_600_000_000_000,
+        "d" => 86_400_000_000_000,
         _ => return None,
     };
     let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));

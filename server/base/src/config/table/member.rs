@@ -299,7 +299,7 @@ pub(super) const ARCHIVE: &[Flag] = &[
         "archive-retention",
         Duration,
         "336h",
-        "How far back the archive reaches, in hours or less (no unit d); 0 deletes nothing.",
+        "How far back the archive reaches, such as 36h or 14d; 0 deletes nothing.",
     ),
 ];
 
