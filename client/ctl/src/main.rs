@@ -34,6 +34,7 @@ use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 
 fn main() -> ExitCode {
+    quoin_archive::storage::print_retries(complain);
     match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

@@ -19,6 +19,7 @@ mod address;
 mod authority;
 mod auto;
 mod certificate;
+mod client_config;
 mod connector;
 mod credentials;
 mod error;

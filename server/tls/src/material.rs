@@ -87,6 +87,10 @@ impl Authorities {
         Ok(())
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.certificates.is_empty()
+    }
+
     /// The certificates with this encoded subject.
     pub(crate) fn named(&self, name: &[u8]) -> impl Iterator<Item = &[u8]> {
         let named = self

@@ -43,12 +43,15 @@ pub(crate) struct Verifier {
 impl Verifier {
     /// A verifier of a server reached as `host`, or of a client, with the files as they are now.
     pub(crate) async fn new(credentials: &Credentials, host: Option<&str>) -> Arc<Self> {
-        let (other, verifies) = match host {
-            Some(_) => (Side::Server, !credentials.settings().skip_verify),
-            None => (Side::Client, credentials.settings().verifies_clients()),
-        };
+        let (_, verifies) = other_side(credentials, host);
         credentials.refresh_for(verifies).await;
-        Arc::new(Self {
+        Arc::new(Self::as_loaded(credentials, host))
+    }
+
+    /// Like [`Self::new`], with the files as of the last refresh.
+    pub(crate) fn as_loaded(credentials: &Credentials, host: Option<&str>) -> Self {
+        let (other, verifies) = other_side(credentials, host);
+        Self {
             credentials: credentials.clone(),
             other,
             host: host.map(str::to_owned),
@@ -56,7 +59,7 @@ impl Verifier {
             presented: OnceLock::new(),
             refusal: OnceLock::new(),
             serials: Mutex::default(),
-        })
+        }
     }
 
     /// After a successful handshake: the other side's certificate, if it was verified.
@@ -133,6 +136,14 @@ impl Verifier {
             .loaded
             .provider
             .signature_verification_algorithms
+    }
+}
+
+/// The other side's role, and whether its certificate is verified.
+fn other_side(credentials: &Credentials, host: Option<&str>) -> (Side, bool) {
+    match host {
+        Some(_) => (Side::Server, !credentials.settings().skip_verify),
+        None => (Side::Client, credentials.settings().verifies_clients()),
     }
 }
 

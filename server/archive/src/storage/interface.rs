@@ -8,7 +8,8 @@ const COPY_BYTES: usize = 64 << 10;
 ///
 /// Calls block, and any number of threads may make them at once. Every call, also of an
 /// [`Upload`], fails if the storage makes no progress for a bounded time: the caller may hold a
-/// view of the store meanwhile. No error text holds a secret.
+/// view of the store meanwhile. A bucket retries for minutes, unless a
+/// [`Supervisor`](super::Supervisor) ends that. No error text holds a secret.
 pub trait Storage: Debug + Send + Sync {
     /// Begins an object, which appears or replaces another of that name at [`Upload::finish`].
     fn create(&self, name: &str) -> io::Result<Box<dyn Upload>>;

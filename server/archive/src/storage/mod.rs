@@ -9,8 +9,10 @@ mod open;
 mod s3;
 #[cfg(test)]
 mod tests;
+mod waiting;
 mod watchdog;
 
 pub use interface::{Storage, Upload};
 pub use memory::Memory;
 pub use open::{open, open_with};
+pub use waiting::{Supervisor, print_retries, supervised};

@@ -44,6 +44,10 @@ pub struct BucketLocation {
     pub is_virtual_hosted: bool,
     /// `credentials=metadata`: the cloud's metadata service may be asked for credentials.
     pub asks_metadata: bool,
+    /// `sse=AES256`, `aws:kms` or `aws:kms:dsse`: the server-side encryption that uploads ask for.
+    pub sse: Option<String>,
+    /// `sse-kms-key-id=ID`, a key's id, alias or ARN. Alone, it implies `sse=aws:kms`.
+    pub sse_kms_key_id: Option<String>,
 }
 
 /// Why a text is no archive's URL.
@@ -70,7 +74,8 @@ pub enum ArchiveUrlError {
     /// An unknown option or value.
     #[error(
         "the URL has an unknown option or value; s3:// takes endpoint=http(s)://HOST, \
-         region=NAME, profile=NAME, addressing=virtual and credentials=metadata"
+         region=NAME, profile=NAME, addressing=virtual, credentials=metadata, and sse=AES256 or \
+         sse=aws:kms with an optional sse-kms-key-id=ID"
     )]
     Option,
 }
@@ -133,11 +138,17 @@ impl BucketLocation {
             let (name, value) = option.split_once('=').ok_or(ArchiveUrlError::Option)?;
             location.set(name, decode(value)?)?;
         }
+        if location.sse_kms_key_id.is_some()
+            && location.sse.get_or_insert_with(|| "aws:kms".into()) == "AES256"
+        {
+            return Err(ArchiveUrlError::Option);
+        }
         Ok(location)
     }
 
     fn set(&mut self, name: &str, value: String) -> Result<(), ArchiveUrlError> {
         let is_http = value.starts_with("http://") || value.starts_with("https://");
+        let is_word = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic());
         match (name, value.as_str()) {
             ("endpoint", _) if value.contains('@') => return Err(ArchiveUrlError::Credentials),
             ("endpoint", _) if is_http && !value.contains('?') => self.endpoint = Some(value),
@@ -145,6 +156,8 @@ impl BucketLocation {
             ("profile", _) if !value.is_empty() => self.profile = Some(value),
             ("addressing", "virtual" | "path") => self.is_virtual_hosted = value == "virtual",
             ("credentials", "metadata") => self.asks_metadata = true,
+            ("sse", "AES256" | "aws:kms" | "aws:kms:dsse") => self.sse = Some(value),
+            ("sse-kms-key-id", _) if is_word => self.sse_kms_key_id = Some(value),
             _ => return Err(ArchiveUrlError::Option),
         }
         Ok(())
@@ -202,6 +215,12 @@ mod tests {
             ),
             ("s3://host:9000/b", ArchiveUrlError::Bucket),
             ("s3://b/p/../q", ArchiveUrlError::Prefix),
+            ("s3://b?sse=yes", ArchiveUrlError::Option),
+            ("s3://b?sse-kms-key-id=", ArchiveUrlError::Option),
+            (
+                "s3://b?sse-kms-key-id=k&sse=AES256",
+                ArchiveUrlError::Option,
+            ),
             ("s3://b?secret=s", ArchiveUrlError::Option),
         ] {
             assert_eq!(parse(text), Err(error), "{text}");

@@ -1,8 +1,9 @@
 //! The leader's blocking work, on threads of low priority that end with its term.
 
 use std::time::{Duration, Instant};
-use std::{cell::Cell, io, sync::Arc};
+use std::{cell::Cell, io, rc::Rc, sync::Arc};
 
+use quoin_archive::storage::{Supervisor, supervised};
 use quoin_archive::{Object, Stamp, Timeline, Writer};
 use quoin_base::blocking;
 use quoin_store::mvcc::{Feed, ReadTransaction, change_set::Position};
@@ -57,7 +58,9 @@ impl Worker {
         work: impl FnOnce(Self) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let worker = self.clone();
-        let done = blocking::run_at_low_priority("archive", move || work(worker));
+        let done = blocking::run_at_low_priority("archive", move || {
+            supervised(Rc::new(worker.clone()), || work(worker))
+        });
         done.await.ok_or(Error::Thread)?
     }
 
@@ -112,7 +115,9 @@ impl Worker {
         self.run(move |worker| {
             let (began, throttle) = (Instant::now(), Throttle::new(worker.clone(), state.records));
             let write = |writer: Writer<'_>| writer.base(base, &state.export, &state.layout);
-            let base = worker.upload(&timeline, &|| throttle.step(), write)?;
+            let throttle = Rc::new(throttle);
+            let upload = || worker.upload(&timeline, &|| throttle.step(), write);
+            let base = supervised(Rc::clone(&throttle) as _, upload)?;
             tracing::info!(revision, took = ?began.elapsed(), "uploaded a base to the archive");
             Ok(base)
         })
@@ -177,5 +182,26 @@ impl Throttle {
         }
         self.step_began.set(Instant::now());
         self.worker.check_term()
+    }
+}
+
+impl Supervisor for Worker {
+    fn check(&self) -> io::Result<()> {
+        self.check_term()
+    }
+
+    fn note_failure(&self) {
+        self.archive.figures.lock().failures_count += 1;
+    }
+}
+
+/// A base keeps its blocks on disk while it waits for the bucket, too.
+impl Supervisor for Throttle {
+    fn check(&self) -> io::Result<()> {
+        self.step()
+    }
+
+    fn note_failure(&self) {
+        self.worker.note_failure();
     }
 }

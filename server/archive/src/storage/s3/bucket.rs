@@ -7,8 +7,8 @@ use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::{ListResult, ObjectStore, ObjectStoreExt, path::Path};
 use quoin_base::config::BucketLocation;
 
-use super::driver::{Driver, TIMEOUT};
 use super::{client, download::ObjectDownload, upload::ObjectUpload};
+use super::{driver::Driver, failure::Kind, retry::Limits};
 use crate::storage::{Storage, Upload};
 
 /// A quarter of S3's limit, so that a server which deletes one by one answers within the timeout.
@@ -31,10 +31,18 @@ impl Bucket {
         location: &BucketLocation,
         variables: &[(String, String)],
     ) -> io::Result<Self> {
-        let client = client::build(location, variables).map_err(io::Error::other)?;
+        Self::with_limits(location, variables, Limits::default())
+    }
+
+    pub(super) fn with_limits(
+        location: &BucketLocation,
+        variables: &[(String, String)],
+        limits: Limits,
+    ) -> io::Result<Self> {
+        let (client, keys) = client::build(location, variables)?;
         let slash = if location.prefix.is_empty() { "" } else { "/" };
         Ok(Self {
-            driver: Arc::new(Driver::new(client)),
+            driver: Arc::new(Driver::new(client, keys, limits)),
             prefix: location.prefix.clone() + slash,
         })
     }
@@ -60,10 +68,12 @@ impl Bucket {
                 page_token: token.take(),
                 ..PaginatedListOptions::default()
             };
-            let prefix = prefix.clone();
-            let page = self.driver.call(TIMEOUT, |s3| async move {
-                s3.list_paginated(Some(&prefix), options).await
-            })?;
+            let input = (prefix.clone(), options);
+            let page = self
+                .driver
+                .call(&input, |s3, (prefix, options)| async move {
+                    s3.list_paginated(Some(&prefix), options).await
+                })?;
             match highest_key(&page.result) {
                 Some(key) if key > highest => highest = key,
                 Some(_) => return Err(io::Error::other("S3 repeats keys, or lists them unsorted")),
@@ -106,17 +116,20 @@ impl Storage for Bucket {
 
     fn exists(&self, name: &str) -> io::Result<bool> {
         let key = self.key(name)?;
-        let mut is_there = self
+        match self
             .driver
-            .call(TIMEOUT, |s3| async move { Ok(s3.head(&key).await.is_ok()) })?;
-        if !is_there {
-            // A failed HEAD has no body that tells a missing key from a missing bucket.
-            let key = self.key(name)?;
-            self.pages(name, "", &mut |page| {
-                is_there |= page.objects.iter().any(|object| object.location == key);
-                ControlFlow::Continue(())
-            })?;
+            .call(&key, |s3, key| async move { s3.head(&key).await })
+        {
+            Ok(_) => return Ok(true),
+            // A refused HEAD has no body that tells a missing key from a missing bucket.
+            Err(failure) if failure.kind == Kind::Final => {}
+            Err(failure) => return Err(failure.into()),
         }
+        let mut is_there = false;
+        self.pages(name, "", &mut |page| {
+            is_there |= page.objects.iter().any(|object| object.location == key);
+            ControlFlow::Continue(())
+        })?;
         Ok(is_there)
     }
 
@@ -154,10 +167,10 @@ impl Storage for Bucket {
     fn delete(&self, names: &[String]) -> io::Result<()> {
         names.chunks(DELETED_AT_ONCE).try_for_each(|names| {
             let keys: io::Result<Vec<_>> = names.iter().map(|name| self.key(name)).collect();
-            let keys = stream::iter(keys?).map(Ok).boxed();
-            self.driver.call(TIMEOUT, |s3| {
-                s3.delete_stream(keys).map_ok(drop).try_collect()
-            })
+            Ok(self.driver.call(&keys?, |s3, keys| {
+                let keys = stream::iter(keys).map(Ok).boxed();
+                s3.delete_stream(keys).map_ok(drop).try_collect::<()>()
+            })?)
         })
     }
 }

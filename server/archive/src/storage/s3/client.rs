@@ -3,71 +3,71 @@
 //! A builder that has no credentials asks the metadata service, so every kind of [`Credentials`]
 //! but `Metadata` must give it complete ones.
 
-use std::io::{self, Read};
-use std::{fs::File, sync::Arc, time::Duration};
+use std::{io, path::PathBuf, sync::Arc};
 
-use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential, Checksum};
-use object_store::{BackoffConfig, CredentialProvider, RetryConfig, StaticCredentialProvider};
+use object_store::RetryConfig;
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
+use parking_lot::Mutex;
 use quoin_base::config::BucketLocation;
-use reqwest::Certificate;
 
-use super::settings::{Credentials, Settings, SettingsError, Sources};
-use super::{failure, transport::Connector};
-
-/// A bundle of all public authorities has about 250 KiB.
-const FILE_BYTES_MAX: u64 = 4 << 20;
-
-/// Bridges a dropped connection or a throttled request. The leader retries through an outage.
-const RETRIES: RetryConfig = RetryConfig {
-    backoff: BackoffConfig {
-        init_backoff: Duration::from_millis(100),
-        max_backoff: Duration::from_secs(1),
-        base: 3.0,
-    },
-    max_retries: 4,
-    // A download may resume however long it has run; the driver has the timeouts.
-    retry_timeout: Duration::MAX,
-};
-
-/// Reads the profile's keys for each request, so that a rotation takes effect.
-#[derive(Debug)]
-struct ProfileKeys(Sources);
+use super::keys::{Issuer, Keys};
+use super::settings::{Credentials, Settings, SettingsError, Sources, read_file};
+use super::{checksum::ContentMd5, refusal::Service, transport::Transport};
 
 pub(super) fn build(
     location: &BucketLocation,
     variables: &[(String, String)],
-) -> Result<AmazonS3, SettingsError> {
+) -> io::Result<(AmazonS3, Arc<Keys>)> {
     let sources = Sources::new(location, variables);
-    let settings = sources.resolve(&read_file)?;
-    let is_plain = settings
-        .endpoint
-        .as_ref()
-        .is_some_and(|url| url.starts_with("http://"));
-    let roots = roots(&settings, is_plain)?;
-    let mut builder = addressed(settings.endpoint)
-        .with_allow_http(is_plain)
-        .with_http_connector(Connector { roots })
-        .with_retry(RETRIES)
+    let settings = sources.resolve(&read_file).map_err(io::Error::other)?;
+    let mut transport = Transport::new(trust(&settings).map_err(io::Error::other)?)?;
+    let mut builder = addressed(settings.endpoint.clone())
+        // The driver retries, and signs each attempt with the credentials of that moment.
+        .with_retry(RetryConfig {
+            max_retries: 0,
+            ..RetryConfig::default()
+        })
         .with_bucket_name(&location.bucket)
-        .with_region(settings.region)
+        .with_region(&settings.region)
         .with_virtual_hosted_style_request(location.is_virtual_hosted);
-    builder = match settings.credentials {
-        Credentials::Variables(keys) => {
-            builder.with_credentials(Arc::new(StaticCredentialProvider::new(keys)))
+    let issued = |service, options: Vec<_>| {
+        let mut transport = transport.clone();
+        transport.service = service;
+        let mut builder = builder.clone().with_http_connector(transport);
+        for (key, value) in options {
+            builder = builder.with_config(key, value);
         }
-        Credentials::Profile(_) => builder.with_credentials(Arc::new(ProfileKeys(sources))),
-        Credentials::WebIdentity(options) | Credentials::Metadata(options) => {
-            options.into_iter().fold(builder, |builder, (key, value)| {
-                builder.with_config(key, value)
-            })
-        }
+        Keys::Issued(Box::new(Issuer {
+            service,
+            builder,
+            provider: Mutex::default(),
+        }))
     };
-    builder
-        .build()
-        .map_err(|error| SettingsError::Tls(failure::innermost(&error)))
+    let keys = Arc::new(match settings.credentials {
+        Credentials::Variables(keys) => Keys::Fixed(Arc::new(keys)),
+        Credentials::Profile(_) => Keys::Profile(Box::new(sources)),
+        Credentials::WebIdentity(options) => issued(Service::Sts, options),
+        Credentials::Metadata(options) => issued(Service::Metadata, options),
+    });
+    transport.checksum = settings.endpoint.is_some().then(|| ContentMd5 {
+        keys: Arc::clone(&keys),
+        region: settings.region,
+    });
+    for (key, value) in [
+        ("aws_server_side_encryption", &location.sse),
+        ("aws_sse_kms_key_id", &location.sse_kms_key_id),
+    ] {
+        if let Some(value) = value {
+            builder = builder.with_config(key.parse()?, value);
+        }
+    }
+    let builder = builder
+        .with_http_connector(transport)
+        .with_credentials(Arc::clone(&keys) as _);
+    Ok((builder.build()?, keys))
 }
 
-/// AWS requires a checksum on uploads to a bucket with Object Lock. Other servers may reject one.
+/// Object Lock requires a checksum. AWS takes the signature's SHA-256; others get [`ContentMd5`].
 pub(super) fn addressed(endpoint: Option<String>) -> AmazonS3Builder {
     match endpoint {
         Some(endpoint) => AmazonS3Builder::new().with_endpoint(endpoint),
@@ -75,45 +75,22 @@ pub(super) fn addressed(endpoint: Option<String>) -> AmazonS3Builder {
     }
 }
 
-fn roots(settings: &Settings, is_plain: bool) -> Result<Option<Vec<Certificate>>, SettingsError> {
-    let Some(path) = &settings.ca_bundle else {
-        // Loading the system's roots fails on a host that has none.
-        let needs_tls = !is_plain || matches!(settings.credentials, Credentials::WebIdentity(_));
-        return Ok((!needs_tls).then(Vec::new));
+fn trust(settings: &Settings) -> Result<quoin_tls::Credentials, SettingsError> {
+    let tls = quoin_tls::Settings {
+        trusted_ca: settings
+            .ca_bundle
+            .as_ref()
+            .map(|it| PathBuf::from(it).into()),
+        ..quoin_tls::Settings::default()
     };
-    let bundle = read_file(path).map_err(|error| SettingsError::File(path.clone(), error))?;
-    let roots = Certificate::from_pem_bundle(bundle.as_bytes()).unwrap_or_default();
-    if roots.is_empty() {
-        return Err(SettingsError::Bundle(path.clone()));
+    let trust = quoin_tls::Credentials::load(tls).map_err(SettingsError::Bundle)?;
+    let needs_tls = matches!(settings.credentials, Credentials::WebIdentity(_))
+        || settings
+            .endpoint
+            .as_ref()
+            .is_none_or(|url| url.starts_with("https://"));
+    if needs_tls && !trust.has_authorities() {
+        return Err(SettingsError::NoAuthorities);
     }
-    Ok(Some(roots))
-}
-
-fn read_file(path: &str) -> io::Result<String> {
-    let mut content = Vec::new();
-    File::open(path)?
-        .take(FILE_BYTES_MAX + 1)
-        .read_to_end(&mut content)?;
-    if content.len() as u64 > FILE_BYTES_MAX {
-        return Err(io::ErrorKind::FileTooLarge.into());
-    }
-    Ok(String::from_utf8_lossy(&content).into_owned())
-}
-
-#[async_trait::async_trait]
-impl CredentialProvider for ProfileKeys {
-    type Credential = AwsCredential;
-
-    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let sources = self.0.clone();
-        let read = move || match sources.resolve(&read_file)?.credentials {
-            Credentials::Profile(keys) => Ok(Arc::new(keys)),
-            _ => Err(SettingsError::NoCredentials),
-        };
-        let keys = tokio::task::spawn_blocking(read).await?;
-        keys.map_err(|error| object_store::Error::Generic {
-            store: "S3",
-            source: Box::new(error),
-        })
-    }
+    Ok(trust)
 }

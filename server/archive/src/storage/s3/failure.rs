@@ -1,71 +1,118 @@
-//! Turns `object_store`'s errors into short ones without secrets.
+//! A failed request, with a short text that holds no secret.
 //!
-//! Its texts quote whole responses, in which servers echo session tokens and signatures. Only the
-//! status and the error's code are kept, and the original is not kept as a source.
+//! `object_store`'s texts quote whole responses, in which servers echo session tokens and
+//! signatures. So the original is not kept as a source.
 
-use std::error::Error;
-use std::io::{self, ErrorKind};
+use std::{error::Error, io, time::Duration};
 
-use object_store::{RetryError, client::HttpError};
+use object_store::client::{HttpError, HttpErrorKind};
 
-use super::settings::SettingsError;
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{text}")]
+pub(super) struct Failure {
+    pub(super) kind: Kind,
+    pub(super) text: String,
+    /// The server's `Retry-After`.
+    pub(super) asked_pause: Duration,
+}
 
-const CODE_BYTES_MAX: usize = 48;
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// The server throttles, or asks for the request again.
+    Busy,
+    /// The server reports an error of its own.
+    Internal,
+    /// A connection failed or broke.
+    Unreachable,
+    /// No byte has moved within the timeout.
+    Stalled,
+    /// The credentials cannot be had, or are not valid any more.
+    Credentials,
+    /// The server says that the bucket lacks the key.
+    NoKey,
+    /// The multipart upload was completed or aborted.
+    NoUpload,
+    /// The object has no byte at the offset.
+    PastEnd,
+    /// The object is not the one whose download began.
+    Replaced,
+    /// Any other failure that a retry would repeat.
+    Final,
+}
 
-/// The kind is `NotFound` only if the server says that the bucket lacks the key.
-pub(super) fn describe(error: &object_store::Error) -> io::Error {
-    if causes(error).any(|cause| cause.is::<SettingsError>()) {
-        return innermost(error);
+impl Failure {
+    pub(super) fn new(kind: Kind, text: impl Into<String>) -> Self {
+        Self {
+            kind,
+            text: text.into(),
+            asked_pause: Duration::ZERO,
+        }
     }
-    if causes(error).any(|cause| cause.is::<HttpError>()) {
-        return io::Error::other(format!("the request to S3 failed: {}", innermost(error)));
-    }
-    if let Some(refusal) = causes(error).find_map(|cause| cause.downcast_ref::<RetryError>()) {
-        // What is left without a status is a redirect that names no location.
-        let status = refusal.status().map_or(301, |status| status.as_u16());
-        return refused(
-            status,
-            code(refusal.body().unwrap_or_default(), "<Code>", '<'),
-        );
-    }
-    // The other errors have private types. They quote the server only after a colon.
-    let text = error.source().unwrap_or(error).to_string();
-    match code(&text, "(code: ", ')') {
-        None => io::Error::other(text.split(':').next().unwrap_or_default()),
-        // One key of a bulk deletion failed.
-        code => refused(200, code),
+
+    /// `peer` names the service and its host.
+    pub(super) fn of_connection(peer: &str, error: reqwest::Error) -> Self {
+        use rustls::{CertificateError::Other, Error as Tls};
+        // The URL of a request to STS holds the token.
+        let error = error.without_url();
+        let cause = causes(&error).last().unwrap_or(&error);
+        let problem = match find(&error) {
+            Some(Tls::InvalidCertificate(Other(reason))) => format!(
+                "{reason}; check the endpoint, or set AWS_CA_BUNDLE to a file with the server's \
+                 certificate or its CA"
+            ),
+            Some(Tls::InvalidMessage(_)) => {
+                "the server does not speak TLS; check the endpoint's scheme and port".to_owned()
+            }
+            _ if error.is_connect() && error.is_timeout() => {
+                "connecting timed out; check the endpoint and the network".to_owned()
+            }
+            _ if error.is_connect() => format!("{cause}; check the endpoint and the network"),
+            _ => cause.to_string(),
+        };
+        Self::new(
+            Kind::Unreachable,
+            format!("the request to {peer} failed: {problem}"),
+        )
     }
 }
 
-/// The root cause's text, unfiltered. Callers must know that it includes no response body.
-pub(super) fn innermost(error: &object_store::Error) -> io::Error {
-    io::Error::other(causes(error).last().unwrap_or(error).to_string())
+impl From<Failure> for io::Error {
+    fn from(failure: Failure) -> Self {
+        let kind = match failure.kind {
+            Kind::NoKey => io::ErrorKind::NotFound,
+            Kind::Stalled => io::ErrorKind::TimedOut,
+            _ => io::ErrorKind::Other,
+        };
+        Self::new(kind, failure)
+    }
+}
+
+impl From<Failure> for HttpError {
+    fn from(failure: Failure) -> Self {
+        Self::new(HttpErrorKind::Unknown, failure)
+    }
+}
+
+impl From<Failure> for object_store::Error {
+    fn from(failure: Failure) -> Self {
+        Self::Generic {
+            store: "S3",
+            source: Box::new(failure),
+        }
+    }
+}
+
+/// The first cause of this type.
+pub(super) fn find<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
+    causes(error).find_map(|cause| cause.downcast_ref())
 }
 
 fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
-    std::iter::successors(Some(error), |&cause| cause.source())
-}
-
-fn code<'a>(text: &'a str, before: &str, after: char) -> Option<&'a str> {
-    let code = text.split_once(before)?.1.split_once(after)?.0;
-    let is_word = code.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    (is_word && code.len() <= CODE_BYTES_MAX).then_some(code)
-}
-
-fn refused(status: u16, code: Option<&str>) -> io::Error {
-    let code = code.unwrap_or("an error");
-    let advice = match (status, code) {
-        (_, "NoSuchKey") => return io::Error::new(ErrorKind::NotFound, "no such object"),
-        (_, "NoSuchBucket") => "; create the bucket, or check its name",
-        (_, "NoSuchUpload") => "; check the lifecycle rule for unfinished uploads",
-        (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch") => "; check the key and its secret",
-        (_, "ExpiredToken" | "InvalidToken") => "; renew the session token",
-        (_, "RequestTimeTooSkewed") => "; check this machine's clock",
-        (300..=399, _) => "; redirects are not followed, so check the region and the endpoint",
-        (_, "AuthorizationHeaderMalformed") => "; check the region",
-        (401 | 403, _) | (_, "AccessDenied") => "; check the credentials and their permissions",
-        (404 | 405, _) => "; check the endpoint and the bucket's name",
-        _ => "",
-    };
-    io::Error::other(format!("S3 answered {code} (HTTP {status}){advice}"))
+    // The `source` of an `io::Error` skips the error that it wraps.
+    std::iter::successors(Some(error), |&cause| {
+        match cause.downcast_ref::<io::Error>() {
+            Some(wrapper) => wrapper.get_ref().map(|inner| inner as _),
+            None => cause.source(),
+        }
+    })
 }

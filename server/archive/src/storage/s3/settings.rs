@@ -2,12 +2,15 @@
 //!
 //! Nothing here touches the network, and files are read through a function of the caller.
 
-use std::{collections::BTreeMap, fmt, io};
+use std::io::{self, Read};
+use std::{collections::BTreeMap, fmt, fs::File};
 
 use object_store::aws::{AmazonS3ConfigKey as Key, AwsCredential};
 use quoin_base::config::BucketLocation;
 
-use super::profile::section;
+use super::profile::{Flaw, flaw, section};
+
+const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Properties of a profile that name another identity than its keys or the machine's role.
 const UNSUPPORTED: [&str; 4] = [
@@ -72,6 +75,8 @@ pub(super) enum SettingsError {
          option credentials=metadata to the URL"
     )]
     NoCredentials,
+    #[error("this user may not read {0}, so there are {rest}", rest = Self::NoCredentials)]
+    Forbidden(String),
     #[error("the credentials for S3 are incomplete: set {0} too")]
     Incomplete(&'static str),
     #[error("no credentials for S3: AWS_EC2_METADATA_DISABLED is true; unset it, or give keys")]
@@ -88,10 +93,19 @@ pub(super) enum SettingsError {
     Region,
     #[error("cannot read {0}: {1}")]
     File(String, io::Error),
-    #[error("the CA bundle {0} has no certificates in PEM")]
-    Bundle(String),
-    #[error("cannot set up TLS for S3 ({0}); install CA certificates or set AWS_CA_BUNDLE")]
-    Tls(io::Error),
+    #[error(
+        "no credentials for S3: the credentials file {path} {flaw}; it needs the lines \
+         [{profile}], aws_access_key_id = ID and aws_secret_access_key = SECRET"
+    )]
+    Malformed {
+        path: String,
+        profile: String,
+        flaw: Flaw,
+    },
+    #[error("cannot use the CA bundle for S3: {0}")]
+    Bundle(quoin_tls::LoadError),
+    #[error("cannot set up TLS for S3; install CA certificates or set AWS_CA_BUNDLE")]
+    NoAuthorities,
 }
 
 impl Sources {
@@ -110,7 +124,9 @@ impl Sources {
     }
 
     pub(super) fn resolve(&self, read: ReadFile<'_>) -> Result<Settings, SettingsError> {
-        let profile = self.profile(read)?;
+        let profile = self
+            .profile(read)
+            .map_err(|error| self.explain(error, read))?;
         let setting = |option: Option<&String>, variables: &[&str], properties: &[&str]| {
             let variable = variables.iter().find_map(|name| self.variables.get(*name));
             let property = properties.iter().find_map(|name| profile.get(*name));
@@ -139,7 +155,9 @@ impl Sources {
                 .map(|text| self.endpoint(&text).ok_or(SettingsError::Endpoint))
                 .transpose()?,
             ca_bundle: setting(None, &["AWS_CA_BUNDLE"], &["ca_bundle"]),
-            credentials: self.credentials(&profile)?,
+            credentials: self
+                .credentials(&profile)
+                .map_err(|error| self.explain(error, read))?,
         })
     }
 
@@ -157,14 +175,53 @@ impl Sources {
         })
     }
 
-    /// The chosen profile, merged from both files.
-    fn profile(&self, read: ReadFile<'_>) -> Result<Properties, SettingsError> {
+    /// Blames the credentials file for missing keys, if there is one. A file that yields keys is
+    /// never refused, whatever else it holds.
+    fn explain(&self, error: SettingsError, read: ReadFile<'_>) -> SettingsError {
+        use SettingsError::{Incomplete, NoCredentials, NoProfile};
+        let Some((path, _)) = self.path("AWS_SHARED_CREDENTIALS_FILE", "credentials") else {
+            return error;
+        };
+        let flaw = match (&error, read(&path).map(|text| flaw(&text))) {
+            (NoCredentials, Err(cause)) if cause.kind() == io::ErrorKind::PermissionDenied => {
+                return SettingsError::Forbidden(path);
+            }
+            (NoProfile(_), Ok(Some(flaw))) => flaw,
+            (NoCredentials, Ok(flaw)) => flaw.unwrap_or(Flaw::Lacks("keys")),
+            // The names of variables are in upper case.
+            (Incomplete(name), Ok(flaw)) if name.starts_with("aws_") => {
+                flaw.unwrap_or(Flaw::Lacks(name))
+            }
+            _ => return error,
+        };
+        let profile = self.profile_name().to_owned();
+        SettingsError::Malformed {
+            path,
+            profile,
+            flaw,
+        }
+    }
+
+    fn profile_name(&self) -> &str {
         let chosen = self
             .location
             .profile
             .as_ref()
             .or(self.variables.get("AWS_PROFILE"));
-        let name = chosen.map_or("default", String::as_str);
+        chosen.map_or("default", String::as_str)
+    }
+
+    /// The path of one of AWS's files, and whether it may be absent.
+    fn path(&self, variable: &str, name: &str) -> Option<(String, bool)> {
+        match self.variables.get(variable) {
+            Some(path) => Some((path.clone(), false)),
+            None => Some((format!("{}/.aws/{name}", self.variables.get("HOME")?), true)),
+        }
+    }
+
+    /// The chosen profile, merged from both files.
+    fn profile(&self, read: ReadFile<'_>) -> Result<Properties, SettingsError> {
+        let name = self.profile_name();
         let config = self.file("AWS_CONFIG_FILE", "config", read)?;
         let credentials = self.file("AWS_SHARED_CREDENTIALS_FILE", "credentials", read)?;
         let general = section(&config, &[&format!("profile {name}"), name]);
@@ -188,10 +245,8 @@ impl Sources {
         read: ReadFile<'_>,
     ) -> Result<String, SettingsError> {
         use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied};
-        let (path, is_optional) = match (self.variables.get(variable), self.variables.get("HOME")) {
-            (Some(path), _) => (path.clone(), false),
-            (None, Some(home)) => (format!("{home}/.aws/{name}"), true),
-            (None, None) => return Ok(String::new()),
+        let Some((path, is_optional)) = self.path(variable, name) else {
+            return Ok(String::new());
         };
         read(&path).or_else(|error| match error.kind() {
             // A service often has no home, or no access to it.
@@ -279,6 +334,17 @@ impl fmt::Debug for Sources {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.location.fmt(out)
     }
+}
+
+pub(super) fn read_file(path: &str) -> io::Result<String> {
+    let mut content = Vec::new();
+    File::open(path)?
+        .take(FILE_BYTES_MAX + 1)
+        .read_to_end(&mut content)?;
+    if content.len() as u64 > FILE_BYTES_MAX {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    Ok(String::from_utf8_lossy(&content).into_owned())
 }
 
 fn keys(

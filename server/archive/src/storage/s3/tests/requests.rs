@@ -1,80 +1,13 @@
-//! The bucket against a scripted server on the loopback address. The interop case has a real one.
+//! Single requests, and the errors of wrong answers.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::{fs, net::TcpListener, sync::Arc, thread, time::Duration};
+use std::{fs, io, time::Duration};
 
-use parking_lot::Mutex;
-use quoin_base::config::BucketLocation;
-
-use super::upload::{PART_BYTES, part_bytes};
-use super::{Bucket, client, driver::Driver, transport::RESPONSE_BYTES_MAX};
+use super::server::{EMPTY, Server, keys, limits, refusal, response, with_header};
 use crate::Storage;
-
-const EMPTY: &str = "<ListBucketResult/>";
-
-struct Server {
-    location: BucketLocation,
-    /// The head of each request so far.
-    requests: Arc<Mutex<Vec<String>>>,
-}
-
-impl Server {
-    /// Answers one request with each of `responses`, and all later ones with the last.
-    fn start(responses: &[String]) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let location = BucketLocation {
-            bucket: "b".into(),
-            endpoint: Some(format!("http://{}", listener.local_addr().unwrap())),
-            ..BucketLocation::default()
-        };
-        let requests = Arc::new(Mutex::new(Vec::new()));
-        let (seen, responses) = (Arc::clone(&requests), responses.to_vec());
-        thread::spawn(move || {
-            for (index, stream) in listener.incoming().enumerate() {
-                let (mut stream, mut head) = (BufReader::new(stream.unwrap()), String::new());
-                while stream.read_line(&mut head).unwrap() > 2 {}
-                let length = head
-                    .lines()
-                    .find_map(|line| line.strip_prefix("content-length: "));
-                let mut body = vec![0; length.map_or(0, |text| text.parse().unwrap())];
-                stream.read_exact(&mut body).unwrap();
-                seen.lock().push(head);
-                let response = &responses[index.min(responses.len() - 1)];
-                let _ = stream.get_mut().write_all(response.as_bytes());
-            }
-        });
-        Self { location, requests }
-    }
-
-    fn bucket(&self) -> Bucket {
-        Bucket::open(&self.location, &keys()).unwrap()
-    }
-
-    fn methods(&self) -> Vec<String> {
-        let method = |head: &String| head.split(' ').next().unwrap().to_owned();
-        self.requests.lock().iter().map(method).collect()
-    }
-}
-
-fn keys() -> [(String, String); 3] {
-    ["ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "SESSION_TOKEN"]
-        .map(|name| (format!("AWS_{name}"), "hush".into()))
-}
-
-fn response(status: u16, body: &str) -> String {
-    let length = body.len();
-    format!(
-        "HTTP/1.1 {status} X\r\nconnection: close\r\netag: e\r\n\
-         content-length: {length}\r\n\r\n{body}"
-    )
-}
-
-fn refusal(status: u16, code: &str) -> String {
-    response(
-        status,
-        &format!("<Error><Code>{code}</Code><Token>hush</Token></Error>"),
-    )
-}
+use crate::storage::s3::upload::{PART_BYTES, part_bytes};
+use crate::storage::s3::{
+    Bucket, client, driver::Driver, retry::Limits, transport::RESPONSE_BYTES_MAX,
+};
 
 /// Inside a runtime, as `quoinctl` calls it.
 #[tokio::test]
@@ -84,6 +17,30 @@ async fn a_refusal_is_no_empty_archive_and_quotes_no_secret() {
         (refusal(403, "SignatureDoesNotMatch"), "its secret"),
         (refusal(403, "hush hush"), "permissions"),
         (refusal(301, "PermanentRedirect"), "region"),
+        (refusal(403, "InvalidObjectState"), "cold storage"),
+        (refusal(400, "KMS.DisabledException"), "KMS key"),
+        (refusal(400, "ExpiredToken"), "renew"),
+        (refusal(507, "XMinioStorageFull"), "is full"),
+        (refusal(403, "RequestTimeTooSkewed"), "clock"),
+        (
+            with_header(
+                &refusal(403, "AccessDenied"),
+                "date: Sat, 01 Jan 2000 00:00:00 GMT",
+            ),
+            "ahead of the server's",
+        ),
+        (
+            with_header(&response(301, ""), "x-amz-bucket-region: eu-1"),
+            "region=eu-1",
+        ),
+        (
+            response(400, "<Code>InvalidRegion</Code><Region>eu-1</Region>"),
+            "region=eu-1",
+        ),
+        (
+            response(400, "hush was sent to an HTTPS server"),
+            "https://",
+        ),
         (response(404, "hush"), "endpoint"),
         (response(400, &"x".repeat(RESPONSE_BYTES_MAX + 1)), "limit"),
     ] {
@@ -117,6 +74,13 @@ fn a_web_page_or_an_endless_listing_is_an_error() {
     let cycle = [folder("a-b"), String::new(), folder("a"), folder("a-b")];
     for (pages, problem) in [
         (vec![response(200, "<html></html>")], "no listing"),
+        (
+            vec![response(
+                200,
+                "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>",
+            )],
+            "incomplete",
+        ),
         ((0..4).map(|it| page(it, &cycle[it])).collect(), "repeats"),
         ((0..=1000).map(|it| page(it, "")).collect(), "empty pages"),
     ] {
@@ -195,13 +159,17 @@ fn a_large_download_resumes_where_it_was_cut() {
 
 #[test]
 fn a_request_is_cancelled_at_its_timeout() {
-    let driver = Driver::new(client::build(&Server::start(&[]).location, &keys()).unwrap());
+    let (client, keys) = client::build(&Server::start(&[]).location, &keys()).unwrap();
+    let driver = Driver::new(client, keys, limits());
     let (alive_tx, alive_rx) = std::sync::mpsc::channel::<()>();
-    let result: io::Result<()> = driver.call(Duration::from_millis(1), |_| async move {
+    let result: Result<(), _> = driver.attempt(Duration::from_millis(1), |_| async move {
         let _alive = alive_tx;
         std::future::pending().await
     });
-    assert_eq!(result.unwrap_err().kind(), io::ErrorKind::TimedOut);
+    assert_eq!(
+        io::Error::from(result.unwrap_err()).kind(),
+        io::ErrorKind::TimedOut
+    );
     let ended = alive_rx.recv_timeout(Duration::from_secs(120));
     assert_eq!(ended, Err(std::sync::mpsc::RecvTimeoutError::Disconnected));
 }
@@ -216,11 +184,12 @@ fn a_rotated_file_signs_the_next_request() {
     rotate("first");
     let server = Server::start(&[response(200, EMPTY)]);
     let path = file.path().display().to_string();
-    let bucket = Bucket::open(
-        &server.location,
-        &[("AWS_SHARED_CREDENTIALS_FILE".into(), path)],
-    )
-    .unwrap();
+    let variables = [("AWS_SHARED_CREDENTIALS_FILE".into(), path)];
+    let limits = Limits {
+        request: Duration::ZERO,
+        ..limits()
+    };
+    let bucket = Bucket::with_limits(&server.location, &variables, limits).unwrap();
     for id in ["first", "second"] {
         rotate(id);
         bucket.folders().unwrap();

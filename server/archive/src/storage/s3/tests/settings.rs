@@ -3,10 +3,10 @@
 use std::io;
 
 use object_store::aws::{AmazonS3ConfigKey as Key, AwsCredential};
-use quoin_base::config::{ArchiveLocation, ArchiveUrl};
+use quoin_base::config::{ArchiveLocation, ArchiveUrl, BucketLocation};
 
-use super::client::addressed;
-use super::settings::{Credentials, Settings, SettingsError, Sources};
+use crate::storage::s3::client::addressed;
+use crate::storage::s3::settings::{Credentials, Settings, SettingsError, Sources};
 
 const KEYS: &str = "AWS_ACCESS_KEY_ID=variable AWS_SECRET_ACCESS_KEY=hush";
 
@@ -151,8 +151,46 @@ fn the_instances_role_replaces_no_containers_and_can_be_disabled() {
 }
 
 #[test]
-fn only_the_default_endpoint_gets_checksums() {
+fn only_the_default_endpoint_gets_sha256_checksums() {
     let checksum = |endpoint| addressed(endpoint).get_config_value(&Key::Checksum);
     assert_eq!(checksum(None).unwrap(), "sha256");
     assert_eq!(checksum(Some("http://other".into())), None);
+}
+
+#[test]
+fn a_credentials_file_without_keys_is_named_with_its_flaw() {
+    let variables = [("AWS_SHARED_CREDENTIALS_FILE".into(), "/keys".into())];
+    let sources = Sources::new(&BucketLocation::default(), &variables);
+    for (content, flaw) in [
+        (
+            "# keys\naws_secret_access_key = hush",
+            "line 2 comes before",
+        ),
+        (
+            "[default\naws_secret_access_key = hush",
+            "line 1 is neither",
+        ),
+        (
+            "[default]\naws_secret_access_key: hush=",
+            "line 2 is neither",
+        ),
+        ("export AWS_SECRET_ACCESS_KEY=hush", "line 1 is neither"),
+        ("{\"SecretAccessKey\": \"hush\"}", "line 1 is neither"),
+        ("[profile default]", "line 1 has the word profile"),
+        (
+            "[default]\naws_secret_access_key=hush",
+            "has no aws_access_key_id",
+        ),
+        ("[other]\naws_secret_access_key=hush", "has no keys"),
+        ("", "has no keys"),
+    ] {
+        let text = sources
+            .resolve(&|_| Ok(content.into()))
+            .unwrap_err()
+            .to_string();
+        assert!(
+            text.contains("/keys") && text.contains(flaw) && !text.contains("hush"),
+            "{text}"
+        );
+    }
 }
