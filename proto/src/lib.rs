@@ -16,6 +16,9 @@ mod text;
 /// Quoin. The reply's field `version` names etcd's API, from which clients derive features.
 pub const VERSION_KEY: &str = "quoin-version";
 
+/// The metadata key that a reply to `Maintenance.Status` has while an upgrade is not finalized.
+pub const UPGRADE_PENDING_KEY: &str = "quoin-upgrade-pending";
+
 /// Package mvccpb: key-value pairs and events.
 #[allow(
     missing_docs,

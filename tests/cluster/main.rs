@@ -33,6 +33,7 @@ mod etcd_file;
 mod etcd_peer;
 mod every_metric;
 mod failpoints;
+mod finalize;
 mod force_new_cluster;
 mod gateway;
 mod install_page;

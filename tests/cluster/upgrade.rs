@@ -18,11 +18,11 @@ use tonic::Code;
 use crate::support::{assert_members_agree, get, put};
 
 /// The recordings, by the formats they are in: see `docs/testing.md`.
-fn recordings() -> std::path::PathBuf {
+pub(crate) fn recordings() -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/upgrade")
 }
 
-async fn assert_as_recorded(recorded: &Recorded, member: usize) {
+pub(crate) async fn assert_as_recorded(recorded: &Recorded, member: usize) {
     let differences = recorded.differences(member).await.unwrap();
     assert!(
         differences.is_empty(),
@@ -81,6 +81,11 @@ async fn a_redb_directory_of_format_1_opens_with_everything_it_had() {
     opens_with_everything("v1-redb", &["--backend-engine=redb"]).await;
 }
 
+#[tokio::test]
+async fn a_finalized_directory_opens_with_everything_it_had() {
+    opens_with_everything("v7-redb", &[]).await;
+}
+
 /// Three members that an older build left are started one by one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_format_1_is_started_member_by_member() {
@@ -113,6 +118,7 @@ async fn a_cluster_of_format_1_is_started_member_by_member() {
     recorded.cluster.start_all().unwrap();
     recorded.cluster.wait_ready().await.unwrap();
     assert_members_agree(&recorded.cluster).await;
+    assert!(!crate::finalize::is_finalized(&recorded.cluster));
     users::enable(&recorded.cluster, 1).await.unwrap();
     users::check_enforced(&recorded.cluster, 2).await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! The command lines of make-mirror, check, hashkv and migrate.
+//! The command lines of make-mirror, check, hashkv, migrate and upgrade.
 
 use clap::Command;
 
@@ -81,5 +81,22 @@ pub(crate) fn migrate() -> Command {
         value("target-version", "", "version of etcd, as X.Y; required"),
         switch("force", "accepted and ignored"),
         lock_timeout(),
+    ])
+}
+
+/// `upgrade`
+pub(crate) fn upgrade() -> Command {
+    group("upgrade", "The last step of an upgrade").subcommands([
+        leaf(
+            "status",
+            "Whether it is finalized, and each member's release",
+            "",
+        ),
+        leaf(
+            "finalize",
+            "Turn on the new formats, which rules out a rollback",
+            "",
+        )
+        .arg(switch("yes", "do not ask").short('y')),
     ])
 }

@@ -81,7 +81,12 @@ pub(crate) fn root() -> Command {
         .subcommands(crate::auth_verbs::commands())
         .subcommands(other_commands());
     // Scripts may use these abbreviations, which later verbs would make ambiguous.
-    for (verb, short) in [("txn", "t"), ("endpoint", "en"), ("recover", "re")] {
+    for (verb, short) in [
+        ("txn", "t"),
+        ("endpoint", "en"),
+        ("recover", "re"),
+        ("user", "u"),
+    ] {
         root = root.mut_subcommand(verb, |verb| verb.alias(short));
     }
     for argument in global_flags() {
@@ -338,6 +343,7 @@ fn cluster_commands() -> Vec<Command> {
         crate::move_verbs::command(),
         crate::file_verbs::snapshot(),
         crate::archive_verbs::archive(),
+        crate::tool_verbs::upgrade(),
         group("downgrade", "Going back to an earlier release").subcommands([
             leaf("validate", "Check that it is possible", "version"),
             leaf("enable", "Start", "version"),

@@ -36,15 +36,32 @@ impl Client {
     /// # Errors
     /// As [`Client::status`].
     pub async fn quoin_version(&self) -> Result<Option<String>, Error> {
+        Ok(self.status_with(quoin_proto::VERSION_KEY).await?.1)
+    }
+
+    /// As [`Client::status`], and whether the member waits for an upgrade to be finalized.
+    ///
+    /// # Errors
+    /// As [`Client::status`].
+    pub async fn status_and_pending_upgrade(&self) -> Result<(StatusResponse, bool), Error> {
+        let (status, pending) = self.status_with(quoin_proto::UPGRADE_PENDING_KEY).await?;
+        Ok((status, pending.is_some()))
+    }
+
+    /// The status, and the value of `key` in its metadata.
+    async fn status_with(
+        &self,
+        key: &'static str,
+    ) -> Result<(StatusResponse, Option<String>), Error> {
         let config = &self.core.config;
         let ask = |channel, request| async move {
             let mut client = MaintenanceClient::new(channel)
                 .max_decoding_message_size(config.receive_bytes_max)
                 .max_encoding_message_size(config.send_bytes_max);
             let reply = client.status(request).await?;
-            let value = reply.metadata().get(quoin_proto::VERSION_KEY);
-            let version = value.and_then(|it| it.to_str().ok()).map(str::to_owned);
-            Ok(reply.map(|_| version))
+            let value = reply.metadata().get(key);
+            let value = value.and_then(|it| it.to_str().ok()).map(str::to_owned);
+            Ok(reply.map(|status| (status, value)))
         };
         self.core.unary(Repeat::Always, StatusRequest {}, ask).await
     }

@@ -1,13 +1,15 @@
-//! History, revert, listing, load statistics and links. Quoin only: etcd answers `Unimplemented`.
+//! History, revert, listing, load, links and upgrades. Quoin only: etcd answers `Unimplemented`.
 //!
 //! `proto/definitions/quoin.proto` documents the messages.
 
 use quoin_proto::quoinapipb::quoin_client::QuoinClient;
 use quoin_proto::quoinapipb::topology_client::TopologyClient;
+use quoin_proto::quoinapipb::upgrade_client::UpgradeClient;
 use quoin_proto::quoinapipb::{
-    DiffRequest, DiffResponse, HistoryRequest, HistoryResponse, LinksRequest, LinksResponse,
-    ListRequest, ListResponse, RevertRequest, RevertResponse, RevisionAtRequest,
-    RevisionAtResponse, TopRequest, TopResponse,
+    DiffRequest, DiffResponse, FinalizeRequest, FinalizeResponse, HistoryRequest, HistoryResponse,
+    LinksRequest, LinksResponse, ListRequest, ListResponse, RevertRequest, RevertResponse,
+    RevisionAtRequest, RevisionAtResponse, TopRequest, TopResponse, UpgradeStatusRequest,
+    UpgradeStatusResponse,
 };
 
 use super::call::{calls, send};
@@ -24,6 +26,13 @@ calls! { TopologyClient:
     /// The round trips, sync time and leader priority of the member that answers; it needs no
     /// leader. To ask a certain member, use [`Client::with_endpoints`].
     Always links = links(LinksRequest) -> LinksResponse;
+}
+
+calls! { UpgradeClient:
+    /// Whether the cluster's upgrade is finalized, and which members are not ready for that.
+    Always upgrade_status = status(UpgradeStatusRequest) -> UpgradeStatusResponse;
+    /// Turns on the formats of the members' release. No member can return to an older one then.
+    Always finalize_upgrade = finalize(FinalizeRequest) -> FinalizeResponse;
 }
 
 impl Client {

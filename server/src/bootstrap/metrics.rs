@@ -72,6 +72,7 @@ pub(super) fn connect(
     stage_sources(metrics, &context.node, registry);
     member.on_scrape(digest_gauges);
     alarm_gauges(&member);
+    upgrade_gauge(&member);
     peer_counters(metrics, context);
     Registration(member)
 }
@@ -79,6 +80,18 @@ pub(super) fn connect(
 /// Raises an exported counter to the total that its owner keeps. Scrape hooks run one at a time.
 fn advance(exported: &IntCounter, total: u64) {
     exported.inc_by(total.saturating_sub(exported.get()));
+}
+
+fn upgrade_gauge(member: &Arc<Scraped>) {
+    let weak = Arc::downgrade(member);
+    let is_finalized = |member: Arc<Scraped>| member.context.backend.read().is_finalized();
+    member.context.metrics.add_source(
+        SourceKind::Gauge,
+        "quoin_upgrade_finalized",
+        "1 if the cluster uses the formats of this release, 0 while an upgrade waits for that.",
+        &[],
+        move || f64::from(weak.upgrade().is_some_and(is_finalized)),
+    );
 }
 
 /// An alarm that was disarmed stays as a series of 0. Source: etcd 3.7.

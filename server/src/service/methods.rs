@@ -58,6 +58,7 @@ pub(super) enum ServiceName {
     Quoin,
     Topology,
     Move,
+    Upgrade,
 }
 
 /// What a caller needs while authentication is enforced.
@@ -157,7 +158,7 @@ pub static METHODS: &[Method] = {
     use Permission::{PerMessage, PerRequest, Public, Root, User};
     use ServiceName::{
         Auth, Cluster, Election, Health, Kv, Lease, Lock, Maintenance, Move, Quoin, Repair,
-        Topology,
+        Topology, Upgrade,
     };
     &[
         // A learner serves only serializable ranges; the handler rejects the others.
@@ -262,5 +263,8 @@ pub static METHODS: &[Method] = {
         tonic("/quoinapipb.Move/Act", Move, Root).while_seeding().at(&["quoin/move/act"]),
         tonic("/quoinapipb.Move/Feed", Move, Root).streaming(),
         tonic("/quoinapipb.Move/Announce", Move, Root),
+
+        tonic("/quoinapipb.Upgrade/Status", Upgrade, Root).reading().at(&["quoin/upgrade/status"]),
+        tonic("/quoinapipb.Upgrade/Finalize", Upgrade, Root).at(&["quoin/upgrade/finalize"]),
     ]
 };

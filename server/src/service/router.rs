@@ -26,7 +26,9 @@ use quoin_proto::server::{
         lease_server::LeaseServer, maintenance_server::MaintenanceServer,
     },
     health::health_server::HealthServer,
-    quoinapipb::{quoin_server::QuoinServer, topology_server::TopologyServer},
+    quoinapipb::{
+        quoin_server::QuoinServer, topology_server::TopologyServer, upgrade_server::UpgradeServer,
+    },
     quoinrepairpb::repair_server::RepairServer,
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
@@ -58,6 +60,7 @@ use super::{
         quoin::{QuoinService, Top},
         repair::RepairService,
         topology::TopologyService,
+        upgrade::UpgradeService,
         watch::WatchService,
     },
     loopback::{Answer, Dispatch},
@@ -460,6 +463,9 @@ impl Router {
             ServiceName::Quoin => call!(QuoinServer::from_arc(services.quoin.clone())),
             ServiceName::Repair => call!(RepairServer::from_arc(services.repair.clone())),
             ServiceName::Move => call!(MoveServer::new(MoveService(services.context.clone()))),
+            ServiceName::Upgrade => {
+                call!(UpgradeServer::new(UpgradeService(services.context.clone())))
+            }
             ServiceName::Topology => call!(TopologyServer::from_arc(services.topology.clone())),
         }
     }

@@ -7,6 +7,7 @@
 //! into one here.
 
 use quoin_follow::Refusal;
+use quoin_proto::quoinapipb::MemberRelease;
 use quoin_raft::ReplaceError;
 use quoin_state::{
     agreement::Divergence,
@@ -460,6 +461,13 @@ pub(crate) fn members_outdated(
         feature.description(),
         names.collect::<Vec<_>>().join(", ")
     ))
+}
+
+/// These members are not ready for the finalization of an upgrade.
+pub(crate) fn not_finalized(members: &[MemberRelease]) -> Status {
+    let line = |it: &MemberRelease| format!("; member {} ({:x}) {}", it.name, it.id, it.obstacle);
+    let reasons: String = members.iter().map(line).collect();
+    Status::failed_precondition(format!("quoin: the upgrade was not finalized{reasons}"))
 }
 
 /// A proposal has no outcome, or a bad one.

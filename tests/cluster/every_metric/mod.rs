@@ -14,6 +14,7 @@ mod observer;
 mod one_member;
 mod outages;
 mod snapshots;
+mod upgrade;
 
 use std::collections::BTreeSet;
 
@@ -38,6 +39,7 @@ async fn every_exported_metric_moves_or_is_a_checked_constant() {
         Box::pin(outages::members_fail(&observer)),
         Box::pin(outages::a_state_differs(&observer)),
         Box::pin(snapshots::learners_catch_up(&observer)),
+        Box::pin(upgrade::it_is_finalized(&observer)),
     );
     let mut families = observer.families();
     families.extend(Metrics::new(true).unwrap().declared_names().to_vec());

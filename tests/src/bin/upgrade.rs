@@ -2,7 +2,7 @@
 //!
 //! `record` writes the recordings that later builds are tested with. `rolling`
 //! starts a cluster with one build and restarts its members one by one with
-//! another, while writers go on, and then enables authentication: see docs/testing.md.
+//! another, while writers go on, finalizes, and enables authentication: see docs/testing.md.
 #![expect(clippy::print_stdout, reason = "a command prints its results")]
 
 use std::path::{Path, PathBuf};
@@ -11,6 +11,9 @@ use clap::{Parser, Subcommand};
 use quoin_proto::etcdserverpb::{
     AlarmRequest, AuthStatusRequest, TxnRequest, auth_client::AuthClient,
     maintenance_client::MaintenanceClient,
+};
+use quoin_proto::quoinapipb::{
+    FinalizeRequest, UpgradeStatusRequest, upgrade_client::UpgradeClient,
 };
 use quoin_tests::{
     Error, Result,
@@ -113,6 +116,20 @@ async fn rolling(from: &Path, to: &Path, engine: &str) -> Result<()> {
         load.wait_acknowledged(WRITES_BETWEEN).await?;
         println!("{engine}: m{position} runs {}", to.display());
     }
+    let mut upgrade = UpgradeClient::new(cluster.channel(0)?);
+    let status = upgrade.status(UpgradeStatusRequest {}).await;
+    let is_pending = status.is_ok_and(|it| it.get_ref().level < it.get_ref().release_level);
+    if is_pending {
+        if had_auth {
+            check_rollback(&mut cluster, from).await?;
+        }
+        wait::until("the finalization", wait::DEADLINE, async || {
+            upgrade.finalize(FinalizeRequest {}).await
+        })
+        .await?;
+        load.wait_acknowledged(WRITES_BETWEEN).await?;
+        println!("{engine}: the upgrade is finalized");
+    }
     let history = load.stop().await;
     let leader = cluster.wait_leader().await?;
     let index = cluster.status(leader).await?.raft_applied_index;
@@ -129,11 +146,30 @@ async fn rolling(from: &Path, to: &Path, engine: &str) -> Result<()> {
     );
     check_enabled(&cluster).await?;
     println!("{engine}: all members enforce authentication; no alarm was raised");
-    if !had_auth {
+    if !had_auth || is_pending {
         check_no_way_back(&mut cluster, from).await?;
         println!("{engine}: the older server refuses the directories");
     }
     Ok(())
+}
+
+/// A member can return to the older server, and prevents the finalization while it runs that.
+async fn check_rollback(cluster: &mut Cluster, older: &Path) -> Result<()> {
+    let restart = async |cluster: &mut Cluster, binary| {
+        cluster.terminate(2).await?;
+        cluster.set_member_binary(2, binary)?;
+        cluster.start_member(2)?;
+        cluster.wait_member_ready(2).await
+    };
+    restart(cluster, Some(older.to_owned())).await?;
+    let mut upgrade = UpgradeClient::new(cluster.channel(0)?);
+    match upgrade.finalize(FinalizeRequest {}).await {
+        Err(status) if status.message().contains("m2 (") => {
+            println!("refused: {}", status.message())
+        }
+        other => return Err(Error::malformed("a mixed cluster", format!("{other:?}"))),
+    }
+    restart(cluster, None).await
 }
 
 /// An upgraded member refuses a transaction that an older one cannot decode. Were it proposed,
@@ -179,7 +215,7 @@ async fn check_enabled(cluster: &Cluster) -> Result<()> {
     }
 }
 
-/// The older server exits on a directory with users: one that has them in its checkpoint, and one
+/// The older server exits on newer formats: in a directory with them in its checkpoint, and in one
 /// that may have them in its log only.
 async fn check_no_way_back(cluster: &mut Cluster, older: &Path) -> Result<()> {
     cluster.set_binary(older.to_owned());

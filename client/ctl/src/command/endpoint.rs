@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use quoin_client::proto::etcdserverpb::alarm_request::AlarmAction;
 use quoin_client::proto::etcdserverpb::{
-    AlarmRequest, AlarmType, HashKvRequest, MemberListRequest, StatusRequest,
+    AlarmRequest, AlarmType, HashKvRequest, MemberListRequest,
 };
 use quoin_client::{Client, Error, Get, ServerErrorKind};
 use serde_json::json;
@@ -176,9 +176,15 @@ async fn alarms(client: &Client) -> String {
 
 async fn status(flags: Flags<'_>) -> Result<(), Failure> {
     let printer = connect::printer(flags)?;
-    let ask = async |member: Client| member.status(StatusRequest {}).await;
+    let ask = async |member: Client| member.status_and_pending_upgrade().await;
     report_status(flags, true, ask, |list| {
-        printer.print(&Reply::EndpointStatus(list))
+        let is_pending = list.iter().any(|(_, (_, is_pending))| *is_pending);
+        let list = list.into_iter().map(|(name, (status, _))| (name, status));
+        printer.print(&Reply::EndpointStatus(list.collect()))?;
+        if is_pending {
+            crate::complain("Note: the upgrade is not finalized; see `quoinctl upgrade status`");
+        }
+        Ok(())
     })
     .await
 }

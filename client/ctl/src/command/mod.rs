@@ -37,6 +37,7 @@ mod snapshot;
 mod top;
 mod txn;
 mod uncached;
+mod upgrade;
 mod upkeep;
 mod user;
 mod verify;
@@ -123,6 +124,7 @@ async fn run_below(group: &str, matches: &ArgMatches) -> Result<(), Failure> {
         "archive" => archive::run(verb, flags).await,
         "snapshot" if verb == "restore" => restore(flags).await,
         "snapshot" => snapshot::run(verb, flags).await,
+        "upgrade" => upgrade::run(verb, flags).await,
         "downgrade" => downgrade::run(verb, flags).await,
         "auth" => auth::run(verb, flags).await,
         "user" => user::run(verb, flags).await,

@@ -3,7 +3,7 @@
 
 use quoin_base::version;
 use quoin_proto::{
-    VERSION_KEY,
+    UPGRADE_PENDING_KEY, VERSION_KEY,
     etcdserverpb::{
         AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, DowngradeInfo,
         DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest,
@@ -106,6 +106,10 @@ impl Maintenance for MaintenanceService {
         let mut response = Response::new(self.member_status());
         let release = MetadataValue::from_static(version::QUOIN);
         response.metadata_mut().insert(VERSION_KEY, release);
+        if !self.context.backend.read().is_finalized() {
+            let pending = MetadataValue::from_static("true");
+            response.metadata_mut().insert(UPGRADE_PENDING_KEY, pending);
+        }
         Ok(response)
     }
 

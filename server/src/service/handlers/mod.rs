@@ -17,5 +17,6 @@ mod range_stream;
 pub(crate) mod repair;
 pub(crate) mod snapshot;
 pub(crate) mod topology;
+pub(crate) mod upgrade;
 mod validate;
 pub(crate) mod watch;

@@ -54,7 +54,7 @@ const RECONFIGURE: u8 = 3;
 const DIGESTS: u8 = 4;
 /// Kind byte of a question for a hash of everything stored.
 const HASH: u8 = 5;
-/// Kind byte of an admission; 6 and 7 belong to `top` and to moves.
+/// Kind byte of an admission; 6, 7 and 9 belong to `top`, to moves and to upgrades.
 const ADMIT: u8 = 8;
 
 /// How long a renewal waits until entries are applied: little beside the shortest lease.

@@ -38,7 +38,7 @@ pub struct Applier {
     pub(super) state: State,
     pub(super) parts: Parts,
     slow: SlowApplies,
-    /// The term of the last batch. It only saves its later batches a look at the list of epochs.
+    /// The term of the last batch. Further batches of that term need not read the list of epochs.
     pub(super) entered_term: Option<u64>,
 }
 

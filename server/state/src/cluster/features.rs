@@ -123,6 +123,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_older_member_is_remembered_after_its_removal_and_by_the_mark() {
+        let members = |id| {
+            [quoin_raft::Member {
+                id,
+                ..Default::default()
+            }]
+        };
+        let cluster = Cluster::default();
+        cluster.publish(announcement(1));
+        cluster.remove(9);
+        assert!(!cluster.has_had_older_member(&[members(1), members(2)].concat()));
+        // The member goes back to 0.7.1, and is then replaced.
+        cluster.publish(MemberAttributes {
+            name: "features:auth,deep-txn,revert,archive,move".into(),
+            ..announcement(1)
+        });
+        assert!(cluster.has_had_older_member(&members(1)));
+        cluster.remove(1);
+        assert!(cluster.has_had_older_member(&members(2)));
+
+        let marked = Cluster::default();
+        marked.publish(upgrade_mark());
+        assert!(marked.has_had_older_member(&members(1)));
+    }
+
+    #[test]
     fn a_release_has_the_features_that_it_announces() {
         let of = |announced| [Feature::Auth, Feature::DeepTxn].map(|it| lists(announced, it));
         let current = announcement(1).name;

@@ -499,6 +499,11 @@ impl World {
                 let violated = format!("member {id} has alarms: {alarms:?}");
                 self.record.violated(|| violated);
             }
+            // A founder that was lost before its first start holds up the finalization.
+            let has_lost_member = self.members.values().any(|it| it.is_lost);
+            if member.is_leader() && !has_lost_member && running.store().read().point().is_none() {
+                self.record.violated(|| format!("member {id} has no epoch"));
+            }
         }
         self.compare_members();
         if let Err(broken) = judge(&self.clients.shared, self.times(calm), self.is_searched()) {

@@ -137,7 +137,11 @@ async fn own_round(means: &Means, settings: &Settings, plan: &[Planned]) -> Resu
         .iter()
         .flat_map(|archive| archive.flags(BASE_SECONDS));
     let options = means.options(settings.seed).flags(flags);
-    let cluster = Cluster::start(options).await?;
+    let mut cluster = Cluster::prepare(options)?;
+    // Without an older founder the cluster would finalize itself, and shut the older build out.
+    cluster.set_member_binary(0, means.other_binary.clone())?;
+    cluster.start_all()?;
+    cluster.wait_ready().await?;
     if means.encrypted {
         plaintext::write_canary(&cluster).await?;
     }

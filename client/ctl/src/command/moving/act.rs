@@ -1,6 +1,5 @@
 //! The verbs of a move: show what would happen, ask, and have the leader do it.
 
-use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use quoin_client::proto::quoinapipb::finding::Kind;
@@ -66,7 +65,7 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
         shown = reply.findings;
     }
     if let Some(question) = question {
-        confirm(question).await?;
+        crate::question::confirm_at_terminal(question).await?;
     }
     let mut stop = Stop::new()?;
     let mut reply = tokio::select! {
@@ -125,18 +124,6 @@ fn question(verb: Verb) -> Option<&'static str> {
         Verb::Finish => Some("Close the way back to etcd for good?"),
         Verb::Promote => Some("Accept that loss and take writes here?"),
     }
-}
-
-async fn confirm(question: &'static str) -> Result<(), Failure> {
-    if !std::io::stdin().is_terminal() {
-        let text = "nothing was changed; without a terminal, give --yes";
-        return Err(Failure::new(STATUS_ERROR, text));
-    }
-    // The connection must answer pings meanwhile, or the verb would be sent on a dead one.
-    let asked = tokio::task::spawn_blocking(move || crate::question::confirm(question));
-    asked
-        .await
-        .map_err(|error| Failure::new(STATUS_ERROR, error.to_string()))?
 }
 
 async fn send(client: &Client, request: MoveRequest) -> Result<MoveResponse, Failure> {

@@ -13,6 +13,7 @@ use super::Top;
 use crate::service::LeaderCalls;
 use crate::service::enrolment_call::{Reply, encode};
 use crate::service::handlers::enrolment::EnrolmentService;
+use crate::service::handlers::upgrade::{RELEASE, own_release};
 
 /// The kind byte, after those of `leader/calls`.
 const TOP: u8 = 6;
@@ -56,6 +57,9 @@ impl LeaderHandler for PeerCalls {
                     .map_err(|error| error.to_string())
             });
         }
+        if payload.first() == Some(&RELEASE) {
+            return Box::pin(async { Ok(own_release()) });
+        }
         if !self.is_for_any_member(&payload) {
             return self.leader.handle(payload);
         }
@@ -77,7 +81,7 @@ impl LeaderHandler for PeerCalls {
     }
 
     fn is_for_any_member(&self, payload: &[u8]) -> bool {
-        payload.first() == Some(&TOP)
+        matches!(payload.first(), Some(&(TOP | RELEASE)))
     }
 
     fn published_name(&self, member: u64) -> Option<String> {
