@@ -53,6 +53,8 @@ struct Arguments {
     /// With that flag: compares decoded objects with kubectl's.
     #[arg(long = objects::case::CASE, hide = true)]
     kube_objects: bool,
+    #[command(flatten)]
+    sizes: s3::recovery::Sizes,
     /// Only these cases.
     #[arg(value_parser = case_names())]
     only: Vec<String>,
@@ -85,6 +87,7 @@ fn case_names() -> Vec<&'static str> {
             objects::fixtures::CASE,
             "prometheus",
             "s3",
+            "s3-recovery",
         ],
     ]
     .concat()
@@ -225,6 +228,9 @@ async fn main() -> Result<ExitCode> {
     }
     if wanted("s3") && arguments.target == Target::Quoin {
         rows.push(Row::of("s3", s3::run(&tell)).await);
+    }
+    if wanted("s3-recovery") && arguments.target == Target::Quoin {
+        rows.push(Row::of("s3-recovery", s3::recovery::run(arguments.sizes, &tell)).await);
     }
     for (name, secured_by) in [("patroni", None), ("patroni-tls", Some(etcdctl.as_path()))] {
         if wanted(name) {

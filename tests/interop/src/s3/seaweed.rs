@@ -1,9 +1,12 @@
-//! A SeaweedFS on the loopback address, with one bucket and one identity.
+//! A SeaweedFS on the loopback address, with one bucket and one identity, over HTTP and HTTPS.
 
-use std::{fs, process::Command, sync::Arc};
+use std::path::{Path, PathBuf};
+use std::{fs, io, process::Command, sync::Arc};
 
 use quoin_archive::{Storage, storage};
 use quoin_tests::{http, ports::Reservation, process::Process};
+use quoin_tls::{Credentials, Identity, Settings};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use tempfile::TempDir;
 
 use crate::programs::{STEP_DEADLINE, find_or_install, spawn, wait_for};
@@ -20,6 +23,7 @@ pub(super) struct Seaweed {
     command: Command,
     /// In the order of `SERVICES`.
     ports: Vec<[Reservation; 2]>,
+    pub(super) https_port: Reservation,
     folder: TempDir,
 }
 
@@ -36,6 +40,8 @@ impl Seaweed {
         }]});
         fs::write(format!("{path}/s3.json"), identities.to_string())
             .map_err(Error::io("s3.json"))?;
+        write_certificate(folder.path()).map_err(Error::io("a certificate"))?;
+        let https_port = Reservation::new()?;
         let mut command = Command::new(programs.join("weed"));
         command.args([
             "-logtostderr",
@@ -50,6 +56,9 @@ impl Seaweed {
             "-s3.port.iceberg=0",
             &format!("-dir={path}"),
             &format!("-s3.config={path}/s3.json"),
+            &format!("-s3.port.https={}", https_port.port()),
+            &format!("-s3.cert.file={path}/s3.crt"),
+            &format!("-s3.key.file={path}/s3.key"),
             &format!("-s3.localSocket={path}/s3.sock"),
             &format!("-filer.localSocket={path}/filer.sock"),
         ]);
@@ -67,6 +76,7 @@ impl Seaweed {
             process,
             command,
             ports,
+            https_port,
             folder,
         };
         server.wait_writable().await?;
@@ -81,6 +91,30 @@ impl Seaweed {
     pub(super) async fn start_again(&mut self) -> Result<()> {
         self.process = spawn("weed", &self.command, self.folder.path())?;
         self.wait_writable().await
+    }
+
+    pub(super) fn certificate(&self) -> PathBuf {
+        self.folder.path().join("s3.crt")
+    }
+
+    /// The settings of a proxy's two sides: the server's identity, and trust in it.
+    pub(super) fn tls(&self) -> Result<[Credentials; 2]> {
+        let identity = Identity {
+            certificate: self.certificate().into(),
+            key: self.folder.path().join("s3.key").into(),
+        };
+        let load = |identity, trusted_ca| {
+            Credentials::load(Settings {
+                identity,
+                trusted_ca,
+                ..Settings::default()
+            })
+            .map_err(|error| Error::malformed(self.certificate(), error.to_string()))
+        };
+        Ok([
+            load(Some(identity), None)?,
+            load(None, Some(self.certificate().into()))?,
+        ])
     }
 
     /// The URL of `place`, which is a bucket and a prefix.
@@ -123,6 +157,16 @@ impl Drop for Seaweed {
     }
 }
 
+/// Self-signed and a CA, as `openssl req -x509` makes it.
+fn write_certificate(folder: &Path) -> io::Result<()> {
+    let mut fields = CertificateParams::new(["127.0.0.1".to_owned()]).map_err(io::Error::other)?;
+    fields.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let key = KeyPair::generate().map_err(io::Error::other)?;
+    let certificate = fields.self_signed(&key).map_err(io::Error::other)?;
+    fs::write(folder.join("s3.crt"), certificate.pem())?;
+    fs::write(folder.join("s3.key"), key.serialize_pem())
+}
+
 /// The environment of a client. It hides the developer's own AWS settings, and the CA roots.
 pub(super) fn variables(secret: &str) -> Vec<(String, String)> {
     let variables = [
@@ -130,6 +174,7 @@ pub(super) fn variables(secret: &str) -> Vec<(String, String)> {
         ("AWS_SECRET_ACCESS_KEY", secret),
         ("AWS_SESSION_TOKEN", ""),
         ("AWS_PROFILE", ""),
+        ("AWS_EC2_METADATA_DISABLED", "true"),
         ("AWS_CONFIG_FILE", "/dev/null"),
         ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null"),
         ("SSL_CERT_FILE", "/dev/null"),
