@@ -180,6 +180,23 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: some revisions cannot be restored. Run `quoinctl archive list`."
 
+      - alert: quoinArchiveDoesNotRestore
+        expr: max by (job) (quoin_archive_check_failing and etcd_server_has_leader == 1) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: an unattended restore would not bring this cluster back. See the members' logs, and run `quoinctl archive verify`."
+
+      # The hour covers the first base and its check.
+      - alert: quoinArchiveUnchecked
+        expr: >
+          abs(time() - max by (job) (quoin_archive_check_last_success_timestamp_seconds))
+          > 2 * max by (job) (quoin_archive_check_interval_seconds > 0)
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: no check has read the archive back in two intervals. See the leader's log."
+
       # Also finds bases and expiry that fail while segments succeed, which causes no lag.
       - alert: quoinArchiveFails
         expr: sum by (job) (increase(quoin_archive_failures_total[5m])) > 0

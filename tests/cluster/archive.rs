@@ -238,7 +238,7 @@ async fn expiry_leaves_an_unbroken_span() {
         .await;
     put_archived(&cluster).await;
     let mut first = files_under(&place.path("works"));
-    first.retain(|file| !file.ends_with("timeline.json"));
+    first.retain(|file| file.extension().is_none_or(|it| it != "json"));
     let expired = wait::until("expiry", wait::DEADLINE, async || {
         let revision = put_archived(&cluster).await;
         first
@@ -344,7 +344,7 @@ async fn objects_that_were_away_for_a_while_do_not_expire() {
     let place = Place::new();
     let cluster = place.cluster(1, &["--archive-interval=100ms"]).await;
     put_archived(&cluster).await;
-    let (before, catalog) = (files_under(&place.path("works")), &place.catalogs()[0]);
+    let catalog = &place.catalogs()[0];
     let name = catalog.timeline.name_of(&catalog.bases[0]);
     let base = place.path("works").join(name);
     fs::rename(&base, place.path("away")).unwrap();
@@ -355,5 +355,9 @@ async fn objects_that_were_away_for_a_while_do_not_expire() {
     wait::until_true("the old base", wait::DEADLINE, is_listed)
         .await
         .unwrap();
-    assert!(before.iter().all(|file| file.exists()));
+    assert!(
+        catalog
+            .objects()
+            .all(|it| catalog.timeline.has(it).unwrap())
+    );
 }

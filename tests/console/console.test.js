@@ -91,6 +91,7 @@ check("the archive shows its revision, its lag, a gap, and that it is off", asyn
     eventually(async () => assert.match(await card.textContent(), pattern));
   await open("cluster");
   await shows(RegExp(`keeping up.*revision${await cluster.put("archived", "")}Oldest.*None.*0$`));
+  await shows(/Last read back\d{4}-/);
   const repair = cluster.loseBases();
   const { header } = await cluster.call("kv/deleterange", { key: base64("archived") });
   await shows(/open gap.*\d s ago/);
@@ -101,6 +102,9 @@ check("the archive shows its revision, its lag, a gap, and that it is off", asyn
   const late = "# TYPE \nquoin_archive_revision 9\nquoin_archive_lag_seconds 61\n";
   await page.route("**/metrics", (route) => route.fulfill({ body: late }));
   await shows(/behind.*1 min 1 s ago/);
+  const failing = `${late}quoin_archive_check_failing 1\n`;
+  await page.route("**/metrics", (route) => route.fulfill({ body: failing }));
+  await shows(/does not restore.*does not own/);
   await page.route("**/metrics", (route) => route.fulfill({ status: 404 }));
   await shows(/unknown/);
   await page.unroute("**/metrics");

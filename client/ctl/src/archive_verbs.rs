@@ -23,6 +23,13 @@ pub(crate) fn archive() -> Command {
             work_directory(),
         ]),
         leaf(
+            "take-over",
+            "Name the timeline that an unattended restore takes",
+            URL,
+        )
+        .arg(timeline().help("the timeline that is to own the archive"))
+        .args([key_file(OPENS).hide(true), work_directory().hide(true)]),
+        leaf(
             "extract",
             "Write the state at a revision or time to a snapshot file",
             "the archive's URL or directory, and the file",

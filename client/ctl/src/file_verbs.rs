@@ -21,6 +21,10 @@ pub(crate) fn snapshot() -> Command {
         .args(crate::archive_verbs::point(
             "place for an archive's working copies; in --data-dir by default",
         ))
+        .arg(switch(
+            "take-over",
+            "the new cluster replaces the archive's owner; leave it out for a drill or a copy",
+        ))
         .arg(lock_timeout())
         .arg(switch(
             "skip-hash-check",

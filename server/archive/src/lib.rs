@@ -3,14 +3,19 @@
 //! An archive has one [`Timeline`] for each history that was written to it. A timeline is made of
 //! immutable [`Object`]s: bases, which are snapshot files, and [`segment`]s with the changes
 //! between two positions. All content is committed, so the objects of an old and a new leader may
-//! overlap but cannot disagree, and no [`Storage`] needs locks or conditional writes.
+//! overlap but cannot disagree, and no [`Storage`] needs locks or conditional writes. A clone of
+//! the cluster can disagree, so each object names the epoch of its writer.
 //!
 //! Everything here blocks. The leader's task is `duties/archive` of the server, and restores are
 //! `offline/archive`. Bytes: docs/formats/archive.md.
 
+mod document;
 mod error;
 mod head;
 mod object;
+mod owner;
+mod read_back;
+mod relations;
 pub mod segment;
 pub mod storage;
 mod timeline;
@@ -18,7 +23,10 @@ mod writer;
 
 pub use error::Error;
 pub use head::Head;
-pub use object::{Kind, Object, chain};
+pub use object::{Kind, Object, Rank, chain};
+pub use owner::{Heir, Owner, Parent};
+pub use read_back::{Cause, ReadBack, Unusable};
+pub use relations::Outlived;
 pub use storage::Storage;
 pub use timeline::Timeline;
 pub use writer::{SEGMENT_BYTES, Stamp, Writer};

@@ -2,6 +2,7 @@
 
 use chrono::{DateTime, NaiveDateTime};
 use quoin_store::mvcc::change_set::Position;
+use quoin_store::mvcc::lineage::{EpochId, Point};
 
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%S%.3fZ";
 
@@ -24,11 +25,16 @@ pub struct Object {
     pub from: Position,
     /// The cluster had reached `to` at this time, in milliseconds since 1970.
     pub time: i64,
+    /// The epoch of the leader that wrote it; `None` until an upgrade is finalized.
+    pub epoch: Option<EpochId>,
     /// Decides the folder and the content.
     pub kind: Kind,
     /// The size; not part of the name.
     pub bytes: u64,
 }
+
+/// Identifies and orders the bases of a timeline: `to`, `from` and `time`.
+pub type Rank = (Position, Position, i64);
 
 impl Kind {
     pub(crate) fn folder(self) -> &'static str {
@@ -47,6 +53,17 @@ impl Kind {
 }
 
 impl Object {
+    /// Leaves out the size, which an upload counts before the seal and a listing after it.
+    pub fn rank(&self) -> Rank {
+        (self.to, self.from, self.time)
+    }
+
+    /// The object's end in its writer's history.
+    pub fn point(&self) -> Option<Point> {
+        let position = self.to;
+        self.epoch.map(|epoch| Point { epoch, position })
+    }
+
     /// `None` for any name but one that [`Self::file_name`] returns.
     pub(crate) fn parse(kind: Kind, name: &str, bytes: u64) -> Option<Self> {
         let position = |text: &str| {
@@ -61,11 +78,13 @@ impl Object {
             })
         };
         let (to, rest) = name.rsplit_once('.')?.0.split_once("_from_")?;
-        let (from, time) = rest.split_once("_at_")?;
+        let (from, rest) = rest.split_once("_at_")?;
+        let (time, epoch) = rest.split_once("_in_").unwrap_or((rest, ""));
         let object = Self {
             to: position(to)?,
             from: position(from)?,
             time: parse_time(time)?,
+            epoch: parse_epoch(epoch),
             kind,
             bytes,
         };
@@ -75,7 +94,10 @@ impl Object {
     pub(crate) fn file_name(&self) -> String {
         let (to, time) = (sortable(self.to), time_text(self.time));
         let (Position { revision, index }, extension) = (self.from, self.kind.extension());
-        format!("{to}_from_{revision}.{index}_at_{time}.{extension}")
+        let epoch = self
+            .epoch
+            .map_or(String::new(), |id| format!("_in_{}", epoch_text(id)));
+        format!("{to}_from_{revision}.{index}_at_{time}{epoch}.{extension}")
     }
 }
 
@@ -101,6 +123,18 @@ pub(crate) fn sortable(position: Position) -> String {
     format!("{:020}.{:020}", position.revision, position.index)
 }
 
+pub(crate) fn epoch_text(id: EpochId) -> String {
+    format!("{}-{:016x}", id.term, id.nonce)
+}
+
+fn parse_epoch(text: &str) -> Option<EpochId> {
+    let (term, nonce) = text.split_once('-')?;
+    Some(EpochId {
+        term: term.parse().ok()?,
+        nonce: u64::from_str_radix(nonce, 16).ok()?,
+    })
+}
+
 pub(crate) fn time_text(time: i64) -> String {
     let time = DateTime::from_timestamp_millis(time).unwrap_or_default();
     time.format(TIME_FORMAT).to_string()
@@ -121,6 +155,7 @@ mod tests {
             to,
             from,
             time: 1500,
+            epoch: None,
             kind: Kind::Segment,
             bytes: 7,
         }
@@ -130,7 +165,11 @@ mod tests {
     fn only_an_exact_name_is_an_object() {
         let name = "00000000000000000009.00000000000000000000_from_2.0_at_19700101T000001.500Z.seg";
         assert_eq!(Object::parse(Kind::Segment, name, 7), Some(segment(2, 9)));
+        let labelled = name.replace("Z.", "Z_in_3-00000000000000ff.");
+        let epoch = Object::parse(Kind::Segment, &labelled, 7).unwrap().epoch;
+        assert_eq!(epoch.map(|it| (it.term, it.nonce)), Some((3, 255)));
         for other in [
+            &labelled.replace("-0", "-"),
             &name[1..],
             &format!("{name}.tmp"),
             &name.replace("_2.", "_10."),

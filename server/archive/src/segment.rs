@@ -174,6 +174,17 @@ impl<R: Read> Decoder<R> {
         Ok(Some((position, effect)))
     }
 
+    /// Passes all remaining changes to `visit`.
+    ///
+    /// # Errors
+    /// The segment is damaged.
+    pub fn for_each(mut self, visit: &mut dyn FnMut(Position, Effect)) -> Result<(), SegmentError> {
+        while let Some((position, effect)) = self.next_change()? {
+            visit(position, effect);
+        }
+        Ok(())
+    }
+
     /// The empty block is the last.
     fn read_block(&mut self) -> Result<Bytes, SegmentError> {
         let header: [u8; 8] = read_array(&mut self.input)?;

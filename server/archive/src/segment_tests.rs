@@ -59,6 +59,7 @@ fn decode(bytes: &[u8], name: &str) -> Result<Vec<Change>, SegmentError> {
         to: END,
         from: Position::of_revision(1),
         time: 0,
+        epoch: None,
         kind: Kind::Segment,
         bytes: 0,
     };

@@ -1,15 +1,12 @@
 //! One history of one cluster in an archive: its folder, its head and its objects.
 
-use std::{io, ops::RangeInclusive, sync::Arc};
+use std::{ops::RangeInclusive, sync::Arc};
 
 use quoin_failpoint::{failpoint, planted};
 use quoin_store::mvcc::change_set::Position;
 
 use crate::object::{parse_time, sortable, time_text};
-use crate::{Error, Head, Kind, Object, Storage};
-
-/// A head of this format has about 200.
-const HEAD_BYTES_MAX: usize = 16 << 10;
+use crate::{Error, Head, Kind, Object, Storage, document};
 
 /// The name of an empty marker object.
 const DISTRUSTED: &str = "distrusted";
@@ -38,7 +35,7 @@ impl Timeline {
         format!("{}-{:08x}", time_text(time), rand::random::<u32>())
     }
 
-    /// The timelines in `storage`, oldest first. Other folders are ignored.
+    /// The timelines in `storage`, by id. Other folders are ignored.
     ///
     /// # Errors
     /// The storage failed.
@@ -46,7 +43,7 @@ impl Timeline {
         let mut ids = storage
             .folders()
             .map_err(Error::storage("list", "the archive"))?;
-        ids.retain(|id| time_of_id(id).is_some());
+        ids.retain(|id| is_id(id));
         ids.sort();
         Ok(ids
             .iter()
@@ -90,33 +87,23 @@ impl Timeline {
     /// # Errors
     /// The storage failed, or the format is a later one.
     pub fn head(&self) -> Result<Option<Head>, Error> {
-        let (name, mut buffer) = (self.head_name(), vec![0; HEAD_BYTES_MAX]);
-        let mut room = &mut buffer[..];
-        match self.storage.read(&name, &mut room) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound || room.is_empty() => {
-                return Ok(None);
-            }
-            read => read.map_err(Error::storage("read", &name))?,
-        }
-        let length = HEAD_BYTES_MAX - room.len();
+        let bytes = document::read_bytes(self.storage(), &self.head_name())?;
         let timeline = self.id().to_owned();
-        Head::decode(&self.id, &buffer[..length])
-            .map_err(|format| Error::Format { timeline, format })
+        Head::decode(&self.id, &bytes).map_err(|format| Error::Format { timeline, format })
     }
 
     /// Replaces the head.
     ///
     /// # Errors
     /// The storage failed; the head is the old or the new one.
-    pub fn write_head(&self, head: Head) -> Result<(), Error> {
+    pub fn write_head(&self, head: &Head) -> Result<(), Error> {
         let name = self.head_name();
-        let write = || {
-            failpoint!("archive-before-head", |text| Err(io::Error::other(text)));
-            let mut upload = self.storage.create(&name)?;
-            upload.write_all(&head.encode(&self.id)?)?;
-            upload.finish()
-        };
-        write().map_err(Error::storage("write", &name))
+        failpoint!("archive-before-head", |text| Err(Error::storage(
+            "write", &name
+        )(
+            std::io::Error::other(text)
+        )));
+        document::write_json(self.storage(), &name, &head.encode(&self.id))
     }
 
     /// Records that a member which wrote to this timeline was found corrupt.
@@ -165,20 +152,37 @@ impl Timeline {
         self.list(Kind::Segment, from..=Position::MAX, &overlaps)
     }
 
-    /// Deletes the objects that the base at `start` makes obsolete, and returns their number. Bases
-    /// go first, so after an interruption no base has lost its segments.
+    /// The objects that no restore from the base `kept` on needs, bases first.
     ///
     /// # Errors
     /// The storage failed.
-    pub fn expire(&self, start: Position) -> Result<usize, Error> {
-        let ends = Position::default()..=start;
-        let is_older = |base: &Object| base.to < start || planted!("archive-expires-kept-base");
-        let bases = self.list(Kind::Base, ends.clone(), &is_older)?;
-        self.delete(&bases)?;
+    pub fn before(&self, kept: &Object) -> Result<Vec<Object>, Error> {
+        let ends = Position::default()..=kept.to;
+        let is_older =
+            |base: &Object| base.rank() < kept.rank() || planted!("archive-expires-kept-base");
+        let mut objects = self.list(Kind::Base, ends.clone(), &is_older)?;
+        objects.extend(self.list(Kind::Segment, ends, &|_| true)?);
+        Ok(objects)
+    }
+
+    /// Deletes the result of [`Self::before`]. After an interruption no base has lost its segments.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn expire(&self, objects: &[Object]) -> Result<(), Error> {
+        debug_assert!(objects.is_sorted_by_key(|it| it.kind));
+        let (bases, segments) =
+            objects.split_at(objects.partition_point(|it| it.kind == Kind::Base));
+        self.delete(bases)?;
         failpoint!("archive-expiry-before-segments");
-        let segments = self.list(Kind::Segment, ends, &|_| true)?;
-        self.delete(&segments)?;
-        Ok(bases.len() + segments.len())
+        self.delete(segments)
+    }
+
+    /// The other timelines of the archive.
+    pub(crate) fn others(&self) -> Result<impl Iterator<Item = Self>, Error> {
+        Ok(Self::all(&self.storage)?
+            .into_iter()
+            .filter(|it| it.id != self.id))
     }
 
     fn exists(&self, name: &str) -> Result<bool, Error> {
@@ -215,6 +219,10 @@ impl Timeline {
         objects.sort_unstable();
         Ok(objects)
     }
+}
+
+pub(crate) fn is_id(text: &str) -> bool {
+    time_of_id(text).is_some()
 }
 
 fn time_of_id(id: &str) -> Option<i64> {

@@ -7,7 +7,7 @@ use quoin_failpoint::failpoint;
 use quoin_store::encryption::{BackupWriter, KeyFile};
 use quoin_store::etcd_file::{Export, ExportError};
 use quoin_store::mvcc::change_set::{Change, Effect, Position};
-use quoin_store::{bbolt::Layout, mvcc::Feed};
+use quoin_store::{bbolt::Layout, mvcc::Feed, mvcc::lineage::EpochId};
 
 use crate::{Error, Kind, Object, Timeline, segment::Encoder, storage::Upload};
 
@@ -33,6 +33,8 @@ pub struct Writer<'a> {
     pub timeline: &'a Timeline,
     /// Its first key seals the objects.
     pub key: Option<&'a KeyFile>,
+    /// Goes into the names. It must have reached the end of every object.
+    pub epoch: Option<EpochId>,
     /// A segment ends at the first position at which it has this size.
     pub segment_bytes: usize,
     /// Called between small steps. It may pause the thread, and its error abandons the object.
@@ -53,6 +55,8 @@ struct OpenSegment<'a> {
     from: Position,
     /// The stamps that are not encoded yet.
     stamps: &'a [Stamp],
+    /// The latest time of the encoded stamps.
+    time_max: i64,
     encoder: Encoder,
     output: Option<Output<'a>>,
 }
@@ -74,8 +78,8 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// Uploads the next segment of `feed`, which has changes after `from`. `stamps` ascend, and the
-    /// last is not before the feed's end.
+    /// Uploads the next segment of `feed`, which has changes after `from`. `stamps` ascend by
+    /// position, and the last is not before the feed's end.
     ///
     /// # Errors
     /// As [`Self::base`].
@@ -90,6 +94,7 @@ impl<'a> Writer<'a> {
             feed,
             from,
             stamps: &stamps[stamps.partition_point(|stamp| stamp.position <= from)..],
+            time_max: i64::MIN,
             encoder: Encoder::default(),
             output: None,
         };
@@ -105,6 +110,10 @@ impl<'a> Writer<'a> {
     }
 
     fn create(self, object: Object) -> io::Result<Output<'a>> {
+        let object = Object {
+            epoch: self.epoch,
+            ..object
+        };
         let upload = self
             .timeline
             .storage()
@@ -167,19 +176,21 @@ impl<'a> OpenSegment<'a> {
         {
             self.encoder
                 .push(&Change::new(stamp.position, Effect::Time(stamp.time)));
-            self.stamps = later;
+            (self.stamps, self.time_max) = (later, self.time_max.max(stamp.time));
         }
     }
 
     fn end_at(&self, to: Position) -> io::Result<Output<'a>> {
-        let stamp = self.stamps.iter().find(|stamp| stamp.position >= to);
-        let time = stamp
-            .ok_or_else(|| io::Error::other("its end has no time"))?
-            .time;
+        let last = self.stamps.iter().position(|stamp| stamp.position >= to);
+        let last = last.ok_or_else(|| io::Error::other("its end has no time"))?;
+        // A clock that went back must not hide the later stamps from a listing.
+        let times = self.stamps[..=last].iter().map(|stamp| stamp.time);
+        let time = times.fold(self.time_max, i64::max);
         self.writer.create(Object {
             to,
             from: self.from,
             time,
+            epoch: None,
             kind: Kind::Segment,
             bytes: 0,
         })

@@ -19,3 +19,4 @@ pub mod task_set;
 pub mod telemetry;
 pub mod version;
 pub mod volume;
+pub mod wall_time;

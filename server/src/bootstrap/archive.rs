@@ -6,9 +6,9 @@ use quoin_archive::{SEGMENT_BYTES, storage};
 use quoin_base::config::ServerConfig;
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
 use quoin_state::cluster::unix_milliseconds;
-use quoin_store::{encryption::KeyFile, mvcc::Store};
+use quoin_store::mvcc::Store;
 
-use super::StartError;
+use super::{StartError, encryption::Encryption};
 use crate::duties::archive::{Archive, ArchiveTarget, Figures, Member};
 use crate::service::Context;
 
@@ -19,7 +19,31 @@ const JOURNAL_BYTES_MAX: u64 = 32 << 20;
 /// A metric's kind, name, help and value.
 type Family = (SourceKind, &'static str, &'static str, fn(&Figures) -> f64);
 
-const FAMILIES: [Family; 8] = [
+const FAMILIES: [Family; 12] = [
+    (
+        SourceKind::Gauge,
+        "quoin_archive_owner",
+        "1 if this cluster's timeline owns the archive, else 0.",
+        |figures| figures.is_owner.into(),
+    ),
+    (
+        SourceKind::Gauge,
+        "quoin_archive_check_failing",
+        "1 while an unattended restore is known not to bring this cluster back, else 0.",
+        |figures| figures.is_check_failing.into(),
+    ),
+    (
+        SourceKind::Gauge,
+        "quoin_archive_check_last_success_timestamp_seconds",
+        "When the leader last read back what an unattended restore would choose; 0 if never.",
+        |figures| (figures.checked_at / 1000) as f64,
+    ),
+    (
+        SourceKind::Gauge,
+        "quoin_archive_check_interval_seconds",
+        "The value of --archive-check-interval; 0 if the check is off.",
+        |figures| figures.check_interval.as_secs_f64(),
+    ),
     (
         SourceKind::Gauge,
         "quoin_archive_lag_seconds",
@@ -47,7 +71,7 @@ const FAMILIES: [Family; 8] = [
     (
         SourceKind::Counter,
         "quoin_archive_failures_total",
-        "Failed attempts of this member to upload, list or expire.",
+        "Failed attempts of this member to upload, list, check or expire.",
         |figures| figures.failures_count as f64,
     ),
     (
@@ -71,15 +95,18 @@ const FAMILIES: [Family; 8] = [
 ];
 
 /// The real storage, key and clock; `None` without `--archive`. Sends no request.
-pub(super) fn target(config: &ServerConfig) -> Result<Option<ArchiveTarget>, StartError> {
+pub(super) fn target(
+    config: &ServerConfig,
+    encryption: Option<&Encryption>,
+) -> Result<Option<ArchiveTarget>, StartError> {
     let Some(archive) = &config.extended().archive else {
         return Ok(None);
     };
-    let key_file = config.encryption_key_file.clone();
     Ok(Some(ArchiveTarget {
         storage: storage::open(&archive.url).map_err(StartError::Archive)?,
-        // Read for each object, so that a rotation takes effect.
-        key: Arc::new(move || key_file.as_deref().map(KeyFile::read).transpose()),
+        keys: encryption
+            .map(|it| Arc::clone(&it.archive_keys))
+            .unwrap_or_default(),
         clock: Arc::new(unix_milliseconds),
         segment_bytes: SEGMENT_BYTES,
         journal_bytes: JOURNAL_BYTES_MAX.min(config.memory.limit_bytes / JOURNAL_DIVISOR) as usize,

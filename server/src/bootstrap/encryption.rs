@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use quoin_base::{blocking, config::ServerConfig, error_chain::error_chain};
 use quoin_failpoint::failpoint;
 use quoin_raft::{Cipher, LogStore};
@@ -17,6 +18,7 @@ use quoin_store::{
 };
 
 use super::{identity::Identity, start_error::StartError, stores};
+use crate::duties::archive::ArchiveKeys;
 
 /// How often a running member reads its key file.
 const KEY_FILE_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,6 +27,7 @@ const KEY_FILE_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub(super) struct Encryption {
     pub(super) keyring: Arc<Keyring>,
+    pub(super) archive_keys: Arc<Mutex<ArchiveKeys>>,
     key_file: PathBuf,
     member_directory: PathBuf,
     /// The keyring was on disk before this start.
@@ -40,6 +43,10 @@ impl Encryption {
         Ok(file.zip(path.clone()).map(|(file, key_file)| Self {
             was_stored: stored.is_some(),
             keyring: Arc::new(stored.unwrap_or_else(|| Keyring::new(&file))),
+            archive_keys: Arc::new(Mutex::new(ArchiveKeys {
+                accepted: Some(file),
+                is_file_rejected: false,
+            })),
             key_file,
             member_directory,
         }))
@@ -135,6 +142,7 @@ impl Encryption {
             let own = self.clone();
             let rotated = blocking::spawn(move || own.rotate(&own.key_file)).await;
             let Ok(rotated) = rotated else { return };
+            self.archive_keys.lock().is_file_rejected = rotated.is_err();
             match rotated.map_err(|error| error_chain(&error)) {
                 Ok(true) => tracing::info!(key = self.keyring.key_id(), "rotated encryption key"),
                 Ok(false) => last_failure.clear(),
@@ -149,6 +157,9 @@ impl Encryption {
     }
 
     fn rotate(&self, key_file: &Path) -> Result<bool, encryption::Error> {
-        (self.keyring).rotate(&self.member_directory, &KeyFile::read(key_file)?)
+        let file = KeyFile::read(key_file)?;
+        let is_rotated = self.keyring.rotate(&self.member_directory, &file)?;
+        self.archive_keys.lock().accepted = Some(file);
+        Ok(is_rotated)
     }
 }

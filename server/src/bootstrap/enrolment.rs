@@ -39,7 +39,7 @@ pub(super) async fn enrol(config: &Arc<ServerConfig>) -> Result<(), StartError> 
     let tls = Tls::load(config)?;
     // A member that cannot start must not replace another, or count as a founder.
     Encryption::load(config)?;
-    super::archive::target(config)?;
+    super::archive::target(config, None)?;
     super::follow::source(config)?;
     let id = directory.applicant_id().map_err(failed)?;
     let removed_at = directory.removed_at().map_err(failed)?;

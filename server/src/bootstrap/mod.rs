@@ -42,5 +42,7 @@ pub use quoin_offline::identity_error::IdentityError;
 pub use server::{Embedding, start_embedded};
 pub use server::{MemberEnd, Server, start};
 #[doc(hidden)]
-pub use simulated::{ArchiveTarget, Ground, Observer, Seen, SimulatedMember};
+pub use simulated::{
+    Ground, Observer, Seen, SimulatedMember, {ArchiveKeys, ArchiveTarget},
+};
 pub use start_error::StartError;

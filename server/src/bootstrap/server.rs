@@ -148,7 +148,7 @@ async fn open_and_start(
     check_finished(&config)?;
     let tls = Tls::load(&config)?;
     let encryption = Encryption::load(&config)?;
-    let target = super::archive::target(&config)?;
+    let target = super::archive::target(&config, encryption.as_ref())?;
     let source = super::follow::source(&config)?;
     let network = PeerNetwork::new(peer, tls.peer(&[]));
     create_directories(&config)?;

@@ -28,7 +28,7 @@ use super::{
     start_error::StartError,
     stores::{self, Stores},
 };
-pub use crate::duties::archive::ArchiveTarget;
+pub use crate::duties::archive::{ArchiveKeys, ArchiveTarget};
 use crate::service::{Call, Loopback, Observers, Router};
 
 /// What a simulation gives a member to stand on.

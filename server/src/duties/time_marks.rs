@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quoin_base::wall_time::JumpDetector;
 use quoin_proto::quoinpb::command::Request;
 use quoin_state::{
     cluster::{Cluster, TimeMark, unix_milliseconds},
@@ -27,11 +28,18 @@ pub(crate) async fn run(
     let leads = |view: &LeaderView| view.leader == Some(member_id);
     while leader.wait_for(leads).await.is_ok() {
         let mut marked = cluster.timeline().last_revision();
+        let mut clock = JumpDetector::default();
         while leads(&leader.borrow()) {
             if marked < Some(store.revision())
                 && let Some(mark) = current(&gate, &store).await
             {
-                let slots = mark.attributes();
+                // Without this mark, a jump during a pause in the writes would leave no trace.
+                let before = marked.zip(clock.observe(mark.time));
+                let before = before.map(|(revision, time)| TimeMark { revision, time });
+                let slots = before
+                    .into_iter()
+                    .chain([mark])
+                    .flat_map(TimeMark::attributes);
                 let proposals = slots.map(|slot| proposer.propose(Request::MemberAttributes(slot)));
                 if join_all(proposals).await.iter().all(Result::is_ok) {
                     marked = Some(mark.revision);

@@ -551,6 +551,11 @@ pub(crate) fn future_time(now: i64) -> Status {
     ))
 }
 
+/// A time whose marks contradict each other.
+pub(crate) fn ambiguous_time(revisions: quoin_base::wall_time::Ambiguous<i64>) -> Status {
+    Status::failed_precondition(format!("quoin: {revisions}"))
+}
+
 /// A time before the `oldest` time mark.
 pub(crate) fn unmarked_time(oldest: Option<i64>) -> Status {
     let known = oldest.map_or("there is none yet".to_owned(), |it| {

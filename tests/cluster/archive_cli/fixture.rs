@@ -12,21 +12,65 @@ use crate::support::revision;
 
 pub(super) struct Site {
     pub(super) cluster: Cluster,
+    /// The flags that make a member use the archive.
+    pub(super) flags: [String; 2],
     folder: TempDir,
+}
+
+/// Waits until the first member's metric `quoin_archive_NAME` meets `condition`, and returns it.
+pub(super) async fn wait_gauge(
+    cluster: &Cluster,
+    name: &str,
+    condition: impl Fn(i64) -> bool,
+) -> i64 {
+    let (port, name) = (
+        cluster.member(0).unwrap().client_port,
+        format!("quoin_archive_{name}"),
+    );
+    let reached = wait::until(&name, wait::DEADLINE, async || {
+        match http::metric(port, &name).await {
+            Ok(value) if condition(value as i64) => Ok(value as i64),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    reached.await.unwrap()
 }
 
 impl Site {
     pub(super) async fn start(options: Options) -> Self {
+        let mut site = Self::prepare(options);
+        site.cluster.start_all().unwrap();
+        site.cluster.wait_ready().await.unwrap();
+        site.wait_archived().await;
+        site
+    }
+
+    pub(super) fn prepare(options: Options) -> Self {
         // The name needs escapes in a URL.
         let folder = tempfile::Builder::new().prefix("100%41").tempdir().unwrap();
         let url = format!("--archive=file://{}/archive", folder.path().display());
-        let options = options.flags([&url.replace('%', "%25"), "--archive-interval=100ms"]);
-        let site = Self {
-            cluster: Cluster::start(options).await.unwrap(),
+        let flags = [
+            url.replace('%', "%25"),
+            "--archive-interval=100ms".to_owned(),
+        ];
+        Self {
+            cluster: Cluster::prepare(options.flags(&flags)).unwrap(),
+            flags,
             folder,
-        };
-        site.wait_archived().await;
-        site
+        }
+    }
+
+    /// The head of the oldest timeline.
+    pub(super) fn head(&self) -> PathBuf {
+        self.objects("json")
+            .into_iter()
+            .find(|it| it.ends_with("timeline.json"))
+            .unwrap()
+    }
+
+    pub(super) async fn wait_logged(&mut self, text: &str) {
+        let member = self.cluster.process(0).unwrap();
+        member.wait_output(text, wait::DEADLINE).await.unwrap();
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
@@ -42,20 +86,8 @@ impl Site {
     }
 
     pub(super) async fn wait_archived(&self) {
-        let (port, revision) = (
-            self.cluster.member(0).unwrap().client_port,
-            revision(&self.cluster, 0).await,
-        );
-        let archived = wait::until("the archive", wait::DEADLINE, async || match http::metric(
-            port,
-            "quoin_archive_revision",
-        )
-        .await
-        {
-            Ok(value) if value >= revision as f64 => Ok(()),
-            other => Err(format!("{other:?}")),
-        });
-        archived.await.unwrap();
+        let revision = revision(&self.cluster, 0).await;
+        wait_gauge(&self.cluster, "revision", |it| it >= revision).await;
     }
 
     /// Runs commands that write, each of which gets a segment of its own.

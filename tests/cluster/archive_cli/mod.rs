@@ -1,7 +1,10 @@
 //! quoinctl on a continuous backup: restores, the time machine, and the manual's drill.
 
+mod check;
+mod clock;
 mod drill;
 mod fixture;
 mod kubernetes;
+mod ownership;
 mod past;
 mod restore;

@@ -136,7 +136,7 @@ async fn every_verb_warns_of_a_distrusted_timeline() {
     let site = Site::start(Options::new(1)).await;
     site.write(&["put a 2"]).await;
     assert!(!site.run("archive list archive", 0).1.contains("Warning"));
-    fs::write(site.objects("json")[0].with_file_name("distrusted"), "").unwrap();
+    fs::write(site.head().with_file_name("distrusted"), "").unwrap();
     for line in [
         "archive list archive -w json",
         "archive verify archive",

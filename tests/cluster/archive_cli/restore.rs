@@ -140,7 +140,7 @@ async fn damage_is_an_error_that_names_the_last_revision_and_leaves_no_file() {
             text,
         );
     }
-    fs::remove_file(&site.objects("json")[0]).unwrap();
+    fs::remove_file(site.head()).unwrap();
     site.says(
         "archive verify archive",
         1,
@@ -171,7 +171,7 @@ async fn a_stalled_read_shows_progress_and_a_signal_removes_the_work() {
     let mut site = Site::start(Options::new(1)).await;
     site.cluster.kill_all().unwrap();
     // Opening a pipe without a writer hangs, as a file on a lost mount does.
-    let head = &site.objects("json")[0];
+    let head = &site.head();
     fs::remove_file(head).unwrap();
     assert!(Command::new("mkfifo").arg(head).status().unwrap().success());
     let (archive, data) = (site.path("archive"), site.path("data"));

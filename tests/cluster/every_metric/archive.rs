@@ -20,6 +20,13 @@ pub(super) async fn its_objects_are_lost(observer: &Observer) {
     member.rises("quoin_archive_segments_total").await;
     member.rises("quoin_archive_uploaded_bytes_total").await;
     member.is("quoin_archive_gaps_total", 0.0).await;
+    member.is("quoin_archive_owner", 1.0).await;
+    member
+        .is("quoin_archive_check_interval_seconds", 21_600.0)
+        .await;
+    member
+        .rises("quoin_archive_check_last_success_timestamp_seconds")
+        .await;
 
     // A dangling link lists as an empty folder and takes no object, so the gap stays open. The
     // stopped member cannot make a new folder between the two steps.
@@ -40,4 +47,10 @@ pub(super) async fn its_objects_are_lost(observer: &Observer) {
     member.is("quoin_archive_revision", 3.0).await;
     member.is("quoin_archive_lag_seconds", 0.0).await;
     member.is("quoin_archive_gaps_total", 1.0).await;
+
+    let guest = Cluster::start(Options::new(1).flags([&url])).await.unwrap();
+    observer
+        .of(&guest, 0)
+        .is("quoin_archive_check_failing", 1.0)
+        .await;
 }

@@ -142,7 +142,7 @@ async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
     if flags.texts().iter().any(|place| archive::is_archive(place)) {
         return archive::restore(flags).await;
     }
-    archive::refuse_flags(flags, &["to", "timeline", "work-dir"])?;
+    archive::refuse_flags(flags, &["to", "timeline", "work-dir", "take-over"])?;
     let _progress = Progress::start("restoring");
     etcd_file::restore(flags).await
 }

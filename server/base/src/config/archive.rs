@@ -14,6 +14,12 @@ pub(super) fn resolve(values: &Values) -> Result<Option<ArchiveConfig>, String> 
     if values.text("archive-retention").starts_with('-') {
         return Err("--archive-retention must not be negative; 0 deletes nothing".into());
     }
+    if values.text("archive-check-interval").starts_with('-') {
+        return Err("--archive-check-interval must not be negative; 0 turns the check off".into());
+    }
+    if values.unsigned("archive-check-rate") == 0 {
+        return Err("--archive-check-rate must be above 0; see --archive-check-interval".into());
+    }
     let url = values.text("archive").parse();
     let interval = |flag| match values.duration(flag) {
         interval if interval >= INTERVAL_MIN => Ok(interval),
@@ -24,5 +30,8 @@ pub(super) fn resolve(values: &Values) -> Result<Option<ArchiveConfig>, String> 
         interval: interval("archive-interval")?,
         base_interval: interval("archive-base-interval")?,
         retention: Some(values.duration("archive-retention")).filter(|time| !time.is_zero()),
+        check_interval: Some(values.duration("archive-check-interval"))
+            .filter(|time| !time.is_zero()),
+        check_bytes_per_second: values.unsigned("archive-check-rate"),
     }))
 }

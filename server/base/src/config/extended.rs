@@ -37,6 +37,10 @@ pub struct ArchiveConfig {
     pub base_interval: Duration,
     /// How far back the archive must reach; `None` if nothing expires.
     pub retention: Option<Duration>,
+    /// Longest time between two checks that the archive restores; `None` if there are none.
+    pub check_interval: Option<Duration>,
+    /// The rate at which the leader reads objects back; never 0.
+    pub check_bytes_per_second: u64,
 }
 
 /// How to reach the cluster that this one follows.

@@ -1,11 +1,14 @@
 //! The listing of one timeline, and the spans and holes that follow from the names alone.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use quoin_archive::{Error, Head, Object, Storage, Timeline, chain};
+use quoin_archive::{Error, Head, Object, Outlived, Owner, Parent, Storage, Timeline, chain};
+use quoin_failpoint::planted;
 use quoin_store::mvcc::change_set::Position;
+use quoin_store::mvcc::lineage::{Ancestry, Lineage};
 
 use super::error::Fault;
+use super::role::{self, Role};
 
 /// A timeline's objects.
 #[derive(Clone, Debug)]
@@ -20,6 +23,13 @@ pub struct Catalog {
     pub bases: Vec<Object>,
     /// Oldest first.
     pub segments: Vec<Object>,
+    /// Objects in the folder that another history wrote. They are in neither list.
+    pub foreign_count: usize,
+    /// The timeline that this one was made from, if that is recorded.
+    pub parent: Option<Parent>,
+    /// Set by [`Self::read_all`].
+    pub role: Role,
+    outlived: Outlived,
 }
 
 /// An unbroken range: every position from `first.to` to `last.to` has a base and segments.
@@ -32,15 +42,21 @@ pub struct Span {
 }
 
 impl Catalog {
-    /// Lists every timeline that has had a base, oldest first.
+    /// Lists every timeline that has had a base or has a claim to the archive, by id.
     ///
     /// # Errors
     /// The storage failed, or a format is a later one.
     pub fn read_all(storage: &Arc<dyn Storage>) -> Result<Vec<Self>, Error> {
-        let catalogs = Timeline::all(storage)?.into_iter().map(Self::read);
+        let recorded = Owner::read(&**storage)?;
+        let owner = recorded.clone().unwrap_or_default();
+        let catalogs = owner.all_timelines(storage)?.into_iter().map(Self::read);
         let mut catalogs = catalogs.collect::<Result<Vec<_>, _>>()?;
-        catalogs
-            .retain(|catalog| catalog.end() > Position::default() && !catalog.awaits_first_base());
+        let claimants = [owner.timeline(), owner.contested_by.as_deref()];
+        catalogs.retain(|it| {
+            it.end() > Position::default() && !it.awaits_first_base()
+                || claimants.contains(&Some(it.timeline.id()))
+        });
+        role::assign(&mut catalogs, recorded);
         Ok(catalogs)
     }
 
@@ -49,20 +65,86 @@ impl Catalog {
     /// # Errors
     /// As [`Self::read_all`].
     pub fn read(timeline: Timeline) -> Result<Self, Error> {
+        let catalog = Self::list(timeline)?;
+        // A listing may be short, or overtaken by an expiry.
+        match catalog
+            .faults()
+            .iter()
+            .any(|it| matches!(it, Fault::Missing(..) | Fault::MissingBase(_)))
+        {
+            true => Self::list(catalog.timeline),
+            false => Ok(catalog),
+        }
+    }
+
+    fn list(timeline: Timeline) -> Result<Self, Error> {
         // A leader writes segments, a base that they reach, and the head in this order.
-        let (head, mut bases) = (timeline.head()?, timeline.bases()?);
-        let start = head.and_then(|head| head.start);
-        let start = start.filter(|start| bases.iter().any(|base| base.to == *start));
-        // The objects before the start are being expired.
-        bases.retain(|base| Some(base.to) >= start);
-        let segments = timeline.segments(start.unwrap_or_default(), Position::MAX)?;
-        Ok(Self {
+        let (head, bases) = (timeline.head()?, timeline.bases()?);
+        // Segments before both the start and the oldest base are being expired.
+        let start = head.as_ref().and_then(|head| head.start);
+        let start = start.min(bases.first().map(|base| base.to));
+        let mut catalog = Self {
+            segments: timeline.segments(start.unwrap_or_default(), Position::MAX)?,
             is_distrusted: timeline.is_distrusted()?,
+            parent: timeline.parent()?,
+            outlived: timeline.outlived()?,
             timeline,
             head,
             bases,
-            segments,
-        })
+            foreign_count: 0,
+            role: Role::Rival,
+        };
+        let (lineage, count) = (catalog.lineage()?, catalog.objects().count());
+        // A leader checked the objects of epochs that the list has dropped, before it continued them.
+        catalog.retain(|object| {
+            let ancestry = object.point().map(|it| lineage.ancestry(Position::MAX, it));
+            !matches!(ancestry, Some(Ancestry::Ahead | Ancestry::Forked { .. }))
+                || planted!("archive-epochs-ignored")
+        });
+        catalog.foreign_count = count - catalog.objects().count();
+        Ok(catalog)
+    }
+
+    /// The history of the head's writer, or of the last later leader that continues it.
+    fn lineage(&self) -> Result<Lineage, Error> {
+        let end = self.head.as_ref().and_then(Head::point);
+        let epochs = self.objects().filter_map(|object| object.epoch);
+        let later = epochs.filter(|it| end.is_none_or(|end| it.term > end.epoch.term));
+        for epoch in BTreeSet::from_iter(later).into_iter().rev() {
+            if let Some(lineage) = self.timeline.lineage_of(epoch)?
+                && end.is_none_or(|end| lineage.ancestry(Position::MAX, end) == Ancestry::Ancestor)
+            {
+                return Ok(lineage);
+            }
+        }
+        Ok(self
+            .head
+            .clone()
+            .and_then(|head| head.lineage)
+            .unwrap_or_default())
+    }
+
+    /// Leaves out the object with this name.
+    pub(super) fn remove(&mut self, name: &str) {
+        let timeline = self.timeline.clone();
+        self.retain(|object| timeline.name_of(object) != name);
+    }
+
+    fn retain(&mut self, is_kept: impl Fn(&Object) -> bool) {
+        self.bases.retain(&is_kept);
+        self.segments.retain(is_kept);
+    }
+
+    /// Whether this timeline's cluster has seen the present end of `other`; `None` if it has never
+    /// seen `other`.
+    pub(super) fn has_outlived(&self, other: &Self) -> Option<bool> {
+        let seen = self.outlived.get(other.timeline.id())?;
+        Some(Some(*seen) >= other.head.as_ref().and_then(|head| head.end))
+    }
+
+    /// The cluster's revision when it began the timeline; 0 without the head.
+    pub(super) fn first_revision(&self) -> i64 {
+        self.head.as_ref().map_or(0, |head| head.first_revision)
     }
 
     /// Bases, then segments.
@@ -73,7 +155,7 @@ impl Catalog {
     /// The furthest position that was ever uploaded, as far as the head and the names tell.
     pub fn end(&self) -> Position {
         let ends = self.objects().map(|object| object.to);
-        ends.chain(self.head.and_then(|head| head.end))
+        ends.chain(self.head.as_ref().and_then(|head| head.end))
             .max()
             .unwrap_or_default()
     }
@@ -117,8 +199,11 @@ impl Catalog {
             .filter(|start| *start > reached)
             .fold(next, Position::min);
         // The head leaves out segments whose base is still being uploaded, or never arrived.
-        let is_open_gap =
-            next_base.is_none() && self.head.is_some_and(|head| head.end <= Some(reached));
+        let is_open_gap = next_base.is_none()
+            && self
+                .head
+                .as_ref()
+                .is_some_and(|head| head.end <= Some(reached));
         (next > reached).then(|| match is_open_gap {
             true => Fault::Gap(reached.revision, self.end().revision),
             false => Fault::Missing(reached.revision, next.revision),
@@ -126,13 +211,13 @@ impl Catalog {
     }
 
     fn awaits_first_base(&self) -> bool {
-        self.bases.is_empty() && self.head.is_some_and(|head| head.end.is_none())
+        self.bases.is_empty() && self.head.as_ref().is_some_and(|head| head.end.is_none())
     }
 
     pub(super) fn missing_start(&self) -> Option<Fault> {
-        let recorded = self.head.and_then(|head| head.start);
+        let recorded = self.head.as_ref().and_then(|head| head.start);
         match self.bases.first() {
-            Some(oldest) => recorded.filter(|start| *start < oldest.to),
+            Some(oldest) => recorded.filter(|start| *start < oldest.from),
             None if self.awaits_first_base() => None,
             None => recorded.or(self.segments.first().map(|segment| segment.from)),
         }

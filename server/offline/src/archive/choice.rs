@@ -1,10 +1,11 @@
 //! Decides which timeline a target means.
 //!
-//! The newest is not always right: members that lost their disks and started empty also begin a
-//! timeline. So the newest is taken only if it continues every other candidate.
+//! The newest is not always right: a drill, a clone and members that started on empty disks also
+//! begin a timeline. So the choice follows the line of owners (`role`).
 
 use quoin_store::mvcc::change_set::Position;
 
+use super::role::{Role, line_of};
 use super::{catalog::Catalog, error::ArchiveError};
 
 /// A point to restore.
@@ -20,7 +21,7 @@ pub enum Target {
     Time(i64),
 }
 
-/// The timeline `id`, or else the one that `target` means. `catalogs` are oldest first.
+/// The timeline `id`, or else the one that `target` means.
 ///
 /// # Errors
 /// There is none, or more than one.
@@ -35,37 +36,40 @@ pub fn choose(
             .find(|catalog| catalog.timeline.id() == id);
         return found.ok_or_else(|| ArchiveError::NoTimeline(id.to_owned()));
     }
+    let has_owner = catalogs.iter().any(|it| it.role == Role::Owner);
+    catalogs.retain(|it| it.role != Role::Copy);
     // If no timeline has the target, all stay, so that the read reports the available range.
     if catalogs.iter().any(|catalog| may_have(catalog, target)) {
         catalogs.retain(|catalog| may_have(catalog, target));
     }
-    let newest = catalogs.pop().ok_or(ArchiveError::Empty)?;
-    if catalogs.iter().all(|older| continues(&newest, older)) {
-        return Ok(newest);
+    let ids = Vec::from_iter(catalogs.iter().map(|it| it.timeline.id().to_owned()));
+    let is_line = !has_owner && !line_of(catalogs.iter()).is_empty();
+    catalogs.sort_by_key(|it| (it.role, it.end().revision, it.first_revision()));
+    let last = catalogs.pop().ok_or(ArchiveError::Empty)?;
+    let replaces = |older: &Catalog| match target {
+        _ if last.role == Role::Rival => is_line && target != Target::Latest,
+        Target::Latest => true,
+        Target::Time(time) => {
+            older.objects().max().is_none_or(|it| it.time <= time) || !may_have(older, target)
+        }
+        Target::Revision(_) | Target::Position(_) => last.first_revision() >= older.end().revision,
+    };
+    match catalogs.iter().all(replaces) {
+        true => Ok(last),
+        false => Err(ArchiveError::Ambiguous(ids)),
     }
-    let ids = catalogs
-        .iter()
-        .chain([&newest])
-        .map(|it| it.timeline.id().to_owned());
-    Err(ArchiveError::Ambiguous(ids.collect()))
 }
 
 fn may_have(catalog: &Catalog, target: Target) -> bool {
     match target {
         Target::Latest => true,
         Target::Revision(revision) | Target::Position(Position { revision, .. }) => {
-            (first_revision(catalog)..=catalog.end().revision).contains(&revision)
+            (catalog.first_revision()..=catalog.end().revision).contains(&revision)
         }
-        Target::Time(time) => catalog.timeline.began() <= time,
+        Target::Time(time) => {
+            // An owner may have begun under a clock that was ahead.
+            catalog.timeline.began() <= time
+                || catalog.role <= Role::Owner && catalog.objects().any(|it| it.time <= time)
+        }
     }
-}
-
-/// Whether `newer` began after `older` had ended, both in time and in revisions.
-fn continues(newer: &Catalog, older: &Catalog) -> bool {
-    let began = newer.timeline.began();
-    first_revision(newer) >= older.end().revision && older.objects().all(|it| it.time <= began)
-}
-
-fn first_revision(catalog: &Catalog) -> i64 {
-    catalog.head.map_or(0, |head| head.first_revision)
 }

@@ -38,6 +38,9 @@ pub enum ArchiveError {
          archive list`, and choose with --timeline: {}", .0.join(", ")
     )]
     Ambiguous(Vec<String>),
+    /// A time could mean either of two revisions.
+    #[error("{0}")]
+    Clock(quoin_base::wall_time::Ambiguous<i64>),
     /// The objects do not lead to the target.
     #[error("{}; {}", join(faults), advice(*reachable))]
     Unreachable {
@@ -51,14 +54,9 @@ pub enum ArchiveError {
 /// A reason why a timeline lacks some positions.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// An object is cut, altered, gone since the listing, or sealed with an unknown key.
-    #[error("{name} cannot be used: {reason}")]
-    Damaged {
-        /// The object.
-        name: String,
-        /// The reader's complaint.
-        reason: String,
-    },
+    /// An object cannot be read.
+    #[error(transparent)]
+    Damaged(quoin_archive::Unusable),
     /// Objects that are whole contradict each other.
     #[error(
         "the changes after the base at revision {from} lead to other {part} than the base at \

@@ -2,12 +2,12 @@
 //!
 //! No operator reads a warning first, so it refuses every case that needs a choice.
 
-use std::path::Path;
+use std::{path::Path, sync::Arc};
 
-use quoin_archive::{Timeline, storage};
-use quoin_base::config::{ArchiveUrl, ServerConfig};
+use quoin_archive::{Heir, Owner, Parent, Storage};
+use quoin_base::config::ServerConfig;
 
-use super::{ArchiveError, Catalog, Past, Reader, Target, choose};
+use super::{ArchiveError, Catalog, Past, Reader, Role, Target, bequeath, choose};
 use crate::founder::Founder;
 use crate::identity::Ids;
 use crate::progress::Told;
@@ -40,14 +40,22 @@ pub enum FoundingError {
     /// The newest timeline may be wrong despite valid checksums.
     #[error("a member that uploaded to timeline {0} was later quarantined as corrupt")]
     Distrusted(String),
+    /// The timeline could be a drill's.
+    #[error("timeline {0} has not taken the archive over")]
+    NotOwner(String),
+    /// An older timeline would lack all of the owner's writes.
+    #[error("the folder of timeline {0} is missing, which owner.json names as the owner")]
+    OwnerMissing(String),
 }
 
-/// The timeline that continues all others of an archive.
+/// The timeline that owns an archive.
 #[derive(Debug)]
 pub struct History {
-    newest: Catalog,
-    /// The highest revision at which a timeline began, also one that has no base yet.
-    last_start: i64,
+    storage: Arc<dyn Storage>,
+    /// The listing of that timeline.
+    pub newest: Catalog,
+    /// The highest revision of any timeline, also of one that has no base yet.
+    last_revision: i64,
 }
 
 impl History {
@@ -55,16 +63,32 @@ impl History {
     ///
     /// # Errors
     /// The storage fails, or an operator must choose the timeline.
-    pub fn find(url: &ArchiveUrl) -> Result<Option<Self>, FoundingError> {
-        let (storage, mut last_start) = (storage::open(url)?, 0);
-        for timeline in Timeline::all(&storage)? {
+    pub fn find(storage: Arc<dyn Storage>) -> Result<Option<Self>, FoundingError> {
+        let owner = Owner::read(&*storage)?.unwrap_or_default();
+        let mut last_start = owner.heir.as_ref().map_or(0, |heir| heir.first_revision);
+        let timelines = owner.all_timelines(&storage)?;
+        for timeline in &timelines {
             last_start = last_start.max(timeline.head()?.map_or(0, |it| it.first_revision));
         }
-        match choose(Catalog::read_all(&storage)?, None, Target::Latest) {
-            Ok(newest) if newest.is_distrusted => {
-                Err(FoundingError::Distrusted(newest.timeline.id().to_owned()))
+        let mut catalogs = Catalog::read_all(&storage)?;
+        if catalogs.is_empty() {
+            // An archive of 0.7.1 names no owner, and one short listing must not hide it.
+            catalogs = Catalog::read_all(&storage)?;
+        }
+        let ends = catalogs.iter().map(|it| it.end().revision);
+        let last_revision = ends.fold(last_start, i64::max);
+        let id = |catalog: Catalog| catalog.timeline.id().to_owned();
+        match choose(catalogs, None, Target::Latest) {
+            Ok(it) if it.is_distrusted => Err(FoundingError::Distrusted(id(it))),
+            Ok(it) if it.role != Role::Owner => Err(FoundingError::NotOwner(id(it))),
+            Ok(it) if it.head.is_none() && it.bases.is_empty() => {
+                Err(FoundingError::OwnerMissing(id(it)))
             }
-            Ok(newest) => Ok(Some(Self { newest, last_start })),
+            Ok(newest) => Ok(Some(Self {
+                storage,
+                newest,
+                last_revision,
+            })),
             Err(ArchiveError::Empty) if last_start > 1 => Err(FoundingError::NoBase(last_start)),
             Err(ArchiveError::Empty) => Ok(None),
             Err(error) => Err(error.into()),
@@ -97,12 +121,35 @@ impl History {
             past.to_source(directory, &format!("timeline-{}", timeline.id()), told)?
         };
         let revision = source.import().revision;
-        let skipped = REVISION_BUMP.saturating_add((self.last_start - revision).max(0));
+        let skipped = self.first_revision() - revision;
         let changes = Changes {
             skipped_revisions: skipped.unsigned_abs(),
             is_compacted: true,
         };
         source.make(founder, changes)?;
         Ok(revision)
+    }
+
+    /// Names the restored cluster as the archive's next owner. A live owner contests that. Blocks.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn take_over(&self, cluster_id: u64) -> Result<(), quoin_archive::Error> {
+        let parent = Parent {
+            timeline: self.newest.timeline.id().to_owned(),
+            revision: self.newest.end().revision,
+        };
+        let heir = Heir {
+            cluster_id,
+            first_revision: self.first_revision(),
+            timeline: None,
+            parent,
+            is_presumed: true,
+        };
+        bequeath(&self.storage, heir)
+    }
+
+    fn first_revision(&self) -> i64 {
+        self.last_revision.saturating_add(REVISION_BUMP)
     }
 }

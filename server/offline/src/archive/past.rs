@@ -65,11 +65,9 @@ impl<'a> Past<'a> {
                     let hole = past.route.shortfall.filter(|_| damaged.is_empty());
                     break (Vec::from_iter(hole), Some(past.image.revision));
                 }
-                Err(ArchiveError::Object(Fault::Damaged { name, reason })) => {
-                    for objects in [&mut usable.bases, &mut usable.segments] {
-                        objects.retain(|object| catalog.timeline.name_of(object) != name);
-                    }
-                    damaged.push(Fault::Damaged { name, reason });
+                Err(ArchiveError::Object(Fault::Damaged(unusable))) => {
+                    usable.remove(&unusable.name);
+                    damaged.push(Fault::Damaged(unusable));
                 }
                 Err(ArchiveError::Unreachable { faults, reachable }) => break (faults, reachable),
                 Err(error) => return Err(error),

@@ -3,15 +3,15 @@
 //! A directory's objects are read in place. A bucket's are downloaded once, into a scratch
 //! directory, where those that were plain are sealed with its key.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
-use std::{collections::BTreeMap, error::Error};
 
 use parking_lot::Mutex;
-use quoin_archive::{Object, Timeline, segment::Decoder};
+use quoin_archive::{Cause, Object, Timeline, Unusable, segment::Decoder};
 use quoin_base::error_chain::error_chain;
-use quoin_store::encryption::{self, BackupReader, BackupWriter, KeyFile};
+use quoin_store::encryption::{self, BackupReader, BackupStream, BackupWriter, KeyFile};
 use quoin_store::etcd_file::{EtcdFile, Image, ImportError};
 use quoin_store::mvcc::change_set::{Effect, Position};
 
@@ -25,6 +25,9 @@ pub(super) const DOWNLOADS_MAX: usize = 16;
 /// Enough of a file to tell whether it is sealed.
 const MAGIC_BYTES: usize = 8;
 
+/// Downloaded and written at once.
+const STEP_BYTES: u64 = 256 << 10;
+
 /// Reads objects.
 #[derive(Debug)]
 pub struct Reader {
@@ -33,15 +36,6 @@ pub struct Reader {
     scratch: Scratch,
     /// The objects that were fetched, and whether each is sealed in the archive.
     fetched: Mutex<BTreeMap<Object, bool>>,
-}
-
-/// Writes a download, and seals it once its first bytes show that it is plain.
-struct Download<'a> {
-    file: &'a File,
-    key: &'a KeyFile,
-    start: Vec<u8>,
-    out: Option<BackupWriter<BufWriter<&'a File>>>,
-    advance: &'a mut dyn FnMut(u64),
 }
 
 impl Reader {
@@ -111,18 +105,10 @@ impl Reader {
         );
         let file =
             File::open(self.path_of(segment)).map_err(|error| self.failed(segment, error))?;
-        let input = BackupReader::open(file, Path::new(&name), key);
-        let input = input
-            .map_err(|error| self.unsealable(segment, error))?
-            .into_stream();
-        let decode = || {
-            let mut decoder = Decoder::open(input, &name, *segment)?;
-            while let Some((position, effect)) = decoder.next_change()? {
-                visit(position, effect);
-            }
-            Ok(())
-        };
-        decode().map_err(|error: Box<dyn Error>| self.damaged(segment, &error_chain(&*error)))
+        let input = BackupStream::open(BufReader::new(file), Path::new(&name), key);
+        let input = input.map_err(|error| self.unsealable(segment, error))?;
+        let decoded = Decoder::open(input, &name, *segment).and_then(|it| it.for_each(visit));
+        decoded.map_err(|error| self.damaged(segment, &error_chain(&error)))
     }
 
     /// Downloads up to [`DOWNLOADS_MAX`] objects at once. A later read meets any error again.
@@ -158,13 +144,12 @@ impl Reader {
         let local = self.local_path(object);
         let known = self.fetched.lock().get(object).copied();
         let is_sealed = match (known.filter(|_| self.path_of(object).exists()), &local) {
-            (Some(is_sealed), _) => Ok(is_sealed),
-            (None, Some(path)) => is_sealed(path),
+            (Some(is_sealed), _) => is_sealed,
+            (None, Some(path)) => is_sealed(path).map_err(|error| self.failed(object, error))?,
             (None, None) => self
                 .download(object, advance)
-                .inspect_err(|_| self.discard(object)),
+                .inspect_err(|_| self.discard(object))?,
         };
-        let is_sealed = is_sealed.map_err(|error| self.failed(object, error))?;
         self.fetched.lock().insert(*object, is_sealed);
         Ok(if is_sealed || local.is_some() {
             self.key.as_ref()
@@ -173,20 +158,40 @@ impl Reader {
         })
     }
 
-    fn download(&self, object: &Object, advance: &mut dyn FnMut(u64)) -> io::Result<bool> {
-        let file = &File::create(self.download_path(object))?;
-        let mut download = Download {
-            file,
-            key: self.scratch.key(),
-            start: Vec::new(),
-            out: None,
-            advance,
-        };
-        self.timeline
+    /// Returns whether the object is sealed. A plain one is sealed on its way to the disk.
+    fn download(
+        &self,
+        object: &Object,
+        advance: &mut dyn FnMut(u64),
+    ) -> Result<bool, ArchiveError> {
+        let (path, failed) = (self.download_path(object), |error| {
+            self.failed(object, error)
+        });
+        let unwritable = |error| OfflineError::io("write", &path)(error);
+        let input = self
+            .timeline
             .storage()
-            .read(&self.timeline.name_of(object), &mut download)?;
-        download.out.map_or(Ok(()), BackupWriter::finish)?;
-        Ok(BackupReader::is_sealed(&download.start))
+            .open(&self.timeline.name_of(object), 0);
+        let (mut input, mut piece) = (input.map_err(failed)?, Vec::new());
+        let mut refill = |piece: &mut Vec<u8>| {
+            piece.clear();
+            (&mut input)
+                .take(STEP_BYTES)
+                .read_to_end(piece)
+                .map_err(failed)
+        };
+        refill(&mut piece)?;
+        let is_sealed = BackupReader::is_sealed(&piece);
+        let key = (!is_sealed).then(|| self.scratch.key());
+        let out = File::create(&path).and_then(|file| BackupWriter::new(BufWriter::new(file), key));
+        let mut out = out.map_err(unwritable)?;
+        while !piece.is_empty() {
+            out.write_all(&piece).map_err(unwritable)?;
+            advance(piece.len() as u64);
+            refill(&mut piece)?;
+        }
+        out.finish().map_err(unwritable)?;
+        Ok(is_sealed)
     }
 
     fn path_of(&self, object: &Object) -> PathBuf {
@@ -206,8 +211,14 @@ impl Reader {
     }
 
     fn failed(&self, object: &Object, error: io::Error) -> ArchiveError {
-        match error.kind() {
-            io::ErrorKind::NotFound => self.damaged(object, "it has vanished since the listing"),
+        match Cause::of_storage(&error) {
+            Cause::Absent => {
+                self.unusable(object, Cause::Absent, "it has vanished since the listing")
+            }
+            // The storage works, so other objects may make up for this one.
+            cause if self.timeline.head().is_ok() => {
+                self.unusable(object, cause, &error_chain(&error))
+            }
             _ => {
                 quoin_archive::Error::storage("fetch", &self.timeline.name_of(object))(error).into()
             }
@@ -220,42 +231,26 @@ impl Reader {
                 let path = self.timeline.name_of(object).into();
                 ArchiveError::Key(encryption::Error::MissingKey { path, key_id })
             }
-            error => self.damaged(object, &error_chain(&error)),
+            error => self.unusable(object, Cause::of_seal(&error), &error_chain(&error)),
         }
     }
 
-    /// Lower layers begin their reasons with the file, which the fault names already.
     pub(super) fn damaged(&self, object: &Object, reason: &str) -> ArchiveError {
+        self.unusable(object, Cause::Content, reason)
+    }
+
+    /// Lower layers begin their reasons with the file, which the fault names already.
+    fn unusable(&self, object: &Object, cause: Cause, reason: &str) -> ArchiveError {
         let (name, path) = (self.timeline.name_of(object), self.path_of(object));
         let reason = reason
             .replace(&*path.to_string_lossy(), "the file")
             .replace(&name, "the file");
-        Fault::Damaged { name, reason }.into()
-    }
-}
-
-impl Write for Download<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if let Some(out) = &mut self.out {
-            return out
-                .write(bytes)
-                .inspect(|count| (self.advance)(*count as u64));
-        }
-        let count = self
-            .start
-            .write(&bytes[..bytes.len().min(MAGIC_BYTES - self.start.len())])?;
-        if self.start.len() == MAGIC_BYTES {
-            let key = Some(self.key).filter(|_| !BackupReader::is_sealed(&self.start));
-            let out = self
-                .out
-                .insert(BackupWriter::new(BufWriter::new(self.file), key)?);
-            out.write_all(&self.start)?;
-        }
-        Ok(count)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.out.as_mut().map_or(Ok(()), Write::flush)
+        Fault::Damaged(Unusable {
+            name,
+            cause,
+            reason,
+        })
+        .into()
     }
 }
 

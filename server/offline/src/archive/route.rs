@@ -1,10 +1,10 @@
 //! Finds the base and the segments that lead to a target, or as near to it as possible.
 
 use quoin_archive::{Object, chain};
-use quoin_store::mvcc::change_set::{Effect, Position};
+use quoin_store::mvcc::change_set::Position;
 
 use super::error::{ArchiveError, Fault};
-use super::{catalog::Catalog, choice::Target, reader::Reader};
+use super::{catalog::Catalog, choice::Target, moment::position_at, reader::Reader};
 
 /// The objects to read.
 #[derive(Debug)]
@@ -33,23 +33,33 @@ impl Route {
             Target::Position(position) => (position, None),
             Target::Time(time) => position_at(listed, usable, reader, time)?,
         };
-        let Some(&base) = usable.bases.iter().rfind(|base| base.to <= goal) else {
+        Self::to(listed, usable, goal, doubt).ok_or_else(|| {
             let oldest = usable.bases.first();
             let begins = oldest.map(|base| Fault::Begins {
                 revision: base.to.revision,
                 time: base.time,
             });
             let faults = listed.missing_start().into_iter().chain(begins).collect();
-            return Err(ArchiveError::Unreachable {
+            ArchiveError::Unreachable {
                 faults,
                 reachable: None,
-            });
-        };
+            }
+        })
+    }
+
+    /// `None` if no base precedes `goal`. `doubt` is a reason why `goal` may be the wrong one.
+    pub(super) fn to(
+        listed: &Catalog,
+        usable: &Catalog,
+        goal: Position,
+        doubt: Option<Fault>,
+    ) -> Option<Self> {
+        let base = *usable.bases.iter().rfind(|base| base.to <= goal)?;
         let segments = chain(&usable.segments, base.to, goal);
         let end = goal.min(segments.last().unwrap_or(&base).to);
         let hole = || listed.fault_after(end).unwrap_or(Fault::Ends(end.revision));
         let shortfall = (end < goal).then(hole).or(doubt);
-        Ok(Self {
+        Some(Self {
             base,
             segments,
             end,
@@ -69,33 +79,4 @@ fn first_position_of(catalog: &Catalog, revision: i64) -> Position {
     start
         .filter(|start| start.revision == revision)
         .unwrap_or(position)
-}
-
-/// The last position known at `time`, and a fault if the archive may lack a later one.
-fn position_at(
-    listed: &Catalog,
-    usable: &Catalog,
-    reader: &Reader,
-    time: i64,
-) -> Result<(Position, Option<Fault>), ArchiveError> {
-    let Some(last) = listed.objects().filter(|object| object.time <= time).max() else {
-        return Ok((Position::default(), None));
-    };
-    let mut position = last.to;
-    if last.time == time {
-        return Ok((position, None));
-    }
-    let mut segments = usable.segments.iter();
-    let Some(next) = segments.rfind(|it| it.from <= position && position < it.to) else {
-        return Ok((
-            position,
-            listed.fault_after(position).or(listed.missing_head()),
-        ));
-    };
-    reader.segment(next, &mut |at, effect| {
-        if matches!(effect, Effect::Time(stamped) if stamped <= time) {
-            position = position.max(at);
-        }
-    })?;
-    Ok((position, None))
 }

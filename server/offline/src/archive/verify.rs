@@ -22,6 +22,8 @@ use crate::progress::{Progress, Told};
 pub struct Verified {
     /// Empty if the timeline is whole. Those of [`Catalog::faults`] come first.
     pub faults: Vec<Fault>,
+    /// Every point that the timeline should have restores, despite any `faults`.
+    pub is_restorable: bool,
     /// The ranges that were found whole, oldest first.
     pub spans: Vec<Span>,
     /// The bases and segments that were read, damaged ones included.
@@ -84,7 +86,31 @@ pub fn verify(
     };
     verifier.replay_bases(&catalog.bases)?;
     verifier.check_other_segments()?;
-    Ok(verifier.verified)
+    // The leader may have expired objects since the listing.
+    let start = catalog.timeline.head()?.and_then(|head| head.start);
+    let mut verified = verifier.verified;
+    verified.is_restorable = catalog.head.is_some() && verified.covers(catalog, start);
+    Ok(verified)
+}
+
+impl Verified {
+    /// Whether the spans lead from `start` to the end, apart from gaps that a base has closed.
+    fn covers(&self, catalog: &Catalog, start: Option<Position>) -> bool {
+        let spans = self.spans.iter().map(|span| (span.first.to, span.last.to));
+        let gaps = catalog.bases.iter().map(|base| (base.from, base.to));
+        let mut ranges = Vec::from_iter(spans.chain(gaps));
+        ranges.sort();
+        let extend = |end: Position, (from, to)| if from <= end { end.max(to) } else { end };
+        ranges.into_iter().fold(start.unwrap_or_default(), extend) >= catalog.end()
+            && self
+                .spans
+                .last()
+                .is_some_and(|span| span.last.to >= catalog.end())
+            && !self
+                .faults
+                .iter()
+                .any(|it| matches!(it, Fault::Mismatch { .. }))
+    }
 }
 
 impl Verifier<'_> {

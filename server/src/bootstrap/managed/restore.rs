@@ -50,6 +50,15 @@ pub(crate) fn restore(
     let make = || {
         let staging = directory.begin_restore()?;
         let revision = history.restore(config, &staging, ids, founders, &mut report)?;
+        let is_own = config
+            .extended()
+            .archive
+            .as_ref()
+            .is_some_and(|it| it.url == *url);
+        // A bucket that refuses writes must not prevent the recovery. The cluster then alerts.
+        if is_own && let Err(error) = history.take_over(ids.cluster_id) {
+            tracing::warn!(error = error_chain(&error), "cannot take the archive over");
+        }
         directory.publish_restore()?;
         Ok(revision)
     };
@@ -66,7 +75,8 @@ pub(crate) fn restore(
 fn find(config: &ServerConfig) -> Result<Option<(&ArchiveUrl, History)>, String> {
     let (own, other) = (&config.extended().archive, &config.extended().restore_from);
     for url in own.iter().map(|archive| &archive.url).chain(other) {
-        if let Some(history) = History::find(url).map_err(|error| failure(url, &error))? {
+        let find = || History::find(quoin_archive::storage::open(url)?);
+        if let Some(history) = find().map_err(|error| failure(url, &error))? {
             return Ok(Some((url, history)));
         }
     }
@@ -78,16 +88,24 @@ fn find(config: &ServerConfig) -> Result<Option<(&ArchiveUrl, History)>, String>
 }
 
 fn failure(url: &ArchiveUrl, error: &FoundingError) -> String {
-    if let FoundingError::Archive(ArchiveError::Ambiguous(ids)) = error {
-        return format!(
-            "cannot found the cluster from the archive {url}: the timelines {} do not continue \
-             each other. Compare them with `quoinctl archive list`, and move the wrong ones away",
-            ids.join(", ")
-        );
-    }
-    format!(
-        "cannot found the cluster from the archive {url}: {}. Mend that, or stop this member, \
-         empty its directory, and make it a cluster of one with `quoinctl snapshot restore`",
-        error_chain(error)
-    )
+    let choice = "Compare the timelines with `quoinctl archive list URL`, and name the right one \
+        with `quoinctl archive take-over URL --timeline=ID`";
+    let reason = match error {
+        FoundingError::Archive(ArchiveError::Ambiguous(ids)) => {
+            format!(
+                "the timelines {} do not continue each other. {choice}",
+                ids.join(", ")
+            )
+        }
+        FoundingError::NotOwner(_) => format!("{error}. {choice}"),
+        FoundingError::OwnerMissing(_) => {
+            format!("{error}. Put the folder back, or remove owner.json if its data is given up")
+        }
+        _ => format!(
+            "{}. Mend that, or stop this member, empty its directory, and make it a cluster of one \
+             with `quoinctl snapshot restore`",
+            error_chain(error)
+        ),
+    };
+    format!("cannot found the cluster from the archive {url}: {reason}")
 }

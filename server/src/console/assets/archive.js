@@ -1,7 +1,7 @@
 // The card Archive, from the metrics of the member that serves the page.
 
 import { badge, card, facts, h, note } from "./dom.js";
-import { count, duration } from "./format.js";
+import { count, duration, time } from "./format.js";
 
 /** The threshold of the alert quoinArchiveLags. */
 const LAG_SECONDS_MAX = 60;
@@ -12,8 +12,9 @@ const LAG_SECONDS_MAX = 60;
 export function archiveCard(metrics) {
   if (!metrics)
     return card("Archive", [badge("unknown", "warn")], note("/metrics does not answer."));
-  const names = ["revision", "lag_seconds", "gaps_total", "gap_open"];
-  const archive = Object.fromEntries(names.map((name) => [name, metrics[`quoin_archive_${name}`]]));
+  const archive = Object.fromEntries(
+    Object.entries(metrics).map(([name, value]) => [name.replace("quoin_archive_", ""), value]),
+  );
   if (archive.revision === undefined) {
     return card(
       "Archive",
@@ -29,16 +30,29 @@ export function archiveCard(metrics) {
       "Oldest unarchived change": archive.lag_seconds
         ? `${duration(archive.lag_seconds)} ago`
         : "None",
+      "Last read back": lastCheck(archive),
       "Gaps so far": count(archive.gaps_total),
     }),
     !!archive.gap_open &&
       note("New changes cannot be restored until the leader has uploaded a base. See its log."),
+    !!archive.check_failing &&
+      note(
+        archive.owner ? "" : "This cluster does not own the archive. ",
+        "An unattended restore would not bring this cluster back. See the members' logs.",
+      ),
   );
 }
 
 /** @param {Metrics} archive */
-function state({ gap_open, revision, lag_seconds }) {
+function lastCheck({ check_interval_seconds, check_last_success_timestamp_seconds: seconds }) {
+  if (!check_interval_seconds) return "Turned off";
+  return seconds ? time(1000 * seconds) : "Never";
+}
+
+/** @param {Metrics} archive */
+function state({ gap_open, check_failing, revision, lag_seconds }) {
   if (gap_open) return badge("open gap", "bad");
+  if (check_failing) return badge("does not restore", "bad");
   if (!revision) return badge("no base yet", "warn");
   return lag_seconds > LAG_SECONDS_MAX ? badge("behind", "bad") : badge("keeping up", "good");
 }

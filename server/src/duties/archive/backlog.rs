@@ -1,34 +1,42 @@
 //! The times of the changes that are not archived yet.
 //!
-//! They give the archive's lag, and go into the segments, where a restore to a time finds them.
+//! They go into the segments, where a restore to a time finds them. A clock that went back must
+//! stay visible there, so stamps are ordered by position alone. The lag uses no wall clock.
+
+use std::time::Duration;
 
 use quoin_archive::Stamp;
+use quoin_base::wall_time::{ERROR_MAX, JumpDetector};
 use quoin_store::mvcc::change_set::Position;
+use tokio::time::Instant;
 
 /// Two hours at one a second. A longer backlog drops every other stamp.
 const STAMPS_MAX: usize = 8192;
 
-/// Stamps that ascend in both position and time.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    stamps: Vec<Stamp>,
+    /// Ascending by position, each with the instant from which its change waits.
+    stamps: Vec<(Stamp, Instant)>,
+    /// The last position that this member has stamped.
+    observed: Position,
+    clock: JumpDetector,
 }
 
 impl Backlog {
-    /// Adds stamps in any order, and drops those that another one implies.
-    pub(super) fn extend(&mut self, stamps: impl IntoIterator<Item = Stamp>) {
-        let mut all = std::mem::take(&mut self.stamps);
-        all.extend(stamps);
-        all.sort();
-        all.dedup_by_key(|stamp| stamp.position);
-        for stamp in all {
-            while self
-                .stamps
-                .pop_if(|earlier| earlier.time >= stamp.time)
-                .is_some()
-            {}
-            self.stamps.push(stamp);
+    /// Stamps `position` with this member's clock, unless it has a stamp already.
+    pub(super) fn observe(&mut self, position: Position, time: i64) {
+        if self
+            .stamps
+            .last()
+            .is_some_and(|(last, _)| last.position >= position)
+        {
+            return;
         }
+        let is_new = std::mem::replace(&mut self.observed, position) < position;
+        let unjumped = is_new.then(|| self.clock.observe(time)).flatten();
+        let times = unjumped.into_iter().chain([time]);
+        self.stamps
+            .extend(times.map(|time| (Stamp { position, time }, Instant::now())));
         if self.stamps.len() > STAMPS_MAX {
             let newest = self.stamps.pop();
             self.stamps = self
@@ -41,14 +49,37 @@ impl Backlog {
         }
     }
 
+    /// Replaces this member's stamps, which are late if it was down or behind, by the leaders' time
+    /// marks as far as those reach.
+    pub(super) fn adopt(&mut self, mut marks: Vec<Stamp>, now: i64) {
+        marks.retain(|mark| mark.time.abs_diff(now) <= ERROR_MAX.unsigned_abs());
+        marks.sort();
+        marks.dedup_by_key(|mark| mark.position);
+        let mut own = std::mem::take(&mut self.stamps).into_iter().peekable();
+        for mark in marks {
+            let age = Duration::from_millis((now - mark.time).max(0).unsigned_abs());
+            let mut since = Instant::now().checked_sub(age).unwrap_or_else(Instant::now);
+            while let Some((_, seen)) = own.next_if(|(it, _)| it.position <= mark.position) {
+                since = since.min(seen);
+            }
+            self.stamps.push((mark, since));
+        }
+        self.stamps.extend(own);
+    }
+
     /// Drops the stamps up to `archived`.
     pub(super) fn trim(&mut self, archived: Position) {
-        self.stamps.retain(|stamp| stamp.position > archived);
+        self.stamps.retain(|(stamp, _)| stamp.position > archived);
     }
 
     /// Oldest first.
-    pub(super) fn stamps(&self) -> &[Stamp] {
-        &self.stamps
+    pub(super) fn stamps(&self) -> Vec<Stamp> {
+        self.stamps.iter().map(|(stamp, _)| *stamp).collect()
+    }
+
+    /// The instant of the oldest change.
+    pub(super) fn oldest(&self) -> Option<Instant> {
+        self.stamps.first().map(|(_, since)| *since)
     }
 }
 
@@ -57,27 +88,38 @@ mod tests {
     use super::*;
 
     fn stamp((revision, time): (i64, i64)) -> Stamp {
-        Stamp {
-            position: Position::of_revision(revision),
-            time,
+        let position = Position::of_revision(revision);
+        Stamp { position, time }
+    }
+
+    fn observed(stamps: impl IntoIterator<Item = (i64, i64)>) -> Backlog {
+        let mut backlog = Backlog::default();
+        for Stamp { position, time } in stamps.into_iter().map(stamp) {
+            backlog.observe(position, time);
         }
+        backlog
     }
 
     #[test]
     fn a_position_keeps_the_earliest_time_known() {
-        let mut backlog = Backlog::default();
-        backlog.extend([(2, 50), (9, 60), (9, 70)].map(stamp));
-        backlog.extend([(5, 20), (1, 10)].map(stamp));
+        let mut backlog = observed([(2, 50), (9, 60), (9, 70)]);
+        backlog.adopt([(5, 20), (1, 10)].map(stamp).to_vec(), 80);
         backlog.trim(Position::of_revision(1));
         assert_eq!(backlog.stamps(), [(5, 20), (9, 60)].map(stamp));
     }
 
     #[test]
+    fn a_clock_that_goes_back_erases_no_stamp() {
+        let stamps = observed([(2, 900_000), (3, 5)]).stamps();
+        assert_eq!([stamps[0], stamps[2]], [(2, 900_000), (3, 5)].map(stamp));
+        assert!(stamps[1] >= stamp((3, 900_000)));
+    }
+
+    #[test]
     fn a_long_backlog_keeps_both_ends() {
-        let mut backlog = Backlog::default();
-        backlog.extend((1..=9000).map(|at| stamp((at, at))));
-        assert!(backlog.stamps().len() <= STAMPS_MAX);
-        assert_eq!(backlog.stamps().first(), Some(&stamp((1, 1))));
-        assert_eq!(backlog.stamps().last(), Some(&stamp((9000, 9000))));
+        let stamps = observed((1..=9000).map(|at| (at, at))).stamps();
+        assert!(stamps.len() <= STAMPS_MAX);
+        assert_eq!(stamps.first(), Some(&stamp((1, 1))));
+        assert_eq!(stamps.last(), Some(&stamp((9000, 9000))));
     }
 }

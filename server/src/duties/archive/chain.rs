@@ -21,12 +21,21 @@ pub(super) struct Chain {
     pub(super) last: Object,
     /// The size of the segments after the base.
     pub(super) segments_bytes: u64,
-    /// The newest listed base that is older than the retention. Only objects before it expire.
-    pub(super) horizon: Option<Position>,
+}
+
+/// The cure for a failed check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Repair {
+    /// Objects are missing: list the timeline, and upload them again.
+    Survey,
+    /// This leader cannot read objects that may be whole: renew the base.
+    Base,
+    /// The changes after this position are destroyed: count a gap, and close it with a base.
+    Gap(Position),
 }
 
 /// The result of listing a timeline from its newest base on.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Survey {
     pub(super) head: Option<Head>,
     bases: Vec<Object>,
@@ -41,7 +50,6 @@ impl Chain {
             base,
             last: base,
             segments_bytes: 0,
-            horizon: None,
         }
     }
 
@@ -55,7 +63,7 @@ impl Chain {
     /// Whether the storage still has the base and this leader's head. It does not after the archive
     /// was wiped or unmounted, or when another writer is at work. Blocks.
     pub(super) fn is_in_place(&self) -> Result<bool, Error> {
-        Ok(self.timeline.head()? == Some(self.head) && self.timeline.has(&self.base)?)
+        Ok(self.timeline.head()?.as_ref() == Some(&self.head) && self.timeline.has(&self.base)?)
     }
 
     /// Measures the base's age at the last change, so that an idle cluster writes no base.
@@ -68,8 +76,16 @@ impl Chain {
 }
 
 impl Survey {
-    /// Blocks.
-    pub(super) fn take(timeline: &Timeline) -> Result<Self, Error> {
+    /// Lists twice if the objects do not reach `archived`, because a listing may be short. Blocks.
+    pub(super) fn take(timeline: &Timeline, archived: Option<Position>) -> Result<Self, Error> {
+        let survey = Self::list(timeline)?;
+        match survey.unbroken().last().map(|last| last.to) < archived {
+            true => Self::list(timeline),
+            false => Ok(survey),
+        }
+    }
+
+    fn list(timeline: &Timeline) -> Result<Self, Error> {
         let (head, bases) = (timeline.head()?, timeline.bases()?);
         let newest = bases.last().map(|base| base.to).unwrap_or_default();
         Ok(Self {
@@ -83,25 +99,18 @@ impl Survey {
     pub(super) fn furthest(&self) -> Option<Position> {
         let last = self.segments.last().or(self.bases.last());
         last.map(|object| object.to)
-            .max(self.head.and_then(|head| head.end))
+            .max(self.head.as_ref().and_then(|head| head.end))
     }
 
-    /// The newest base from before the retention.
-    pub(super) fn horizon(&self, now: i64, retention: Option<Duration>) -> Option<Position> {
-        let is_old = |base: &&Object| {
-            let age = Duration::from_millis(u64::try_from(now - base.time).unwrap_or(0));
-            retention.is_some_and(|retention| age >= retention)
-        };
-        let old = self.bases.iter().take_while(is_old);
-        old.last().map(|base| base.to)
+    /// All bases, and the segments after the newest; ascending.
+    pub(super) fn objects(&self) -> impl Iterator<Item = &Object> {
+        self.bases.iter().chain(&self.segments)
     }
 
-    /// The oldest base that the timeline has had since its last expiry. A listing may be short,
-    /// so it can only lower the recorded one.
+    /// The oldest base that readers may expect; `None` if all are lost. No expiry depends on it.
     pub(super) fn start(&self) -> Option<Position> {
-        let recorded = self.head.and_then(|head| head.start);
-        let listed = self.bases.first().map(|base| base.to);
-        recorded.into_iter().chain(listed).min()
+        let recorded = self.head.as_ref().and_then(|head| head.start);
+        recorded.into_iter().chain([self.bases.first()?.to]).min()
     }
 
     /// The newest base and the segments that continue it; empty if there is no base.

@@ -1,14 +1,19 @@
 //! Why a round of the archive failed. The leader logs it and tries again.
 
 use quoin_state::proposal::{ProposalError, ReadError};
-use quoin_store::encryption;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error(transparent)]
     Archive(#[from] quoin_archive::Error),
     #[error(transparent)]
-    Key(#[from] encryption::Error),
+    Unusable(#[from] quoin_archive::Unusable),
+    #[error(transparent)]
+    Restore(#[from] Box<quoin_offline::archive::ArchiveError>),
+    #[error("the storage lacks objects that this cluster has uploaded")]
+    Lost,
+    #[error("an unattended restore would not choose this cluster's timeline")]
+    NotChosen,
     #[error("cannot commit the archive's progress")]
     Proposal(#[from] ProposalError),
     #[error("cannot confirm the leadership")]
@@ -17,8 +22,8 @@ pub(super) enum Error {
     Outdated(u64),
     #[error("the segments before the base could not be uploaded")]
     Interrupted,
-    #[error("the storage lists objects in a timeline that has just begun")]
-    ForeignObjects,
+    #[error("the timeline has ended meanwhile")]
+    Ended,
     #[error("cannot start a thread")]
     Thread,
 }

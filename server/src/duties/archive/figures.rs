@@ -11,6 +11,14 @@ pub(crate) struct Figures {
     pub(crate) lag: Duration,
     /// The gaps that this cluster's archive has had.
     pub(crate) gaps_count: u64,
+    /// The cluster's timeline owns the archive.
+    pub(crate) is_owner: bool,
+    /// The time of the last successful check, in milliseconds since 1970; 0 before the first.
+    pub(crate) checked_at: i64,
+    /// Zero if there are no checks.
+    pub(crate) check_interval: Duration,
+    /// An unattended restore is known not to bring this cluster back.
+    pub(crate) is_check_failing: bool,
     /// No base has closed the last gap yet.
     pub(crate) is_in_gap: bool,
     /// Bases uploaded.

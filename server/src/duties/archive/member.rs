@@ -5,6 +5,7 @@ use quoin_raft::Node;
 use quoin_state::cluster::{ArchiveCommand, ArchiveMark, ArchiveStep, Cluster, Feature};
 use quoin_state::proposal::{Envelope, LeaderView, ProposalError, Proposer, ReadGate};
 use quoin_state::{agreement::Quarantine, apply::CompactionWatch};
+use quoin_store::mvcc::lineage::{Ancestry, Lineage, Point};
 use quoin_store::{
     backend::Backend,
     mvcc::{Journal, Store, change_set::Position},
@@ -32,6 +33,23 @@ impl Member {
     /// The mark as this member has applied it.
     pub(super) fn mark(&self) -> ArchiveMark {
         ArchiveMark::read(&self.backend.read(), self.cluster_id)
+    }
+
+    /// `None` until the cluster's upgrade is finalized.
+    pub(super) fn lineage(&self) -> Option<Lineage> {
+        Some(self.store.read().lineage()).filter(|lineage| lineage.last().is_some())
+    }
+
+    /// Whether `point` is known to be of another history. The member must be current.
+    pub(super) fn is_foreign(&self, point: Option<Point>) -> bool {
+        point.is_some_and(|point| match self.store.read().ancestry(point) {
+            Ancestry::Ancestor => false,
+            Ancestry::Ahead | Ancestry::Forked { .. } => true,
+            // The list has dropped the epoch, so only an earlier leader's mark vouches for it.
+            Ancestry::Unknown => {
+                self.lineage().is_none() || Some(point.position) > self.mark().archived
+            }
+        })
     }
 
     /// Checked only before a timeline begins. After that an older member must not block the hold,

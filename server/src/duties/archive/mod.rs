@@ -2,26 +2,33 @@
 //!
 //! Every member runs the `monitor`, which notes when changes happened, and `hold`, which gives up
 //! held history that costs too much. The leader also runs `rounds`, which extend the `chain` of
-//! segments, and beside them `upkeep`, which renews the base and expires old objects. The tasks
-//! only decide: every read of records and call of the storage runs on a `worker` thread.
+//! segments until a `fork`. Beside them it renews the `bases`, confirms its `ownership`, runs the
+//! `check` that the archive restores, and the `expiry` of old objects. The tasks only decide: every
+//! read of records and call of the storage runs on a `worker` thread.
 
+mod ages;
 mod backlog;
+mod bases;
 mod chain;
+mod check;
 mod error;
+mod expiry;
 mod figures;
 mod flush;
+mod fork;
 mod hold;
 mod member;
 mod monitor;
+mod notes;
+mod ownership;
 mod rounds;
 mod shared;
 mod task;
-mod upkeep;
 mod worker;
 
 pub(crate) use figures::Figures;
 pub(crate) use flush::flush;
 pub(crate) use member::Member;
 pub(crate) use shared::Archive;
-pub use shared::ArchiveTarget;
+pub use shared::{ArchiveKeys, ArchiveTarget};
 pub(crate) use task::run;

@@ -6,11 +6,10 @@ use std::time::Duration;
 use quoin_archive::Stamp;
 use quoin_state::cluster::ArchiveMark;
 use quoin_store::mvcc::{Journal, change_set::Position};
+use tokio::time::Instant;
 
+use super::notes::{Checked, Standing};
 use super::{member::Member, shared::Archive};
-
-/// The precision of a restore to a time.
-const TICK: Duration = Duration::from_secs(1);
 
 /// A lag of this much more than the interval is logged.
 const LAG_MARGIN: Duration = Duration::from_secs(60);
@@ -20,7 +19,7 @@ pub(super) async fn run(member: &Member, archive: &Archive) {
     let mut before = member.mark();
     let (mut gap_began, mut least_in_use_bytes) = (None, u64::MAX);
     loop {
-        let (mark, now) = (member.mark(), archive.now());
+        let (mark, now) = (member.mark(), Instant::now());
         if mark.is_in_gap && !before.is_in_gap || mark.gaps_count > before.gaps_count {
             let archived_revision = mark.archived.unwrap_or_default().revision;
             tracing::warn!(
@@ -34,8 +33,12 @@ pub(super) async fn run(member: &Member, archive: &Archive) {
             .into_iter()
             .chain(gap_began)
             .min();
-        let lag = oldest.and_then(|oldest| u64::try_from(now - oldest).ok());
-        publish(archive, &mark, Duration::from_millis(lag.unwrap_or(0)));
+        publish(
+            archive,
+            &mark,
+            oldest.map_or(Duration::ZERO, |it| it.elapsed()),
+        );
+        publish_notes(member, archive, &mark);
 
         // Under heavy load the leader uploads early, while the records are still in memory.
         let in_use_bytes = member.backend.sizes().in_use_bytes;
@@ -48,7 +51,7 @@ pub(super) async fn run(member: &Member, archive: &Archive) {
             archive.wake.notify_one();
         }
         before = mark;
-        tokio::time::sleep(TICK.min(archive.config.interval)).await;
+        tokio::time::sleep(archive.tick()).await;
     }
 }
 
@@ -59,10 +62,10 @@ pub(super) fn add_time_marks(member: &Member, archive: &Archive, archived: Posit
         position: Position::of_revision(mark.revision),
         time: mark.time,
     });
-    archive
-        .backlog
-        .lock()
-        .extend(stamps.filter(|stamp| stamp.position > archived));
+    archive.backlog.lock().adopt(
+        stamps.filter(|stamp| stamp.position > archived).collect(),
+        archive.now(),
+    );
 }
 
 fn publish(archive: &Archive, mark: &ArchiveMark, lag: Duration) {
@@ -78,8 +81,20 @@ fn publish(archive: &Archive, mark: &ArchiveMark, lag: Duration) {
     (figures.gaps_count, figures.is_in_gap) = (mark.gaps_count, mark.is_in_gap);
 }
 
+fn publish_notes(member: &Member, archive: &Archive, mark: &ArchiveMark) {
+    let (standing, checked): (Standing, Checked) =
+        (member.note(&mark.timeline), member.note(&mark.timeline));
+    let is_file_rejected = archive.target.keys.lock().is_file_rejected;
+    let mut figures = archive.figures.lock();
+    (figures.is_owner, figures.checked_at) = (standing.is_owner(), checked.succeeded_at);
+    figures.check_interval = archive.config.check_interval.unwrap_or_default();
+    figures.is_check_failing = checked.is_failing && archive.config.check_interval.is_some()
+        || matches!(standing, Standing::Shared | Standing::Guest)
+        || is_file_rejected;
+}
+
 /// Updates the backlog, and returns the time of its oldest change.
-fn stamp(member: &Member, archive: &Archive, mark: &ArchiveMark) -> Option<i64> {
+fn stamp(member: &Member, archive: &Archive, mark: &ArchiveMark) -> Option<Instant> {
     let journal = member.store.journal()?;
     // Read before the clock, so that a stamp never includes a change from after its time.
     let position = member.newest_change();
@@ -90,10 +105,7 @@ fn stamp(member: &Member, archive: &Archive, mark: &ArchiveMark) -> Option<i64> 
         }
     }
     let mut backlog = archive.backlog.lock();
-    backlog.extend([Stamp {
-        position,
-        time: archive.now(),
-    }]);
+    backlog.observe(position, archive.now());
     backlog.trim(mark.archived.unwrap_or_default());
-    backlog.stamps().first().map(|oldest| oldest.time)
+    backlog.oldest()
 }

@@ -3,19 +3,18 @@
 //! A crash may follow any step. The next round, of whichever leader, lists the timeline and goes on
 //! from the end of its chain, or uploads a base if its store can no longer continue that.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 use std::time::Duration;
 
-use quoin_archive::{Head, Kind, Object, Stamp, Timeline};
+use quoin_archive::{Head, Kind, Object, Timeline};
 use quoin_failpoint::failpoint;
 use quoin_state::cluster::ArchiveStep;
-use quoin_store::mvcc::{Feed, FeedError};
-use tokio::sync::watch;
+use quoin_store::mvcc::{Feed, FeedError, change_set::Position};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::chain::{Chain, Survey};
-use super::{error::Error, monitor, worker::Worker};
+use super::chain::{Chain, Repair};
+use super::{error::Error, fork, monitor, worker::Worker};
 
 /// The pause after a failed round doubles between these.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(3));
@@ -23,7 +22,7 @@ const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration
 /// A round that is asked for early begins no sooner than this after the last one.
 const SPACING: Duration = Duration::from_millis(100);
 
-/// The leader lists its timeline after this many intervals, to find lost and expired objects.
+/// The leader lists its timeline after this many intervals, to find lost and foreign objects.
 const INTERVALS_PER_SURVEY: u32 = 30;
 
 /// After a failed base, the leader pauses this many times as long as it took to measure it.
@@ -34,19 +33,17 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 struct Rounds<'a> {
     worker: &'a Worker,
-    term: u64,
-    /// `None` until a survey, and again after a failure. `upkeep` replaces the base in it.
-    chain: &'a watch::Sender<Option<Chain>>,
+    /// No survey has succeeded in this term.
+    is_first_survey: bool,
     next_survey: Instant,
 }
 
 /// Runs until dropped.
-pub(super) async fn run(worker: &Worker, term: u64, chain: &watch::Sender<Option<Chain>>) {
+pub(super) async fn run(worker: &Worker) {
     let archive = &worker.archive;
     let mut rounds = Rounds {
         worker,
-        term,
-        chain,
+        is_first_survey: true,
         next_survey: Instant::now(),
     };
     let (mut pause, mut logged) = (RETRY_PAUSES.0, None::<Instant>);
@@ -72,7 +69,7 @@ pub(super) async fn run(worker: &Worker, term: u64, chain: &watch::Sender<Option
                     let url = &archive.config.url;
                     tracing::warn!(%url, error, "cannot archive; writes go on, and it is retried");
                 }
-                chain.send_replace(None);
+                worker.chain.send_replace(None);
                 sleep(pause).await;
                 pause = RETRY_PAUSES.1.min(2 * pause);
             }
@@ -83,10 +80,14 @@ pub(super) async fn run(worker: &Worker, term: u64, chain: &watch::Sender<Option
 impl Rounds<'_> {
     /// Returns whether the archive has all changes from before the round.
     async fn round(&mut self) -> Result<bool, Error> {
-        let chain = self.checked_chain().await?;
+        let mut chain = self.checked_chain().await?;
+        if let Some(Repair::Gap(reached)) = self.worker.repair_of(&chain) {
+            chain = self.rebase(chain.timeline, chain.head, reached).await?;
+        }
         let is_caught_up = match self.upload_changes(&chain).await {
             Err(Error::Archive(quoin_archive::Error::Feed(FeedError::Compacted(_)))) => {
-                self.rebase(chain.timeline, chain.head).await?;
+                self.rebase(chain.timeline, chain.head, chain.last.to)
+                    .await?;
                 false
             }
             uploaded => {
@@ -100,8 +101,15 @@ impl Rounds<'_> {
     }
 
     async fn checked_chain(&mut self) -> Result<Chain, Error> {
-        let known = self.chain.borrow().clone();
+        let known = self.worker.chain.borrow().clone();
+        let asked = self
+            .worker
+            .requests
+            .lock()
+            .repair
+            .take_if(|(_, it)| *it == Repair::Survey);
         if let Some(chain) = known
+            && asked.is_none()
             && Instant::now() < self.next_survey
             && chain.timeline.id() == self.worker.member.mark().timeline
         {
@@ -113,40 +121,39 @@ impl Rounds<'_> {
             }
         }
         let config = &self.worker.archive.config;
-        let period_max = config.retention.unwrap_or(Duration::MAX) / 4;
-        self.next_survey = Instant::now() + period_max.min(INTERVALS_PER_SURVEY * config.interval);
+        self.next_survey = Instant::now() + INTERVALS_PER_SURVEY * config.interval;
         self.resume().await
     }
 
     /// Finds the chain in the storage, or begins one.
-    async fn resume(&self) -> Result<Chain, Error> {
+    async fn resume(&mut self) -> Result<Chain, Error> {
         let Worker {
             member, archive, ..
         } = self.worker;
-        member.gate.pass().await?;
-        let (timeline, survey) = self.survey().await?;
-        let mark = member.mark();
+        let (timeline, survey) = fork::survey(self.worker).await?;
+        let (mark, is_first) = (member.mark(), std::mem::take(&mut self.is_first_survey));
         if let Some(archived) = mark.archived {
-            monitor::add_time_marks(member, archive, archived);
+            if is_first {
+                monitor::add_time_marks(member, archive, archived);
+            }
         } else if !mark.distrusted.is_empty() {
             let old = Timeline::new(Arc::clone(&archive.target.storage), &mark.distrusted);
             self.worker.run(move |_| Ok(old.distrust()?)).await?;
         }
         let objects = survey.unbroken();
         let reached = objects.last().map(|last| last.to);
-        let horizon = survey.horizon(archive.now(), archive.config.retention);
-        let head = Head {
+        let found = survey.head.clone().unwrap_or_default();
+        let mut head = Head {
             cluster_id: mark.cluster_id,
             first_revision: mark.first_revision,
-            start: survey.start().max(horizon),
-            end: survey
-                .head
-                .and_then(|head| head.end)
-                .max(reached)
-                .max(mark.archived),
+            start: survey
+                .start()
+                .map(|start| self.after_expiry(start, objects.first())),
+            end: found.end.max(reached).max(mark.archived),
+            lineage: found.lineage,
         };
-        if survey.head != Some(head) {
-            self.write_head(&timeline, head).await?;
+        if survey.head.as_ref() != Some(&head) {
+            head = self.write_head(&timeline, head).await?;
         }
         if reached < mark.archived && !mark.is_in_gap {
             tracing::warn!(
@@ -157,67 +164,41 @@ impl Rounds<'_> {
             );
         }
         let [base, segments @ ..] = &objects[..] else {
-            return self.rebase(timeline, head).await;
+            let from = head.end.unwrap_or_default();
+            return self.rebase(timeline, head, from).await;
         };
         let mut chain = Chain::new(timeline, head, *base);
-        chain.horizon = horizon;
         chain.extend(segments);
-        self.chain.send_replace(Some(chain.clone()));
+        self.worker.chain.send_replace(Some(chain.clone()));
         Ok(chain)
     }
 
-    /// Lists this cluster's timeline, after it has begun a new one if it must.
-    async fn survey(&self) -> Result<(Timeline, Survey), Error> {
-        let Worker {
-            member, archive, ..
-        } = self.worker;
-        let mut has_begun = false;
-        loop {
-            let mark = member.mark();
-            if !mark.timeline.is_empty() && !archive.must_branch.load(Ordering::Relaxed) {
-                let timeline = Timeline::new(Arc::clone(&archive.target.storage), &mark.timeline);
-                let listed = timeline.clone();
-                let survey = self.worker.run(move |_| Ok(Survey::take(&listed)?)).await?;
-                if survey.furthest() <= mark.intended {
-                    return Ok((timeline, survey));
-                }
-            }
-            if std::mem::replace(&mut has_begun, true) {
-                return Err(Error::ForeignObjects);
-            }
-            member.check_releases()?;
-            let id = Timeline::new_id(archive.now());
-            member
-                .commit(self.term, &mark.timeline, ArchiveStep::Begin(id.clone()))
-                .await?;
-            archive.must_branch.store(false, Ordering::Relaxed);
-            match mark.timeline.as_str() {
-                "" => tracing::info!(timeline = id, "began a timeline in the archive"),
-                old => tracing::warn!(
-                    timeline = id,
-                    old,
-                    "began a timeline in the archive, since this cluster's history has forked"
-                ),
-            }
-        }
+    /// Raises `start` to the base that expiry has kept, unless the storage has lost even `newest`.
+    fn after_expiry(&self, start: Position, newest: Option<&Object>) -> Position {
+        let kept = self.worker.requests.lock().start;
+        start.max(
+            kept.filter(|_| kept <= newest.map(|it| it.to))
+                .unwrap_or_default(),
+        )
     }
 
-    /// Begins a chain with a base of the present state.
-    async fn rebase(&self, timeline: Timeline, head: Head) -> Result<Chain, Error> {
+    /// Begins a chain with a base of the present state. Whole objects reach `from`.
+    async fn rebase(&self, timeline: Timeline, head: Head, from: Position) -> Result<Chain, Error> {
         let Worker {
             member, archive, ..
         } = self.worker;
-        self.chain.send_replace(None);
+        self.worker.chain.send_replace(None);
+        self.worker.requests.lock().stored_epoch = None;
         // A storage that refuses writes fails here, before history is held and the store is read.
-        self.write_head(&timeline, head).await?;
+        let head = self.write_head(&timeline, head).await?;
         self.commit(&timeline, ArchiveStep::Rebase(())).await?;
         let view = member.store.read();
-        let (to, from, time) = (view.position(), head.end.unwrap_or_default(), archive.now());
-        self.commit(&timeline, ArchiveStep::Intend(to)).await?;
+        let (to, time) = (view.position(), archive.now());
         let base = Object {
             to,
             from,
             time,
+            epoch: self.worker.intend(&timeline, to).await?,
             kind: Kind::Base,
             bytes: 0,
         };
@@ -239,7 +220,7 @@ impl Rounds<'_> {
         };
         let (uploaded, ()) = tokio::join!(upload, self.extend_until(&mut chain, &base_ended));
         chain.base = uploaded?;
-        self.chain.send_replace(Some(chain.clone()));
+        self.worker.chain.send_replace(Some(chain.clone()));
         Ok(chain)
     }
 
@@ -279,14 +260,9 @@ impl Rounds<'_> {
         }
         let stamps = {
             let mut backlog = archive.backlog.lock();
-            backlog.extend([Stamp {
-                position: end,
-                time: archive.now(),
-            }]);
-            backlog.stamps().to_vec()
+            backlog.observe(end, archive.now());
+            backlog.stamps()
         };
-        self.commit(&chain.timeline, ArchiveStep::Intend(end))
-            .await?;
         let timeline = chain.timeline.clone();
         let segments = self
             .worker
@@ -298,16 +274,20 @@ impl Rounds<'_> {
 
     /// Brings the head and then the mark up to the chain's end.
     async fn record_progress(&self) -> Result<(), Error> {
-        let Some(chain) = self.chain.borrow().clone() else {
+        let Some(chain) = self.worker.chain.borrow().clone() else {
             return Ok(());
         };
         let head = Head {
-            start: chain.head.start.or(Some(chain.base.to)),
+            start: Some(
+                self.after_expiry(chain.head.start.unwrap_or(chain.base.to), Some(&chain.base)),
+            ),
             end: chain.head.end.max(Some(chain.last.to)),
-            ..chain.head
+            ..chain.head.clone()
         };
-        if head != chain.head {
-            self.write_head(&chain.timeline, head).await?;
+        if head != chain.head
+            || chain.base.epoch.max(chain.last.epoch) > head.point().map(|it| it.epoch)
+        {
+            let head = self.write_head(&chain.timeline, head).await?;
             self.update(|chain| chain.head = head);
         }
         let mark = self.worker.member.mark();
@@ -327,21 +307,24 @@ impl Rounds<'_> {
     }
 
     fn update(&self, change: impl FnOnce(&mut Chain)) {
-        self.chain
+        self.worker
+            .chain
             .send_if_modified(|chain| chain.as_mut().map(change).is_some());
     }
 
-    async fn write_head(&self, timeline: &Timeline, head: Head) -> Result<(), Error> {
-        let timeline = timeline.clone();
+    /// Returns `head` with the lineage that was written.
+    async fn write_head(&self, timeline: &Timeline, head: Head) -> Result<Head, Error> {
+        let (timeline, lineage) = (timeline.clone(), self.worker.member.lineage());
+        let head = Head { lineage, ..head };
         self.worker
-            .run(move |_| Ok(timeline.write_head(head)?))
+            .run(move |_| Ok(timeline.write_head(&head).map(|()| head)?))
             .await
     }
 
     async fn commit(&self, timeline: &Timeline, step: ArchiveStep) -> Result<(), Error> {
         self.worker
             .member
-            .commit(self.term, timeline.id(), step)
+            .commit(self.worker.term, timeline.id(), step)
             .await
     }
 }

@@ -1,14 +1,18 @@
 //! The settings and the state that the archive's tasks share within one process.
 
 use std::sync::{Arc, atomic::AtomicBool};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quoin_archive::{Kind, Object, Storage};
 use quoin_base::{config::ArchiveConfig, error_chain::error_chain};
-use quoin_store::encryption::{self, KeyFile};
+use quoin_store::encryption::KeyFile;
 use tokio::sync::Notify;
 
 use super::{backlog::Backlog, error::Error, figures::Figures};
+
+/// The precision of a restore to a time.
+const TICK: Duration = Duration::from_secs(1);
 
 /// The archive's surroundings, which a simulation replaces.
 #[doc(hidden)]
@@ -16,14 +20,24 @@ use super::{backlog::Backlog, error::Error, figures::Figures};
 pub struct ArchiveTarget {
     /// The directory or bucket.
     pub storage: Arc<dyn Storage>,
-    /// Returns the keys for the next object. May block.
-    pub key: Arc<dyn Fn() -> Result<Option<KeyFile>, encryption::Error> + Send + Sync>,
+    /// The member replaces them when its key file changes.
+    pub keys: Arc<Mutex<ArchiveKeys>>,
     /// Returns the milliseconds since 1970.
     pub clock: Arc<dyn Fn() -> i64 + Send + Sync>,
     /// The size at which a segment ends.
     pub segment_bytes: usize,
     /// The limit of the store's journal.
     pub journal_bytes: usize,
+}
+
+/// The keys that seal and open the archive.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct ArchiveKeys {
+    /// The last content of the key file that the member has accepted; `None` without encryption.
+    pub accepted: Option<KeyFile>,
+    /// The file has other content now, which a restore would try in vain.
+    pub is_file_rejected: bool,
 }
 
 /// A member's archive.
@@ -54,6 +68,15 @@ impl Archive {
 
     pub(super) fn now(&self) -> i64 {
         (self.target.clock)()
+    }
+
+    pub(super) fn key(&self) -> Option<KeyFile> {
+        self.target.keys.lock().accepted.clone()
+    }
+
+    /// The pause of the tasks that poll this member's state.
+    pub(super) fn tick(&self) -> Duration {
+        TICK.min(self.config.interval)
     }
 
     pub(super) fn count_upload(&self, object: &Object) {

@@ -6,7 +6,8 @@ use quoin_state::proposal::LeaderView;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::{hold, member::Member, monitor, rounds, shared::Archive, upkeep, worker::Worker};
+use super::{bases, check, expiry, ownership};
+use super::{hold, member::Member, monitor, rounds, shared::Archive, worker::Worker};
 
 /// Runs until dropped. `archive` is `None` without `--archive`.
 pub(crate) async fn run(member: Member, archive: Option<Arc<Archive>>) {
@@ -27,15 +28,37 @@ async fn lead(member: &Arc<Member>, archive: &Arc<Archive>) {
         let worker = Worker {
             member: Arc::clone(member),
             archive: Arc::clone(archive),
+            term,
+            chain: watch::Sender::new(None),
+            requests: Arc::default(),
             deposed: CancellationToken::new(),
         };
         let _stops_threads = worker.deposed.drop_guard_ref();
-        let chain = watch::Sender::new(None);
         tokio::select! {
             biased;
             _ = leader.wait_for(|view| !leads(view) || view.term != term) => {}
-            () = rounds::run(&worker, term, &chain) => {}
-            () = upkeep::run(&worker, &chain) => {}
+            () = rounds::run(&worker) => {}
+            () = upkeep(&worker) => {}
+        }
+    }
+}
+
+/// Runs the tasks beside the rounds, anew for each timeline.
+async fn upkeep(worker: &Worker) {
+    loop {
+        let timeline = &worker.settled_chain().await.timeline;
+        let tasks = async {
+            tokio::join!(
+                bases::run(worker),
+                ownership::run(worker, timeline),
+                check::run(worker, timeline),
+                expiry::run(worker, timeline),
+            )
+        };
+        tokio::select! {
+            biased;
+            _ = worker.chain_where(|chain| chain.timeline.id() != timeline.id()) => {}
+            _ = tasks => {}
         }
     }
 }

@@ -3,13 +3,18 @@
 use std::time::{Duration, Instant};
 use std::{cell::Cell, io, rc::Rc, sync::Arc};
 
+use parking_lot::Mutex;
 use quoin_archive::storage::{Supervisor, supervised};
-use quoin_archive::{Object, Stamp, Timeline, Writer};
+use quoin_archive::{Object, Rank, ReadBack, Stamp, Timeline, Writer};
 use quoin_base::blocking;
+use quoin_state::cluster::ArchiveStep;
+use quoin_store::mvcc::lineage::EpochId;
 use quoin_store::mvcc::{Feed, ReadTransaction, change_set::Position};
 use quoin_store::{backend, bbolt::Layout, etcd_file::Export};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::chain::{Chain, Repair};
 use super::{error::Error, member::Member, shared::Archive};
 
 /// Segments of one round. The leader commits its progress between rounds.
@@ -23,12 +28,30 @@ const BUSY_TIME: Duration = Duration::from_millis(100);
 
 const ROOM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A read-back may be this far ahead of its rate, and pauses for no longer at once.
+const BURST: Duration = Duration::from_millis(250);
+
 /// Runs work for one term. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Worker {
     pub(super) member: Arc<Member>,
     pub(super) archive: Arc<Archive>,
+    pub(super) term: u64,
     pub(super) deposed: CancellationToken,
+    /// `None` until a survey, and again after a failure. `bases` replaces the base in it.
+    pub(super) chain: watch::Sender<Option<Chain>>,
+    pub(super) requests: Arc<Mutex<Requests>>,
+}
+
+/// The state that the leader's tasks pass to each other. Unlike the chain, it outlasts a survey.
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    /// Expiry has given up the objects before this base. A later timeline begins after it.
+    pub(super) start: Option<Position>,
+    /// The check's request, which is void once the chain has another base.
+    pub(super) repair: Option<(Rank, Repair)>,
+    /// The epoch whose lineage this leader has stored in the chain's timeline.
+    pub(super) stored_epoch: Option<EpochId>,
 }
 
 /// A state after the first pass of its export. It no longer delays compaction.
@@ -64,6 +87,70 @@ impl Worker {
         done.await.ok_or(Error::Thread)?
     }
 
+    /// Waits for a chain that meets `condition`.
+    pub(super) async fn chain_where(&self, condition: impl Fn(&Chain) -> bool) -> Chain {
+        let mut changes = self.chain.subscribe();
+        let found = changes.wait_for(|chain| chain.as_ref().is_some_and(&condition));
+        let found = found.await.ok().and_then(|chain| chain.clone());
+        found.expect("`self` holds the sender, and the condition needs a chain")
+    }
+
+    /// Waits for a chain whose base the head covers.
+    pub(super) async fn settled_chain(&self) -> Chain {
+        self.chain_where(|chain| chain.head.end >= Some(chain.base.to))
+            .await
+    }
+
+    pub(super) fn repair_of(&self, chain: &Chain) -> Option<Repair> {
+        let (base, repair) = self.requests.lock().repair?;
+        (base == chain.base.rank()).then_some(repair)
+    }
+
+    /// Commits the intent to upload objects up to `end`, and returns the epoch for their names.
+    pub(super) async fn intend(
+        &self,
+        timeline: &Timeline,
+        end: Position,
+    ) -> Result<Option<EpochId>, Error> {
+        self.member
+            .commit(self.term, timeline.id(), ArchiveStep::Intend(end))
+            .await?;
+        let (timeline, lineage) = (timeline.clone(), self.member.store.read().lineage());
+        let epoch = lineage.last().map(|last| last.id);
+        if self.requests.lock().stored_epoch != epoch {
+            self.run(move |_| Ok(timeline.write_lineage(&lineage)?))
+                .await?;
+            self.requests.lock().stored_epoch = epoch;
+        }
+        Ok(epoch)
+    }
+
+    /// Runs `read` with the present keys, at `--archive-check-rate`. Blocks.
+    pub(super) fn read_back<T>(
+        &self,
+        timeline: &Timeline,
+        read: impl FnOnce(ReadBack<'_>) -> T,
+    ) -> T {
+        let (due, rate) = (
+            Cell::new(Instant::now()),
+            self.archive.config.check_bytes_per_second,
+        );
+        let pace = |bytes: usize| {
+            let cost = Duration::from_secs_f64(bytes as f64 / rate as f64);
+            due.set(due.get().max(Instant::now()) + cost);
+            while due.get() > Instant::now() + BURST {
+                self.check_term()?;
+                std::thread::sleep(BURST);
+            }
+            self.check_term()
+        };
+        read(ReadBack {
+            timeline,
+            key: self.archive.key().as_ref(),
+            pace: &pace,
+        })
+    }
+
     /// Uploads the changes of `feed` after `from`, or the first few segments of them.
     pub(super) async fn upload_segments(
         &self,
@@ -72,11 +159,12 @@ impl Worker {
         mut from: Position,
         stamps: Vec<Stamp>,
     ) -> Result<Vec<Object>, Error> {
+        let epoch = self.intend(&timeline, feed.end()).await?;
         self.run(move |worker| {
             let mut segments = Vec::new();
             while from < feed.end() && segments.len() < SEGMENTS_MAX {
                 let write = |writer: Writer<'_>| writer.segment(&feed, from, &stamps);
-                let segment = worker.upload(&timeline, &|| worker.check_term(), write)?;
+                let segment = worker.upload(&timeline, epoch, &|| worker.check_term(), write)?;
                 from = segment.to;
                 segments.push(segment);
             }
@@ -116,7 +204,7 @@ impl Worker {
             let (began, throttle) = (Instant::now(), Throttle::new(worker.clone(), state.records));
             let write = |writer: Writer<'_>| writer.base(base, &state.export, &state.layout);
             let throttle = Rc::new(throttle);
-            let upload = || worker.upload(&timeline, &|| throttle.step(), write);
+            let upload = || worker.upload(&timeline, base.epoch, &|| throttle.step(), write);
             let base = supervised(Rc::clone(&throttle) as _, upload)?;
             tracing::info!(revision, took = ?began.elapsed(), "uploaded a base to the archive");
             Ok(base)
@@ -127,14 +215,16 @@ impl Worker {
     fn upload(
         &self,
         timeline: &Timeline,
+        epoch: Option<EpochId>,
         pace: &dyn Fn() -> io::Result<()>,
         write: impl FnOnce(Writer<'_>) -> Result<Object, quoin_archive::Error>,
     ) -> Result<Object, Error> {
         let target = &self.archive.target;
-        let key = (target.key)()?;
+        let key = self.archive.key();
         let object = write(Writer {
             timeline,
             key: key.as_ref(),
+            epoch,
             segment_bytes: target.segment_bytes,
             pace,
         })?;

@@ -7,6 +7,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use quoin_base::wall_time::{self, Ambiguous};
 use quoin_proto::quoinpb::MemberAttributes;
 use quoin_store::backend::TIME_MARK_ID;
 
@@ -14,8 +15,6 @@ use super::Cluster;
 
 /// Milliseconds of a slot, and slots: an hour of seconds, a day of minutes, 90 days of hours.
 const RINGS: [(i64, u64); 3] = [(1000, 3600), (60_000, 1440), (3_600_000, 2160)];
-/// Milliseconds by which the next leader's clock may be behind, and its marks still count as later.
-const SKEW_MAX: i64 = 10_000;
 
 /// The store was at `revision` at `time`, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,13 +68,14 @@ impl Cluster {
 
 impl Timeline {
     /// The last mark at or before `time`.
-    pub fn at(&self, time: i64) -> Option<TimeMark> {
-        let before = || self.0.iter().filter(|mark| mark.time <= time);
-        let latest = before().map(|mark| mark.time).max()?;
-        let recent = before().filter(|mark| mark.time > latest - SKEW_MAX);
-        recent
-            .max_by_key(|mark| (mark.revision, -mark.time))
-            .copied()
+    ///
+    /// # Errors
+    /// A leader's clock went back, so that `time` could mean either of two revisions.
+    pub fn at(&self, time: i64) -> Result<Option<TimeMark>, Ambiguous<i64>> {
+        let mut stamps = Vec::from_iter(self.0.iter().map(|mark| (mark.revision, mark.time)));
+        stamps.sort_unstable();
+        let found = wall_time::last_by(&stamps, time)?;
+        Ok(found.map(|(revision, time)| TimeMark { revision, time }))
     }
 
     /// The first mark that includes `revision`.
@@ -144,10 +144,10 @@ mod tests {
     fn the_last_hour_has_seconds_and_what_is_older_has_minutes() {
         let marks = timeline((0..8000).map(|second| (second, second * 1000)));
         assert!(marks.0.len() < 3800);
-        assert_eq!(marks.at(7_000_500).unwrap().revision, 7000);
-        assert_eq!(marks.at(1_000_500).unwrap().revision, 959);
+        assert_eq!(marks.at(7_000_500).unwrap().unwrap().revision, 7000);
+        assert_eq!(marks.at(1_000_500).unwrap().unwrap().revision, 959);
         assert_eq!(marks.first_with(1000).unwrap().time, 1_019_000);
-        assert_eq!((marks.at(58_000), marks.first_with(8000)), (None, None));
+        assert_eq!((marks.at(58_000), marks.first_with(8000)), (Ok(None), None));
     }
 
     #[test]
@@ -181,6 +181,9 @@ mod tests {
         let (now, year) = (1_800_000_000_000, 31_557_700_123);
         let ahead = (90, now + 2000);
         let marks = timeline([(100, now), ahead, (200, now - year), (300, now + year)]);
-        assert_eq!(marks.at(now + 60_000).unwrap().revision, 100);
+        assert_eq!(marks.at(now + 60_000).unwrap().unwrap().revision, 100);
+        let behind = timeline([(2, now), (3, now + 600_000), (4, now + 5000)]);
+        let (earlier, later) = (2, 4);
+        assert_eq!(behind.at(now + 9000), Err(Ambiguous { earlier, later }));
     }
 }

@@ -21,10 +21,10 @@ use super::{
 const MAGIC: &[u8; 8] = b"quoinenc";
 const VERSION: u32 = 1;
 /// Magic, version, key id, salt.
-const HEADER_BYTES: usize = 8 + 4 + 8 + SALT_BYTES;
+pub(super) const HEADER_BYTES: usize = 8 + 4 + 8 + SALT_BYTES;
 /// Four of bbolt's pages: reading one of them decrypts little else.
 const CHUNK_BYTES: usize = 16 << 10;
-const SEALED_CHUNK_BYTES: u64 = (CHUNK_BYTES + TAG_BYTES) as u64;
+pub(super) const SEALED_CHUNK_BYTES: u64 = (CHUNK_BYTES + TAG_BYTES) as u64;
 const PURPOSE: &str = "quoin backup 1";
 
 /// Writes a backup, sealed if there is a key. It is whole only after [`Self::finish`].
@@ -125,24 +125,16 @@ impl BackupReader {
             let read = file.read_exact_at(&mut header, 0);
             read.map_err(Error::io("read", path))?;
         }
-        let Some(mut header) = header.strip_prefix(MAGIC) else {
+        let Some((_, key)) = key_of_header(&header, path, keys)? else {
             let key = None;
             return Ok(Self { file, key, length });
         };
-        let version = header.get_u32_le();
-        if version != VERSION {
-            let reason = format!("it has format {version}, this build reads {VERSION}");
-            return Err(Error::unreadable(path, reason));
-        }
-        let secret = KeyFile::find(keys, header.get_u64_le(), path)?;
-        let mut salt = Salt::default();
-        header.copy_to_slice(&mut salt);
         let sealed_bytes = length - HEADER_BYTES as u64;
         let whole_count = sealed_bytes / SEALED_CHUNK_BYTES;
         let last_bytes = (sealed_bytes % SEALED_CHUNK_BYTES).saturating_sub(TAG_BYTES as u64);
         let reader = Self {
             file,
-            key: Some(secret.derive(&salt, PURPOSE)),
+            key: Some(key),
             length: whole_count * CHUNK_BYTES as u64 + last_bytes,
         };
         let cut = |_| Error::unreadable(path, "it is cut off or damaged; use another backup");
@@ -153,17 +145,6 @@ impl BackupReader {
     /// Whether a file that begins with `start` is sealed.
     pub fn is_sealed(start: &[u8]) -> bool {
         start.starts_with(MAGIC)
-    }
-
-    /// The plain content from its first byte on.
-    pub fn into_stream(self) -> impl io::Read {
-        io::BufReader::with_capacity(
-            4 * CHUNK_BYTES,
-            Stream {
-                reader: self,
-                offset: 0,
-            },
-        )
     }
 
     /// Bytes of the plain content.
@@ -202,17 +183,22 @@ impl BackupReader {
     }
 }
 
-struct Stream {
-    reader: BackupReader,
-    offset: u64,
-}
-
-impl io::Read for Stream {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = (self.reader.length - self.offset).min(buffer.len() as u64) as usize;
-        self.reader
-            .read_exact_at(&mut buffer[..count], self.offset)?;
-        self.offset += count as u64;
-        Ok(count)
+/// The id of the key that `header` names, and the key of the chunks; `None` for a plain backup.
+pub(super) fn key_of_header(
+    header: &[u8; HEADER_BYTES],
+    path: &Path,
+    keys: Option<&KeyFile>,
+) -> Result<Option<(u64, Subkey)>, Error> {
+    let Some(mut header) = header.strip_prefix(MAGIC) else {
+        return Ok(None);
+    };
+    let version = header.get_u32_le();
+    if version != VERSION {
+        let reason = format!("it has format {version}, this build reads {VERSION}");
+        return Err(Error::unreadable(path, reason));
     }
+    let secret = KeyFile::find(keys, header.get_u64_le(), path)?;
+    let mut salt = Salt::default();
+    header.copy_to_slice(&mut salt);
+    Ok(Some((secret.id(), secret.derive(&salt, PURPOSE))))
 }

@@ -50,6 +50,12 @@ impl KeyFile {
         id_text(self.newest().id())
     }
 
+    /// Changes when a key is added or removed, but not with their order.
+    #[doc(hidden)]
+    pub fn fingerprint(&self) -> u64 {
+        self.keys.iter().map(Secret::id).fold(0, u64::wrapping_add)
+    }
+
     /// Syncs the file and its folder, so that a key that wraps a keyring survives a power loss.
     /// A read-only mount or a pipe cannot be synced and need not be.
     pub(super) fn sync(&self) {

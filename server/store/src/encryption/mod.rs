@@ -6,6 +6,7 @@
 //! depends on what a crash or a truncation left on disk. Bytes: docs/formats/encryption.md.
 
 mod backup;
+mod backup_stream;
 mod error;
 mod key_file;
 mod keyring;
@@ -15,6 +16,7 @@ mod secret;
 mod tests;
 
 pub use backup::{BackupReader, BackupWriter};
+pub use backup_stream::BackupStream;
 pub use error::Error;
 pub use key_file::{KeyFile, create_key_file, rotate_key_file};
 pub use keyring::Keyring;

@@ -22,6 +22,7 @@ mod portable;
 mod raft_snapshot;
 mod record;
 mod status;
+mod trailer;
 mod v2;
 mod wal;
 
@@ -39,6 +40,7 @@ pub use log::{EtcdLog, FIELDS_WITHOUT_EFFECT, TailEntry};
 pub use members::{Description, release_of};
 pub use membership::Membership;
 pub use status::FileStatus;
+pub use trailer::has_right_hash;
 pub use wal::{EtcdWal, WalCheck};
 
 /// Length of the SHA-256 behind the image.

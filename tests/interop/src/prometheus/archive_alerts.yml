@@ -29,3 +29,20 @@ tests:
       - expr: *firing
         eval_time: 131m
         exp_samples: []
+  - interval: 1m
+    input_series:
+      - {series: 'quoin_archive_check_failing{job="red"}', values: 1+0x100}
+      - {series: 'etcd_server_has_leader{job="red"}', values: 1+0x100}
+      - {series: 'quoin_archive_check_last_success_timestamp_seconds{job="stale"}', values: 0+0x100}
+      - {series: 'quoin_archive_check_interval_seconds{job="stale"}', values: 600+0x100}
+      # None of these may fire.
+      - {series: 'quoin_archive_check_last_success_timestamp_seconds{job="fresh"}', values: 0+60x100}
+      - {series: 'quoin_archive_check_interval_seconds{job="fresh"}', values: 600+0x100}
+      - {series: 'quoin_archive_check_last_success_timestamp_seconds{job="off"}', values: 0+0x100}
+      - {series: 'quoin_archive_check_interval_seconds{job="off"}', values: 0+0x100}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 90m
+        exp_samples:
+          - {labels: '{alertname="quoinArchiveDoesNotRestore", job="red"}', value: 1}
+          - {labels: '{alertname="quoinArchiveUnchecked", job="stale"}', value: 1}

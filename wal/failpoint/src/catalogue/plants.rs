@@ -121,6 +121,22 @@ pub const PLANTS: &[Listed] = &[
         "a leader whose journal is too short archives no leases and users",
     ),
     plant(
+        "archive-expires-by-listing",
+        "expiry takes the first base after an empty listing for an old one",
+    ),
+    plant(
+        "archive-epochs-ignored",
+        "a leader continues, and a restore applies, the segments of a clone",
+    ),
+    plant(
+        "archive-owner-ignored",
+        "an unattended restore takes the newest timeline, also a drill's",
+    ),
+    plant(
+        "archive-time-trusts-clock",
+        "a restore to a time takes the stamps of a clock that went back",
+    ),
+    plant(
         "archive-expires-kept-base",
         "expiry deletes the base that the retention needs",
     ),

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use quoin_offline::{KeyFile, archive::choose};
+use quoin_offline::KeyFile;
 use serde_json::json;
 
 use super::point::Point;
 use super::source::{Source, shell_word};
-use crate::command::{etcd_file::failure, export, moment, recover::aside, snapshot};
+use crate::command::{export, moment, recover::aside, snapshot};
 use crate::failure::Failure;
 use crate::flags::Flags;
 use crate::{connect, output};
@@ -36,8 +36,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let key_id = key.as_ref().map(KeyFile::id);
     let (bump, point, bytes) = aside(move || {
         let catalogs = source.catalogs()?;
-        let catalog = choose(catalogs.clone(), source.timeline.as_deref(), target);
-        let catalog = catalog.map_err(|error| failure(&error))?;
+        let catalog = source.choose(&catalogs, target)?;
         let (point, bytes) = export::write(&path, key.as_ref(), |out| {
             Point::read(&source, &catalog, target, |past, told| past.save(out, told))
         })?;

@@ -1,7 +1,7 @@
 //! archive list: what the names of the objects say. It reads no base or segment, and needs no key.
 
 use quoin_archive::Object;
-use quoin_offline::archive::{Catalog, Fault, Span};
+use quoin_offline::archive::{Catalog, Fault, Role, Span};
 use serde_json::{Value, json};
 
 use super::source::{Source, warn_if_distrusted};
@@ -39,10 +39,13 @@ pub(super) fn timeline_text(
     let mut text = format!(
         "Timeline {} of cluster {}\nBases: {} ({}), segments: {} ({})\n",
         catalog.timeline.id(),
-        catalog.head.map_or("unknown".to_owned(), |head| format!(
-            "{:x}",
-            head.cluster_id
-        )),
+        catalog
+            .head
+            .as_ref()
+            .map_or("unknown".to_owned(), |head| format!(
+                "{:x}",
+                head.cluster_id
+            )),
         catalog.bases.len(),
         size(bytes_of(&catalog.bases)),
         catalog.segments.len(),
@@ -62,7 +65,27 @@ pub(super) fn timeline_text(
             if is_gap(fault) { "Note" } else { "Problem" }
         );
     }
-    text
+    text += &format!("Role: {}", role_text(catalog.role));
+    if let Some(parent) = &catalog.parent {
+        text += &format!(
+            "; left timeline {} by revision {}",
+            parent.timeline, parent.revision
+        );
+    }
+    if let count @ 1.. = catalog.foreign_count {
+        text += &format!("\nNote: {count} objects of another history are left out");
+    }
+    text + "\n"
+}
+
+fn role_text(role: Role) -> &'static str {
+    match role {
+        Role::Copy => "copy",
+        Role::Former(_) => "former owner",
+        Role::Owner => "owner",
+        Role::Successor => "successor",
+        Role::Rival => "rival",
+    }
 }
 
 pub(super) fn timeline_json(catalog: &Catalog, spans: &[Span], faults: &[Fault]) -> Value {
@@ -84,8 +107,11 @@ pub(super) fn timeline_json(catalog: &Catalog, spans: &[Span], faults: &[Fault])
     });
     json!({
         "timeline": catalog.timeline.id(),
-        "cluster_id": catalog.head.map(|head| head.cluster_id),
+        "cluster_id": catalog.head.as_ref().map(|head| head.cluster_id),
         "distrusted": catalog.is_distrusted,
+        "role": role_text(catalog.role),
+        "parent": catalog.parent,
+        "foreign_objects": catalog.foreign_count,
         "bases": catalog.bases.len(),
         "bases_bytes": bytes_of(&catalog.bases),
         "segments": catalog.segments.len(),

@@ -1,4 +1,4 @@
-//! archive list, verify and extract, and the archive as the source of other verbs.
+//! archive list, verify, extract and take-over, and the archive as the source of other verbs.
 //!
 //! Every call of a storage blocks, so the work runs beside the runtime.
 
@@ -8,6 +8,7 @@ mod past;
 mod point;
 mod restore;
 mod source;
+mod take_over;
 mod verify;
 
 pub(super) use past::{ArchivedPast, Pairs, State};
@@ -22,6 +23,7 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
     match verb {
         "list" => list::run(flags).await,
         "verify" => verify::run(flags).await,
+        "take-over" => take_over::run(flags).await,
         _ => extract::run(flags).await,
     }
 }

@@ -11,7 +11,7 @@ use quoin_base::key_range::KeyRange;
 use quoin_client::proto::etcdserverpb::{RangeRequest, ResponseHeader};
 use quoin_client::proto::quoinapipb::RevisionAtRequest;
 use quoin_client::{Client, Error, Get, KeyValue};
-use quoin_offline::archive::{ArchiveError, Catalog, Position, Target, Versions, choose};
+use quoin_offline::archive::{ArchiveError, Catalog, Position, Role, Target, Versions, choose};
 use tonic::Code;
 
 use super::point::{Point, is_after_end};
@@ -144,13 +144,26 @@ impl ArchivedPast {
     fn choose(&self, target: Target) -> Result<&Catalog, Failure> {
         if let Some(current) = self.current().filter(|it| self.source.includes(it))
             && matches!(target, Target::Time(time) if time >= current.timeline.began())
+            && self
+                .catalogs
+                .iter()
+                .all(|it| !matches!(it.role, Role::Former(_)) || is_after_end(it, target))
         {
             return Ok(current);
         }
         // The revisions that the cluster has not uploaded yet belong to its timeline too.
         let mut all = self.catalogs.clone();
         let current = all.iter_mut().find(|it| self.is_current(it));
-        if let Some(head) = current.and_then(|it| it.head.as_mut()) {
+        if let Some(Catalog {
+            head: Some(head),
+            role,
+            ..
+        }) = current
+        {
+            // The cluster's own past counts, also if that cluster is a copy.
+            if *role == Role::Copy {
+                *role = Role::Successor;
+            }
             head.end = Some(Position::of_revision(self.cluster.revision));
         }
         let chosen =
@@ -171,9 +184,15 @@ impl ArchivedPast {
         listed.ok_or_else(|| failure(&ArchiveError::Empty))
     }
 
-    /// The timeline that the cluster writes: the newest with its id, unless that is ahead of it.
+    /// The timeline that the cluster writes: the last with its id, unless that is ahead of it.
+    /// After a fork two clusters have that id, and only `--timeline` says which one this is.
     fn current(&self) -> Option<&Catalog> {
-        let newest = self.catalogs.iter().rfind(|it| self.has_cluster_id(it));
+        let own = self.catalogs.iter().filter(|it| self.has_cluster_id(it));
+        let mut newest = own.clone().max_by_key(|it| it.role);
+        if newest.is_some_and(|it| it.role == Role::Rival && it.parent.is_some()) {
+            let mut claimants = own.filter(|it| it.role >= Role::Owner);
+            newest = claimants.find(|it| self.source.timeline.as_deref() == Some(it.timeline.id()));
+        }
         newest.filter(|it| it.end().revision <= self.cluster.revision)
     }
 
@@ -185,6 +204,7 @@ impl ArchivedPast {
     fn has_cluster_id(&self, catalog: &Catalog) -> bool {
         catalog
             .head
+            .as_ref()
             .is_some_and(|head| head.cluster_id == self.cluster.cluster_id)
     }
 }

@@ -1,6 +1,7 @@
 //! snapshot restore of an archive: an extract to a temporary file, and the usual restore of that.
 
-use quoin_offline::{NewDirectory, archive::choose};
+use quoin_archive::{Heir, Parent};
+use quoin_offline::{NewDirectory, archive::bequeath};
 
 use super::point::{Point, highest_revision, position_text};
 use super::source::Source;
@@ -19,6 +20,7 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
     if flags.switch("skip-hash-check")? {
         crate::complain("Warning: --skip-hash-check has no effect on an archive.");
     }
+    let (takes_over, url) = (flags.switch("take-over")?, source.word());
     let point = aside(move || {
         let founder = member.founder()?;
         // The claim refuses a directory that is taken before any download, and gives the working
@@ -29,8 +31,7 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
             .get_or_insert_with(|| claim.scratch())
             .clone();
         let catalogs = source.catalogs()?;
-        let catalog = choose(catalogs.clone(), source.timeline.as_deref(), target);
-        let catalog = catalog.map_err(|error| failure(&error))?;
+        let catalog = source.choose(&catalogs, target)?;
         let (point, mut file) = Point::read(&source, &catalog, target, |past, told| {
             let (id, to) = (catalog.timeline.id(), position_text(past.position()));
             past.to_source(&work, &format!("timeline-{id}-to-{to}"), told)
@@ -46,15 +47,40 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
                 "Warning: the new cluster starts at revision {revision}, and the archive's \
                  timelines reach {last}. If clients cache what they read, restore all members with \
                  --bump-revision={} --mark-compacted. Ignore this if only the cluster that this \
-                 member joins has come that far. Managed members also need the bump to restore \
-                 this archive by themselves.",
+                 member joins has come that far.",
                 point.bump(&catalogs)
             ));
+        }
+        if takes_over {
+            let heir = Heir {
+                cluster_id: founder.cluster_id(),
+                first_revision: revision,
+                timeline: None,
+                parent: Parent {
+                    timeline: point.timeline.clone(),
+                    revision: point.position.revision,
+                },
+                is_presumed: false,
+            };
+            bequeath(&source.storage()?, heir).map_err(|error| Failure {
+                diagnosis: "Next: the member is restored; once it runs, use `quoinctl archive \
+                    take-over`"
+                    .to_owned(),
+                ..failure(&error)
+            })?;
         }
         Ok(point)
     })
     .await?;
     point.warn_of_rows();
+    crate::complain(&match takes_over {
+        true => "The new cluster owns the archive as soon as it has uploaded a base.".to_owned(),
+        false => format!(
+            "The new cluster does not own the archive. If it is a copy, give it its own --archive. \
+             If it replaces the owner, start it and run `quoinctl archive take-over {url} \
+             --timeline=ID`."
+        ),
+    });
     if is_json {
         return output::write_json(&point.json());
     }

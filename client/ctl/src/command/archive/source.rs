@@ -1,11 +1,12 @@
 //! The archive that a command line names, and the next step after each of its errors.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use quoin_archive::{Timeline, storage};
+use quoin_archive::{Cause, Storage, Timeline, storage};
 use quoin_base::config::ArchiveUrl;
 use quoin_offline::KeyFile;
-use quoin_offline::archive::{ArchiveError, Catalog, Fault, Reader};
+use quoin_offline::archive::{ArchiveError, Catalog, Fault, Reader, Role, Target, choose};
 
 use crate::command::{encryption, etcd_file::failure};
 use crate::failure::{Failure, STATUS_ERROR};
@@ -14,6 +15,9 @@ use crate::progress::Progress;
 
 pub(super) const KEY_ADVICE: &str =
     "Next: give one --encryption-key-file with the keys of all members, retired ones included";
+
+pub(super) const STORAGE_ADVICE: &str =
+    "Next: the objects may be whole; remove the storage's reason, and repeat the command";
 
 /// An archive, and the flags for reading it.
 #[derive(Clone, Debug)]
@@ -70,11 +74,38 @@ impl Source {
         }
     }
 
-    /// Lists all timelines, oldest first. Blocks.
+    pub(super) fn storage(&self) -> Result<Arc<dyn Storage>, Failure> {
+        storage::open(&self.url).map_err(|error| failure(&error))
+    }
+
+    /// The timeline that `target` means, with a warning if that could be a drill's.
+    pub(super) fn choose(&self, catalogs: &[Catalog], target: Target) -> Result<Catalog, Failure> {
+        let take_over = format!("quoinctl archive take-over {} --timeline=", self.word());
+        let chosen = choose(catalogs.to_vec(), self.timeline.as_deref(), target);
+        let chosen = chosen.map_err(|error| Failure {
+            diagnosis: match (&error, target) {
+                (ArchiveError::Ambiguous(_), Target::Latest) => format!(
+                    "Next: once only one cluster writes there, `{take_over}ID` records the choice"
+                ),
+                _ => String::new(),
+            },
+            ..failure(&error)
+        })?;
+        if self.timeline.is_none() && chosen.role > Role::Owner {
+            let id = chosen.timeline.id();
+            crate::complain(&format!(
+                "Warning: timeline {id} does not own the archive, so an unattended restore would \
+                 wait. If it is a drill's, choose another with --timeline. Otherwise run \
+                 `{take_over}{id}`."
+            ));
+        }
+        Ok(chosen)
+    }
+
+    /// Lists all timelines. Blocks.
     pub(super) fn catalogs(&self) -> Result<Vec<Catalog>, Failure> {
         let _progress = Progress::start_logged("listing the archive");
-        let storage = storage::open(&self.url).map_err(|error| failure(&error))?;
-        let catalogs = Catalog::read_all(&storage).map_err(|error| failure(&error))?;
+        let catalogs = Catalog::read_all(&self.storage()?).map_err(|error| failure(&error))?;
         match &self.timeline {
             _ if catalogs.is_empty() => Err(failure(&ArchiveError::Empty)),
             Some(id) if !catalogs.iter().any(|it| self.includes(it)) => {
@@ -133,6 +164,9 @@ impl Source {
                 KEY_ADVICE.to_owned()
             }
             ArchiveError::Object(fault) if lacks_key(fault) => KEY_ADVICE.to_owned(),
+            ArchiveError::Unreachable { faults, .. } if faults.iter().any(is_undelivered) => {
+                STORAGE_ADVICE.to_owned()
+            }
             ArchiveError::Key(_) => KEY_ADVICE.to_owned(),
             ArchiveError::Unreachable {
                 reachable: Some(revision),
@@ -159,9 +193,14 @@ impl Source {
 /// Takes the reports of a long step.
 pub(super) type Told<'a> = &'a mut dyn FnMut(&quoin_offline::Progress);
 
-/// Whether the object's key is not in the key file. A fault keeps only the text of its cause.
+/// Whether the object's key is not in the key file.
 pub(super) fn lacks_key(fault: &Fault) -> bool {
-    matches!(fault, Fault::Damaged { reason, .. } if reason.contains("is encrypted with the key"))
+    matches!(fault, Fault::Damaged(it) if it.cause == Cause::Key)
+}
+
+/// Whether the storage has failed to deliver the object.
+pub(super) fn is_undelivered(fault: &Fault) -> bool {
+    matches!(fault, Fault::Damaged(it) if it.cause == Cause::Storage)
 }
 
 pub(super) fn warn_if_distrusted(catalog: &Catalog) {

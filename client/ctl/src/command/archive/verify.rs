@@ -1,10 +1,14 @@
 //! archive verify: reads every object, and lists what is whole.
+//!
+//! It fails exactly when a restore with the same flags would: of the latest state, or of a point
+//! that the archive should have. Other damage is only listed.
 
-use quoin_offline::archive::{Catalog, Fault, Span, verify};
+use quoin_archive::{Cause, Unusable};
+use quoin_offline::archive::{Catalog, Fault, Role, Span, Target, verify};
 use serde_json::json;
 
 use super::list::{is_gap, timeline_json, timeline_text};
-use super::source::{KEY_ADVICE, Source, lacks_key};
+use super::source::{KEY_ADVICE, STORAGE_ADVICE, Source, is_undelivered, lacks_key};
 use crate::command::recover::aside;
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
@@ -16,14 +20,31 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let is_json = printer.is_json()?;
     aside(move || {
         let (mut timelines, mut complaints) = (Vec::new(), Vec::new());
-        let (catalogs, mut needs_key, mut repairable) = (source.catalogs()?, false, Vec::new());
-        let newest = catalogs.last().map(|it| it.timeline.id());
+        let (catalogs, mut fatal, mut repairable) = (source.catalogs()?, Vec::new(), Vec::new());
+        let (chosen, mut has_damage) = (source.choose(&catalogs, Target::Latest), false);
+        let chosen_id = chosen.as_ref().ok().map(|it| it.timeline.id());
         for catalog in catalogs.iter().filter(|it| source.includes(it)) {
-            let found = source.read(catalog, |reader, told| verify(catalog, reader, told))?;
+            let is_chosen = chosen_id == Some(catalog.timeline.id());
+            let is_needed = is_chosen || catalog.role != Role::Copy;
+            let found = match source.read(catalog, |reader, told| verify(catalog, reader, told)) {
+                Err(_) if !is_needed => {
+                    let id = catalog.timeline.id();
+                    crate::complain(&format!(
+                        "Warning: a copy cannot be read; --timeline={id} says why."
+                    ));
+                    continue;
+                }
+                found => found?,
+            };
             let damage = found.faults.iter().find(|fault| !is_gap(fault));
-            complaints.extend(damage.map(|fault| complaint(catalog, &found.spans, fault)));
-            needs_key |= found.faults.iter().any(lacks_key);
-            if newest == Some(catalog.timeline.id()) {
+            has_damage |= damage.is_some();
+            if is_needed && !found.is_restorable {
+                // A gap that no base has closed keeps a restore from the latest state.
+                let cause = damage.or(found.faults.last().filter(|_| is_chosen));
+                complaints.extend(cause.map(|fault| complaint(catalog, &found.spans, fault)));
+                fatal.extend(found.faults.iter().cloned());
+            }
+            if is_chosen {
                 repairable.extend(
                     found
                         .faults
@@ -48,42 +69,59 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
                 output::write(text.as_bytes())?;
             }
         }
+        let restores = complaints.is_empty() && chosen.is_ok();
         if is_json {
-            output::write_json(&json!({"timelines": timelines, "whole": complaints.is_empty()}))?;
-        } else if complaints.is_empty() {
+            output::write_json(&json!({"timelines": timelines, "whole": restores}))?;
+        } else if restores && has_damage {
+            output::write(b"No restore needs the objects that are missing or damaged.\n")?;
+        } else if restores {
             output::write(b"No object is missing or damaged.\n")?;
         }
         if complaints.is_empty() {
-            return Ok(());
+            return chosen.map(drop);
         }
-        let action = match &repairable[..] {
-            [] => "take a backup with `quoinctl snapshot save FILE`".to_owned(),
-            names => format!(
-                "delete {}, and its leader uploads the changes again or a new base within 30 \
-                 archive intervals",
-                names.join(" and ")
-            ),
-        };
-        // An object whose key is missing may be whole, and must not be deleted.
-        let diagnosis = match needs_key {
-            true => KEY_ADVICE.to_owned(),
-            false => format!(
-                "Next: if the cluster runs, {action}; `quoinctl archive extract {} FILE \
-                 --to=REVISION` reaches the listed revisions",
-                source.word()
-            ),
-        };
         Err(Failure {
-            diagnosis,
+            diagnosis: advice(&source, &fatal, &repairable),
             ..Failure::new(STATUS_ERROR, complaints.join("\n"))
         })
     })
     .await
 }
 
+fn advice(source: &Source, faults: &[Fault], repairable: &[String]) -> String {
+    // An object that could not be read may be whole, and must not be deleted.
+    if faults.iter().any(lacks_key) {
+        return KEY_ADVICE.to_owned();
+    }
+    if faults.iter().any(is_undelivered) {
+        return STORAGE_ADVICE.to_owned();
+    }
+    let action = match repairable {
+        [] => "take a backup with `quoinctl snapshot save FILE`".to_owned(),
+        names => format!(
+            "delete {}, and its leader uploads the changes again or a new base within 30 \
+             archive intervals",
+            names.join(" and ")
+        ),
+    };
+    format!(
+        "Next: if the cluster runs, {action}; `quoinctl archive extract {} FILE --to=REVISION` \
+         reaches the listed revisions",
+        source.word()
+    )
+}
+
 /// The damaged object, if a leader would notice its deletion: the newest base, or a later segment.
 fn repairable_name(catalog: &Catalog, fault: &Fault) -> Option<String> {
-    let (Fault::Damaged { name, .. }, Some(base)) = (fault, catalog.bases.last()) else {
+    let (
+        Fault::Damaged(Unusable {
+            name,
+            cause: Cause::Content,
+            ..
+        }),
+        Some(base),
+    ) = (fault, catalog.bases.last())
+    else {
         return None;
     };
     let later = catalog.segments.iter().filter(|it| it.to > base.to);
@@ -94,7 +132,7 @@ fn repairable_name(catalog: &Catalog, fault: &Fault) -> Option<String> {
 /// Names `fault`, and the end of the last span that begins before it.
 fn complaint(catalog: &Catalog, spans: &[Span], fault: &Fault) -> String {
     let place = match fault {
-        Fault::Damaged { name, .. } if !lacks_key(fault) => {
+        Fault::Damaged(Unusable { name, .. }) if !lacks_key(fault) => {
             let object = catalog
                 .objects()
                 .find(|it| catalog.timeline.name_of(it) == *name);

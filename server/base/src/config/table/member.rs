@@ -301,6 +301,18 @@ pub(super) const ARCHIVE: &[Flag] = &[
         "336h",
         "How far back the archive reaches, such as 36h or 14d; 0 deletes nothing.",
     ),
+    quoin_only(
+        "archive-check-interval",
+        Duration,
+        "6h",
+        "How often the leader reads back what a restore would read; 0: never.",
+    ),
+    quoin_only(
+        "archive-check-rate",
+        Unsigned,
+        "8388608",
+        "Bytes per second that the leader reads back at most.",
+    ),
 ];
 
 pub(super) const FOLLOW: &[Flag] = &[

@@ -1,6 +1,9 @@
 //! Missing, cut and altered objects: a restore names the last revision, and verify agrees.
 
-use quoin_archive::Object;
+use std::{io, sync::Arc};
+
+use quoin_archive::storage::{Memory, Upload};
+use quoin_archive::{Object, Storage, Timeline};
 
 use super::source::{Source, revisions};
 use crate::KeyFile;
@@ -41,7 +44,7 @@ fn inflict(source: &Source, name: &str, harm: Harm) {
 
 fn damaged(faults: &[Fault]) -> Vec<&str> {
     let names = faults.iter().filter_map(|fault| match fault {
-        Fault::Damaged { name, .. } => Some(name.as_str()),
+        Fault::Damaged(it) => Some(it.name.as_str()),
         _ => None,
     });
     names.collect()
@@ -153,4 +156,76 @@ fn a_sealed_archive_needs_its_key() {
     assert!(matches!(verified, Err(ArchiveError::Key(_))));
     source.key = Some(KeyFile::ephemeral());
     assert_eq!(source.shortfall(Target::Latest).1, None);
+}
+
+#[test]
+fn verify_and_the_probe_fail_exactly_when_a_restore_does() {
+    let mut failures_count = 0;
+    for (place, harm) in (0..7).flat_map(|place| HARMS.map(|harm| (place, harm))) {
+        let (mut source, [_, first, ..]) = archive(harm != Harm::Altered);
+        source.segments(first.to);
+        source.base();
+        source.segment_until(9);
+        let object = *source.catalog().objects().nth(place).unwrap();
+        inflict(&source, &source.timeline.name_of(&object), harm);
+        let restores = [2, 4, 6, 9].map(|it| source.restore(Target::Revision(it)).is_ok());
+        assert_eq!(
+            source.verify().is_restorable,
+            restores == [true; 4],
+            "{harm:?} {object:?}"
+        );
+        assert_eq!(source.passes_probe(), restores[3], "{harm:?} {object:?}");
+        failures_count += usize::from(restores != [true; 4]);
+    }
+    assert_eq!(failures_count, 3 * HARMS.len());
+}
+
+/// Refuses to deliver one object, as a bucket does with one in cold storage.
+#[derive(Debug)]
+struct Cold(Memory, String);
+
+impl Storage for Cold {
+    fn create(&self, name: &str) -> io::Result<Box<dyn Upload>> {
+        self.0.create(name)
+    }
+
+    fn open(&self, name: &str, offset: u64) -> io::Result<Box<dyn io::Read + Send>> {
+        match name == self.1 {
+            true => Err(io::Error::other("cold")),
+            false => self.0.open(name, offset),
+        }
+    }
+
+    fn exists(&self, name: &str) -> io::Result<bool> {
+        self.0.exists(name)
+    }
+
+    fn list(
+        &self,
+        folder: &str,
+        between: (&str, &str),
+        visit: &mut dyn FnMut(&str, u64),
+    ) -> io::Result<()> {
+        self.0.list(folder, between, visit)
+    }
+
+    fn folders(&self) -> io::Result<Vec<String>> {
+        self.0.folders()
+    }
+
+    fn delete(&self, names: &[String]) -> io::Result<()> {
+        self.0.delete(names)
+    }
+}
+
+#[test]
+fn a_restore_goes_around_a_base_that_the_storage_does_not_deliver() {
+    let (mut source, _) = archive(false);
+    let base = source.base();
+    let name = source.timeline.name_of(&base);
+    let cold = Cold(source.storage.clone(), name.clone());
+    source.timeline = Timeline::new(Arc::new(cold), source.timeline.id());
+    let restored = source.restore(Target::Latest).unwrap();
+    assert_eq!(damaged(&restored.bypassed), [name]);
+    assert_eq!(restored.store.revision(), 7);
 }

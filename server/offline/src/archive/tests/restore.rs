@@ -11,7 +11,7 @@ use quoin_store::backend::Table;
 use quoin_store::mvcc::{HashKv, Previous, WriteTransaction};
 
 use super::source::{Rows, Source, grant, put, revisions, rows};
-use crate::archive::{ArchiveError, Catalog, Fault, Target, choose};
+use crate::archive::{ArchiveError, Catalog, Fault, Target, choose, role};
 
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
@@ -179,7 +179,9 @@ fn the_newest_timeline_is_chosen_only_if_it_continues_the_others() {
     };
     let old = catalog(0, 1, 5);
     let began = |new: &Catalog, id, target| {
-        choose(vec![old.clone(), new.clone()], id, target).map(|it| it.timeline.began())
+        let mut both = vec![old.clone(), new.clone()];
+        role::assign(&mut both, None);
+        choose(both, id, target).map(|it| it.timeline.began())
     };
     let (restored, emptied, concurrent) = (catalog(50, 5, 8), catalog(60, 1, 2), catalog(40, 5, 8));
     assert_eq!(began(&restored, None, Target::Latest).unwrap(), 50);

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use prost::Message;
-use quoin_archive::{Head, Kind, Object, Stamp, Timeline, Writer, storage::Memory};
+use quoin_archive::{Head, Kind, Object, ReadBack, Stamp, Timeline, Writer, storage::Memory};
 use quoin_proto::quoinpb::LeaseRecord;
 use quoin_store::backend::{Backend, Config, EngineKind, Identity, Table, Unlogged};
 use quoin_store::etcd_file::Export;
@@ -12,7 +12,7 @@ use quoin_store::mvcc::change_set::{DATA_TABLES, Position};
 use quoin_store::mvcc::{CompactionProgress, Feed, Previous, Store, WriteTransaction};
 use tempfile::TempDir;
 
-use crate::archive::{ArchiveError, Catalog, Fault, Past, Reader, Target, Verified, verify};
+use crate::archive::{ArchiveError, Catalog, Fault, Past, Reader, Target, Verified, probe, verify};
 use crate::{Changes, EtcdFile, Import, KeyFile};
 
 pub(super) type Rows = BTreeMap<(Table, Bytes), Bytes>;
@@ -25,7 +25,7 @@ pub(super) struct Source {
     pub(super) segment_bytes: usize,
     /// The end of the last object.
     pub(super) end: Position,
-    head: Head,
+    pub(super) head: Head,
     /// Entry `n` has the time `10 * n`.
     stamps: Vec<Stamp>,
     directory: TempDir,
@@ -89,11 +89,13 @@ impl Source {
             to,
             from: self.end,
             time,
+            epoch: None,
             kind: Kind::Base,
             bytes: 0,
         };
         let export = Export::new(self.store.read(), Vec::new());
-        self.writer()
+        let base = self
+            .writer()
             .base(base, &export, &export.measure().unwrap())
             .unwrap();
         self.head.start = self.head.start.or(Some(to));
@@ -152,6 +154,16 @@ impl Source {
         verified
     }
 
+    /// Whether the leader's check passes.
+    pub(super) fn passes_probe(&self) -> bool {
+        let read_back = ReadBack {
+            timeline: &self.timeline,
+            key: self.key.as_ref(),
+            pace: &|_| Ok(()),
+        };
+        probe(&self.catalog(), read_back).failure.is_none()
+    }
+
     pub(super) fn restore(&self, target: Target) -> Result<Restored, ArchiveError> {
         let (reader, directory) = (self.reader(), TempDir::new().unwrap());
         let past = Past::read(&self.catalog(), &reader, target, &mut |_| {})?;
@@ -191,13 +203,14 @@ impl Source {
     fn reach(&mut self, end: Position) {
         self.end = self.end.max(end);
         self.head.end = Some(self.end);
-        self.timeline.write_head(self.head).unwrap();
+        self.timeline.write_head(&self.head).unwrap();
     }
 
     fn writer(&self) -> Writer<'_> {
         Writer {
             timeline: &self.timeline,
             key: self.key.as_ref(),
+            epoch: self.head.point().map(|it| it.epoch),
             segment_bytes: self.segment_bytes,
             pace: &|| Ok(()),
         }

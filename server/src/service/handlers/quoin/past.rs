@@ -164,8 +164,10 @@ impl QuoinService {
         }
         context.linearize().await?;
         let (revision, timeline) = (context.store.revision(), context.cluster.timeline());
-        let present = (time >= asked).then_some(TimeMark { revision, time });
-        let mark = present.or_else(|| timeline.at(time));
+        let mark = match time >= asked {
+            true => Some(TimeMark { revision, time }),
+            false => timeline.at(time).map_err(status::ambiguous_time)?,
+        };
         let oldest = || timeline.first_with(0).map(|mark| mark.time);
         let mark = mark.ok_or_else(|| status::unmarked_time(oldest()))?;
         Ok(pb::RevisionAtResponse {

@@ -100,6 +100,7 @@ fn decode(file: &[u8], to: Position) -> Result<Vec<Change>, SegmentError> {
         to,
         from: FROM,
         time: 0,
+        epoch: None,
         kind: Kind::Segment,
         bytes: 0,
     };

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fs::File, path::Path};
 
 use quoin_archive::{Kind, Object, Timeline, segment::Decoder};
 use quoin_store::{
-    encryption::{BackupReader, KeyFile},
+    encryption::{BackupStream, KeyFile},
     etcd_file::{EtcdFile, Image},
     mvcc::change_set::{Effect, Position},
 };
@@ -68,7 +68,7 @@ fn decode(
     segment: Object,
     key: Option<&KeyFile>,
 ) -> Checked<Vec<(Position, Effect)>> {
-    let input = BackupReader::open(File::open(path)?, path, key)?.into_stream();
+    let input = BackupStream::open(File::open(path)?, path, key)?;
     let mut decoder = Decoder::open(input, name, segment)?;
     Ok(std::iter::from_fn(|| decoder.next_change().transpose()).collect::<Result<_, _>>()?)
 }

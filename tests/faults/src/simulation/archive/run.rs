@@ -5,7 +5,11 @@ use std::{fs, sync::Arc};
 use parking_lot::Mutex;
 use quoin_archive::{SEGMENT_BYTES, Timeline, storage};
 use quoin_offline::archive::{Catalog, Reader};
-use quoin_server::{bootstrap::ArchiveTarget, encryption::KeyFile, mvcc::Store};
+use quoin_server::{
+    bootstrap::{ArchiveKeys, ArchiveTarget},
+    encryption::KeyFile,
+    mvcc::Store,
+};
 use quoin_store::mvcc::change_set::Position;
 
 use super::{
@@ -51,7 +55,10 @@ impl SimulatedArchive {
             ],
             target: ArchiveTarget {
                 storage: Arc::new(storage.clone()),
-                key: Arc::new(move || Ok(key.clone())),
+                keys: Arc::new(Mutex::new(ArchiveKeys {
+                    accepted: key,
+                    is_file_rejected: false,
+                })),
                 // Far below the members' drifting wall clocks, so no time mark dates an object.
                 clock: Arc::new(move || clock.now().cast_signed()),
                 segment_bytes: random.pick(&[600, 6000, SEGMENT_BYTES]).unwrap_or(600),
@@ -134,7 +141,10 @@ impl SimulatedArchive {
     }
 
     fn check_content(&self) -> Checked {
-        let (catalog, key) = (self.checked_catalog()?, (self.target.key)()?);
+        let (catalog, key) = (
+            self.checked_catalog()?,
+            self.target.keys.lock().accepted.clone(),
+        );
         // The reader opens files in place, where it would download other objects on threads.
         let folder = tempfile::tempdir()?;
         for (name, content) in &*self.storage.ever.objects.lock() {
@@ -160,7 +170,8 @@ impl SimulatedArchive {
 
     fn checked_catalog(&self) -> Checked<Catalog> {
         let catalog = Catalog::read(self.timeline())?;
-        let is_stale = catalog.head.and_then(|it| it.start) < self.storage.state.lock().start_max;
+        let is_stale =
+            catalog.head.as_ref().and_then(|it| it.start) < self.storage.state.lock().start_max;
         if !self.storage.ever.objects.lock().is_empty() {
             listing::check(
                 &self.truth.lock(),

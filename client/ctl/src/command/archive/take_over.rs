@@ -1,0 +1,51 @@
+//! archive take-over: the operator names the timeline that an unattended restore takes.
+
+use quoin_offline::archive::{ArchiveError, owner_of};
+use serde_json::json;
+
+use super::source::{Source, warn_if_distrusted};
+use crate::command::{etcd_file::failure, recover::aside};
+use crate::failure::{Failure, STATUS_ERROR};
+use crate::flags::Flags;
+use crate::{connect, output};
+
+pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
+    let source = Source::of_argument(flags, "archive take-over")?;
+    let is_json = connect::printer(flags)?.is_json()?;
+    let Some(id) = source.timeline.clone() else {
+        return Err(Failure::arguments(format!(
+            "archive take-over needs --timeline; the leader's log names its own, and `quoinctl \
+             archive list {}` shows all",
+            source.word()
+        )));
+    };
+    aside(move || {
+        let catalog = source
+            .catalogs()?
+            .into_iter()
+            .find(|it| source.includes(it));
+        let catalog = catalog.ok_or_else(|| failure(&ArchiveError::NoTimeline(id.clone())))?;
+        if catalog.bases.is_empty() {
+            let text =
+                format!("timeline {id} has no base; wait until its cluster has uploaded one");
+            return Err(Failure::new(STATUS_ERROR, text));
+        }
+        warn_if_distrusted(&catalog);
+        let owner = owner_of(&source.storage()?).map_err(|error| failure(&error))?;
+        let (before, revision) = (owner.timeline().map(str::to_owned), catalog.end().revision);
+        owner
+            .hand_to(&catalog.timeline)
+            .map_err(|error| failure(&error))?;
+        if is_json {
+            return output::write_json(
+                &json!({"owner": id, "revision": revision, "before": before}),
+            );
+        }
+        let text = format!(
+            "Timeline {id} owns the archive, and reaches revision {revision}.\n\
+             Its cluster notices within a minute. No object was deleted.\n"
+        );
+        output::write(text.as_bytes())
+    })
+    .await
+}

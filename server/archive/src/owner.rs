@@ -1,0 +1,137 @@
+//! `owner.json`: the timeline that an unattended restore takes.
+//!
+//! A restored cluster and a drill's copy of it write the same objects. Only the operator, or a sign
+//! of life of the former owner, tells them apart. So ownership passes by the operator's command, or
+//! on the presumption that the owner is lost, which a live owner then contests.
+//!
+//! No storage needs conditional writes: the object changes only at such events, and every leader
+//! reads it at intervals, so a lost update raises an alert.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::timeline::is_id;
+use crate::{Error, Storage, Timeline, document};
+
+const NAME: &str = "owner.json";
+
+/// Older timelines count as copies, and need `--timeline`.
+const LINE_MAX: usize = 1000;
+
+/// The content of `owner.json`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Owner {
+    /// The timelines that have owned the archive, the present owner last; empty if none does.
+    pub line: Vec<String>,
+    /// The owner took over without an operator, presuming that its predecessor was lost.
+    pub is_presumed: bool,
+    /// The next owner, as soon as it has a base.
+    pub heir: Option<Heir>,
+    /// A timeline with an equal claim. Until an operator decides, the archive has no owner.
+    pub contested_by: Option<String>,
+}
+
+/// A cluster that is to own the archive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Heir {
+    /// Identifies the heir until it has a timeline.
+    pub cluster_id: u64,
+    /// The revision at which that cluster starts.
+    pub first_revision: i64,
+    /// `None` until the cluster begins it.
+    pub timeline: Option<String>,
+    /// The state that the cluster was made from.
+    pub parent: Parent,
+    /// Becomes [`Owner::is_presumed`].
+    pub is_presumed: bool,
+}
+
+/// The timeline from which another one was restored or has forked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Parent {
+    /// Its id.
+    pub timeline: String,
+    /// The two share no later revision.
+    pub revision: i64,
+}
+
+impl Owner {
+    /// `None` if the object is missing or damaged, as in an archive of a release before 0.8.0.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn read(storage: &dyn Storage) -> Result<Option<Self>, Error> {
+        let owner: Option<Self> = document::read(storage, NAME)?;
+        // The ids become paths.
+        Ok(owner.filter(|owner| owner.named_timelines().all(is_id)))
+    }
+
+    /// Replaces the object.
+    ///
+    /// # Errors
+    /// The storage failed; the object is the old or the new one.
+    pub fn write(&self, storage: &dyn Storage) -> Result<(), Error> {
+        document::write(storage, NAME, self)
+    }
+
+    /// Makes `timeline` the owner, on an operator's command.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn hand_to(mut self, timeline: &Timeline) -> Result<(), Error> {
+        self.extend_line(timeline.id());
+        timeline.outlive_others()?;
+        let decided = Self {
+            line: self.line,
+            ..Self::default()
+        };
+        decided.write(timeline.storage())
+    }
+
+    /// Makes the heir the owner, if it has begun its timeline.
+    pub fn inherit(&mut self) {
+        if let Some(heir) = self.heir.take_if(|heir| heir.timeline.is_some()) {
+            self.extend_line(&heir.timeline.unwrap_or_default());
+            self.is_presumed = heir.is_presumed;
+            // An operator's choice of the heir also ends a contest.
+            self.contested_by.take_if(|_| !heir.is_presumed);
+        }
+    }
+
+    /// The last timeline of the line, contested or not.
+    pub fn timeline(&self) -> Option<&str> {
+        self.line.last().map(String::as_str)
+    }
+
+    /// The heir's timeline.
+    pub fn heir_timeline(&self) -> Option<&str> {
+        self.heir.as_ref()?.timeline.as_deref()
+    }
+
+    /// The listed timelines and those that this object names, which a short listing cannot hide.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn all_timelines(&self, storage: &Arc<dyn Storage>) -> Result<Vec<Timeline>, Error> {
+        let mut all = Timeline::all(storage)?;
+        let named = self.named_timelines();
+        all.extend(named.map(|id| Timeline::new(Arc::clone(storage), id)));
+        all.sort_by(|one, other| one.id().cmp(other.id()));
+        all.dedup_by(|one, other| one.id() == other.id());
+        Ok(all)
+    }
+
+    fn named_timelines(&self) -> impl Iterator<Item = &str> {
+        let named = self.line.iter().chain(&self.contested_by);
+        named.map(String::as_str).chain(self.heir_timeline())
+    }
+
+    /// If a former owner returns, those that came after it were copies.
+    fn extend_line(&mut self, id: &str) {
+        let place = self.line.iter().position(|it| it == id);
+        self.line.truncate(place.unwrap_or(usize::MAX));
+        self.line.push(id.to_owned());
+        self.line.drain(..self.line.len().saturating_sub(LINE_MAX));
+    }
+}

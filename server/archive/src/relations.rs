@@ -1,0 +1,92 @@
+//! The objects that relate a timeline to other histories: its parent, its epochs, and the
+//! timelines that it has outlived.
+
+use std::collections::BTreeMap;
+
+use quoin_store::mvcc::change_set::Position;
+use quoin_store::mvcc::lineage::{EpochId, Lineage};
+
+use crate::object::epoch_text;
+use crate::timeline::is_id;
+use crate::{Error, Parent, Timeline, document};
+
+/// The ends of other timelines, as an owner has seen them. The owner was alive after those were
+/// written, so they do not continue it. This orders two clusters without a clock.
+pub type Outlived = BTreeMap<String, Position>;
+
+impl Timeline {
+    /// `None` if it was not recorded, as after a restore that did not take the archive over.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn parent(&self) -> Result<Option<Parent>, Error> {
+        let parent: Option<Parent> = document::read(self.storage(), &self.document("parent"))?;
+        Ok(parent.filter(|parent| is_id(&parent.timeline)))
+    }
+
+    /// Records the parent.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn write_parent(&self, parent: &Parent) -> Result<(), Error> {
+        document::write(self.storage(), &self.document("parent"), parent)
+    }
+
+    /// The lineage of the leader that wrote the objects of `epoch`.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn lineage_of(&self, epoch: EpochId) -> Result<Option<Lineage>, Error> {
+        document::read(self.storage(), &self.epoch_document(epoch))
+    }
+
+    /// Stores `lineage` under its last epoch. Readers need it if the head is lost, or if a deposed
+    /// leader has put an older head back.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn write_lineage(&self, lineage: &Lineage) -> Result<(), Error> {
+        lineage.last().map_or(Ok(()), |last| {
+            document::write(self.storage(), &self.epoch_document(last.id), lineage)
+        })
+    }
+
+    /// Empty unless this timeline has owned the archive.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn outlived(&self) -> Result<Outlived, Error> {
+        Ok(document::read(self.storage(), &self.document("outlived"))?.unwrap_or_default())
+    }
+
+    /// Records the present ends of all other timelines, and returns those that have moved.
+    ///
+    /// # Errors
+    /// The storage failed, or a format is a later one.
+    pub fn outlive_others(&self) -> Result<Vec<String>, Error> {
+        let mut others = self.others()?.peekable();
+        if others.peek().is_none() {
+            return Ok(Vec::new());
+        }
+        let (mut outlived, mut moved) = (self.outlived()?, Vec::new());
+        for other in others {
+            let end = other.head()?.and_then(|head| head.end).unwrap_or_default();
+            if outlived.get(other.id()) < Some(&end) {
+                outlived.insert(other.id().to_owned(), end);
+                moved.push(other.id().to_owned());
+            }
+        }
+        if !moved.is_empty() {
+            document::write(self.storage(), &self.document("outlived"), &outlived)?;
+        }
+        Ok(moved)
+    }
+
+    fn epoch_document(&self, epoch: EpochId) -> String {
+        self.document(&format!("epochs/{}", epoch_text(epoch)))
+    }
+
+    fn document(&self, stem: &str) -> String {
+        format!("{}/{stem}.json", self.id())
+    }
+}

@@ -1,0 +1,119 @@
+//! Turns a time into a state, from stamps whose clocks may have been wrong.
+//!
+//! Only positions order a history. Where time runs backwards along them, either the earlier clock
+//! was ahead or the later one behind, and the stamps cannot tell which. A time whose state depends
+//! on the answer is refused.
+
+use tokio::time::Instant;
+
+/// Milliseconds by which a stamp may precede an earlier one, as the clocks of two leaders differ.
+const SKEW_MAX: i64 = 10_000;
+
+/// A stamp that is out of order by more than these milliseconds is from an unset clock.
+pub const ERROR_MAX: i64 = 30 * 24 * 3_600_000;
+
+/// A time has two readings, because a clock went back between these positions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ambiguous<P> {
+    /// The state if the clock was right before it went back.
+    pub earlier: P,
+    /// The state if the clock was right afterwards.
+    pub later: P,
+}
+
+/// Notices that the wall clock went back between two stamps, also if it has since passed the first.
+#[derive(Debug, Default)]
+pub struct JumpDetector {
+    last: Option<(Instant, i64)>,
+}
+
+impl std::fmt::Display for Ambiguous<i64> {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { earlier, later } = self;
+        write!(
+            out,
+            "a leader's clock went back, so that time is revision {earlier} if the clock was right \
+             before, and {later} if it was right afterwards; give a revision"
+        )
+    }
+}
+
+impl JumpDetector {
+    /// Takes the time of a new stamp. After a jump back, returns the time without that jump.
+    pub fn observe(&mut self, time: i64) -> Option<i64> {
+        let (instant, last) = self.last.replace((Instant::now(), time))?;
+        let expected = last.saturating_add(i64::try_from(instant.elapsed().as_millis()).ok()?);
+        (expected.saturating_sub(time) > SKEW_MAX).then_some(expected)
+    }
+}
+
+/// The last of `stamps` that is known by `time`. Each pairs a position with a time at which it had
+/// been reached, in milliseconds since 1970, and they ascend by position.
+///
+/// # Errors
+/// The stamps around `time` contradict each other.
+pub fn last_by<P: Copy + Ord>(
+    stamps: &[(P, i64)],
+    time: i64,
+) -> Result<Option<(P, i64)>, Ambiguous<P>> {
+    debug_assert!(stamps.is_sorted_by_key(|(position, _)| *position));
+    let Some(latest) = stamps.iter().map(|it| it.1).filter(|it| *it <= time).max() else {
+        return Ok(None);
+    };
+    let plausible = latest.saturating_sub(ERROR_MAX)..=time.saturating_add(ERROR_MAX);
+    let mut stamps = Vec::from_iter(stamps.iter().filter(|it| plausible.contains(&it.1)));
+    while stamps.pop_if(|it| it.1 > time).is_some() {}
+    let (Some(&first), Some(&&(later, last_time))) = (stamps.first(), stamps.last()) else {
+        return Ok(None);
+    };
+    let known = stamps.iter().copied().take_while(|it| it.1 <= time);
+    let earlier = known.clone().max_by_key(|it| it.1).unwrap_or(first).0;
+    let runs_back = stamps
+        .iter()
+        .any(|it| it.1 > last_time.saturating_add(SKEW_MAX));
+    match runs_back && earlier != later {
+        true => Err(Ambiguous { earlier, later }),
+        false => Ok(known.last().copied()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Position `n` has the `n`th of `seconds`, from 1.
+    fn at(seconds: &[i64], second: i64) -> Result<Option<u8>, (u8, u8)> {
+        let stamps = Vec::from_iter((1..).zip(seconds.iter().map(|it| it * 1000)));
+        let found = last_by(&stamps, second * 1000).map_err(|it| (it.earlier, it.later))?;
+        Ok(found.map(|(position, _)| position))
+    }
+
+    #[test]
+    fn only_times_that_a_wrong_clock_touches_are_refused() {
+        let behind = [100, 1000, 1004, 410, 1020];
+        assert_eq!(at(&behind, 99), Ok(None));
+        assert_eq!(at(&behind, 400), Ok(Some(1)));
+        assert_eq!(at(&behind, 1002), Err((2, 4)));
+        assert_eq!(at(&behind, 1010), Err((3, 4)));
+        assert_eq!(at(&behind, 1020), Ok(Some(5)));
+        let ahead = [100, 900, 200, 1000];
+        assert_eq!(at(&ahead, 300), Err((1, 3)));
+        assert_eq!(at(&ahead, 1000), Ok(Some(4)));
+    }
+
+    #[test]
+    fn skew_and_unset_clocks_never_give_a_later_state() {
+        assert_eq!(at(&[100, 205, 200], 202), Ok(Some(1)));
+        assert_eq!(at(&[100, 205, 200], 205), Ok(Some(3)));
+        let year = 365 * 86_400;
+        assert_eq!(at(&[100, year, 200, 300, -year], 250), Ok(Some(3)));
+    }
+
+    #[test]
+    fn a_jump_back_is_reported_once() {
+        let mut clock = JumpDetector::default();
+        assert_eq!(clock.observe(900_000), None);
+        assert!(clock.observe(300_000) >= Some(900_000));
+        assert_eq!(clock.observe(400_000), None);
+    }
+}

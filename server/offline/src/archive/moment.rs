@@ -1,0 +1,77 @@
+//! Finds the position that a timeline had reached at a time.
+
+use quoin_archive::{Kind, Object};
+use quoin_base::wall_time::{self, Ambiguous};
+use quoin_failpoint::planted;
+use quoin_store::mvcc::change_set::{Effect, Position};
+
+use super::error::{ArchiveError, Fault};
+use super::{catalog::Catalog, reader::Reader};
+
+/// The last position known at `time`, and a fault if the archive may lack a later one. `usable` is
+/// `listed` without the objects that were found damaged.
+pub(super) fn position_at(
+    listed: &Catalog,
+    usable: &Catalog,
+    reader: &Reader,
+    time: i64,
+) -> Result<(Position, Option<Fault>), ArchiveError> {
+    // A base that segments lead to may have been taken long after its last change.
+    let mut objects = Vec::from_iter(listed.spans().iter().map(|span| span.first));
+    objects.extend(&listed.segments);
+    objects.sort_by_key(|it| (it.to, it.time));
+    let mut stamps = Vec::from_iter(objects.iter().map(|it| (it.to, it.time)));
+    let next_segment = |after| {
+        usable
+            .segments
+            .iter()
+            .rfind(|it| it.from <= after && after < it.to)
+    };
+
+    // A name has only the latest stamp, so the segments on both sides of `time` are read.
+    let known = objects.iter().take_while(|it| it.time <= time);
+    let mut around = Vec::from_iter(known.last());
+    around.extend(objects.iter().rfind(|it| it.time <= time));
+    around.dedup();
+    for last in around {
+        if last.kind == Kind::Segment {
+            // If the route needs this segment too, it meets the error again.
+            let _ = refine(&mut stamps, reader, last);
+        }
+        if let Some(next) = next_segment(last.to).filter(|_| last.time < time) {
+            refine(&mut stamps, reader, next)?;
+        }
+    }
+    match wall_time::last_by(&stamps, time) {
+        Ok(None) => Ok((Position::default(), None)),
+        Ok(Some((position, stamped))) if stamped == time || next_segment(position).is_some() => {
+            Ok((position, None))
+        }
+        Ok(Some((position, _))) => Ok((
+            position,
+            listed.fault_after(position).or(listed.missing_head()),
+        )),
+        Err(both) if planted!("archive-time-trusts-clock") => Ok((both.later, None)),
+        Err(both) => Err(ArchiveError::Clock(Ambiguous {
+            earlier: both.earlier.revision,
+            later: both.later.revision,
+        })),
+    }
+}
+
+/// Adds the stamps inside `segment`, after others of the same position.
+fn refine(
+    stamps: &mut Vec<(Position, i64)>,
+    reader: &Reader,
+    segment: &Object,
+) -> Result<(), ArchiveError> {
+    let mut inner = Vec::new();
+    reader.segment(segment, &mut |position, effect| {
+        if let Effect::Time(time) = effect {
+            inner.push((position, time));
+        }
+    })?;
+    stamps.extend(inner);
+    stamps.sort_by_key(|(position, _)| *position);
+    Ok(())
+}

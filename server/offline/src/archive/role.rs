@@ -1,0 +1,87 @@
+//! Ranks an archive's timelines by its owner's records.
+//!
+//! Clocks decide nothing here. They can only make a timeline a rival, so that an operator decides.
+
+use quoin_archive::Owner;
+use quoin_failpoint::planted;
+
+use super::catalog::Catalog;
+
+/// The standing of a timeline in its archive. Of two that are no rivals, the greater is the later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    /// The owner was alive after its last upload: a drill, a clone or a mistake.
+    Copy,
+    /// It has owned the archive, at this place of the line.
+    Former(usize),
+    /// An unattended restore takes it, unless there is a successor or a rival.
+    Owner,
+    /// It continues an owner that has shown no life since, but has not taken the archive over.
+    Successor,
+    /// It may be as current as the owner.
+    Rival,
+}
+
+/// Sets the role of each of `catalogs`.
+pub(super) fn assign(catalogs: &mut [Catalog], recorded: Option<Owner>) {
+    let recorded = recorded.filter(|_| !planted!("archive-owner-ignored"));
+    let mut owner = recorded.unwrap_or_else(|| presume_owner(catalogs));
+    let find = |id: Option<&str>| catalogs.iter().find(|it| Some(it.timeline.id()) == id);
+    let witness = find(owner.timeline());
+    // The heir's leader may have died between its first base and its claim.
+    if find(owner.heir_timeline()).is_some() {
+        owner.inherit();
+    }
+    let role_of = |catalog: &Catalog| {
+        let id = Some(catalog.timeline.id());
+        let place = owner.line.iter().position(|it| Some(it.as_str()) == id);
+        let seen = witness.and_then(|it| it.has_outlived(catalog));
+        match (place, seen) {
+            _ if id == owner.contested_by.as_deref() => Role::Rival,
+            _ if id == owner.timeline() => Role::Owner,
+            (_, Some(false)) => Role::Rival,
+            (Some(place), _) => Role::Former(place),
+            (None, Some(true)) => Role::Copy,
+            (None, None) => Role::Successor,
+        }
+    };
+    let roles = Vec::from_iter(catalogs.iter().map(role_of));
+    for (catalog, role) in catalogs.iter_mut().zip(roles) {
+        catalog.role = role;
+    }
+    let current = catalogs.iter().filter(|it| it.role >= Role::Owner);
+    if line_of(current).last().map(|it| it.role) != Some(Role::Successor) {
+        let successors = catalogs.iter_mut().filter(|it| it.role == Role::Successor);
+        successors.for_each(|it| it.role = Role::Rival);
+    }
+}
+
+/// The owner of an archive that records none: the timeline that continues all others.
+pub(super) fn presume_owner(catalogs: &[Catalog]) -> Owner {
+    let is_outlived = |it: &Catalog| catalogs.iter().any(|by| by.has_outlived(it) == Some(true));
+    let current = catalogs
+        .iter()
+        .filter(|it| !is_outlived(it) || planted!("archive-owner-ignored"));
+    let line = line_of(current).into_iter();
+    Owner {
+        line: line.map(|it| it.timeline.id().to_owned()).collect(),
+        is_presumed: true,
+        ..Owner::default()
+    }
+}
+
+/// `catalogs` by their revisions, if the last one continues all others; otherwise none.
+pub(super) fn line_of<'a>(catalogs: impl Iterator<Item = &'a Catalog>) -> Vec<&'a Catalog> {
+    let mut line = Vec::from_iter(catalogs);
+    line.sort_by_key(|it| (it.end().revision, it.first_revision()));
+    match line.split_last() {
+        Some((last, others)) if others.iter().all(|it| continues(last, it)) => line,
+        _ => Vec::new(),
+    }
+}
+
+/// Whether `newer` began after `older` had ended, both in revisions and in time.
+fn continues(newer: &Catalog, older: &Catalog) -> bool {
+    let (last, began) = (older.objects().max(), newer.timeline.began());
+    newer.first_revision() >= older.end().revision && last.is_none_or(|it| it.time <= began)
+}

@@ -1,0 +1,36 @@
+//! Names the next owner of an archive. A restore writes nothing else to it.
+
+use std::sync::Arc;
+
+use quoin_archive::{Error, Heir, Owner, Storage};
+
+use super::{catalog::Catalog, role::presume_owner};
+
+/// The recorded owner, or else the one that the timelines imply. Blocks.
+///
+/// # Errors
+/// The storage failed, or a format is a later one.
+pub fn owner_of(storage: &Arc<dyn Storage>) -> Result<Owner, Error> {
+    match Owner::read(&**storage)? {
+        Some(owner) => Ok(owner),
+        None => Ok(presume_owner(&Catalog::read_all(storage)?)),
+    }
+}
+
+/// Lets a restored cluster own the archive from its first base on. Blocks.
+///
+/// # Errors
+/// As [`owner_of`].
+pub fn bequeath(storage: &Arc<dyn Storage>, heir: Heir) -> Result<(), Error> {
+    let mut owner = owner_of(storage)?;
+    let is_same = |it: &Heir| (it.cluster_id, &it.parent) == (heir.cluster_id, &heir.parent);
+    if owner.heir.as_ref().is_some_and(is_same) {
+        // The restore of another member has named it, and it may have begun its timeline.
+        return Ok(());
+    }
+    if owner.heir_timeline() == Some(&heir.parent.timeline) {
+        owner.inherit();
+    }
+    owner.heir = Some(heir);
+    owner.write(&**storage)
+}

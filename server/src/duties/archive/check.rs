@@ -1,0 +1,128 @@
+//! The leader reads back what an unattended restore would choose, with its present keys, and asks
+//! for a new base if that fails.
+//!
+//! A check is due at intervals, after a new base, and when the key file gains or loses a key.
+
+use std::time::Duration;
+
+use quoin_archive::{Cause, Timeline};
+use quoin_offline::archive::{Catalog, Probed, Role, probe};
+use tokio::time::{Instant, sleep};
+
+use super::chain::{Chain, Repair};
+use super::notes::{Checked, Standing};
+use super::{error::Error, worker::Worker};
+
+/// The pause after a failed check doubles up to this, because each may cause a base.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3600);
+
+/// Runs until dropped.
+pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
+    let Worker {
+        member, archive, ..
+    } = worker;
+    let Some(interval) = archive.config.check_interval else {
+        return;
+    };
+    let mut checked: Checked = member.note(timeline.id());
+    // A success in the future is from a wrong clock, and postpones nothing.
+    let since = u64::try_from(archive.now().saturating_sub(checked.succeeded_at));
+    let mut pause = interval.saturating_sub(since.map_or(interval, Duration::from_millis));
+    let (mut ended, mut failures_count) = (Instant::now(), 0_u32);
+    if checked.is_failing {
+        pause = Duration::ZERO;
+    }
+    loop {
+        let chain = worker.settled_chain().await;
+        let standing: Standing = member.note(timeline.id());
+        let keys = archive.key().map(|keys| keys.fingerprint()).unwrap_or(0);
+        let subject = format!(
+            "{} {keys:x} {}",
+            timeline.name_of(&chain.base),
+            standing.is_owner()
+        );
+        let is_due = ended.elapsed() >= pause;
+        if standing != Standing::Unknown && (is_due || subject != checked.subject) {
+            // A storage that spoils every base must not get one after another without a pause.
+            let may_repair = is_due || failures_count == 0;
+            let outcome = check(
+                worker,
+                &chain,
+                standing,
+                may_repair.then_some(failures_count),
+            )
+            .await;
+            (checked.subject, checked.is_failing) = (subject, outcome.is_err());
+            if let Err(error) = outcome {
+                let error = archive.count_failure(&error);
+                tracing::error!(
+                    error,
+                    "the archive does not restore; see `quoinctl archive verify`"
+                );
+                pause = archive
+                    .config
+                    .interval
+                    .saturating_mul(2_u32.saturating_pow(failures_count));
+                (pause, failures_count) =
+                    (pause.min(RETRY_PAUSE_MAX.min(interval)), failures_count + 1);
+            } else {
+                (pause, failures_count) = (interval, 0);
+                if standing.is_owner() {
+                    checked.succeeded_at = archive.now();
+                }
+            }
+            ended = Instant::now();
+        }
+        // The next tick commits it again, also if a deposed leader's note arrives late.
+        let _ = member.publish(timeline.id(), &checked).await;
+        sleep(archive.tick()).await;
+    }
+}
+
+/// `failures_count` is that of the checks just before; `None` forbids a repair.
+async fn check(
+    worker: &Worker,
+    chain: &Chain,
+    standing: Standing,
+    failures_count: Option<u32>,
+) -> Result<(), Error> {
+    let (timeline, began) = (chain.timeline.clone(), Instant::now());
+    let archived = chain.head.end;
+    let read = worker.run(move |worker| {
+        let mut all = Catalog::read_all(&worker.archive.target.storage)?.into_iter();
+        let own = all.find(|it| it.timeline.id() == timeline.id());
+        let own = own
+            .filter(|it| Some(it.end()) >= archived)
+            .ok_or(Error::Lost)?;
+        if standing.is_owner() && (own.role != Role::Owner || own.is_distrusted) {
+            return Err(Error::NotChosen);
+        }
+        Ok(worker.read_back(&timeline, |read_back| probe(&own, read_back)))
+    });
+    let probed = read.await?;
+    if let Some(repair) = failures_count.and_then(|count| repair_for(&probed, chain, count)) {
+        worker.requests.lock().repair = Some((chain.base.rank(), repair));
+        worker.archive.wake.notify_one();
+    }
+    if let Some(failure) = probed.failure {
+        return Err(Box::new(failure).into());
+    }
+    for error in &probed.unusable {
+        tracing::warn!(%error, "other objects of the archive make up for a damaged one");
+    }
+    let revision = probed.reached.unwrap_or_default().revision;
+    tracing::info!(revision, took = ?began.elapsed(), "read the archive back");
+    Ok(())
+}
+
+fn repair_for(probed: &Probed, chain: &Chain, failures_count: u32) -> Option<Repair> {
+    let cause = probed.unusable.last().map(|it| it.cause);
+    match (cause, &probed.failure) {
+        (None, None) => None,
+        (None | Some(Cause::Absent), Some(_)) => Some(Repair::Survey),
+        (Some(Cause::Content), Some(_)) => probed.reached.or(chain.head.start).map(Repair::Gap),
+        // One failed request says little about the object.
+        (Some(Cause::Storage), _) if failures_count == 0 => None,
+        _ => Some(Repair::Base),
+    }
+}

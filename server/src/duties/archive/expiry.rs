@@ -1,0 +1,108 @@
+//! Deletes the objects before a base, with two proofs: leaders have seen that base for longer than
+//! the retention (`ages`), and this leader has just read it back with its present keys.
+
+use std::time::Duration;
+
+use quoin_archive::{Cause, Rank, Timeline};
+use quoin_failpoint::planted;
+use tokio::time::sleep;
+
+use super::ages::{Ages, SAMPLES_PER_RETENTION};
+use super::{error::Error, worker::Worker};
+
+/// The limits of the time between two commits of the ages. A change of leader loses one tick.
+const TICKS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(120));
+
+/// Runs until dropped.
+pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
+    if let Some(retention) = worker.archive.config.retention {
+        let tick = (retention / SAMPLES_PER_RETENTION).clamp(TICKS.0, TICKS.1);
+        tokio::join!(
+            count(worker, timeline, retention, tick),
+            expire(worker, timeline, retention, tick)
+        );
+    }
+}
+
+async fn count(worker: &Worker, timeline: &Timeline, retention: Duration, tick: Duration) {
+    let (mut ages, mut elapsed) = (worker.member.note::<Ages>(timeline.id()), Duration::ZERO);
+    loop {
+        ages.advance(elapsed, worker.settled_chain().await.base.rank(), retention);
+        // The next tick commits them again.
+        let _ = worker.member.publish(timeline.id(), &ages).await;
+        sleep(tick).await;
+        // Not measured, because even a monotonic clock jumps when a virtual machine resumes.
+        elapsed = tick;
+    }
+}
+
+async fn expire(worker: &Worker, timeline: &Timeline, retention: Duration, tick: Duration) {
+    let (mut done, mut proven) = (None, None);
+    loop {
+        let mut horizon = worker.member.note::<Ages>(timeline.id()).horizon(retention);
+        if planted!("archive-expires-by-listing") {
+            let chain = worker.settled_chain().await;
+            horizon =
+                horizon.max((chain.head.start == Some(chain.base.to)).then(|| chain.base.rank()));
+        }
+        if let Some(horizon) = horizon.filter(|_| horizon > done) {
+            match expire_before(worker, timeline, horizon, &mut proven).await {
+                Ok(()) => done = Some(horizon),
+                Err(Error::Unusable(base)) if matches!(base.cause, Cause::Key | Cause::Content) => {
+                    tracing::warn!(error = %base, "nothing expires until a later base is old enough");
+                    done = Some(horizon);
+                }
+                Err(error) => {
+                    let error = worker.archive.count_failure(&error);
+                    tracing::warn!(
+                        error,
+                        "cannot expire; --archive-retention=0 stops the attempts"
+                    );
+                }
+            }
+        }
+        sleep(tick).await;
+    }
+}
+
+/// `proven` is the base that was last read back, so that a bucket which refuses deletes does not
+/// cause a download at every attempt.
+async fn expire_before(
+    worker: &Worker,
+    timeline: &Timeline,
+    horizon: Rank,
+    proven: &mut Option<Rank>,
+) -> Result<(), Error> {
+    let (listed, known) = (timeline.clone(), *proven);
+    let found = worker.run(move |worker| {
+        let mut bases = listed.bases()?.into_iter();
+        let Some(kept) =
+            bases.rfind(|it| it.rank() <= horizon && !worker.member.is_foreign(it.point()))
+        else {
+            return Ok(None);
+        };
+        let obsolete = listed.before(&kept)?;
+        if !obsolete.is_empty() && known != Some(kept.rank()) {
+            worker.read_back(&listed, |read_back| read_back.check(&kept))?;
+        }
+        Ok(Some((kept, obsolete)))
+    });
+    let Some((kept, obsolete)) = found.await? else {
+        return Ok(());
+    };
+    // The head gives the objects up first, or a reader would report them missing.
+    worker.requests.lock().start = Some(kept.to);
+    if obsolete.is_empty() {
+        return Ok(());
+    }
+    *proven = Some(kept.rank());
+    worker.archive.wake.notify_one();
+    worker
+        .chain_where(|chain| chain.head.start >= Some(kept.to))
+        .await;
+    let (timeline, objects) = (timeline.clone(), obsolete.len());
+    worker.run(move |_| Ok(timeline.expire(&obsolete)?)).await?;
+    let oldest_revision = kept.to.revision;
+    tracing::info!(objects, oldest_revision, "expired objects of the archive");
+    Ok(())
+}

@@ -1,0 +1,157 @@
+//! Decides whether a timeline still has only this cluster's history, and begins another if not.
+
+use std::sync::{Arc, atomic::Ordering};
+use std::{collections::BTreeMap, ops::ControlFlow};
+
+use quoin_archive::{Cause, Head, Kind, Object, Parent, Timeline};
+use quoin_failpoint::planted;
+use quoin_state::cluster::ArchiveStep;
+use quoin_store::mvcc::Feed;
+use quoin_store::mvcc::change_set::{Effect, Position};
+use quoin_store::mvcc::lineage::Ancestry;
+use xxhash_rust::xxh3::Xxh3Default;
+
+use super::ownership::{self, Beginning};
+use super::{chain::Survey, error::Error, worker::Worker};
+
+/// Lists this cluster's timeline, after it has begun a new one if it must.
+pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error> {
+    let Worker {
+        member, archive, ..
+    } = worker;
+    let open = |id: &str| Timeline::new(Arc::clone(&archive.target.storage), id);
+    member.gate.pass().await?;
+    let (mark, revision) = (member.mark(), member.store.revision());
+    let parent = |timeline: &str, revision| Parent {
+        timeline: timeline.to_owned(),
+        revision,
+    };
+    let beginning = match (&*mark.timeline, &*mark.distrusted) {
+        ("", "") => Beginning::First,
+        ("", distrusted) => Beginning::Sequel(parent(distrusted, revision)),
+        (id, _) => {
+            let (timeline, archived) = (open(id), mark.archived);
+            let survey = worker
+                .run(move |_| Ok(Survey::take(&timeline, archived)?))
+                .await?;
+            // A deposed leader must apply its successor's entries before it judges their objects.
+            member.gate.pass().await?;
+            let timeline = open(id);
+            match worker
+                .run(move |worker| Ok((has_forked(&worker, &timeline, &survey)?, survey)))
+                .await?
+            {
+                (true, survey) => {
+                    Beginning::Fork(parent(id, last_shared_revision(worker, &survey)))
+                }
+                _ if archive.must_branch.load(Ordering::Relaxed) => {
+                    Beginning::Sequel(parent(id, revision))
+                }
+                (false, survey) => return Ok((open(id), survey)),
+            }
+        }
+    };
+    if member.mark().timeline != mark.timeline {
+        return Err(Error::Ended);
+    }
+    member.check_releases()?;
+    let id = Timeline::new_id(archive.now());
+    let timeline = open(&id);
+    worker
+        .run(move |worker| ownership::announce(&worker, &timeline, &beginning))
+        .await?;
+    member
+        .commit(worker.term, &mark.timeline, ArchiveStep::Begin(id.clone()))
+        .await?;
+    archive.must_branch.store(false, Ordering::Relaxed);
+    match mark.timeline.as_str() {
+        "" => tracing::info!(timeline = id, "began a timeline in the archive"),
+        old => tracing::warn!(
+            timeline = id,
+            old,
+            "began a timeline in the archive, since this cluster's history has forked"
+        ),
+    }
+    Ok((open(&id), Survey::default()))
+}
+
+/// Whether another history has written to the timeline. Blocks.
+fn has_forked(worker: &Worker, timeline: &Timeline, survey: &Survey) -> Result<bool, Error> {
+    let (member, mark) = (&worker.member, worker.member.mark());
+    if survey.furthest() > mark.intended {
+        return Ok(true);
+    }
+    if planted!("archive-epochs-ignored") {
+        return Ok(false);
+    }
+    if member.is_foreign(survey.head.as_ref().and_then(Head::point)) {
+        return Ok(true);
+    }
+    // Many objects share an epoch, and the last of them vouches for the others.
+    let ends = survey
+        .objects()
+        .filter_map(|it| Some((it.epoch?, it.point())));
+    if BTreeMap::from_iter(ends)
+        .into_values()
+        .any(|end| member.is_foreign(end))
+    {
+        return Ok(true);
+    }
+    // Until an upgrade is finalized, only its content shows who wrote an unconfirmed segment.
+    for object in survey.objects().filter(|it| it.epoch.is_none()) {
+        if object.kind == Kind::Segment
+            && Some(object.to) > mark.archived
+            && differs(worker, timeline, object)?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether `segment` is readable, and has other records than this member's store. Blocks.
+fn differs(worker: &Worker, timeline: &Timeline, segment: &Object) -> Result<bool, Error> {
+    let (mut own, mut found) = (Xxh3Default::new(), Xxh3Default::new());
+    let store = &worker.member.store;
+    let hashed = Feed::open(store, &store.read(), segment.from).and_then(|feed| {
+        feed.read(segment.from, &mut |change| {
+            if change.position > segment.to {
+                return ControlFlow::Break(());
+            }
+            if let Some(Effect::Record(record)) = &change.effect {
+                own.update(record);
+            }
+            ControlFlow::Continue(())
+        })
+    });
+    let read = worker.read_back(timeline, |read_back| {
+        read_back.segment(segment, &mut |_, effect| {
+            if let Effect::Record(record) = effect {
+                found.update(&record);
+            }
+        })
+    });
+    match read {
+        Err(error) if error.cause == Cause::Storage => Err(error.into()),
+        read => Ok(hashed.is_ok() && read.is_ok() && own.digest128() != found.digest128()),
+    }
+}
+
+/// The two histories share no later revision. Either one may know where the other left it.
+fn last_shared_revision(worker: &Worker, survey: &Survey) -> i64 {
+    let (view, head) = (
+        worker.member.store.read(),
+        survey.head.clone().unwrap_or_default(),
+    );
+    let by_own = head.point().map(|point| view.ancestry(point));
+    let by_other = head.lineage.zip(view.point());
+    let by_other = by_other.map(|(lineage, point)| lineage.ancestry(Position::MAX, point));
+    let forks = by_own
+        .into_iter()
+        .chain(by_other)
+        .filter_map(|it| match it {
+            Ancestry::Forked { revision } => revision,
+            _ => None,
+        });
+    forks.fold(view.position().revision, i64::min)
+}

@@ -1,0 +1,175 @@
+//! The leader claims, confirms or contests the ownership of the archive (`quoin_archive::Owner`).
+//!
+//! A cluster that is not the owner still archives into its own timeline, and raises an alert.
+
+use std::time::Duration;
+
+use quoin_archive::{Heir, Owner, Parent, Timeline};
+use quoin_offline::archive::{Catalog, owner_of};
+use tokio::time::sleep;
+
+use super::{error::Error, notes::Standing, worker::Worker};
+
+/// The leader looks at the owner and the other timelines after this many intervals.
+const INTERVALS_PER_LOOK: u32 = 6;
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The reason for a new timeline.
+#[derive(Debug)]
+pub(super) enum Beginning {
+    /// The cluster has never archived.
+    First,
+    /// The state has all of the parent: after `--force-new-cluster`, which a clone uses too, or
+    /// because a writer of the parent was found corrupt.
+    Sequel(Parent),
+    /// The parent has objects of a history that this cluster does not have.
+    Fork(Parent),
+}
+
+/// Runs until dropped.
+pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
+    let Worker {
+        member, archive, ..
+    } = worker;
+    let interval = archive.config.interval;
+    let mut logged = Standing::Unknown;
+    loop {
+        worker.settled_chain().await;
+        let looked = async {
+            let (standing, other) = look(worker, timeline).await?;
+            if std::mem::replace(&mut logged, standing) != standing {
+                log(standing, timeline, &other);
+            }
+            member.publish(timeline.id(), &standing).await
+        };
+        if let Err(error) = looked.await {
+            let error = archive.count_failure(&error);
+            tracing::warn!(error, "cannot confirm the archive's owner; it is retried");
+        }
+        sleep(PAUSE_MAX.min(interval.saturating_mul(INTERVALS_PER_LOOK))).await;
+    }
+}
+
+/// Returns the standing, and the other timelines that cause it.
+async fn look(worker: &Worker, timeline: &Timeline) -> Result<(Standing, String), Error> {
+    // Only a leader with a quorum may give a sign of life.
+    worker.member.gate.pass().await?;
+    let timeline = timeline.clone();
+    worker
+        .run(move |worker| {
+            let (storage, id) = (&worker.archive.target.storage, timeline.id());
+            let recorded = Owner::read(&**storage)?;
+            let mut owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
+            settle(&mut owner, id, worker.member.cluster_id);
+            let is_owner = owner.timeline() == Some(id) && owner.contested_by.is_none();
+            // Before the claim, so that the former owner's copies never count as successors.
+            let moved = if is_owner {
+                timeline.outlive_others()?
+            } else {
+                Vec::new()
+            };
+            let has_changed = recorded.as_ref() != Some(&owner);
+            if has_changed && !owner.line.is_empty() && worker.member.mark().timeline == id {
+                owner.write(&**storage)?;
+            }
+            let mut claimants = owner
+                .timeline()
+                .into_iter()
+                .chain(owner.contested_by.as_deref());
+            Ok(match is_owner {
+                true if has_changed || moved.is_empty() => (Standing::Owner, String::new()),
+                true => (Standing::Shared, moved.join(",")),
+                false => (
+                    Standing::Guest,
+                    claimants
+                        .find(|it| *it != id)
+                        .unwrap_or_default()
+                        .to_owned(),
+                ),
+            })
+        })
+        .await
+}
+
+/// Changes `owner` by the fact that the timeline `id` is alive and has a base.
+fn settle(owner: &mut Owner, id: &str, cluster_id: u64) {
+    if owner.heir_timeline() == Some(id) {
+        owner.inherit();
+    } else if owner.timeline() == Some(id) {
+        // The late restore of a member of this cluster has named it again.
+        owner
+            .heir
+            .take_if(|heir| heir.cluster_id == cluster_id && heir.timeline.is_none());
+    } else if owner.is_presumed && owner.line.iter().any(|it| it == id) {
+        owner.contested_by.get_or_insert_with(|| id.to_owned());
+    }
+}
+
+/// Records the parent of `timeline` and its claim to the archive, before it begins. Blocks.
+pub(super) fn announce(
+    worker: &Worker,
+    timeline: &Timeline,
+    beginning: &Beginning,
+) -> Result<(), Error> {
+    let (storage, member) = (&worker.archive.target.storage, &worker.member);
+    let recorded = Owner::read(&**storage)?;
+    if recorded.is_none() && Catalog::read_all(storage)?.is_empty() {
+        return Ok(());
+    }
+    let mut owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
+    let id = Some(timeline.id().to_owned());
+    let parent = match beginning {
+        Beginning::First => {
+            let heir = owner
+                .heir
+                .as_mut()
+                .filter(|it| it.cluster_id == member.cluster_id);
+            heir.map(|heir| {
+                heir.timeline = id;
+                heir.parent.clone()
+            })
+        }
+        Beginning::Sequel(parent) | Beginning::Fork(parent) => {
+            let has_claim = owner.contested_by.is_none()
+                && [owner.timeline(), owner.heir_timeline()].contains(&Some(&parent.timeline));
+            if has_claim && matches!(beginning, Beginning::Fork(_)) {
+                owner.contested_by = id;
+            } else if has_claim {
+                owner.heir = Some(Heir {
+                    cluster_id: member.cluster_id,
+                    first_revision: member.store.revision(),
+                    timeline: id,
+                    parent: parent.clone(),
+                    is_presumed: true,
+                });
+            }
+            Some(parent.clone())
+        }
+    };
+    parent.map_or(Ok(()), |parent| timeline.write_parent(&parent))?;
+    if recorded.as_ref() != Some(&owner) {
+        owner.write(&**storage)?;
+    }
+    Ok(())
+}
+
+fn log(standing: Standing, timeline: &Timeline, other: &str) {
+    let timeline = timeline.id();
+    match standing {
+        Standing::Unknown => {}
+        Standing::Owner => tracing::info!(timeline, "this cluster owns the archive"),
+        Standing::Shared => tracing::warn!(
+            timeline,
+            other,
+            "another cluster writes to this archive, so an unattended restore would wait for an \
+             operator; give that cluster its own --archive"
+        ),
+        Standing::Guest => tracing::error!(
+            timeline,
+            other,
+            "this cluster does not own the archive, so an unattended restore would not bring it \
+             back. If it is a copy, give it its own --archive. Otherwise stop the other cluster, \
+             and run `quoinctl archive take-over URL --timeline={timeline}`"
+        ),
+    }
+}

@@ -1,0 +1,117 @@
+//! The cluster's check of its own archive: damage, repairs and keys.
+
+use std::fs;
+
+use quoin_tests::{cluster::Options, wait};
+
+use super::fixture::{Site, wait_gauge};
+
+const CHECKED_AT: &str = "check_last_success_timestamp_seconds";
+
+impl Site {
+    fn deploy_key(&self, text: &str) {
+        let path = self.cluster.key_file().unwrap();
+        fs::write(path.with_extension("new"), text).unwrap();
+        fs::rename(path.with_extension("new"), path).unwrap();
+    }
+
+    fn new_key(&self) -> String {
+        self.run("encryption new-key new.key", 0);
+        fs::read_to_string(self.path("new.key")).unwrap()
+    }
+
+    fn present_key(&self) -> String {
+        fs::read_to_string(self.cluster.key_file().unwrap()).unwrap()
+    }
+
+    /// The revision that the member's key file restores.
+    fn restorable(&self) -> serde_json::Value {
+        let key = self.cluster.key_file().unwrap().display();
+        self.json(&format!(
+            "archive extract archive a.db --encryption-key-file={key}"
+        ))["revision"]
+            .take()
+    }
+}
+
+#[tokio::test]
+async fn the_leader_finds_damage_and_repairs_it_without_deleting_anything() {
+    for extension in ["seg", "db"] {
+        let mut site = Site::start(Options::new(1).flags(["--archive-check-interval=200ms"])).await;
+        site.write(&["put a 2", "put a 3"]).await;
+        wait_gauge(&site.cluster, CHECKED_AT, |it| it > 0).await;
+        let object = site.objects(extension).remove(0);
+        let mut bytes = fs::read(&object).unwrap();
+        bytes[30] ^= 1;
+        fs::write(&object, bytes).unwrap();
+        site.wait_logged("the archive does not restore").await;
+        wait_gauge(&site.cluster, "bases_total", |it| it == 2).await;
+        wait_gauge(&site.cluster, "gaps_total", |it| it == 1).await;
+        wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
+        site.says("archive verify archive", 0, "No restore needs");
+        assert_eq!(site.json("archive extract archive a.db")["revision"], 3);
+        assert!(object.exists());
+    }
+}
+
+#[tokio::test]
+async fn verify_passes_again_once_a_base_has_replaced_a_lost_segment() {
+    let site = Site::start(Options::new(1)).await;
+    site.write(&["put a 2", "put a 3", "compaction 3", "put a 4"])
+        .await;
+    fs::remove_file(&site.objects("seg")[0]).unwrap();
+    wait_gauge(&site.cluster, "bases_total", |it| it == 2).await;
+    site.says(
+        "archive verify archive",
+        0,
+        "left a gap between revisions 1 and 4",
+    );
+}
+
+#[tokio::test]
+async fn a_rejected_key_file_seals_nothing_and_turns_the_check_red() {
+    let site = Site::start(Options::new(1).encrypted()).await;
+    let right = site.present_key();
+    site.deploy_key(&site.new_key());
+    wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
+    site.write(&["put a 2"]).await;
+    site.deploy_key(&right);
+    wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
+    assert_eq!(site.restorable(), 2);
+}
+
+#[tokio::test]
+async fn a_rotation_brings_a_base_so_that_an_idle_cluster_can_retire_its_old_key() {
+    let flags = ["--archive-retention=1s", "--archive-check-interval=0"];
+    let site = Site::start(Options::new(1).encrypted().flags(flags)).await;
+    let (old_base, new) = (site.objects("db").remove(0), site.new_key());
+    site.deploy_key(&format!("{new}{}", site.present_key()));
+    wait::until_true("the expiry", wait::DEADLINE, || !old_base.exists())
+        .await
+        .unwrap();
+    site.deploy_key(&new);
+    assert_eq!(site.restorable(), 1);
+    wait_gauge(&site.cluster, CHECKED_AT, |it| it == 0).await;
+}
+
+#[tokio::test]
+async fn nothing_expires_behind_a_base_that_cannot_be_read_back() {
+    let flags = [
+        "--archive-base-interval=100ms",
+        "--archive-check-interval=0",
+    ];
+    let mut site = Site::start(Options::new(1).flags(flags)).await;
+    while site.objects("db").len() < 2 {
+        site.write(&["put a b"]).await;
+    }
+    site.cluster.kill_all().unwrap();
+    let bases = site.objects("db");
+    bases[1..]
+        .iter()
+        .for_each(|it| fs::write(it, "spoilt").unwrap());
+    let flags = ["--archive-retention=1s", "--archive-base-interval=1h"];
+    site.cluster.set_flags(0, &flags).unwrap();
+    site.cluster.start_all().unwrap();
+    site.wait_logged("nothing expires until").await;
+    assert_eq!(site.objects("db"), bases);
+}

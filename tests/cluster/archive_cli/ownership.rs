@@ -1,0 +1,206 @@
+//! Drills, clones and restores that share one archive.
+
+use std::{fs, path::Path, process::Command};
+
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::{upgrade::unpack, wait};
+
+use super::fixture::{Site, wait_gauge};
+use crate::support::{get, put};
+
+const MANAGED: &str = "--manage-membership";
+const BUMP: &str = "--bump-revision=1000000000 --mark-compacted";
+
+impl Site {
+    /// Another member with the same archive, which is not started yet.
+    fn prepare_other(&self, flags: &[&str]) -> Cluster {
+        Cluster::prepare(Options::new(1).flags(&self.flags).flags(flags)).unwrap()
+    }
+
+    /// Waits until the timelines have these roles, and returns their ids.
+    async fn wait_roles(&self, roles: &[&str]) -> Vec<String> {
+        let listed = wait::until("the roles", wait::DEADLINE, async || {
+            let listed = self.json("archive list archive");
+            let all = listed["timelines"].as_array().unwrap().iter();
+            let column = |name: &str| {
+                Vec::from_iter(all.clone().map(|it| it[name].as_str().unwrap().to_owned()))
+            };
+            (column("role") == roles)
+                .then(|| column("timeline"))
+                .ok_or(listed.to_string())
+        });
+        listed.await.unwrap()
+    }
+
+    fn lose_disk(&mut self) {
+        self.cluster.kill_all().unwrap();
+        fs::remove_dir_all(&self.cluster.member(0).unwrap().data).unwrap();
+        self.cluster.start_all().unwrap();
+    }
+
+    async fn served(&mut self) -> String {
+        self.cluster.wait_ready().await.unwrap();
+        get(&self.cluster, 0, "who").await.unwrap()
+    }
+}
+
+async fn start_and_write(cluster: &mut Cluster, value: &str) {
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    let revision = put(cluster, 0, "who", value).await;
+    wait_gauge(cluster, "revision", |it| it >= revision).await;
+}
+
+async fn production() -> Site {
+    let site = Site::start(Options::new(1).flags([MANAGED])).await;
+    site.write(&["put who production"]).await;
+    wait_gauge(&site.cluster, "owner", |it| it == 1).await;
+    site
+}
+
+async fn drill(site: &Site) {
+    let mut drill = site.prepare_other(&[]);
+    let member = drill.founding_flags(0).unwrap().join(" ");
+    site.says(
+        &format!("snapshot restore archive {member} {BUMP}"),
+        0,
+        "does not own",
+    );
+    start_and_write(&mut drill, "drill").await;
+    wait_gauge(&drill, "check_failing", |it| it == 1).await;
+    wait_gauge(&drill, "owner", |it| it == 0).await;
+    drill.kill_all().unwrap();
+}
+
+#[tokio::test]
+async fn production_that_has_outlived_a_drill_returns_with_its_own_data() {
+    let mut site = production().await;
+    drill(&site).await;
+    let ids = site.wait_roles(&["owner", "copy"]).await;
+    fs::remove_dir_all(site.path("archive").join(&ids[1]).join("base")).unwrap();
+    site.says("archive verify archive", 0, "No restore needs");
+    assert_eq!(
+        site.json("archive extract archive a.db --to=0s")["revision"],
+        2
+    );
+    site.lose_disk();
+    assert_eq!(site.served().await, "production");
+    site.wait_roles(&["former owner", "copy", "owner"]).await;
+}
+
+#[tokio::test]
+async fn a_drill_while_production_is_down_makes_the_restore_wait_for_an_operator() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    drill(&site).await;
+    let ids = site.wait_roles(&["owner", "successor"]).await;
+    site.says("archive extract archive a.db", 0, "If it is a drill's");
+    site.lose_disk();
+    site.wait_logged("has not taken the archive over").await;
+    site.says("archive take-over archive", 128, "needs --timeline");
+    site.run(
+        &format!("archive take-over archive --timeline={}", ids[0]),
+        0,
+    );
+    assert_eq!(site.served().await, "production");
+}
+
+#[tokio::test]
+async fn a_live_owner_contests_the_unattended_restore_of_a_copy() {
+    let site = production().await;
+    let mut copy = site.prepare_other(&[MANAGED]);
+    start_and_write(&mut copy, "copy").await;
+    let ids = site.wait_roles(&["rival", "owner"]).await;
+    for cluster in [&site.cluster, &copy] {
+        wait_gauge(cluster, "owner", |it| it == 0).await;
+    }
+    copy.kill_all().unwrap();
+    for line in ["archive verify archive", "archive extract archive a.db"] {
+        site.says(line, 1, "archive take-over");
+    }
+    site.run(
+        &format!("archive take-over archive --timeline={}", ids[0]),
+        0,
+    );
+    wait_gauge(&site.cluster, "check_failing", |it| it == 0).await;
+    site.wait_roles(&["owner", "copy"]).await;
+}
+
+#[tokio::test]
+async fn a_restore_to_the_past_that_takes_over_is_what_returns() {
+    let mut site = production().await;
+    site.write(&["put who mistake"]).await;
+    site.restore("--to=2 --take-over").await;
+    site.says("archive list archive", 0, "by revision 2");
+    site.lose_disk();
+    assert_eq!(site.served().await, "production");
+}
+
+#[tokio::test]
+async fn a_cluster_does_not_start_empty_while_the_owners_folder_is_away() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    let folder = site
+        .path("archive")
+        .join(&site.wait_roles(&["owner"]).await[0]);
+    fs::rename(&folder, site.path("away")).unwrap();
+    site.lose_disk();
+    site.wait_logged("Put the folder back").await;
+    fs::rename(site.path("away"), folder).unwrap();
+    assert_eq!(site.served().await, "production");
+}
+
+/// Production's intent covers the clone's segment, so positions alone cannot tell them apart.
+async fn clone_during_an_outage(mut site: Site) {
+    site.cluster.terminate(0).await.unwrap();
+    let mut clone = site.prepare_other(&[]);
+    let [from, to] = [&site.cluster, &clone].map(|it| &it.member(0).unwrap().data);
+    assert!(
+        Command::new("cp")
+            .arg("-aT")
+            .args([from, to])
+            .status()
+            .unwrap()
+            .success()
+    );
+    let refused = (
+        "QUOIN_FAILPOINTS",
+        "archive-before-object=error(denied)".to_owned(),
+    );
+    site.cluster.start_member_with(0, &[refused]).unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    for key in ["first", "second", "who"] {
+        put(&site.cluster, 0, key, "production").await;
+    }
+    let failures = wait_gauge(&site.cluster, "failures_total", |_| true).await;
+    wait_gauge(&site.cluster, "failures_total", |it| it > failures + 1).await;
+    site.cluster.kill_all().unwrap();
+    start_and_write(&mut clone, "clone").await;
+    clone.kill_all().unwrap();
+
+    site.cluster.start_all().unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    site.wait_archived().await;
+    let ids = site.wait_roles(&["owner", "rival"]).await;
+    wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
+    site.restore(&format!("--timeline={}", ids[1])).await;
+    assert_eq!(get(&site.cluster, 0, "first").await.unwrap(), "production");
+}
+
+#[tokio::test]
+async fn a_leader_does_not_continue_the_segments_of_a_clone() {
+    clone_during_an_outage(Site::start(Options::new(1)).await).await;
+}
+
+#[tokio::test]
+async fn a_clone_is_noticed_before_the_upgrade_is_finalized() {
+    let mut site = Site::prepare(Options::new(1));
+    let recording = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/upgrade/v1-redb-0.tar.gz");
+    unpack(&recording, &site.cluster.member(0).unwrap().data).unwrap();
+    site.cluster.start_all().unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    site.write(&["alarm disarm", "put who production"]).await;
+    let head = fs::read_to_string(site.head()).unwrap();
+    assert!(head.starts_with(r#"{"format":1,"#), "{head}");
+    clone_during_an_outage(site).await;
+}
