@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant, SystemTime};
 use std::{fs, path::Path, process::Command};
 
-use quoin_archive::Timeline;
+use quoin_archive::{Object, Timeline};
 use quoin_proto::etcdserverpb::{
     HashKvRequest, RangeRequest, maintenance_client::MaintenanceClient,
 };
@@ -18,6 +18,7 @@ use crate::{Error, Result};
 
 const PLACE: &str = "backups/recovery";
 const MEMBERS_COUNT: usize = 3;
+const KEY_ID_OFFSET: u64 = 12;
 
 /// A write may be lost if it is younger than the interval plus this.
 const UPLOAD_TIME_MAX: Duration = Duration::from_secs(5);
@@ -137,19 +138,14 @@ impl Run<'_> {
         let path = key_file(&self.cluster)?;
         let read = || fs::read_to_string(path).map_err(Error::io("the key file"));
         let (old, began) = (read()?, Instant::now());
-        let revision = self
-            .cluster
-            .status(0)
-            .await?
-            .header
-            .unwrap_or_default()
-            .revision;
         output(self.quoinctl()?.args(["encryption", "rotate"]).arg(path))?;
+        let keys = read()?;
+        let id = keys.lines().find_map(|line| line.strip_prefix("# key "));
+        let id = id.ok_or_else(|| Error::malformed(path, "it names no key"))?;
         let bytes = self.wait("a base with the new key", async || {
             let base = timeline.bases().map_err(failed)?.pop();
-            let base = base.filter(|it| it.to.revision >= revision);
-            base.map(|it| it.bytes)
-                .ok_or_else(|| Error::malformed("bases", "only older ones"))
+            let base = base.ok_or_else(|| Error::malformed("the archive", "it has no base"))?;
+            same("its key", id, &key_id(timeline, &base)?).map(|()| base.bytes)
         });
         let megabytes = bytes.await? / 1_000_000;
         same("the base is whole", true, megabytes >= self.sizes.base_mb)?;
@@ -160,17 +156,11 @@ impl Run<'_> {
         self.wait("every member to use the new key", async || {
             let endpoint = format!("--endpoints={}", self.cluster.url(0));
             let status = output(self.quoinctl()?.args(["encryption", "status", &endpoint]))?;
-            let keys = read()?;
-            let id = keys.lines().find_map(|line| line.strip_prefix("# key "));
-            same(
-                &status,
-                Some(MEMBERS_COUNT),
-                id.map(|id| status.matches(id).count()),
-            )
+            same(&status, MEMBERS_COUNT, status.matches(id).count())
         })
         .await?;
 
-        let (kept, next) = (read()?.replace(old.trim(), ""), path.with_extension("next"));
+        let (kept, next) = (keys.replace(old.trim(), ""), path.with_extension("next"));
         same("keys", 1, kept.matches("quoin-key-1:").count())?;
         // The copy has the file's mode.
         fs::copy(path, &next)
@@ -374,6 +364,16 @@ fn key_file(cluster: &Cluster) -> Result<&Path> {
     cluster
         .key_file()
         .ok_or_else(|| Error::malformed("the cluster", "it has no key file"))
+}
+
+/// From the object's header (docs/formats/encryption.md).
+fn key_id(timeline: &Timeline, object: &Object) -> Result<String> {
+    let (name, mut id) = (timeline.name_of(object), [0; 8]);
+    let header = timeline.storage().open(&name, KEY_ID_OFFSET);
+    header
+        .and_then(|mut it| it.read_exact(&mut id))
+        .map_err(Error::io(name))?;
+    Ok(format!("{:016x}", u64::from_le_bytes(id)))
 }
 
 fn failed(error: quoin_archive::Error) -> Error {
