@@ -295,7 +295,7 @@ async fn a_member_made_from_another_file_is_refused_until_it_is_made_again() {
     }
     put(&cluster, 0, "new", "written").await;
     let sources = [
-        "killed/member/snap/db at revision 4",
+        "killed/member/snap/db at revision 1000000004",
         "stopped/member/snap/db at revision 9",
     ];
     wait_refusal(&mut cluster, 2, sources).await;
@@ -363,7 +363,9 @@ fn the_database_of_a_killed_etcd_is_taken_only_with_its_loss_accepted() {
         assert!(!folder.path().join("refused").exists());
     }
     let accepted = ["import", &killed, "--accept-missing-writes"];
-    assert!(succeed(&words(&accepted, &into("a"))).contains("NOT imported"));
+    let lacking = succeed(&words(&accepted, &into("a")));
+    assert!(lacking.contains("NOT imported"), "{lacking}");
+    assert!(lacking.contains("compacted up to 100000000"), "{lacking}");
     let whole = succeed(&words(&["import", &stopped], &into("b")));
     assert!(whole.starts_with("The file holds every write"), "{whole}");
     let snapshot = format!("--from-etcd={}", testdata("small.db").display());

@@ -8,7 +8,7 @@ use quoin_tests::{
     workload::{Load, PREFIX},
 };
 
-use crate::support::{assert_members_agree, get, local, put};
+use crate::support::{assert_bumped, assert_members_agree, get, local, put};
 
 const FORCED: &str = "--force-new-cluster";
 
@@ -96,4 +96,23 @@ async fn on_an_empty_directory_it_changes_nothing() {
         .await
         .unwrap();
     assert_eq!(ids(&cluster, 0).await.0.len(), 3);
+}
+
+#[tokio::test]
+async fn a_bump_cancels_old_watchers_survives_a_crash_and_reaches_new_members() {
+    let mut cluster = Cluster::start(Options::new(2).encrypted()).await.unwrap();
+    let mut expected = put(&cluster, 0, "key", "kept").await;
+    let bump = [FORCED, "--force-new-cluster-bump-amount=1000"];
+    // At the second bump, the member is alone already.
+    for (flags, amount) in [(&bump[..], 1000), (&bump, 1000), (&[], 0)] {
+        cluster.kill_all().unwrap();
+        cluster.set_flags(0, flags).unwrap();
+        crate::managed::start(&mut cluster, &[0]).await;
+        expected += amount;
+        assert_bumped(&cluster, 0, expected).await;
+    }
+    let joined = cluster.grow(0).await.unwrap();
+    assert_eq!(get(&cluster, joined, "key").await.as_deref(), Some("kept"));
+    assert_eq!(put(&cluster, joined, "key", "new").await, expected + 1);
+    assert_members_agree(&cluster).await;
 }

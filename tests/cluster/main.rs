@@ -37,6 +37,7 @@ mod finalize;
 mod force_new_cluster;
 mod gateway;
 mod install_page;
+mod last_copy;
 mod leaks;
 mod limits;
 mod links;

@@ -2,28 +2,28 @@
 
 use std::fs;
 
-use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::cluster::{Cluster, Options, files_under};
 use quoin_tests::workload::{Load, PREFIX};
 use quoin_tests::{http, ports, wait};
 
 use crate::support::{assert_members_agree, get, local, put, revision};
 
-const MANAGED: &str = "--manage-membership";
+pub(crate) const MANAGED: &str = "--manage-membership";
 
-fn lose_disk(cluster: &mut Cluster, position: usize) {
+pub(crate) fn lose_disk(cluster: &mut Cluster, position: usize) {
     cluster.kill(position).unwrap();
     let member = cluster.member(position).unwrap();
     fs::remove_dir_all(&member.data).unwrap();
     let _only_if_separate = fs::remove_dir_all(member.data.with_extension("wal"));
 }
 
-fn separate_log(cluster: &Cluster, position: usize) -> String {
+pub(crate) fn separate_log(cluster: &Cluster, position: usize) -> String {
     let path = cluster.member(position).unwrap().data.with_extension("wal");
     format!("--wal-dir={}", path.display())
 }
 
 /// Waits until a running member has logged `text`.
-async fn wait_logged(cluster: &Cluster, text: &str) {
+pub(crate) async fn wait_logged(cluster: &Cluster, text: &str) {
     let has_it = || cluster.logs().iter().any(|(_, log)| log.contains(text));
     wait::until_true(text, wait::DEADLINE, has_it)
         .await
@@ -42,7 +42,7 @@ async fn wait_archived(cluster: &Cluster, revision: i64) {
     archived.await.unwrap();
 }
 
-async fn start(cluster: &mut Cluster, positions: &[usize]) {
+pub(crate) async fn start(cluster: &mut Cluster, positions: &[usize]) {
     positions
         .iter()
         .for_each(|it| cluster.start_member(*it).unwrap());
@@ -78,7 +78,7 @@ async fn start_learner(cluster: &mut Cluster, position: usize) {
     assert!(status.await.unwrap().is_learner);
 }
 
-async fn wait_ended(cluster: &mut Cluster, position: usize) {
+pub(crate) async fn wait_ended(cluster: &mut Cluster, position: usize) {
     let process = cluster.process(position).unwrap();
     assert!(!process.wait_ended(wait::DEADLINE).await.unwrap().success());
     cluster.kill(position).unwrap();
@@ -137,15 +137,21 @@ async fn members_return_after_a_lost_disk_and_after_a_removal_and_no_write_is_lo
     let aside = [data.with_extension("wal"), data].map(|it| it.join("member.removed"));
     assert!(aside.iter().all(|it| it.exists()));
     cluster.terminate(3).await.unwrap();
+    // As if the clock had jumped ahead.
+    for path in [aside[1].join("removed"), aside[1].clone()] {
+        let file = fs::File::open(path).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH).unwrap();
+    }
     cluster.start_member(3).unwrap();
     wait_logged(&cluster, "was just removed, and joins again in").await;
     cluster.kill(3).unwrap();
-    fs::File::open(&aside[1])
-        .unwrap()
-        .set_modified(std::time::UNIX_EPOCH)
-        .unwrap();
+    fs::remove_file(aside[1].join("removed")).unwrap();
     start(&mut cluster, &[3]).await;
-    assert!(!aside.iter().any(|it| it.exists()));
+    let files = aside
+        .iter()
+        .flat_map(|it| files_under(it.parent().unwrap()));
+    let left = Vec::from_iter(files.filter(|it| it.to_str().unwrap().contains("/member.")));
+    assert!(left.is_empty(), "{left:?}");
 
     assert_eq!(cluster.members(3).await.unwrap().len(), 4);
     assert_members_agree(&cluster).await;
@@ -249,4 +255,55 @@ async fn a_cluster_admits_nobody_until_it_opts_in_and_only_with_its_token() {
     }
     start(&mut cluster, &[0, 1, 2]).await;
     assert_eq!(get(&cluster, 2, "key").await.as_deref(), Some("kept"));
+}
+
+#[tokio::test]
+async fn a_member_that_lists_only_itself_warns_and_bootstraps_no_second_cluster() {
+    let mut cluster = Cluster::prepare(Options::new(3).flags([MANAGED])).unwrap();
+    let all = cluster.founding_flags(0).unwrap().pop().unwrap();
+    cluster
+        .set_flags(0, &[all.split_once(',').unwrap().0])
+        .unwrap();
+    start(&mut cluster, &[0]).await;
+    start(&mut cluster, &[1, 2]).await;
+    put(&cluster, 0, "key", "kept").await;
+    wait_logged(&cluster, "--initial-cluster lacks voters").await;
+
+    lose_disk(&mut cluster, 0);
+    cluster.start_member(0).unwrap();
+    wait_logged(&cluster, "has dialled this address").await;
+    cluster.kill(0).unwrap();
+    cluster.set_flags(0, &[]).unwrap();
+    start(&mut cluster, &[0]).await;
+    assert_eq!(get(&cluster, 0, "key").await.as_deref(), Some("kept"));
+}
+
+#[tokio::test]
+async fn a_new_member_is_ready_only_once_it_counts_for_the_quorum() {
+    let mut cluster = Cluster::start(Options::new(2)).await.unwrap();
+    let new = cluster.add_member(0, false).await.unwrap();
+    let promotions = async |cluster: &Cluster, action| {
+        let path = "/debug/failpoints/raft-membership-before-submit";
+        for old in [0, 1].map(|it| cluster.member(it).unwrap()) {
+            assert_eq!(
+                http::send_to(old, "PUT", path, action).await.unwrap().0,
+                204
+            );
+        }
+    };
+    promotions(&cluster, "error(held)").await;
+    let probes = ports::free().unwrap();
+    let metrics = (
+        "ETCD_LISTEN_METRICS_URLS",
+        format!("http://127.0.0.1:{probes}"),
+    );
+    cluster.start_member_with(new, &[metrics]).unwrap();
+    wait_logged(&cluster, "until the leader has made this member a voter").await;
+    let (status, reason) = http::get(probes, "/readyz").await.unwrap();
+    assert!(status == 503 && reason.contains("quorum"), "{reason}");
+
+    promotions(&cluster, "off").await;
+    cluster.wait_member_ready(new).await.unwrap();
+    cluster.kill(0).unwrap();
+    put(&cluster, new, "key", "written by two of three").await;
 }

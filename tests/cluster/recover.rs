@@ -16,7 +16,7 @@ use quoin_tests::{
 };
 use serde_json::Value;
 
-use crate::support::{assert_members_agree, get, local, put};
+use crate::support::{assert_bumped, assert_members_agree, get, local, put, revision};
 
 /// Acknowledged writes before the disaster.
 const WRITES: usize = 300;
@@ -33,7 +33,7 @@ fn stdout(output: &Output) -> String {
     text
 }
 
-fn refusal(arguments: &[&str]) -> String {
+pub(crate) fn refusal(arguments: &[&str]) -> String {
     let output = quoinctl(arguments);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     String::from_utf8_lossy(&output.stderr).into_owned()
@@ -41,7 +41,7 @@ fn refusal(arguments: &[&str]) -> String {
 
 /// What `recover --plan` says of the directories, as a program reads it. They are
 /// as before afterwards.
-fn plan(directories: &[&Path]) -> Value {
+pub(crate) fn plan(directories: &[&Path]) -> Value {
     let before: Vec<_> = directories
         .iter()
         .map(|directory| contents(directory))
@@ -65,7 +65,7 @@ fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 /// A prepared cluster of one, whose directory is made from `directories`.
-fn recovered(directories: &[&Path], more: &[&str]) -> (Cluster, String) {
+pub(crate) fn recovered(directories: &[&Path], more: &[&str]) -> (Cluster, String) {
     recovered_for(Options::new(1), directories, more)
 }
 
@@ -253,21 +253,31 @@ async fn a_member_that_was_behind_is_not_taken_for_the_whole() {
     let both = plan(&[&behind, &other]);
     assert_eq!(both["missing"]["verdict"], "complete", "{both}");
     assert_eq!(both["freshest"], other.to_str().unwrap());
-    let revision = |of: &Value, at: usize| of["directories"][at]["revision"].as_i64().unwrap();
-    assert_eq!((revision(&both, 0), revision(&both, 1)), (2, 4));
+    let listed = |of: &Value, at: usize| of["directories"][at]["revision"].as_i64().unwrap();
+    assert_eq!((listed(&both, 0), listed(&both, 1)), (2, 4));
     assert_eq!(both["directories"][1]["keys_count"], 3);
 
     let (mut new, _) = recovered(&[&behind], &["--accept-missing-writes"]);
     start(&mut new).await;
     assert_eq!(get(&new, 0, "first").await.as_deref(), Some("written"));
     assert_eq!(get(&new, 0, "third").await, None);
+    assert_bumped(&new, 0, 1_000_000_002).await;
+    let chosen: [(&[&str], _); 2] = [
+        (&["--bump-revision=0"], 2),
+        (&["--bump-revision=50", "--mark-compacted"], 52),
+    ];
+    for (flags, expected) in chosen {
+        let (_, text) = recovered(&[&behind], &[flags, &["--accept-missing-writes"]].concat());
+        assert!(text.contains(&format!("at revision {expected},")), "{text}");
+    }
     let (mut new, _) = recovered(&[&behind, &other], &[]);
     start(&mut new).await;
     assert_eq!(get(&new, 0, "third").await.as_deref(), Some("written"));
+    assert_eq!(revision(&new, 0).await, 4);
 }
 
 /// Says of a stopped member that its state differs from that of the others.
-fn quarantine(data: &Path) {
+pub(crate) fn quarantine(data: &Path) {
     let text = r#"{"format":1,"found_index":5,"differed_index":5,"is_located":true}"#;
     fs::write(data.join("member/quarantine.json"), text).unwrap();
 }
@@ -327,6 +337,11 @@ async fn the_freshest_log_counts_beside_a_state_that_does_not() {
         ahead.to_str().unwrap(),
     ]);
     assert!(nowhere.contains("in quarantine"), "{nowhere}");
+
+    // The advice of that refusal.
+    let (mut alone, _) = recovered(&[&ahead], &["--accept-missing-writes"]);
+    start(&mut alone).await;
+    assert_eq!(get(&alone, 0, "third").await.as_deref(), Some("written"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

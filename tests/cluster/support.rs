@@ -200,6 +200,17 @@ impl Watch {
     }
 }
 
+/// Checks the revision, and that a watcher which has seen an earlier one is cancelled.
+pub(crate) async fn assert_bumped(cluster: &Cluster, member: usize, expected: i64) {
+    assert_eq!(revision(cluster, member).await, expected);
+    let resumed = WatchCreateRequest {
+        start_revision: 5,
+        ..key("key")
+    };
+    let reply = Watch::open(cluster, member, resumed).await.next().await;
+    assert_eq!(reply.unwrap().compact_revision, expected);
+}
+
 /// Watches one key from now on.
 pub(crate) fn key(key: &str) -> WatchCreateRequest {
     WatchCreateRequest {

@@ -9,7 +9,7 @@ use quoin_tests::{
 
 use crate::support::{CALM, assert_members_agree, get, put};
 
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     for path in files_under(from) {
         let target = to.join(path.strip_prefix(from).unwrap());
         fs::create_dir_all(target.parent().unwrap()).unwrap();

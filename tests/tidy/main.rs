@@ -6,6 +6,7 @@
 
 mod codegen;
 mod configuration;
+mod deletion;
 mod failpoints;
 mod features;
 mod form;

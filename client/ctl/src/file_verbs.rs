@@ -90,7 +90,7 @@ pub(crate) fn import() -> Command {
         flag.action(ArgAction::Append).help(help)
     })
     .mut_arg("accept-missing-writes", |flag| {
-        flag.help("go on although acknowledged writes may be missing")
+        flag.help("go on although writes may be missing; the revision is then bumped by default")
     })
     .arg(switch(
         "skip-hash-check",

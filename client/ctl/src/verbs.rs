@@ -383,6 +383,11 @@ fn recover() -> Command {
             "engine of the new state; that of the old one by default",
         ),
         (
+            "bump-revision",
+            "",
+            "revisions to skip; by default 1000000000 if writes may be missing, else 0",
+        ),
+        (
             "work-dir",
             "",
             "where copies are opened; needs room for the two largest states",
@@ -404,6 +409,10 @@ fn recover() -> Command {
     .arg(switch(
         "accept-missing-writes",
         "even if acknowledged writes may be missing",
+    ))
+    .arg(switch(
+        "mark-compacted",
+        "forget all history; needed with --bump-revision, refused without",
     ))
     .arg(crate::file_verbs::key_file(
         crate::file_verbs::OPENS_AND_SEALS,

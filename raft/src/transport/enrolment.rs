@@ -10,6 +10,7 @@ use tokio::io::AsyncWrite;
 use super::Transport;
 use super::early::answer_first_frames;
 use super::frame::{Frame, Kind, OutFrame};
+use super::handshake::Hello;
 use super::roster::{RosterError, ask_once};
 use super::vectored::FrameWriter;
 
@@ -28,14 +29,22 @@ pub async fn ask(
     Ok(reply.payload)
 }
 
-/// Replies to enrolment requests until `work` is done, and closes all other connections.
+/// Replies to enrolment requests until `work` is done. Closes all other connections, and gives
+/// `on_call` the cluster id of each member that dials.
 pub async fn answer_during<T>(
     transport: &dyn Transport,
     answer: impl Fn(Bytes) -> Bytes + Clone + Send + 'static,
+    on_call: impl Fn(u64) + Clone + Send + 'static,
     work: impl Future<Output = T>,
 ) -> T {
-    let answer =
-        move |frame: Frame| (frame.kind == Kind::Enrol).then(|| reply_frame(answer(frame.payload)));
+    let answer = move |frame: Frame| match frame.kind {
+        Kind::Enrol => Some(reply_frame(answer(frame.payload))),
+        Kind::Hello => {
+            on_call(Hello::decode(frame.payload).ok()?.from.cluster_id);
+            None
+        }
+        _ => None,
+    };
     answer_first_frames(transport, answer, work).await
 }
 

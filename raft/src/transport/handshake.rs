@@ -83,7 +83,7 @@ impl Hello {
         out.freeze()
     }
 
-    fn decode(payload: Bytes) -> Result<Self, CodecError> {
+    pub(super) fn decode(payload: Bytes) -> Result<Self, CodecError> {
         let mut reader = Reader::new(payload);
         if reader.slice(MAGIC.len())? != MAGIC.as_slice() {
             return Err(CodecError::Unknown {

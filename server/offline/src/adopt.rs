@@ -7,7 +7,7 @@
 
 use std::{
     fs::{self, File},
-    io,
+    io::{self, BufRead as _},
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
@@ -16,6 +16,7 @@ use quoin_base::{
     atomic_file, config::ServerConfig, error_chain::error_chain, markers::STAGING, volume::names_in,
 };
 use quoin_failpoint::failpoint;
+use quoin_raft::LogExamination;
 use quoin_store::{
     backend::Applied,
     etcd_file::{Changes, EtcdFile, EtcdLog, EtcdWal, FENCE, KEPT_MEMBER, etcd_file_in},
@@ -24,6 +25,7 @@ use rustix::{
     fs::{FlockOperation, flock},
     io::Errno,
 };
+use sha2::{Digest as _, Sha256};
 
 use crate::{
     EtcdError, Founder, HashCheck, OfflineError,
@@ -314,12 +316,38 @@ impl Swap<'_> {
         Ok(())
     }
 
+    /// A resumed adoption may have been given another member's `--wal-dir`.
+    fn check_replaceable(&self, log: &Path, wal: &EtcdWal) -> Result<(), OfflineError> {
+        let note = self.staging.join(KEPT_NAME);
+        let name = fs::read_to_string(&note).map_err(OfflineError::io("read", note))?;
+        let kept = self.data.join(name).join(KEPT_LOG);
+        let is_kept = |path: &Path| {
+            let copy = kept.join(path.file_name().unwrap_or_default());
+            matches!((checksum(path), checksum(&copy)), (Ok(one), Ok(other)) if one == other)
+        };
+        let own = Ids::read(&self.staging.join("member"))?.map(|it| (it.cluster_id, it.member_id));
+        let is_foreign = match LogExamination::open(log) {
+            Ok(found) => found.identity().is_some_and(|ids| Some(ids) != own),
+            Err(error) => error.is_locked(),
+        };
+        if is_foreign || !wal.segments().all(is_kept) {
+            return Err(OfflineError::Flags(format!(
+                "{} holds a log of which {} has no copy; finish the adoption with the --wal-dir \
+                 that it began with",
+                log.display(),
+                kept.display()
+            )));
+        }
+        Ok(())
+    }
+
     fn replace_log(&self, log: &Path) -> Result<(), OfflineError> {
         let staged = self.staging.join("member/wal");
         if !staged.exists() {
             return Ok(());
         }
         let wal = EtcdWal::list(log).map_err(OfflineError::io("list", log))?;
+        self.check_replaceable(log, &wal)?;
         // etcd preallocates its next segment under one of two names.
         let spares = ["0.tmp", "1.tmp"].map(|name| log.join(name));
         let spares = spares.iter().map(PathBuf::as_path);
@@ -332,6 +360,15 @@ impl Swap<'_> {
         copy(files.iter().map(PathBuf::as_path), log)?;
         rename(&staged, &self.staging.join("wal"))
     }
+}
+
+fn checksum(path: &Path) -> io::Result<[u8; 32]> {
+    let (mut file, mut hash) = (io::BufReader::new(File::open(path)?), Sha256::new());
+    while let length @ 1.. = file.fill_buf()?.len() {
+        hash.update(file.buffer());
+        file.consume(length);
+    }
+    Ok(hash.finalize().into())
 }
 
 /// Keeps two conversions of one directory apart, until the file is closed.

@@ -316,3 +316,29 @@ fn links_that_an_adoption_would_break_are_refused() {
     assert!(error.to_string().contains("symbolic link"), "{error}");
     assert!(!data.join("proxy").exists());
 }
+
+#[test]
+fn a_resumed_adoption_replaces_no_log_of_which_it_has_no_copy() {
+    let (data, etcd, quoin) = (
+        copy_of("killed"),
+        copy_of("moved/busy"),
+        copy_of("moved/restored"),
+    );
+    let resume = |wal: &Path, steps| {
+        let flag = format!("--wal-dir={}", wal.display());
+        adopt(&config(data.path(), &[ADOPT, &flag]), steps)
+    };
+    adopt_etcd_data(&config(quoin.path(), &[])).unwrap();
+    let own = data.path().join("log");
+    fs::rename(data.path().join("member/wal"), &own).unwrap();
+    resume(&own, &STEPS[..3]).unwrap();
+    for other in [&etcd, &quoin].map(|it| it.path().join("member/wal")) {
+        let before = files(&other);
+        let refusal = resume(&other, &STEPS).unwrap_err().to_string();
+        assert!(
+            refusal.contains("has no copy") && files(&other) == before,
+            "{refusal}"
+        );
+    }
+    resume(&own, &STEPS).unwrap();
+}

@@ -40,7 +40,11 @@ impl StateExport {
         told: Told<'_>,
     ) -> Result<Self, OfflineError> {
         let plan = Plan::make(std::slice::from_ref(source), work_directory, told)?;
+        let is_quarantined = plan.has_quarantined();
         let (report, state) = plan.into_state()?;
+        if is_quarantined {
+            return Err(OfflineError::Unusable(report.damage.join("; ")));
+        }
         Ok(Self {
             revision: state.store.revision(),
             uncommitted_count: state.last.index.saturating_sub(report.committed_index),

@@ -8,7 +8,7 @@
 //! kept apart by a lock on `member.partial`. The `lost+found` of a volume is never opened.
 
 use std::{
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     fs::{self, File},
     io::{self, Write},
     os::unix::ffi::{OsStrExt, OsStringExt},
@@ -196,12 +196,13 @@ impl Drop for LogPlace {
 /// # Errors
 /// The mark cannot be read, or a file cannot be removed.
 pub fn discard_log_made_for(log: &Path, data: &Path) -> io::Result<()> {
-    let data = std::path::absolute(data)?;
+    let data = data.canonicalize()?;
+    // The flag may have been spelled otherwise, or have led through a link.
+    let is_data =
+        |name: &[u8]| fs::canonicalize(OsStr::from_bytes(name)).is_ok_and(|it| it == data);
     match if_present(fs::read(log.join(LOG_MARK)))? {
         // An empty mark is that of an interrupted claim.
-        Some(name) if name.is_empty() || name == data.as_os_str().as_bytes() => {
-            remove_with_mark(log)
-        }
+        Some(name) if name.is_empty() || is_data(&name) => remove_with_mark(log),
         _ => Ok(()),
     }
 }

@@ -8,9 +8,10 @@ use quoin_store::backend;
 
 use crate::{
     error::OfflineError,
+    fork,
     progress::{Progress, Told},
     state::{Memberships, State},
-    survivor::{Position, Report, Survivor},
+    survivor::{History, Position, Report, Survivor},
     verdict::{Electorate, Evidence, Verdict, Witnesses},
 };
 
@@ -54,6 +55,10 @@ pub struct Plan {
     verdict: Verdict,
     /// The freshest log goes on where no usable state leads up to: what that is.
     unreached: Option<String>,
+    /// Names two directories of different histories.
+    pub(crate) fork: Option<String>,
+    /// The operator's choice; see [`Self::revision_bump`].
+    pub(crate) asked_bump: Option<u64>,
 }
 
 impl Plan {
@@ -78,7 +83,8 @@ impl Plan {
             let Some(survivor) = survivors.get_mut(position) else {
                 continue;
             };
-            let state = read_state(survivor, work_directory, told).transpose()?;
+            let state =
+                read_state(survivor, sources.len() == 1, work_directory, told).transpose()?;
             let memberships = match &state {
                 Some(state) => state.memberships.clone(),
                 None => of_log(survivor),
@@ -96,22 +102,25 @@ impl Plan {
                 chosen = Some((position, state));
             }
         }
+        let memberships = newest
+            .map(|(_, memberships)| memberships)
+            .unwrap_or_default();
+        let fork = fork::find(&survivors, memberships.newest.as_ref());
         if let Some((position, known)) = &chosen
+            && fork.is_none()
             && let Some(state) = lend(&mut survivors, *position, known, work_directory, told)
         {
             chosen = Some((*position, state?));
         }
         compare_states(&mut survivors);
-        let memberships = newest
-            .map(|(_, memberships)| memberships)
-            .unwrap_or_default();
-        Ok(Self::judge(survivors, chosen, &memberships))
+        Ok(Self::judge(survivors, chosen, &memberships, fork))
     }
 
     fn judge(
         survivors: Vec<Survivor>,
         chosen: Option<(usize, State)>,
         memberships: &Memberships,
+        fork: Option<String>,
     ) -> Self {
         let committed_index = survivors
             .iter()
@@ -143,7 +152,14 @@ impl Plan {
             .filter(|(position, _)| is_behind && *position != freshest)
             .and(survivors.get(freshest))
             .map(|survivor| unreached(&survivor.report, common_index));
+        let doubt = fork.clone().or_else(|| match &survivors[..] {
+            [only] if only.is_quarantined => {
+                Some("the state is in quarantine, and may be wrong".into())
+            }
+            all => fork::doubt(all, all.get(freshest)?, memberships.newest.as_ref()?),
+        });
         let verdict = Verdict::of(&Evidence {
+            doubt,
             electorates: electorates.clone(),
             witnesses,
             last_term: freshest_last.term,
@@ -159,7 +175,17 @@ impl Plan {
             electorates,
             verdict,
             unreached,
+            fork,
+            asked_bump: None,
         }
+    }
+
+    pub(crate) fn state(&self) -> Option<&State> {
+        self.chosen.as_ref().map(|(_, state)| state)
+    }
+
+    pub(crate) fn has_quarantined(&self) -> bool {
+        self.survivors.iter().any(|it| it.is_quarantined)
     }
 
     /// What the freshest log has and no usable state leads up to, if anything.
@@ -319,11 +345,14 @@ fn by_freshness(survivors: &[Survivor]) -> Vec<usize> {
 
 /// Reads the state of a directory and completes its report. Want of room for the copy is no
 /// damage: entries that only this state leads up to would be given up for it.
+/// A quarantined state shows its ancestry, but is used only if the operator has given it alone.
 fn read_state(
     survivor: &mut Survivor,
+    is_alone: bool,
     work: &Path,
     told: Told<'_>,
 ) -> Option<Result<State, OfflineError>> {
+    let owner = survivor.owner();
     let report = &mut survivor.report;
     let log = survivor.log.as_ref()?;
     if report.member_id == 0 {
@@ -332,14 +361,10 @@ fn read_state(
             .push("neither identity nor log say whose state it is".to_owned());
         return None;
     }
-    if let Some(text) = quarantine(&report.directory.join("member")) {
+    if let Some(text) = quarantine(&survivor.member_directory) {
         report.damage.push(text);
-        return None;
+        survivor.is_quarantined = true;
     }
-    let owner = backend::Identity {
-        cluster_id: report.cluster_id,
-        member_id: report.member_id,
-    };
     let cipher = survivor.cipher.clone();
     let mut state = match State::read(&survivor.backend_directory, owner, cipher, log, work, told) {
         Ok(state) => state,
@@ -351,6 +376,17 @@ fn read_state(
             return None;
         }
     };
+    let view = state.store.read();
+    survivor.history = view
+        .point()
+        .filter(|_| state.cut.is_none())
+        .map(|end| History {
+            lineage: view.lineage(),
+            end,
+            committed: state.committed,
+        });
+    drop(view);
+    report.committed_index = report.committed_index.max(state.checkpoint.index);
     if let Some(cut) = state.cut.take() {
         report.damage.push(cut);
     }
@@ -369,6 +405,9 @@ fn read_state(
         let text = "its cluster was still seeding, so the state is a partial copy";
         report.damage.push(text.to_owned());
     }
+    if survivor.is_quarantined && !is_alone {
+        return None;
+    }
     report.is_usable = true;
     report.name = state.name_of(report.member_id).unwrap_or_default();
     report.engine = state
@@ -376,7 +415,6 @@ fn read_state(
         .map_or("", backend::EngineKind::name)
         .to_owned();
     report.applied_index = state.checkpoint.index;
-    report.committed_index = report.committed_index.max(state.checkpoint.index);
     report.replayed_count = state.replayed_count;
     report.revision = state.store.revision();
     report.keys_count = state.store.keys_count();
@@ -407,13 +445,9 @@ fn lend(
     if !lender.goes_on_from(checkpoint) {
         return None;
     }
-    let owner = backend::Identity {
-        cluster_id: used.report.cluster_id,
-        member_id: used.report.member_id,
-    };
     let state = match State::read(
         &used.backend_directory,
-        owner,
+        used.owner(),
         used.cipher.clone(),
         log,
         work,
@@ -454,7 +488,7 @@ fn quarantine(member_directory: &Path) -> Option<String> {
         Ok(quarantine) => quarantine.divergence().map(|divergence| {
             format!(
                 "in quarantine: its state differed from that of the others from entry {} on; its \
-                 log counts, its state is not used",
+                 log counts, and `quoinctl recover` uses its state only if it is given alone",
                 divergence.differed_index
             )
         }),

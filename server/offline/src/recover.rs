@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use quoin_store::backend::Applied;
 
 use crate::{
-    directory::NewDirectory, error::OfflineError, founder::Founder, identity::Ids, plan::Plan,
-    progress::Progress, survivor::Report, verdict::Verdict,
+    archive::REVISION_BUMP, bump::bump, directory::NewDirectory, error::OfflineError,
+    founder::Founder, identity::Ids, plan::Plan, progress::Progress, survivor::Report,
+    verdict::Verdict,
 };
 
 /// What was made of a lost cluster.
@@ -27,14 +28,35 @@ pub struct Recovery {
 }
 
 impl Plan {
+    /// The revisions that [`Self::apply`] skips; unless 0, it also compacts the history. By default
+    /// it skips a billion if writes may be missing, because clients may know their revisions.
+    /// A standby skips none: it fetches the missing writes from its source.
+    pub fn revision_bump(&self) -> u64 {
+        let is_needed =
+            !self.verdict().is_complete() && self.state().is_some_and(|it| it.takes_writes());
+        let default = if is_needed { REVISION_BUMP } else { 0 };
+        self.asked_bump.unwrap_or(default.unsigned_abs())
+    }
+
+    /// The same plan with another [`Self::revision_bump`].
+    #[must_use]
+    pub fn with_revision_bump(mut self, amount: u64) -> Self {
+        self.asked_bump = Some(amount);
+        self
+    }
+
     /// The cluster token that tells the new cluster from the old one, the same in
     /// every run on the same directories; `None` if there is nothing to use. With the
     /// digest, because the state of a member that went wrong ends where the others do.
     pub fn default_token(&self) -> Option<String> {
         let cluster_id = self.chosen()?.cluster_id;
         let (end, digest) = (self.end()?, self.digest()?);
+        let bump = match self.revision_bump() {
+            0 => String::new(),
+            amount => format!("-{amount}"),
+        };
         Some(format!(
-            "recovered-{cluster_id:x}-{}-{}-{digest:x}",
+            "recovered-{cluster_id:x}-{}-{}-{digest:x}{bump}",
             end.term, end.index
         ))
     }
@@ -46,7 +68,7 @@ impl Plan {
     ///
     /// # Errors
     /// Something acknowledged may be missing and `accept_missing_writes` is not
-    /// set, the freshest log has entries that no state leads up to, two states
+    /// set, the freshest log has entries that no state leads up to, two states or histories
     /// contradict each other, the new cluster would be the old one, or the place is taken.
     pub fn apply(
         self,
@@ -54,7 +76,7 @@ impl Plan {
         accept_missing_writes: bool,
         told: &mut dyn FnMut(&Progress),
     ) -> Result<Recovery, OfflineError> {
-        if let Some(text) = self.unreached() {
+        if let Some(text) = self.fork.as_deref().or(self.unreached()) {
             return Err(OfflineError::Sources(text.to_owned()));
         }
         if let Some(text) = self.disputed() {
@@ -67,7 +89,11 @@ impl Plan {
             return Err(OfflineError::Unproven { argument });
         }
         let was_there = self.was_made(&founder)?;
-        let (source, state) = self.into_state()?;
+        let amount = self.revision_bump();
+        let (source, mut state) = self.into_state()?;
+        if amount > 0 {
+            bump(&mut state, amount, &source.directory)?;
+        }
         if source.cluster_id == founder.cluster_id() {
             let text = "--initial-cluster-token and --initial-cluster are those of the lost \
                         cluster; choose another token, so that no old member joins by mistake";

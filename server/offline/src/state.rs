@@ -20,7 +20,7 @@ use quoin_state::{
 };
 use quoin_store::{
     backend::{self, Backend, EngineKind},
-    mvcc::Store,
+    mvcc::{Store, lineage::Point},
 };
 
 use crate::{
@@ -43,6 +43,8 @@ pub(crate) struct State {
     /// Last entry applied.
     pub(crate) last: Position,
     pub(crate) replayed_count: u64,
+    /// The point after the last entry that the log or the checkpoint knows to be committed.
+    pub(crate) committed: Option<Point>,
     /// The newest membership, and the one before it with its successor's index.
     pub(crate) memberships: Memberships,
     /// Why it does not go to the end of the log.
@@ -124,7 +126,9 @@ impl State {
             applier(&backend, &store, owner).map_err(OfflineError::state(from))?;
         let recovered = applier.applied();
         let checkpoint = recovered.log_id.map_or(Position::default(), Into::into);
+        let committed = store.read().point();
         let mut state = Self {
+            committed,
             backend,
             store,
             cluster: parts.cluster,
@@ -155,6 +159,11 @@ impl State {
     /// Whether the state is a partial copy of another cluster's.
     pub(crate) fn is_seeding(&self) -> bool {
         self.moving.mark().phase() == MovePhase::Seeding
+    }
+
+    /// Whether the cluster makes its own revisions, unlike a standby or a fenced source.
+    pub(crate) fn takes_writes(&self) -> bool {
+        self.moving.takes_writes()
     }
 
     /// The name that a member published.
@@ -190,6 +199,9 @@ impl State {
                     self.cut = Some(format!("{text}; entries up to {last} can be applied"));
                     return Ok(());
                 }
+            }
+            if log.committed().map(Position::from) == Some(self.last) {
+                self.committed = self.store.read().point();
             }
             self.replayed_count += 1;
             progress.advance(1, told);

@@ -12,6 +12,7 @@ use quoin_store::{
     backend::{self, disk_bytes},
     encryption::{self, KeyFile, Keyring},
     etcd_file::etcd_file_in,
+    mvcc::lineage::{Lineage, Point},
 };
 use serde::Serialize;
 
@@ -19,6 +20,7 @@ use crate::{
     error::OfflineError,
     identity::{FORMAT as IDENTITY_FORMAT, Ids},
     plan::Source,
+    set_aside::{is_set_aside, member_directory, set_aside_log_of},
 };
 
 /// A place in a log.
@@ -88,7 +90,11 @@ pub struct Report {
 #[derive(Debug)]
 pub(crate) struct Survivor {
     pub(crate) report: Report,
+    pub(crate) member_directory: PathBuf,
     pub(crate) backend_directory: PathBuf,
+    /// Known once its state has been read, unless that has no lineage.
+    pub(crate) history: Option<History>,
+    pub(crate) is_quarantined: bool,
     /// Opens log and state, if they are encrypted.
     pub(crate) cipher: Option<Arc<dyn Cipher>>,
     pub(crate) origin: Origin,
@@ -96,26 +102,19 @@ pub(crate) struct Survivor {
     pub(crate) log: Option<LogExamination>,
 }
 
+/// The ancestry of a state with its log applied.
+#[derive(Debug)]
+pub(crate) struct History {
+    pub(crate) lineage: Lineage,
+    pub(crate) end: Point,
+    /// See `State::committed`.
+    pub(crate) committed: Option<Point>,
+}
+
 impl Survivor {
     /// Reads identity and log.
     pub(crate) fn open(source: &Source) -> Result<Self, OfflineError> {
-        let member = source.data_directory.join("member");
-        match member.metadata() {
-            Ok(found) if found.is_dir() => {}
-            // As a rule it is another user's: nobody must believe that the data is gone.
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(OfflineError::io("look at", member)(error));
-            }
-            _ => {
-                let path = source.data_directory.clone();
-                return Err(OfflineError::NoMember { path });
-            }
-        }
-        let wal = source.wal_directory.clone();
-        let wal = wal.unwrap_or_else(|| member.join("wal"));
-        if let Some(path) = etcd_file_in(&member, &wal) {
-            return Err(OfflineError::EtcdData { path });
-        }
+        let (member, wal) = locate(source)?;
         let mut damage = Vec::new();
         let cipher = match cipher_in(&member, source.key.as_ref()) {
             Err(error @ encryption::Error::Unreadable { .. }) => {
@@ -127,8 +126,8 @@ impl Survivor {
         let log = open_log(&source.data_directory, &wal, &mut damage)?;
         let log = log.map(|log| log.with_cipher(cipher.clone()));
         let ids = who(&member, log.as_ref(), &mut damage)?;
-        let mut size_bytes = disk_bytes(&source.data_directory);
-        if !wal.starts_with(&source.data_directory) {
+        let mut size_bytes = disk_bytes(&member);
+        if !wal.starts_with(&member) {
             size_bytes += disk_bytes(&wal);
         }
         let whole = |log: &LogExamination| {
@@ -173,7 +172,17 @@ impl Survivor {
             // `who` has reported a file that cannot be read.
             origin: Ids::read_origin(&member).unwrap_or_default(),
             log,
+            member_directory: member,
+            history: None,
+            is_quarantined: false,
         })
+    }
+
+    pub(crate) fn owner(&self) -> backend::Identity {
+        backend::Identity {
+            cluster_id: self.report.cluster_id,
+            member_id: self.report.member_id,
+        }
     }
 
     /// Term of an entry, if the log holds it.
@@ -192,6 +201,31 @@ impl Survivor {
             Some(term) => term == checkpoint.term,
             None => log.first_index() == checkpoint.index.saturating_add(1),
         }
+    }
+}
+
+/// The directories of the member and of its log.
+fn locate(source: &Source) -> Result<(PathBuf, PathBuf), OfflineError> {
+    let member = member_directory(&source.data_directory);
+    match member.metadata() {
+        Ok(found) if found.is_dir() => {}
+        // As a rule it is another user's: nobody must believe that the data is gone.
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            return Err(OfflineError::io("look at", member)(error));
+        }
+        _ => {
+            let path = source.data_directory.clone();
+            return Err(OfflineError::NoMember { path });
+        }
+    }
+    let wal = match source.wal_directory.clone() {
+        Some(wal) if is_set_aside(&member) => set_aside_log_of(&member, &wal).unwrap_or(wal),
+        Some(wal) => wal,
+        None => member.join("wal"),
+    };
+    match etcd_file_in(&member, &wal) {
+        Some(path) => Err(OfflineError::EtcdData { path }),
+        None => Ok((member, wal)),
     }
 }
 

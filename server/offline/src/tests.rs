@@ -380,3 +380,29 @@ fn a_partial_copy_is_refused_and_a_recovered_follower_keeps_its_phase() {
         );
     }
 }
+
+#[test]
+fn data_without_ancestry_or_of_another_cluster_is_never_redundant() {
+    use crate::redundancy::{Contents, KeepReason};
+    let (root, backend) = (tempfile::tempdir().unwrap(), state_of(&["a"], |_| {}));
+    let source = made_of(root.path().join("data"), &backend);
+    let contents = Contents::read(&source, root.path(), &mut |_| {}).unwrap();
+    let (live, id) = (Store::open(backend).unwrap(), contents.cluster_id);
+    let reasons = [id, !id].map(|it| contents.check_redundant(it, &live.read()).unwrap_err());
+    assert_eq!(reasons, [KeepReason::Unknown, KeepReason::OtherCluster(id)]);
+}
+
+#[test]
+fn only_a_working_copy_with_a_free_lock_is_removed() {
+    let root = tempfile::tempdir().unwrap();
+    let used = crate::scratch::Scratch::create(root.path()).unwrap();
+    let files = ["quoin-scratch-a/LOCK", "quoin-scratch-b/file", "other/LOCK"];
+    let files = files.map(|it| root.path().join(it));
+    for file in &files {
+        fs::create_dir(file.parent().unwrap()).unwrap();
+        fs::write(file, "").unwrap();
+    }
+    crate::scratch::Scratch::create(root.path()).unwrap();
+    assert_eq!(files.map(|it| it.exists()), [false, true, true]);
+    assert!(used.path_of("LOCK").exists());
+}

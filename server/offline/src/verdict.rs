@@ -153,13 +153,15 @@ pub(crate) struct Evidence {
     pub(crate) common_index: u64,
     /// The freshest has more, or other entries, than the one that is used.
     pub(crate) is_behind: bool,
+    /// A reason why enough logs prove nothing.
+    pub(crate) doubt: Option<String>,
 }
 
 impl Verdict {
     pub(crate) fn of(evidence: &Evidence) -> Self {
         let electorates = &evidence.electorates;
         let gap = Gap::find(electorates, &evidence.witnesses, evidence.last_term);
-        let is_met = gap.is_none();
+        let is_met = gap.is_none() && evidence.doubt.is_none();
         let mut arguments: Vec<String> = electorates.iter().map(Electorate::argument).collect();
         arguments.dedup();
         match gap {
@@ -173,6 +175,7 @@ impl Verdict {
             )),
             Some(Gap::TooFew(_)) | None => {}
         }
+        arguments.extend(evidence.doubt.iter().map(|doubt| format!("but {doubt}")));
         if is_met && !evidence.is_behind {
             let argument = arguments.join("; ");
             return Self::Complete { argument };
@@ -180,7 +183,10 @@ impl Verdict {
         if evidence.is_behind {
             arguments.push("the freshest log is not the one whose state can be used".to_owned());
         }
-        let certain = if is_met {
+        let certain = if evidence.doubt.is_some() {
+            // Another history may have acknowledged other writes at any index.
+            0
+        } else if is_met {
             evidence.common_index
         } else {
             evidence.committed_index.min(evidence.common_index)
@@ -243,6 +249,7 @@ mod tests {
             last_index: 10,
             common_index: 10,
             is_behind: false,
+            doubt: None,
         }
     }
 

@@ -8,7 +8,8 @@ use quoin_offline::{identity::Ids, identity_error::IdentityError};
 use quoin_raft::transport::Transport;
 use quoin_state::cluster::origin;
 
-use super::managed::{Applicant, Directory, Waiting, restore};
+use super::managed::cleanup::{self, Examined};
+use super::managed::{Applicant, Directory, Waiting, rejoin_delay, restore};
 use super::{encryption::Encryption, log_mark::check_finished, start_error::StartError, tls::Tls};
 use crate::listener::{self, Serving};
 use crate::peer::PeerNetwork;
@@ -16,21 +17,28 @@ use crate::peer::PeerNetwork;
 /// The pause after a failed restore doubles within these bounds; each attempt may download a base.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(300);
-/// A scale-down stops the removed member within this time, even if it restarts meanwhile.
-const REJOIN_DELAY: Duration = Duration::from_secs(60);
 /// Time for probes in flight before the metrics ports are bound again.
 const PROBES_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Returns once the data directory has an identity, however long the peers take.
-pub(super) async fn enrol(config: &Arc<ServerConfig>) -> Result<(), StartError> {
+/// Returns once the data directory has an identity, however long the peers take. The result
+/// describes the data of an earlier removal, if that is still there.
+pub(super) async fn enrol(config: &Arc<ServerConfig>) -> Result<Option<Examined>, StartError> {
     // A second process on this directory fails here, before it changes a file.
     let ports = listener::bind_all(config)?;
     // A refused connection sends clients to another member at once.
     drop(ports.client);
     let (directory, failed) = (Directory::of(config), StartError::managed(config));
     directory.discard_restore().map_err(failed)?;
+    let removed = directory.removed().map_err(failed)?;
     if Ids::read(&config.member_directory())?.is_some() {
-        return Ok(());
+        let Some(removed) = removed else {
+            return Ok(None);
+        };
+        let served = Waiting::serve(config, Tls::load(config)?.client(), ports.metrics);
+        let (waiting, serving) = served.map_err(failed)?;
+        let examined = cleanup::examine(config, removed, &waiting).await;
+        serving.shutdown(PROBES_PATIENCE).await;
+        return Ok(Some(examined));
     }
     check_finished(config)?;
     config
@@ -41,20 +49,30 @@ pub(super) async fn enrol(config: &Arc<ServerConfig>) -> Result<(), StartError> 
     Encryption::load(config)?;
     super::archive::target(config, None)?;
     super::follow::source(config)?;
+    if removed.is_some() {
+        directory.set_aside_log().map_err(failed)?;
+    }
     let id = directory.applicant_id().map_err(failed)?;
-    let removed_at = directory.removed_at().map_err(failed)?;
     let transport = PeerNetwork::new(ports.peer, tls.peer(&[])).transport();
     let (waiting, serving) = Waiting::serve(config, tls.client(), ports.metrics).map_err(failed)?;
-    let applicant = Applicant::new(config, id, removed_at.is_some());
+    let applicant = Applicant::new(config, id, removed.is_some());
     let work = async {
-        let since = removed_at.map(|time| time.elapsed().unwrap_or_default());
-        if let Some(left) = since.and_then(|since| REJOIN_DELAY.checked_sub(since)) {
-            waiting.report(format!(
-                "this member was just removed, and joins again in {left:.0?}"
-            ));
-            tokio::time::sleep(left).await;
+        let mut examined = None;
+        if let Some(removed) = removed {
+            let path = removed.data_directory.clone();
+            let left = rejoin_delay::left(&path).map_err(failed)?;
+            if !left.is_zero() {
+                waiting.report(format!(
+                    "this member was just removed, and joins again in {left:.0?}"
+                ));
+            }
+            let delay = tokio::time::sleep(left);
+            examined = Some(cleanup::examine(config, removed, &waiting).await);
+            delay.await;
+            rejoin_delay::end(&path).map_err(failed)?;
         }
-        make_identity(config, &applicant, id, &transport, &waiting).await
+        make_identity(config, &applicant, id, &transport, &waiting).await?;
+        Ok(examined)
     };
     let made = applicant.answer_during(&transport, work).await;
     serving.shutdown(PROBES_PATIENCE).await;
@@ -69,10 +87,12 @@ async fn make_identity(
     waiting: &Arc<Waiting>,
 ) -> Result<(), StartError> {
     let (failed, mut retry) = (StartError::managed(config), RETRY_MIN);
+    let directory = Directory::of(config);
     let (enrolment, ids) = loop {
         let enrolment = applicant
             .decide(transport, &|reason| waiting.report(reason))
             .await;
+        directory.check_still_empty().map_err(failed)?;
         // `joined` keeps the founder, too, from deriving a membership from its flags.
         let ids = Ids {
             cluster_id: enrolment.cluster_id,
@@ -93,7 +113,7 @@ async fn make_identity(
         tokio::time::sleep(retry).await;
         retry = RETRY_MAX.min(retry * 2);
     };
-    let directory = Directory::of(config);
+    directory.check_still_empty().map_err(failed)?;
     directory.discard_restore().map_err(failed)?;
     directory
         .store(member_id, &enrolment.founders)
@@ -117,9 +137,11 @@ async fn make_identity(
 /// # Errors
 /// The files cannot be renamed, or a metrics port cannot be served.
 pub fn retire(config: &ServerConfig) -> Result<Serving, StartError> {
-    Directory::of(config)
-        .set_aside()
-        .map_err(StartError::managed(config))?;
+    let directory = Directory::of(config);
+    directory.set_aside().map_err(StartError::managed(config))?;
+    for source in directory.all_set_aside() {
+        cleanup::warn_of(config, &source);
+    }
     let (ports, tls) = (listener::bind_metrics(config)?, Tls::load(config)?);
     let served = Waiting::serve(config, tls.client(), ports);
     let (waiting, serving) = served.map_err(StartError::managed(config))?;

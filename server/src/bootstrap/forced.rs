@@ -5,6 +5,9 @@
 //! away: this member cannot tell what a quorum had acknowledged from what it had
 //! not.
 
+use std::sync::Arc;
+
+use quoin_base::{blocking, config::ServerConfig, error_chain::error_chain};
 use quoin_raft::LogStore;
 
 use super::{identity::Identity, start_error::StartError, stores::Stores};
@@ -37,4 +40,32 @@ pub(super) fn leave_alone(
          now on"
     );
     Ok(others)
+}
+
+/// Whether the revision is to be bumped. Warns if it stays although clients may know later ones.
+pub(super) fn should_bump(config: &ServerConfig, stores: &Stores) -> bool {
+    let is_asked = config.extended().forced_revision_bump > 0;
+    if !is_asked && stores.moving.takes_writes() {
+        tracing::warn!(
+            "if this member lacks acknowledged writes, their revisions are used again and watchers \
+             skip new writes; before you add members, restart it once with --force-new-cluster \
+             --force-new-cluster-bump-amount=1000000000"
+        );
+    }
+    is_asked
+}
+
+/// Closes the data of a member that is now alone, and bumps its revision.
+pub(super) async fn bump(
+    config: &Arc<ServerConfig>,
+    log: LogStore,
+    stores: Stores,
+) -> Result<(), StartError> {
+    stores.backend.close()?;
+    drop((stores, log));
+    let config = Arc::clone(config);
+    let bumped = blocking::spawn(move || quoin_offline::bump_in_place(&config)).await;
+    let failed = |reason| StartError::NotForced { reason };
+    let bumped = bumped.map_err(|error| failed(error.to_string()))?;
+    bumped.map_err(|error| failed(error_chain(&error)))
 }

@@ -32,11 +32,9 @@ pub(super) fn check_finished(config: &ServerConfig) -> Result<(), StartError> {
 /// A member has opened the log in `directory`: from now on nothing may take it for one
 /// that was never completed, wherever the data directory is by then.
 pub(super) fn adopt_log(directory: &Path) -> Result<(), StartError> {
-    atomic_file::remove(&directory.join(LOG_MARK)).map_err(|source| StartError::Directory {
-        path: format!(
-            "the log in {}, whose {LOG_MARK} file must go",
-            directory.display()
-        ),
+    let mark = directory.join(LOG_MARK);
+    atomic_file::remove(&mark).map_err(|source| StartError::LogMark {
+        path: mark.display().to_string(),
         source,
     })
 }

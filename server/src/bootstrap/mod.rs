@@ -32,12 +32,15 @@ mod simulated;
 mod start_error;
 mod stores;
 mod tls;
+mod voters;
 
 #[doc(hidden)]
 pub use enrolment::retire;
 #[doc(hidden)]
 pub use managed::{Applicant, Enrolment};
 pub use quoin_offline::identity_error::IdentityError;
+#[doc(hidden)]
+pub use quoin_offline::redundancy::{Contents, KeepReason};
 #[doc(hidden)]
 pub use server::{Embedding, start_embedded};
 pub use server::{MemberEnd, Server, start};

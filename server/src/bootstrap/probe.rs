@@ -53,6 +53,9 @@ impl Probe for ServerProbe {
         Box::pin(async {
             let read = self.context.check_ready().await;
             read.map_err(|status| status.message().to_owned())?;
+            if super::voters::lacks_vote(&self.context) {
+                return Err("this member does not count for the quorum".to_owned());
+            }
             match self.serves_clients.load(Ordering::Acquire) {
                 true => Ok(()),
                 false => Err("clients are not served yet".to_owned()),

@@ -32,12 +32,13 @@ use super::{
     file_check, forced,
     identity::{Identity, open_origin},
     log_mark::{adopt_log, check_finished},
-    managed::Directory,
+    managed::{Directory, cleanup},
     mixed_up,
     probe::ServerProbe,
     start_error::StartError,
     stores,
     tls::Tls,
+    voters,
 };
 use crate::duties::archive::Archive;
 use crate::{
@@ -75,8 +76,8 @@ pub struct Server {
     initial_check: Option<InitialCheck>,
     /// Unused bytes from which the backend is defragmented before serving; 0 for never.
     defrag_bytes_min: u64,
-    /// With `--manage-membership`.
-    managed: Option<Directory>,
+    /// Taken once the member has caught up, to delete or report the data that was set aside.
+    cleanup: Option<(Arc<ServerConfig>, Option<cleanup::Examined>)>,
     /// A background duty failed in a way that must stop the process.
     failure: watch::Receiver<Option<String>>,
 }
@@ -128,10 +129,14 @@ pub fn start_embedded(
     embedding: Option<Embedding>,
 ) -> Starting {
     Box::pin(async {
-        if config.extended().manages_membership {
-            super::enrolment::enrol(&config).await?;
-        }
-        open_and_start(config, metrics, embedding).await
+        let examined = match config.extended().manages_membership {
+            true => super::enrolment::enrol(&config).await?,
+            false => None,
+        };
+        let mut server = open_and_start(Arc::clone(&config), metrics, embedding).await?;
+        voters::spawn_list_check(&config, &server.context, &server.tasks);
+        server.cleanup = Some((config, examined));
+        Ok(server)
     })
 }
 
@@ -156,7 +161,8 @@ async fn open_and_start(
     let observers = Observers::open(&config, keyring).map_err(StartError::Observers)?;
     LogStore::finish_rewrite(&config.wal_directory)?;
     let mut identity = Identity::open(&config, &network).await?;
-    let (log_store, stores) = open_data(&config, &identity, encryption.as_ref(), &metrics).await?;
+    let (mut log_store, mut stores) =
+        open_data(&config, &identity, encryption.as_ref(), &metrics).await?;
     super::follow::remove_download(&config);
     let (directory, unmanageable) = (Directory::of(&config), StartError::managed(&config));
     if log_store.is_new() {
@@ -175,6 +181,11 @@ async fn open_and_start(
     raft_config.origin = open_origin(&config, &stores.backend.recovered(), log_store.last())?;
     if config.force_new_cluster && !log_store.is_new() {
         raft_config.refused_members = forced::leave_alone(&identity, &log_store, &stores)?;
+        if forced::should_bump(&config, &stores) {
+            forced::bump(&config, log_store, stores).await?;
+            (log_store, stores) =
+                open_data(&config, &identity, encryption.as_ref(), &metrics).await?;
+        }
     }
     let plan = Plan::new(
         &config,
@@ -223,6 +234,7 @@ async fn open_data(
     raft.wal.cipher = encryption.map(Encryption::cipher);
     let mut log = LogStore::open(&raft)?;
     adopt_log(&config.wal_directory)?;
+    stores::check_no_orphan(config, &log)?;
     if let Some(encryption) = encryption {
         log = encryption.convert(config, identity, &raft, log).await?;
     }
@@ -351,10 +363,7 @@ fn assemble(
         _metrics: registration,
         initial_check,
         defrag_bytes_min: config.backend.bootstrap_defrag_bytes_min,
-        managed: config
-            .extended()
-            .manages_membership
-            .then(|| Directory::of(config)),
+        cleanup: None,
         failure: failure.subscribe(),
     }
 }
@@ -424,10 +433,9 @@ impl Server {
         let (context, attributes) = (&self.context, self.attributes.clone());
         publisher(context).publish_member(attributes).await;
         catch_up(context).await;
-        if let Some(directory) = self.managed.take()
-            && let Ok(Err(error)) = blocking::spawn(move || directory.delete_removed()).await
-        {
-            tracing::warn!(%error, "the data from before this member's removal stays");
+        voters::wait_for_vote(context).await;
+        if let Some((config, examined)) = self.cleanup.take() {
+            cleanup::run(&config, examined, context, &self.tasks).await;
         }
         super::backend_upkeep::defragment_above(&context.backend, self.defrag_bytes_min).await?;
         if let Some(check) = self.initial_check.take() {

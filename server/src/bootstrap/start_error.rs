@@ -62,6 +62,23 @@ pub enum StartError {
         /// The directory of the log.
         path: String,
     },
+    /// A state has neither its log nor the file that names it.
+    #[error(
+        "{path} holds a state, but its file CURRENT and the log are missing; put both back, or \
+         move the data directory aside and add the member anew"
+    )]
+    Incomplete {
+        /// The backend's directory.
+        path: String,
+    },
+    /// The mark of a restored log cannot be removed.
+    #[error("cannot remove {path}; the member needs write access to its log's directory")]
+    LogMark {
+        /// The mark.
+        path: String,
+        /// Why.
+        source: io::Error,
+    },
     /// The directory was being made from a state, and that has not come to its end.
     #[error(
         "{path} says that quoinctl has not finished making this member; run the same command \
@@ -151,6 +168,8 @@ impl StartError {
             )
             | Self::Directory { .. }
             | Self::Managed { .. }
+            | Self::Incomplete { .. }
+            | Self::LogMark { .. }
             | Self::Quarantine(_)
             | Self::Unfinished { .. }
             | Self::OthersData { .. } => "failed to open data directory",

@@ -100,6 +100,23 @@ pub(super) fn check_log_exists(
     Ok(())
 }
 
+/// Refuses a new log beside a state that has lost its `CURRENT`, as in an incomplete copy. The
+/// backend would delete that state, and expect the log to rebuild it.
+pub(super) fn check_no_orphan(
+    config: &ServerConfig,
+    log: &quoin_raft::LogStore,
+) -> Result<(), StartError> {
+    let directory = backend_directory(config);
+    if log.is_new()
+        && backend::engine_in(&directory)?.is_none()
+        && backend::disk_bytes(&directory) > 0
+    {
+        let path = directory.display().to_string();
+        return Err(StartError::Incomplete { path });
+    }
+    Ok(())
+}
+
 /// Rebuilds what stands on an open backend.
 pub(super) fn stand_on(config: &ServerConfig, backend: Backend) -> Result<Stores, StartError> {
     let store = Store::open(backend.clone())?;

@@ -222,6 +222,13 @@ fn bind_unix(url: &Url, path: PathBuf) -> Result<Socket, BindError> {
         address: url.address().to_owned(),
         source,
     };
+    if path
+        .symlink_metadata()
+        .is_ok_and(|it| it.is_file() && it.len() > 0)
+    {
+        let text = "a file with data is in the socket's place; move it, or correct the URL";
+        return Err(refused(io::Error::other(text)));
+    }
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(refused(error)),
         _ => {}

@@ -247,3 +247,12 @@ fn the_socket_options_apply_to_peer_client_and_metrics_ports() {
         }
     }
 }
+
+#[test]
+fn a_unix_socket_replaces_no_file_with_data() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "data").unwrap();
+    let url = Url::parse(&format!("unix://{}", file.path().display())).unwrap();
+    assert!(Bound::bind(&url, Traffic::GrpcAndHttp, false).is_err());
+    assert_eq!(std::fs::read(&file).unwrap(), b"data");
+}

@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
+use quoin_offline::archive::REVISION_BUMP;
 use quoin_offline::{
     Changes, EtcdPlan, EtcdSource, Founder, HashCheck, Import, KeyFile, WalCheck, etcd_file_status,
 };
@@ -105,7 +106,8 @@ pub(super) struct Target {
     flags: Vec<String>,
     data_directory: String,
     wal_directory: String,
-    changes: Changes,
+    /// The revisions to skip, if the operator has chosen.
+    bump: Option<u64>,
     accepts_no_auth: bool,
     etcd_wal_directory: Option<PathBuf>,
     accepts_missing_writes: bool,
@@ -114,20 +116,7 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) fn read(flags: Flags<'_>) -> Result<Self, Failure> {
-        let skipped = flags.text("bump-revision");
-        let skipped_revisions = skipped.parse().map_err(|_| {
-            let text = format!("invalid argument \"{skipped}\" for \"--bump-revision\" flag");
-            Failure::new(STATUS_ERROR, text)
-        })?;
-        let is_compacted = flags.switch("mark-compacted")?;
-        let text = match (skipped_revisions > 0, is_compacted) {
-            (true, false) => "--mark-compacted required if --revision-bump > 0",
-            (false, true) => "--mark-compacted disallowed unless --revision-bump > 0",
-            _ => "",
-        };
-        if !text.is_empty() {
-            return Err(Failure::arguments(text));
-        }
+        let bump = super::bump::asked(flags)?;
         let name = flags.text("name");
         let data_directory = match flags.text("data-dir") {
             "" => format!("{name}.etcd"),
@@ -147,10 +136,7 @@ impl Target {
             flags: described,
             data_directory,
             wal_directory,
-            changes: Changes {
-                skipped_revisions,
-                is_compacted,
-            },
+            bump,
             accepts_no_auth: flags.switch("accept-no-auth")?,
             etcd_wal_directory: match flags.text("etcd-wal-dir") {
                 "" => None,
@@ -159,6 +145,17 @@ impl Target {
             accepts_missing_writes: flags.switch("accept-missing-writes")?,
             key: encryption::key(flags)?,
         })
+    }
+
+    /// Clients may know the revisions of missing writes, so by default those are skipped.
+    fn changes(&self, may_lack_writes: bool) -> Changes {
+        let is_needed = may_lack_writes && self.accepts_missing_writes;
+        let default = if is_needed { REVISION_BUMP } else { 0 };
+        let skipped_revisions = self.bump.unwrap_or(default.unsigned_abs());
+        Changes {
+            skipped_revisions,
+            is_compacted: skipped_revisions > 0,
+        }
     }
 
     /// Makes the directory; returns what the file holds, the newest revision, and what
@@ -173,8 +170,9 @@ impl Target {
             .map_err(|error| failure(&error))?;
         let wal = source.check_wal(self.etcd_wal_directory.as_deref());
         let wal = wal.map_err(|error| failure(&error))?;
+        let changes = self.changes(!matches!(wal, None | Some(WalCheck::Complete)));
         let note = wal.map(|wal| self.judge_wal(path, wal)).transpose()?;
-        let revision = self.make_from(&mut source, &founder)?;
+        let revision = self.make_with(&mut source, &founder, changes)?;
         Ok((source.import().clone(), revision, note))
     }
 
@@ -189,12 +187,21 @@ impl Target {
         source: &mut EtcdSource,
         founder: &Founder,
     ) -> Result<i64, Failure> {
+        self.make_with(source, founder, self.changes(false))
+    }
+
+    fn make_with(
+        &self,
+        source: &mut EtcdSource,
+        founder: &Founder,
+        changes: Changes,
+    ) -> Result<i64, Failure> {
         if self.accepts_no_auth {
             source.waive_auth();
         }
-        let made = source.make(founder.clone(), self.changes);
+        let made = source.make(founder.clone(), changes);
         let made = made.map_err(|error| failure(&error))?;
-        self.tell(source.import(), founder);
+        self.tell(source.import(), founder, changes);
         Ok(made.revision)
     }
 
@@ -226,14 +233,15 @@ impl Target {
             }
         };
         let (voters_count, v2) = (plan.voters_count(), plan.v2_warning().map(str::to_owned));
-        let import = plan.make(&founder, self.changes, self.accepts_no_auth);
+        let changes = self.changes(plan.proof().is_err() && !plan.has_only_snapshots());
+        let import = plan.make(&founder, changes, self.accepts_no_auth);
         let import = import.map_err(|error| failure(&error))?;
-        self.tell(&import, &founder);
+        self.tell(&import, &founder, changes);
         self.warn_of_fewer_members(voters_count)?;
         if let Some(v2) = v2 {
             crate::output::write(format!("Warning: {v2}.\n").as_bytes())?;
         }
-        let revision = import.revision_after(self.changes);
+        let revision = import.revision_after(changes);
         Ok((import, revision, Some(note)))
     }
 
@@ -274,17 +282,17 @@ impl Target {
         }
     }
 
-    fn tell(&self, import: &Import, founder: &Founder) {
-        let revision = import.revision_after(self.changes);
-        if self.changes.skipped_revisions > 0 {
+    fn tell(&self, import: &Import, founder: &Founder, changes: Changes) {
+        let revision = import.revision_after(changes);
+        if changes.skipped_revisions > 0 {
             let fields = [
                 ("latest-revision", json!(import.revision)),
-                ("bump-amount", json!(self.changes.skipped_revisions)),
+                ("bump-amount", json!(changes.skipped_revisions)),
                 ("new-latest-revision", json!(revision)),
             ];
             log::console("bumping latest revision", &fields);
         }
-        if self.changes.is_compacted {
+        if changes.is_compacted {
             log::console(
                 "marking revision compacted",
                 &[("revision", json!(revision))],
@@ -330,7 +338,7 @@ impl Target {
 
     fn report(&self, import: &Import, revision: i64) -> String {
         let compacted = match import.compact_revision {
-            _ if self.changes.is_compacted => format!("compacted up to {revision}"),
+            _ if revision > import.revision => format!("compacted up to {revision}"),
             Some(compacted) => format!("compacted up to {compacted}"),
             None => "never compacted".to_owned(),
         };

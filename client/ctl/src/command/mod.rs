@@ -3,6 +3,7 @@
 mod alarm;
 mod archive;
 mod auth;
+mod bump;
 mod check;
 mod compaction;
 mod completion;

@@ -25,6 +25,15 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         let text = "recover expects --plan or --apply, and the data directories that survived";
         return Err(Failure::arguments(text));
     }
+    for path in sources
+        .iter()
+        .flat_map(|it| quoin_offline::set_aside_in(&it.data_directory))
+    {
+        let path = path.display();
+        crate::complain(&format!(
+            "Note: {path} holds data that was set aside; recover takes that path too."
+        ));
+    }
     let printer = connect::printer(flags)?;
     let work = work_directory(flags, apply);
     if plan {
@@ -51,14 +60,25 @@ fn recover(sources: &[Source], work: &Path, target: &Target) -> Result<(), Failu
     // Before anything is read: the flags alone may be wrong.
     target.founder(None, "auto").map_err(failure)?;
     let mut told = reporter();
-    let plan = Plan::make(sources, work, &mut told).map_err(failure)?;
+    let mut plan = Plan::make(sources, work, &mut told).map_err(failure)?;
+    if let Some(amount) = target.bump {
+        plan = plan.with_revision_bump(amount);
+    }
+    for damage in plan.chosen().iter().flat_map(|report| &report.damage) {
+        crate::complain(&format!("damaged: {damage}"));
+    }
     let engine = plan.chosen().map_or("", |report| report.engine.as_str());
     let engine = if engine.is_empty() { "auto" } else { engine }.to_owned();
     let founder = target
         .founder(plan.default_token(), &engine)
         .map_err(failure)?;
     let mut verdict = plan.verdict().summary();
-    if !plan.verdict().is_complete() {
+    if let amount @ 1.. = plan.revision_bump() {
+        verdict += &format!(
+            "\nThe revision was bumped by {amount} and the history compacted, so watchers must \
+             list again: restart clients that keep what they read without a watch"
+        );
+    } else if !plan.verdict().is_complete() {
         verdict.push_str(REVISIONS_AGAIN);
     }
     let recovery = plan.apply(founder, target.accept_missing_writes, &mut told);
@@ -86,6 +106,7 @@ struct Target {
     token: String,
     engine: String,
     accept_missing_writes: bool,
+    bump: Option<u64>,
 }
 
 impl Target {
@@ -127,6 +148,7 @@ impl Target {
             token: flags.text("initial-cluster-token").to_owned(),
             engine: flags.text("backend-engine").to_owned(),
             accept_missing_writes: flags.switch("accept-missing-writes")?,
+            bump: super::bump::asked(flags)?,
         })
     }
 

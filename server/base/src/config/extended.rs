@@ -15,6 +15,8 @@ use super::url::Url;
 pub struct ExtendedConfig {
     /// Leadership moves to the healthy voter with the highest priority.
     pub leader_priority: u8,
+    /// Revisions that `--force-new-cluster` skips; 0 keeps the revision and the history.
+    pub forced_revision_bump: u64,
     /// `None` without `--archive`.
     pub archive: Option<ArchiveConfig>,
     /// `None` without `--follow`.

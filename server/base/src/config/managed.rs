@@ -1,4 +1,4 @@
-//! Resolves `--manage-membership` and `--restore-from`.
+//! Resolves `--manage-membership`, `--restore-from` and `--force-new-cluster-bump-amount`.
 
 use super::archive_url::ArchiveUrl;
 use super::flags::Values;
@@ -40,6 +40,16 @@ pub(super) fn restore_from(values: &Values) -> Result<Option<ArchiveUrl>, String
     url.map_err(|error| format!("--restore-from: {error}"))
 }
 
+/// Refuses the flag where it has no effect, because watchers would skip writes unnoticed.
+pub(super) fn forced_revision_bump(values: &Values) -> Result<u64, String> {
+    match values.unsigned("force-new-cluster-bump-amount") {
+        1.. if !values.bool("force-new-cluster") => {
+            Err("--force-new-cluster-bump-amount needs --force-new-cluster".into())
+        }
+        amount => Ok(amount),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     #[test]
@@ -48,6 +58,10 @@ mod tests {
         for (flags, text) in [
             ("--manage-membership".to_owned(), "needs all members"),
             (format!("{managed} --force-new-cluster"), "for one start"),
+            (
+                "--force-new-cluster-bump-amount=1".to_owned(),
+                "needs --force-new-cluster",
+            ),
             (
                 format!("{managed} --restore-from=file:///a --follow=a:1"),
                 "give one",

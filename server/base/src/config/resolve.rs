@@ -164,6 +164,7 @@ pub(super) fn resolve(
 fn extended(values: &Values) -> Result<ExtendedConfig, String> {
     Ok(ExtendedConfig {
         leader_priority: byte(values, "leader-priority")?,
+        forced_revision_bump: super::managed::forced_revision_bump(values)?,
         archive: super::archive::resolve(values)?,
         follow: super::follow::resolve(values)?,
         manages_membership: super::managed::resolve(values)?,

@@ -3,6 +3,7 @@
 //! Only the listed member with the lowest peer URL founds, and only after two consecutive surveys
 //! in which every listed member is empty under the same id. An id lives and dies with one disk and
 //! never becomes empty again, so all were empty at one instant between the surveys.
+//! The list may lack members, so each listed member also listens for their calls (`callers`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +16,9 @@ use quoin_base::config::{self, ClusterState, InitialMember, ServerConfig};
 use quoin_raft::Member;
 use quoin_raft::transport::{Transport, enrolment};
 use quoin_state::cluster::origin;
+use tokio::time::Instant;
 
+use super::callers::Callers;
 use crate::service::enrolment_call::{Reply, Request, encode};
 
 /// The pause between two rounds doubles within these bounds.
@@ -44,6 +47,8 @@ pub struct Applicant {
     settings: u64,
     veto: Option<String>,
     promise: Mutex<Promise>,
+    /// Locked after `promise`.
+    callers: Mutex<Callers>,
 }
 
 /// Orders the replies to founders with this member's own decision.
@@ -85,6 +90,10 @@ impl Applicant {
             settings: settings_fingerprint(config),
             veto: veto.map(str::to_owned),
             promise: Mutex::default(),
+            // A dial that began while the host was down takes a further election timeout to fail.
+            callers: Mutex::new(Callers::new(
+                (config.election_timeout + config.heartbeat_interval) * 2,
+            )),
         })
     }
 
@@ -96,7 +105,10 @@ impl Applicant {
     ) -> T {
         let own = Arc::clone(self);
         let answer = move |request: Bytes| encode(&own.reply(&request));
-        enrolment::answer_during(transport, answer, work).await
+        let own = Arc::clone(self);
+        let on_call = move |cluster_id| own.callers.lock().handle_call(cluster_id, Instant::now());
+        self.callers.lock().listen(Instant::now());
+        enrolment::answer_during(transport, answer, on_call, work).await
     }
 
     /// Asks the peers until they allow a decision, and reports each reason to wait.
@@ -115,8 +127,15 @@ impl Applicant {
                 Ok(_stale) => {}
                 Err(reason) => report(reason),
             }
-            tokio::time::sleep(pause).await;
-            pause = PAUSE_MAX.min(pause * 2);
+            let left = self.callers.lock().listening_left(Instant::now());
+            if !left.is_zero() && left <= pause {
+                // Members that started together can found the cluster then.
+                tokio::time::sleep(left).await;
+                pause = PAUSE_MIN;
+            } else {
+                tokio::time::sleep(pause).await;
+                pause = PAUSE_MAX.min(pause * 2);
+            }
         }
     }
 
@@ -148,10 +167,11 @@ impl Applicant {
     }
 
     fn empty(&self) -> Reply {
+        let called = || self.callers.lock().veto(Instant::now());
         Reply::Empty {
             member_id: self.id,
             settings: self.settings,
-            veto: self.veto.clone(),
+            veto: self.veto.clone().or_else(called),
         }
     }
 
@@ -160,7 +180,13 @@ impl Applicant {
     }
 
     async fn round(&self, transport: &dyn Transport) -> Result<Enrolment, String> {
+        let call = self.callers.lock().last();
         let survey = self.survey(transport).await;
+        if let Some(ids) = survey.iter().map(Surveyed::empty_id).collect() {
+            self.callers
+                .lock()
+                .handle_all_empty(ids, call, Instant::now());
+        }
         if let Some(cluster_id) = only_cluster(&survey)? {
             return self.join(transport, cluster_id, &survey).await;
         }
@@ -280,6 +306,13 @@ impl Applicant {
 }
 
 impl Surveyed<'_> {
+    fn empty_id(&self) -> Option<u64> {
+        match self.reply {
+            Reply::Empty { member_id, .. } => Some(member_id),
+            _ => None,
+        }
+    }
+
     fn says(&self, reason: &str) -> String {
         format!("{} ({}): {reason}", self.member.name, self.url)
     }

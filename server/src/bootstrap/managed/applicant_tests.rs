@@ -14,10 +14,12 @@ async fn round(
     let cluster = format!("--initial-cluster=b=http://{peer},a=http://127.0.0.1:1");
     let flags = [cluster, "--name=a".into(), flag.into()];
     let applicant = Applicant::new(&config::load(&flags, &[]).unwrap().config, 1, false);
+    *applicant.callers.lock() = Callers::new(Duration::ZERO);
     let (own, counts) = (Arc::clone(&applicant), Arc::new(Mutex::new(0..)));
     let answer = move |_| encode(&script(&own, counts.lock().next().unwrap()));
     let transport = TcpTransport::new(vec![listener]);
-    let outcome = enrolment::answer_during(&transport, answer, applicant.round(&transport)).await;
+    let outcome =
+        enrolment::answer_during(&transport, answer, drop, applicant.round(&transport)).await;
     (applicant, outcome)
 }
 

@@ -4,7 +4,11 @@
 //! it too. docs/decisions/0010-managed-membership.md argues why its rules hold.
 
 mod applicant;
+mod callers;
+pub(super) mod cleanup;
 mod directory;
+pub(super) mod rejoin_delay;
+mod removed;
 mod restore;
 mod waiting;
 

@@ -1,6 +1,6 @@
 //! Flags of logs, metrics, warnings, checks and the unsafe ones.
 
-use super::Kind::{Bool, Duration, Gates, Ignored, Level, Text, Urls};
+use super::Kind::{Bool, Duration, Gates, Ignored, Level, Text, Unsigned, Urls};
 use super::{Flag, honoured, ineffective, quoin_only};
 
 pub(super) const OBSERVABILITY: &[Flag] = &[
@@ -148,6 +148,12 @@ pub(super) const UNSAFE: &[Flag] = &[
         Bool,
         "false",
         "Make a one-member cluster of old data, at every start with it.",
+    ),
+    quoin_only(
+        "force-new-cluster-bump-amount",
+        Unsigned,
+        "0",
+        "Revisions that --force-new-cluster skips and compacts, so that watchers list again.",
     ),
     honoured(
         "unsafe-no-fsync",

@@ -13,6 +13,7 @@ initial-cluster-token: {{ include "quoin.name" . }}-{{ include "quoin.namespace"
 manage-membership: {{ empty .Values.forceNewClusterFrom }}
 {{- if .Values.forceNewClusterFrom }}
 force-new-cluster: true
+force-new-cluster-bump-amount: "1000000000"
 # If the named Pod's volume is empty, it must not found a cluster.
 initial-cluster-state: existing
 {{- end }}

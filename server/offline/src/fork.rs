@@ -1,0 +1,128 @@
+//! Whether surviving directories are of one history, as the argument of `verdict` assumes.
+//!
+//! The lineage decides. Where a state has none or cannot be read, the logs still show a breach of
+//! Raft's log matching or leader completeness. Source: Raft paper, figure 3.
+
+use bytes::Bytes;
+use quoin_raft::{Applied, LogId, Payload, Quorums};
+use quoin_store::mvcc::lineage::{Ancestry, Point};
+
+use crate::set_aside::is_set_aside;
+use crate::survivor::Survivor;
+
+/// Names two directories whose histories have forked. Uncommitted entries that a later leader has
+/// replaced are no fork, if their member is still in `newest`, the last membership. A forced
+/// cluster drops members without a quorum, so the last entries of those may have been acknowledged.
+pub(crate) fn find(survivors: &[Survivor], newest: Option<&Quorums>) -> Option<String> {
+    let is_former = |survivor: &Survivor| newest.is_some_and(|it| !is_in(it, survivor));
+    let mut pairs = survivors
+        .iter()
+        .flat_map(|one| survivors.iter().map(move |other| (one, other)));
+    let (fresher, older) = pairs.find(|(fresher, older)| {
+        !std::ptr::eq(*fresher, *older)
+            && fresher.report.last >= older.report.last
+            && (lacks_committed(fresher, older)
+                || differ_within_a_term(fresher, older)
+                || is_former(older) && has_all(fresher, older) == Some(false))
+    })?;
+    Some(format!(
+        "the histories of {} and {} have forked, as after --force-new-cluster or the return of old \
+         disks, and each may have acknowledged writes that the other lacks; recover each history \
+         from its own directories, and compare the results",
+        fresher.report.directory.display(),
+        older.report.directory.display()
+    ))
+}
+
+/// Why counting the voters of `newest`, the last membership of `freshest`, proves nothing.
+pub(crate) fn doubt(
+    survivors: &[Survivor],
+    freshest: &Survivor,
+    newest: &Quorums,
+) -> Option<String> {
+    survivors.iter().find_map(|survivor| {
+        let path = survivor.report.directory.display();
+        if is_in(newest, survivor) {
+            return is_set_aside(&survivor.member_directory).then(|| {
+                format!(
+                    "{path} was set aside by a removal that no log here has, so its cluster went on"
+                )
+            });
+        }
+        (has_all(freshest, survivor) != Some(true)).then(|| {
+            format!(
+                "{path} is of a former member, and may have entries that the freshest log lacks"
+            )
+        })
+    })
+}
+
+fn is_in(membership: &Quorums, survivor: &Survivor) -> bool {
+    membership
+        .members
+        .iter()
+        .any(|it| it.id == survivor.report.member_id)
+}
+
+fn has_all(fresher: &Survivor, older: &Survivor) -> Option<bool> {
+    let end = older.history.as_ref().map(|it| it.end);
+    has(fresher, older, older.report.last.index, end)
+}
+
+fn lacks_committed(fresher: &Survivor, older: &Survivor) -> bool {
+    let point = older.history.as_ref().and_then(|it| it.committed);
+    let index = older.report.committed_index.min(older.report.last.index);
+    has(fresher, older, index, point) == Some(false)
+}
+
+/// Whether `survivor` has the entry `index` of `other`, whose state there has `point`; `None` if
+/// that is unknown.
+fn has(survivor: &Survivor, other: &Survivor, index: u64, point: Option<Point>) -> Option<bool> {
+    if index == 0 || index > survivor.report.last.index {
+        return Some(index == 0);
+    }
+    let term = |it: &Survivor| match it.report.last {
+        last if last.index == index => Some(last.term),
+        // After an interrupted snapshot install, the log holds entries that the state replaced.
+        last if it.term_at(last.index) != Some(last.term) => None,
+        _ => it.term_at(index),
+    };
+    by_lineage(survivor, point).or_else(|| Some(term(survivor)? == term(other)?))
+}
+
+fn by_lineage(survivor: &Survivor, point: Option<Point>) -> Option<bool> {
+    let (history, mut point) = (survivor.history.as_ref()?, point?);
+    // A corrupt state may have counted other revisions for the same entries.
+    point.position.revision = 0;
+    match history.lineage.ancestry(history.end.position, point) {
+        Ancestry::Ancestor => Some(true),
+        Ancestry::Ahead | Ancestry::Forked { .. } => Some(false),
+        Ancestry::Unknown => None,
+    }
+}
+
+/// Whether each history has elected its own leader for one term.
+fn differ_within_a_term(one: &Survivor, other: &Survivor) -> bool {
+    if let (Some(one), Some(other)) = (&one.history, &other.history)
+        && one.end.epoch.term == other.end.epoch.term
+    {
+        return one.end.epoch != other.end.epoch;
+    }
+    let index = one.report.last.index.min(other.report.last.index);
+    let entries = content(one, index).zip(content(other, index));
+    one.term_at(index) == other.term_at(index) && entries.is_some_and(|(one, other)| one != other)
+}
+
+fn content(survivor: &Survivor, index: u64) -> Option<Bytes> {
+    let index = index.checked_sub(1)?;
+    let term = survivor.term_at(index).unwrap_or(0);
+    let before = Applied {
+        log_id: Some(LogId { term, index }),
+        membership: None,
+    };
+    let mut entries = survivor.log.as_ref()?.entries_after(&before).ok()?;
+    Some(match entries.next()?.ok()?.payload {
+        Payload::Blank => Bytes::new(),
+        Payload::Normal(encoded) | Payload::Membership { encoded, .. } => encoded,
+    })
+}
