@@ -14,6 +14,7 @@ use crate::cipher::Cipher;
 use crate::member::Member;
 use crate::origin::Origin;
 use crate::protocol::report::DEFAULT_PRIORITY;
+use crate::witness::Witness;
 
 /// Where and how the write-ahead log is kept.
 #[derive(Clone, Debug)]
@@ -105,6 +106,11 @@ pub struct Config {
     pub stands: bool,
     /// Leadership moves to the healthy voter with the highest; with 0 it moves on at once.
     pub leader_priority: u8,
+    /// Without one, only the log shows a fork, and only a dial shows a clone.
+    pub witness: Option<Arc<dyn Witness>>,
+    /// Speaks the peer protocol of 0.7.1, which has no introductions.
+    #[cfg(test)]
+    pub(crate) is_older: bool,
 }
 
 impl Config {
@@ -130,6 +136,9 @@ impl Config {
             blocking: Blocking::default(),
             stands: true,
             leader_priority: DEFAULT_PRIORITY,
+            witness: None,
+            #[cfg(test)]
+            is_older: false,
         }
     }
 }

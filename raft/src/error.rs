@@ -169,6 +169,18 @@ pub enum StopReason {
     /// The cluster has removed this member.
     #[error("removed from the cluster")]
     Removed,
+    /// A leader's history contradicts this member's. Nothing of it was taken.
+    #[error("the history of leader {leader:x} contradicts what this member has committed")]
+    Forked {
+        /// The leader of the other history.
+        leader: u64,
+    },
+    /// This process runs on a copy of a running member's data.
+    #[error("another process with this member's id answers at its peer URL {peer_urls}")]
+    Cloned {
+        /// The member's URLs as this process knows them, separated by commas.
+        peer_urls: String,
+    },
     /// [`crate::Node::shutdown`] was called.
     #[error("shut down")]
     Shutdown,

@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 
+use crate::protocol::introduction::Introduction;
 use crate::protocol::report::Report;
 use crate::protocol::{entry_codec, rpc};
 use crate::replication::notices::Notice;
@@ -55,6 +56,7 @@ pub fn peer_payload_again(kind: u8, payload: Bytes) -> Option<Bytes> {
         }
         42 => Some(rpc::SnapshotEnd::decode(payload).ok()?.encode()),
         43 => Some(rpc::SnapshotReply::decode(payload).ok()?.encode()),
+        51 | 52 => Some(Introduction::decode(payload).ok()?.encode()),
         _ => None,
     }
 }

@@ -16,6 +16,7 @@ mod core;
 mod error;
 #[doc(hidden)]
 pub mod fuzzing;
+mod history;
 mod leader_handler;
 mod leadership;
 mod log_store;
@@ -32,6 +33,7 @@ mod snapshot;
 mod stages;
 mod state_machine;
 pub mod transport;
+mod witness;
 
 #[cfg(test)]
 mod tests;
@@ -64,3 +66,4 @@ pub use state_machine::{
     Applied, Committed, LogId, Payload, SnapshotSink, SnapshotSource, StateMachine,
 };
 pub use transport::{Roster, RosterError, answer_during, ask_roster};
+pub use witness::Witness;

@@ -24,8 +24,9 @@ use crate::core::applier::{Applier, ApplierControl, CheckpointPace};
 use crate::core::contact::Contact;
 use crate::core::purge::purge_loop;
 use crate::core::repair::Repair;
-use crate::core::{Core, DataMetrics, ReadRequest, membership};
+use crate::core::{Core, DataMetrics, ReadRequest, membership, presence};
 use crate::error::{Error, StopReason};
+use crate::history::History;
 use crate::leader_handler::LeaderHandler;
 use crate::leadership::{announce, disk_watch, election, heartbeats, priority, probes, stall};
 use crate::log_store::LogStore;
@@ -39,7 +40,7 @@ use crate::requests::incoming::Incoming;
 use crate::shared::{Leadership, Shared};
 use crate::snapshot::{Pins, Stages, Transfers};
 use crate::state_machine::StateMachine;
-use crate::transport::{self, Identity, Peers, Transport};
+use crate::transport::{self, Identity, Peers, Presence, Transport};
 
 /// Everything the thread starts from.
 pub(crate) struct Start<S> {
@@ -81,7 +82,8 @@ pub(crate) async fn run<S: StateMachine>(start: Start<S>) {
         mut shutdown,
         ready,
     } = start;
-    let peers = connect_peers(&config, &log_store, transport, &shared, &handler);
+    let history = history(&config, &log_store, &shared);
+    let peers = connect_peers(&config, &log_store, transport, &shared, &handler, &history);
     let control = Arc::new(ApplierControl::default());
     let applied = state_machine.applied().log_id.as_ref().and_then(hidden);
     let pins = Arc::new(Pins::new(log_store.clone()));
@@ -118,6 +120,10 @@ pub(crate) async fn run<S: StateMachine>(start: Start<S>) {
             return;
         }
     };
+    let terms = Arc::clone(&shared.applied_terms);
+    let recalled = raft.with_raft_state(move |state| terms.recall(|at| state.log_ids.get(at)));
+    // If openraft has ended already, `bootstrap` reports it.
+    let _ = recalled.await;
     control.running.store(true, Ordering::Release);
     let data = raft.data_metrics();
     let core = Arc::new(Core {
@@ -125,6 +131,7 @@ pub(crate) async fn run<S: StateMachine>(start: Start<S>) {
         shared: Arc::clone(&shared),
         peers,
         log_store,
+        history,
         handler,
         contact: Contact::new(config.election_timeout),
         heartbeat_slot: Arc::new(Semaphore::new(1)),
@@ -225,6 +232,7 @@ impl<S: StateMachine> Core<S> {
                 }
             }
         }
+        tokio::spawn(presence::establish(Arc::clone(self)));
         let voters = self.voters().await?;
         if voters == [own] {
             self.raft
@@ -301,12 +309,24 @@ fn is_not_allowed(error: &openraft::errors::InitializeError<TypeConfig>) -> bool
     matches!(error, openraft::errors::InitializeError::NotAllowed(_))
 }
 
+fn history(config: &Config, log_store: &LogStore, shared: &Arc<Shared>) -> Arc<History> {
+    let (leadership, stopping) = (shared.leadership.subscribe(), Arc::clone(shared));
+    Arc::new(History::new(
+        config,
+        log_store.clone(),
+        Arc::clone(&shared.applied_terms),
+        move || leadership.borrow().leader,
+        move |reason| stopping.set_stopped(reason),
+    ))
+}
+
 fn connect_peers(
     config: &Config,
     log_store: &LogStore,
     transport: Arc<dyn Transport>,
     shared: &Arc<Shared>,
     handler: &Arc<dyn LeaderHandler>,
+    history: &Arc<History>,
 ) -> Peers {
     let (leaving, refusing) = (Arc::clone(shared), Arc::clone(shared));
     let (telling, naming) = (Arc::clone(shared), Arc::clone(handler));
@@ -315,12 +335,26 @@ fn connect_peers(
         member_id: config.member_id,
     };
     let enrolling = Arc::clone(&naming);
+    let (cloned, listing) = (Arc::clone(shared), Arc::clone(shared));
+    let (history, presence) = (Some(Arc::clone(history)), Presence::Unchecked);
+    #[cfg(test)]
+    let (history, presence) = match config.is_older {
+        true => (None, Presence::Confirmed),
+        false => (history, presence),
+    };
     Peers::new(transport::PeersShared {
         own,
         origin: config.origin.clone(),
         transport,
         timing: transport::Timing::new(config.election_timeout),
         callbacks: transport::Callbacks::default(),
+        history,
+        processes: transport::Processes::new(presence),
+        urls_of: Box::new(move |member| listing.urls_of(member)),
+        on_cloned: Box::new(move || {
+            let peer_urls = cloned.urls_of(own.member_id).join(",");
+            cloned.set_stopped(StopReason::Cloned { peer_urls });
+        }),
         pool: log_store.entry_pool().clone(),
         metrics: Arc::clone(log_store.metrics()),
         on_removed: Box::new(move || {

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::conditions::Conditions;
 use crate::error::StopReason;
+use crate::history::AppliedTerms;
 use crate::metrics::Metrics;
 use crate::protocol::conversions::{members_of, removed_between};
 use crate::protocol::types::Membership;
@@ -28,6 +29,7 @@ pub(crate) struct Shared {
     pub(crate) ended: watch::Sender<bool>,
     /// Shown index of the last applied entry; 0 for none.
     pub(crate) applied: AtomicU64,
+    pub(crate) applied_terms: Arc<AppliedTerms>,
     /// Apply waits because the state machine asks for backpressure.
     pub(crate) is_apply_paused: AtomicBool,
     /// The newest membership in the log.
@@ -67,6 +69,7 @@ impl Shared {
             stop: watch::channel(None).0,
             ended: watch::channel(false).0,
             applied: AtomicU64::new(0),
+            applied_terms: Arc::default(),
             is_apply_paused: AtomicBool::new(false),
             membership: RwLock::default(),
             applied_membership: RwLock::default(),

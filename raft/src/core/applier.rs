@@ -90,6 +90,8 @@ impl<S: StateMachine> Applier<S> {
     ) -> Self {
         let applied = machine.applied();
         shared.note_applied(applied.log_id.map_or(0, |id| id.index));
+        let last = applied.log_id.as_ref().and_then(hidden);
+        shared.applied_terms.extend(last);
         Self {
             machine: Arc::new(Mutex::new(machine)),
             shared,
@@ -170,6 +172,7 @@ impl<S: StateMachine> Applier<S> {
             .map_err(io::Error::other)?;
         failpoint!("raft-snapshot-after-install");
         self.pins.forget();
+        self.shared.applied_terms.extend(meta.last_log_id);
         let membership = meta.last_membership.membership().clone();
         self.shared.note_members(&self.membership, &membership);
         self.shared
@@ -308,6 +311,8 @@ impl<S: StateMachine> Applier<S> {
             self.membership = Arc::new(membership);
         }
         self.shared.note_applied(shown(&last.log_id).index);
+        let ids = entries.iter().map(|entry| entry.log_id);
+        self.shared.applied_terms.extend(ids);
         self.applied_since += entries.len() as u64;
         let bytes = entries.iter().map(|entry| entry.body.bytes.len() as u64);
         self.applied_bytes_since += bytes.sum::<u64>();

@@ -5,6 +5,7 @@ pub(crate) mod applier;
 pub(crate) mod contact;
 pub(crate) mod install;
 pub(crate) mod membership;
+pub(crate) mod presence;
 pub(crate) mod purge;
 pub(crate) mod quorum;
 pub(crate) mod repair;
@@ -19,6 +20,7 @@ use crate::core::applier::Applier;
 use crate::core::contact::Contact;
 use crate::core::repair::Repair;
 use crate::error::StopReason;
+use crate::history::History;
 use crate::leader_handler::LeaderHandler;
 use crate::log_store::LogStore;
 use crate::metrics::Metrics;
@@ -35,6 +37,7 @@ pub(crate) struct Core<S: StateMachine> {
     pub(crate) shared: Arc<Shared>,
     pub(crate) peers: Peers,
     pub(crate) log_store: LogStore,
+    pub(crate) history: Arc<History>,
     pub(crate) handler: Arc<dyn LeaderHandler>,
     pub(crate) config: Config,
     pub(crate) contact: Contact,

@@ -172,6 +172,11 @@ impl LogStore {
         self.shared.state.lock().last.as_ref().map(shown)
     }
 
+    /// [`Self::last`] as openraft counts.
+    pub(crate) fn last_id(&self) -> Option<LogId> {
+        self.shared.state.lock().last
+    }
+
     /// Index of the last entry that was purged, counted from 1; 0 if none was.
     pub fn purged_index(&self) -> u64 {
         let state = self.shared.state.lock();

@@ -3,6 +3,7 @@
 pub(crate) mod conversions;
 pub(crate) mod entry_codec;
 pub(crate) mod entry_pool;
+pub(crate) mod introduction;
 pub(crate) mod quorum;
 pub(crate) mod report;
 pub(crate) mod rpc;

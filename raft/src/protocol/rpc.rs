@@ -107,7 +107,7 @@ pub(crate) fn decode_append(payload: Bytes) -> Result<AppendRequest, CodecError>
 }
 
 /// Whether both positions can be of one log: terms never fall along it.
-fn is_one_log(one: LogId, other: Option<LogId>) -> bool {
+pub(crate) fn is_one_log(one: LogId, other: Option<LogId>) -> bool {
     other.is_none_or(|other| {
         let terms = one.leader_id.term.cmp(&other.leader_id.term);
         terms.is_eq() || terms == one.index.cmp(&other.index)

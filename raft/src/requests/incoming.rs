@@ -135,7 +135,7 @@ impl<S: StateMachine> Session for PeerSession<S> {
 impl<S: StateMachine> PeerSession<S> {
     async fn append(&mut self, frame: Frame) -> Result<(), String> {
         let request = rpc::decode_append(frame.payload).map_err(|error| error.to_string())?;
-        note_leader(&self.core, self.peer, &request.vote)?;
+        note_leader(&self.core, self.peer, &request)?;
         if !self.streams.contains_key(&frame.id) {
             self.check_streams()?;
             // Room for the leader's whole window, so that pings are read behind a slow disk.
@@ -245,9 +245,15 @@ fn check_sender<S: StateMachine>(
 }
 
 /// Counts a message as contact with a leader, unless this member has seen a later term.
-fn note_leader<S: StateMachine>(core: &Core<S>, peer: u64, vote: &Vote) -> Result<(), String> {
-    check_leader(core, vote)?;
-    if vote.leader_id.term >= core.log_store.latest_term() {
+fn note_leader<S: StateMachine>(
+    core: &Core<S>,
+    peer: u64,
+    request: &AppendRequest,
+) -> Result<(), String> {
+    check_leader(core, &request.vote)?;
+    let checked = core.history.check_append(peer, request);
+    checked.map_err(|objection| objection.to_string())?;
+    if request.vote.leader_id.term >= core.log_store.latest_term() {
         core.contact.note(peer);
     }
     Ok(())
@@ -290,7 +296,7 @@ async fn answer<S: StateMachine>(
         }
         Kind::Heartbeat => {
             let request = rpc::decode_append(payload).map_err(|error| text(&error))?;
-            note_leader(core, peer, &request.vote)?;
+            note_leader(core, peer, &request)?;
             let result = appends::heartbeat(core, request).await?;
             Ok((Kind::HeartbeatReply, rpc::encode_append_result(&result)))
         }
@@ -366,6 +372,9 @@ async fn receive<S: StateMachine>(
     if meta.last_membership.log_id().as_ref() > meta.last_log_id.as_ref() {
         return Err("the snapshot is older than its membership".into());
     }
+    let committed = rpc::empty_append(vote, meta.last_log_id);
+    let checked = core.history.check_append(peer, &committed);
+    checked.map_err(|objection| objection.to_string())?;
     if let Some(place) = core.repair.take_place(peer) {
         let blocking = core.config.blocking.clone();
         let receiver = Receiver::new(vote, meta, place.sink, blocking);

@@ -110,6 +110,7 @@ impl<S: StateMachine> Core<S> {
         let leader = leader.filter(|leader| *leader != self.shared.member_id);
         let leader = leader.ok_or("no leader")?;
         let link = self.link(leader, Class::Control);
+        let before = self.history.committed();
         let mut head = BytesMut::with_capacity(12);
         head.put_u32_le(readers_count);
         head.put_u64_le(self.log_store.latest_term());
@@ -126,7 +127,9 @@ impl<S: StateMachine> Core<S> {
                 let index = reader.long().map_err(|error| error.to_string())?;
                 // An older leader names no term, and only an index that is committed.
                 let term = reader.long().unwrap_or(u64::MAX);
-                Ok(LogId { term, index })
+                let read = LogId { term, index };
+                let checked = self.history.check_read(leader, before, read);
+                checked.map(|()| read).map_err(|error| error.to_string())
             }
             Forwarded::Refused(reason) | Forwarded::Failed(reason) => Err(reason),
         }

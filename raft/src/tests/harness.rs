@@ -87,6 +87,30 @@ impl TestMember {
         }
     }
 
+    /// A stopped member with a copy of this stopped one's disks.
+    pub(crate) fn copy(&self) -> Self {
+        assert!(self.node.is_none());
+        let (directory, mut config) = (Arc::new(TempDir::new().unwrap()), self.config.clone());
+        config.wal.directory = directory.path().into();
+        for file in std::fs::read_dir(&self.config.wal.directory).unwrap() {
+            let file = file.unwrap();
+            std::fs::copy(file.path(), directory.path().join(file.file_name())).unwrap();
+        }
+        let disk = Disk::default();
+        *disk.checkpoint.lock() = self.disk.checkpoint.lock().clone();
+        Self {
+            config,
+            disk,
+            node: None,
+            store: None,
+            net: self.net.clone(),
+            address: self.address.clone(),
+            listener: None,
+            storage: None,
+            _directory: directory,
+        }
+    }
+
     pub(crate) fn node(&self) -> &Node {
         self.node.as_ref().unwrap()
     }

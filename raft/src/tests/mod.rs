@@ -2,12 +2,14 @@
 //! snapshots and faults, over memory and over TCP.
 
 mod backpressure;
+mod clones;
 mod cluster;
 mod disk;
 mod durability;
 mod entry_codec;
 mod examination;
 mod faults;
+mod forks;
 mod frame;
 mod full;
 pub(crate) mod harness;

@@ -26,8 +26,8 @@ pub(super) struct Callback {
 /// Both sides of calling back, for all peers.
 #[derive(Default)]
 pub(crate) struct Callbacks {
-    /// The connection on which each peer last probed this member.
-    outboxes: Mutex<HashMap<u64, Outbox>>,
+    /// The connection on which each peer last probed this member, and its process id.
+    outboxes: Mutex<HashMap<u64, (Outbox, u64)>>,
     waiting: Mutex<HashMap<(u64, Class), oneshot::Sender<Framed>>>,
     /// To the listener's task.
     requested: Mutex<Option<mpsc::Sender<Callback>>>,
@@ -35,22 +35,22 @@ pub(crate) struct Callbacks {
 
 impl Callbacks {
     /// `peer` understands requests on the connection of `outbox`.
-    pub(super) fn register(&self, peer: u64, outbox: &Outbox) {
+    pub(super) fn register(&self, peer: u64, process: u64, outbox: &Outbox) {
         let mut outboxes = self.outboxes.lock();
-        outboxes.retain(|_, outbox| !outbox.is_closed());
-        outboxes.insert(peer, outbox.clone());
+        outboxes.retain(|_, (outbox, _)| !outbox.is_closed());
+        outboxes.insert(peer, (outbox.clone(), process));
     }
 
     /// Asks `peer` for a connection. Fails at once if it has none to this member.
     pub(super) async fn ask(&self, peer: u64, class: Class, limit: Duration) -> Option<Framed> {
-        let outbox = self.outboxes.lock().get(&peer).cloned()?;
+        let (outbox, process) = self.outboxes.lock().get(&peer).cloned()?;
         let (sender, connection) = oneshot::channel();
         self.waiting.lock().insert((peer, class), sender);
         let request = OutFrame::new(Kind::CallBack, class as u64, Bytes::new());
         outbox.try_send(request).ok()?;
         tokio::select! {
             biased;
-            connection = connection => connection.ok(),
+            connection = connection => Some(Framed { process, ..connection.ok()? }),
             () = outbox.closed() => None,
             () = tokio::time::sleep(limit) => None,
         }

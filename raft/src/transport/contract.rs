@@ -138,6 +138,10 @@ fn timed_peers(
         transport,
         timing,
         callbacks: Callbacks::default(),
+        history: None,
+        processes: Processes::new(Presence::Confirmed),
+        urls_of: Box::new(|_| Arc::default()),
+        on_cloned: Box::new(|| {}),
         pool: EntryPool::new(Arc::clone(&metrics)),
         metrics,
         on_removed: Box::new(|| {}),
@@ -273,6 +277,7 @@ async fn a_peer_that_says_nothing_is_given_up() {
                 &mut reader,
                 &mut writer,
                 own,
+                None,
                 &origin,
                 |_| false,
                 Roster::default

@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout};
 use super::frame::{FrameError, FrameReader};
 use super::handshake::{HandshakeError, Hello, Reason, greet};
 use super::peers::Shared;
+use super::processes::UNNAMED;
 use super::vectored::FrameWriter;
 use super::{Class, Connection};
 
@@ -22,6 +23,10 @@ pub(super) struct Framed {
     pub(super) writer: Writer,
     /// The peer knows probes, notices and callbacks.
     pub(super) has_extensions: bool,
+    /// The peer's process id; with one, it knows introductions.
+    pub(super) process: u64,
+    /// Frames that have gone in each direction since the handshake.
+    pub(super) exchanges_count: u64,
 }
 
 impl Framed {
@@ -30,6 +35,8 @@ impl Framed {
             reader: FrameReader::new(connection.reader, shared.pool.clone()),
             writer: FrameWriter::new(connection.writer, Arc::clone(&shared.metrics)),
             has_extensions: true,
+            process: UNNAMED,
+            exchanges_count: 0,
         }
     }
 }
@@ -86,6 +93,7 @@ impl Dialer {
                 Some(Ok(framed)) => {
                     self.took = began.elapsed().min(self.shared.timing.dead_after);
                     (self.timeouts_count, self.refusal) = (0, None);
+                    self.shared.processes.note_dial(peer, Some(framed.process));
                     return Ok(framed);
                 }
                 Some(Err(failure)) => failure,
@@ -100,6 +108,7 @@ impl Dialer {
             }
         }
         self.timeouts_count += usize::from(is_late);
+        self.shared.processes.note_dial(peer, None);
         Err(error)
     }
 
@@ -133,7 +142,9 @@ impl Dialer {
             Err(_) => return None,
         };
         Some(match greeted {
-            Ok(has_extensions) => Ok(Framed {
+            Ok((has_extensions, process)) => Ok(Framed {
+                // A member without introductions does not tell processes apart.
+                process: self.shared.history.as_ref().map_or(UNNAMED, |_| process),
                 has_extensions,
                 ..framed
             }),

@@ -54,6 +54,8 @@ pub(crate) enum Kind {
     AskSnapshot = 44,
     AskSnapshotReply = 45,
     Failed = 50,
+    Introduce = 51,
+    IntroduceReply = 52,
 }
 
 impl Kind {
@@ -302,7 +304,7 @@ impl Header {
 }
 
 /// Every kind.
-pub(crate) const ALL_KINDS: [Kind; 36] = [
+pub(crate) const ALL_KINDS: [Kind; 38] = [
     Kind::Hello,
     Kind::Welcome,
     Kind::Refused,
@@ -339,6 +341,8 @@ pub(crate) const ALL_KINDS: [Kind; 36] = [
     Kind::AskSnapshot,
     Kind::AskSnapshotReply,
     Kind::Failed,
+    Kind::Introduce,
+    Kind::IntroduceReply,
 ];
 
 /// Bytes of a header.

@@ -12,6 +12,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::frame::{Frame, FrameError, FrameReader, Kind, OutFrame};
+use super::processes::UNNAMED;
 use super::roster::{Roster, check_question};
 use super::vectored::FrameWriter;
 use super::{Class, Connection};
@@ -145,13 +146,13 @@ impl Refusal {
     }
 }
 
-/// The dialling side. Returns whether the peer has [`EXTENSIONS`].
+/// The dialling side. Returns whether the peer has [`EXTENSIONS`], and its process id.
 pub(crate) async fn greet<R, W>(
     reader: &mut FrameReader<R>,
     writer: &mut FrameWriter<W>,
     hello: &Hello,
     origin: &Origin,
-) -> Result<bool, HandshakeError>
+) -> Result<(bool, u64), HandshakeError>
 where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
@@ -172,7 +173,12 @@ where
     match kind {
         Kind::Welcome => {
             reader.trust();
-            Ok(id & EXTENSIONS != 0)
+            let process = match id & INTRODUCTIONS {
+                0 => Ok(UNNAMED),
+                _ => Reader::new(payload).long(),
+            };
+            let process = process.map_err(|error| broken(error.to_string()))?;
+            Ok((id & EXTENSIONS != 0, process))
         }
         Kind::Refused => match Refusal::decode(payload) {
             Ok(mut refusal) => {
@@ -194,6 +200,7 @@ pub(crate) async fn welcome<R, W>(
     reader: &mut FrameReader<R>,
     writer: &mut FrameWriter<W>,
     own: Identity,
+    process: Option<u64>,
     origin: &Origin,
     removed: impl Fn(u64) -> bool,
     roster: impl Fn() -> Roster,
@@ -227,9 +234,10 @@ where
             text: format!("expected a hello, got {other:?}"),
         }),
     };
-    let answer = match &verdict {
-        Ok(_) => OutFrame::new(Kind::Welcome, EXTENSIONS, Bytes::new()),
-        Err(refusal) => OutFrame::new(Kind::Refused, 0, refusal.encode()),
+    let answer = match (&verdict, process.map(u64::to_le_bytes)) {
+        (Ok(_), Some(id)) => OutFrame::new(Kind::Welcome, EXTENSIONS | INTRODUCTIONS, id.to_vec()),
+        (Ok(_), None) => OutFrame::new(Kind::Welcome, EXTENSIONS, Bytes::new()),
+        (Err(refusal), _) => OutFrame::new(Kind::Refused, 0, refusal.encode()),
     };
     writer
         .write(&[answer])
@@ -326,6 +334,8 @@ const ORIGIN_ADVICE: &str = "Stop the member with the wrong data, move its data 
 const REFUSAL_CHARS_MAX: usize = 1000;
 /// Bit in the id of a welcome: its sender knows probes, notices and callbacks.
 const EXTENSIONS: u64 = 1;
+/// Bit in the id of a welcome: its sender knows introductions, and the payload is its process id.
+const INTRODUCTIONS: u64 = 2;
 /// Bit in the class of a hello.
 const REVERSED: u8 = 0x80;
 /// First bytes of every hello.
@@ -371,6 +381,7 @@ mod tests {
                 &mut far.0,
                 &mut far.1,
                 own,
+                Some(9),
                 accepting,
                 removed,
                 Roster::default

@@ -28,9 +28,11 @@ use super::Class;
 use super::callback::Callback;
 use super::dial::{DialError, Dialer, Framed, Reader, Writer};
 use super::frame::{Frame, Kind, OutFrame};
+use super::introductions::Requester;
 use super::meter::{Meter, ignores_loss};
 use super::peers::Shared;
 use super::pending::{Outgoing, Pending, Waiter};
+use super::processes::Presence;
 use super::silence::{Silence, Verdict};
 use crate::protocol::types::TypeConfig;
 
@@ -276,15 +278,15 @@ impl Task {
                 continue;
             }
             let earlier_count = self.incoming.len();
-            match self.connect().await {
-                Ok((framed, dial_error)) => {
+            match self.open().await {
+                Ok((framed, requester, dial_error)) => {
                     self.failures = 0;
                     down = None;
                     self.connected.send_replace(Some(Connected {
                         has_extensions: framed.has_extensions,
                         dial_error,
                     }));
-                    let end = self.serve(framed, first).await;
+                    let end = self.serve(framed, &requester, first).await;
                     self.connected.send_replace(None);
                     self.close(end);
                 }
@@ -341,6 +343,17 @@ impl Task {
         wait.min(BACKOFF_MAX)
     }
 
+    /// Connects and introduces this process, unless it may be a clone.
+    async fn open(&mut self) -> Result<(Framed, Requester, Option<String>), String> {
+        if self.shared.processes.presence(Presence::Elsewhere).await == Presence::Elsewhere {
+            return Err("this process does not answer at its member's peer URL".into());
+        }
+        let (mut framed, dial_error) = self.connect().await?;
+        let requester = Requester::introduce(&self.shared, self.peer, &mut framed).await;
+        let requester = requester.map_err(|error| error.to_string())?;
+        Ok((framed, requester, dial_error))
+    }
+
     /// Dials, and asks the peer to call back if that fails or is slow. With a connection that the
     /// peer opened comes the reason for it.
     async fn connect(&mut self) -> Result<(Framed, Option<String>), String> {
@@ -373,12 +386,12 @@ impl Task {
     }
 
     /// Works the connection until it breaks; returns why.
-    async fn serve(&mut self, mut framed: Framed, first: Outgoing) -> End {
+    async fn serve(&mut self, mut framed: Framed, requester: &Requester, first: Outgoing) -> End {
         let heard = framed.reader.received();
         let ping = Notify::new();
         let (shared, pending, peer, urls) = (&*self.shared, &self.pending, self.peer, &self.urls);
         let patience = shared.timing.patience() * self.patience_factor;
-        let meter = || Meter::new(&shared.metrics, peer);
+        let meter = || Meter::new(&shared.metrics, peer).after(framed.exchanges_count);
         let admit = |mut next: Outgoing| {
             if next.frame.kind == Kind::Probe && !framed.has_extensions {
                 next.frame.kind = Kind::Ping;
@@ -396,8 +409,8 @@ impl Task {
         let (incoming, writer) = (&mut self.incoming, &mut framed.writer);
         let redial = redial_loop(shared, &mut self.dialer, urls, &self.connected);
         tokio::select! {
-            end = write_loop(incoming, writer, meter(), admit, &ping, first) => end,
-            reason = read_loop(&mut framed.reader, meter(), receive) => End::Broken(reason),
+            end = write_loop(incoming, writer, meter(), requester, admit, &ping, first) => end,
+            why = read_loop(&mut framed.reader, meter(), requester, receive) => End::Broken(why),
             end = watch_loop(shared, patience, pending, &heard, &ping) => end,
             Some(refusal) = redial => End::Broken(refusal),
             () = self.expired.notified() => End::Expired(missed(Kind::SnapshotChunk)),
@@ -433,6 +446,7 @@ async fn write_loop(
     incoming: &mut mpsc::Receiver<Outgoing>,
     writer: &mut Writer,
     mut meter: Meter<'_>,
+    requester: &Requester,
     admit: impl Fn(Outgoing) -> Option<OutFrame>,
     ping: &Notify,
     first: Outgoing,
@@ -441,6 +455,9 @@ async fn write_loop(
     let mut frames = Vec::new();
     loop {
         frames.extend(batch.drain(..).filter_map(&admit));
+        if let Err(objection) = requester.precede(&mut frames) {
+            return End::Broken(objection.to_string());
+        }
         meter.send(&mut frames);
         if let Err(error) = writer.write(&frames).await {
             return End::Broken(error.to_string());
@@ -458,7 +475,12 @@ async fn write_loop(
     }
 }
 
-async fn read_loop(reader: &mut Reader, mut meter: Meter<'_>, receive: impl Fn(Frame)) -> String {
+async fn read_loop(
+    reader: &mut Reader,
+    mut meter: Meter<'_>,
+    requester: &Requester,
+    receive: impl Fn(Frame),
+) -> String {
     loop {
         let frame = match reader.next().await {
             Ok(frame) => frame,
@@ -467,7 +489,11 @@ async fn read_loop(reader: &mut Reader, mut meter: Meter<'_>, receive: impl Fn(F
         if let Err(reason) = meter.receive(&frame) {
             return reason;
         }
-        receive(frame);
+        match requester.receive(frame) {
+            Ok(Some(frame)) => receive(frame),
+            Ok(None) => {}
+            Err(error) => return error.to_string(),
+        }
     }
 }
 

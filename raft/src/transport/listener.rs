@@ -25,8 +25,10 @@ use super::callback::Callback;
 use super::dial::{Dialer, Framed};
 use super::frame::{Frame, FrameError, FrameReader, HEADER_BYTES, Kind, OutFrame};
 use super::handshake::{HandshakeError, welcome};
+use super::introductions::Responder;
 use super::meter::Meter;
 use super::peers::{Shared, Timing, transfer_time};
+use super::processes::Presence;
 use super::{Accepted, Class, Connection, Slot, enrolment};
 use crate::protocol::types::TypeConfig;
 
@@ -80,7 +82,7 @@ async fn call_back<S: Service>(shared: Arc<Shared>, service: S, slots: Arc<Semap
 }
 
 async fn admit<S: Service>(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     service: S,
     handshake: impl Future<Output = io::Result<Connection>>,
     unfinished: Slot,
@@ -94,6 +96,7 @@ async fn admit<S: Service>(
             &mut framed.reader,
             &mut framed.writer,
             shared.own,
+            shared.history.as_ref().map(|_| shared.processes.own),
             &shared.origin,
             |id| (shared.is_removed)(id),
             || (shared.roster)(),
@@ -120,6 +123,10 @@ async fn admit<S: Service>(
         None => return "evicted before its hello".into(),
     };
     let peer = hello.from.member_id;
+    if peer == shared.own.member_id {
+        return "asked which process answers here".into();
+    }
+    shared.processes.raise(Presence::Confirmed);
     if hello.is_reversed {
         shared.callbacks.deliver(peer, hello.class, framed);
         return "handed to a link".into();
@@ -132,7 +139,7 @@ async fn admit<S: Service>(
 
 /// Answers the requests on a greeted connection; returns why it ended.
 async fn serve<S: Service>(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     service: S,
     framed: Framed,
     peer: u64,
@@ -190,7 +197,7 @@ async fn removed(
 
 /// Hands frames to the session until the peer closes the connection.
 async fn read<R>(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     peer: u64,
     mut reader: FrameReader<R>,
     mut session: impl Session,
@@ -200,10 +207,18 @@ where
     R: tokio::io::AsyncRead + Send + Unpin,
 {
     let (received, mut meter) = (reader.received(), Meter::new(&shared.metrics, peer));
+    let mut responder = Responder::new(shared, peer);
     while let Some(frame) = receive(&mut reader, &received, &shared.timing, &outbox).await? {
         meter.receive(&frame)?;
+        if frame.kind == Kind::Introduce {
+            let answer = responder.answer(frame.payload).await;
+            let answer = answer.map_err(|error| error.to_string())?;
+            outbox.send(answer).await.map_err(|_| "closed")?;
+            continue;
+        }
+        responder.check().await.map_err(|error| error.to_string())?;
         if frame.kind == Kind::Probe {
-            shared.callbacks.register(peer, &outbox);
+            shared.callbacks.register(peer, responder.process, &outbox);
         }
         if frame.kind == Kind::Ping {
             let pong = OutFrame::new(Kind::Pong, 0, Bytes::new());

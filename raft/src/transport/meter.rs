@@ -26,6 +26,14 @@ impl<'a> Meter<'a> {
         }
     }
 
+    /// Goes on after frames that have passed already.
+    pub(super) fn after(self, frames_count: u64) -> Self {
+        Self {
+            frames_count,
+            ..self
+        }
+    }
+
     /// Counts frames that are about to be written, and numbers the pings and pongs among them.
     pub(super) fn send(&mut self, frames: &mut [OutFrame]) {
         let mut bytes = 0;

@@ -10,7 +10,8 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::{Callbacks, Class, Identity, Link, Roster, Transport};
+use super::{Callbacks, Class, Identity, Link, Processes, Roster, Transport};
+use crate::history::History;
 use crate::metrics::Metrics;
 use crate::protocol::entry_pool::EntryPool;
 
@@ -127,6 +128,13 @@ pub(crate) struct Shared {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) timing: Timing,
     pub(crate) callbacks: Callbacks,
+    /// `None` makes and answers no introductions, as 0.7.1.
+    pub(crate) history: Option<Arc<History>>,
+    pub(crate) processes: Processes,
+    /// A member's peer URLs by the newest membership.
+    pub(crate) urls_of: Box<dyn Fn(u64) -> Arc<[String]> + Send + Sync>,
+    /// Called when a peer has found another process at this member's URL.
+    pub(crate) on_cloned: Box<dyn Fn() + Send + Sync>,
     pub(crate) pool: EntryPool,
     pub(crate) metrics: Arc<Metrics>,
     /// Called when a peer says that this member was removed.

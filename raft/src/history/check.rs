@@ -1,0 +1,216 @@
+//! Compares a peer's claims and a leader's requests with what this member has committed.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join;
+use openraft::RaftLogReader;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+
+use super::terms::AppliedTerms;
+use crate::config::Config;
+use crate::error::StopReason;
+use crate::log_store::LogStore;
+use crate::protocol::introduction::{Claim, Objection};
+use crate::protocol::rpc::{AppendRequest, is_one_log};
+use crate::protocol::types::{LogId, Tag, Vote, hidden, shown};
+use crate::state_machine::LogId as ShownLogId;
+use crate::witness::Witness;
+
+/// Reads for checksums at once, so that none pile up behind a disk that hangs.
+const READS_MAX: usize = 4;
+/// A refused peer dials again several times a second.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// This member's side of every comparison.
+pub(crate) struct History {
+    member_id: u64,
+    log: LogStore,
+    applied: Arc<AppliedTerms>,
+    witness: Option<Arc<dyn Witness>>,
+    /// If an earlier process led this term, its crash may have lost entries that followers have.
+    start_term: u64,
+    reads: Arc<Semaphore>,
+    read_timeout: Duration,
+    /// The leader that is in contact.
+    leader: Box<dyn Fn() -> Option<u64> + Send + Sync>,
+    stop: Box<dyn Fn(StopReason) + Send + Sync>,
+    /// Tasks outlive a stop for a moment, and must take nothing from a leader in it.
+    has_stopped: AtomicBool,
+    logged_at: Mutex<Option<Instant>>,
+}
+
+impl History {
+    pub(crate) fn new(
+        config: &Config,
+        log: LogStore,
+        applied: Arc<AppliedTerms>,
+        leader: impl Fn() -> Option<u64> + Send + Sync + 'static,
+        stop: impl Fn(StopReason) + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            member_id: config.member_id,
+            start_term: log.latest_term(),
+            log,
+            applied,
+            witness: config.witness.clone(),
+            reads: Arc::new(Semaphore::new(READS_MAX)),
+            read_timeout: config.election_timeout / 4,
+            leader: Box::new(leader),
+            stop: Box::new(stop),
+            has_stopped: AtomicBool::new(false),
+            logged_at: Mutex::new(None),
+        }
+    }
+
+    pub(crate) fn vote(&self) -> Option<Vote> {
+        self.log.latest_vote()
+    }
+
+    /// The last entry that this member knows to be committed.
+    pub(crate) fn committed(&self) -> Option<LogId> {
+        self.log.committed().max(self.applied.last())
+    }
+
+    /// Every leader from this term on has the entries that are committed here.
+    fn term(&self) -> u64 {
+        let committed = self.committed().map_or(0, |id| id.leader_id.term);
+        self.log.latest_term().max(committed)
+    }
+
+    fn admits(&self, id: LogId) -> bool {
+        self.applied.admits(id) && is_one_log(id, self.log.committed())
+    }
+
+    /// This member's claim, without checksums.
+    pub(crate) fn claim(&self) -> Claim {
+        let point = self.witness.as_ref().map(|witness| witness.point());
+        Claim {
+            term: self.term(),
+            is_leader: (self.leader)() == Some(self.member_id),
+            committed: self.committed(),
+            last: self.log.last_id(),
+            checksums: [0; 2],
+            point: point.unwrap_or_default(),
+        }
+    }
+
+    /// The same with checksums, for which it may read the disk.
+    pub(crate) async fn full_claim(&self) -> Claim {
+        let claim = self.claim();
+        let checksums = self.checksums(&claim).await;
+        Claim { checksums, ..claim }
+    }
+
+    /// Whether a peer's claim proves a fork. The claim may be of any age.
+    pub(crate) fn contradicts(&self, claim: &Claim) -> bool {
+        claim.committed.is_some_and(|id| !self.admits(id))
+            || self.leads_without(claim)
+            || (self.witness.as_ref()).is_some_and(|witness| witness.is_forked(&claim.point))
+    }
+
+    /// The same, or the two logs have different entries under one id (Log Matching).
+    pub(crate) async fn contradicts_in_full(&self, claim: &Claim) -> bool {
+        let mut pairs = self.checksums(claim).await.into_iter().zip(claim.checksums);
+        pairs.any(|(own, theirs)| own != theirs && own != 0 && theirs != 0)
+            || self.contradicts(claim)
+    }
+
+    /// Whether this member was elected without an entry that the peer has committed (Leader
+    /// Completeness), or lacks one of its own term (Election Safety).
+    fn leads_without(&self, claim: &Claim) -> bool {
+        let elected = self.vote().filter(|vote| vote.committed);
+        let (Some(leader), Some(last)) = (elected.map(|it| it.leader_id), self.log.last_id())
+        else {
+            return false;
+        };
+        let of_term = claim.last.filter(|id| id.leader_id.term == leader.term);
+        let lacks = |id: LogId| id.index > last.index || !is_one_log(id, Some(last));
+        leader.voted_for == self.member_id
+            && leader.term > self.start_term
+            && leader.term >= claim.term
+            && claim.committed.into_iter().chain(of_term).any(lacks)
+    }
+
+    /// The checksums of this log's entries with the ids of `claim`.
+    async fn checksums(&self, claim: &Claim) -> [u32; 2] {
+        let of = async |id| {
+            let read = timeout(self.read_timeout, self.checksum(id)).await;
+            read.ok().flatten().unwrap_or(0)
+        };
+        join(of(claim.committed), of(claim.last)).await.into()
+    }
+
+    async fn checksum(&self, id: Option<LogId>) -> Option<u32> {
+        let (id, mut log) = (id?, self.log.clone());
+        let permit = Arc::clone(&self.reads).acquire_owned().await;
+        let read = tokio::spawn(async move {
+            let _permit = permit;
+            log.try_get_log_entries(id.index..=id.index).await
+        });
+        let entry = read.await.ok()?.ok()?.pop()?;
+        // Each founder writes the first membership itself, in its own spelling.
+        let is_comparable = entry.log_id == id && entry.body.tag == Tag::Normal;
+        is_comparable.then(|| crc32fast::hash(&entry.body.bytes))
+    }
+
+    /// Checks a request before openraft sees it, which would truncate the log at a conflict, or
+    /// acknowledge any id below the commit index. This needs no introduction from the leader.
+    pub(crate) fn check_append(&self, peer: u64, request: &AppendRequest) -> Result<(), Objection> {
+        let leader = request.vote.leader_id;
+        let is_second_winner = self.vote().is_some_and(|own| {
+            let first = own.leader_id;
+            own.committed && first.term == leader.term && first.voted_for != leader.voted_for
+        });
+        let entries = request.entries.iter().map(|entry| entry.log_id);
+        let mut ids = request.prev_log_id.into_iter().chain(entries);
+        // A deposed leader may still send entries that its successor has replaced.
+        let is_forked = is_second_winner
+            || request.leader_commit.is_some_and(|id| !self.admits(id))
+            || (ids.any(|id| !self.admits(id)) && leader.term >= self.term());
+        self.settle(peer, true, is_forked)
+    }
+
+    /// Checks a leader's read index, which must cover what was committed here `before` the read.
+    pub(crate) fn check_read(
+        &self,
+        leader: u64,
+        before: Option<LogId>,
+        read: ShownLogId,
+    ) -> Result<(), Objection> {
+        let is_behind = before.is_some_and(|before| read.index < shown(&before).index);
+        // A leader before 0.4.0 names no term, which the caller gives as the highest.
+        let is_current = (self.term()..u64::MAX).contains(&read.term);
+        let is_foreign = is_current && hidden(&read).is_some_and(|id| !self.admits(id));
+        self.settle(leader, true, is_behind || is_foreign)
+    }
+
+    /// Acts on the result of a comparison with `peer`. Every proof of a fork passes through here.
+    pub(crate) fn settle(&self, peer: u64, leads: bool, is_forked: bool) -> Result<(), Objection> {
+        if self.has_stopped.load(Ordering::Relaxed) && leads {
+            return Err(Objection::Forked);
+        }
+        if !is_forked {
+            return Ok(());
+        }
+        if leads && (self.leader)().is_none_or(|leader| leader == peer) {
+            self.has_stopped.store(true, Ordering::Relaxed);
+            (self.stop)(StopReason::Forked { leader: peer });
+            return Err(Objection::Forked);
+        }
+        let mut logged_at = self.logged_at.lock();
+        if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            *logged_at = Some(Instant::now());
+            tracing::error!(
+                "remote-peer-id" = format!("{peer:x}"),
+                "refused a member that has another history: data directories were put back from \
+                 older copies, and each side may have acknowledged writes that the other lacks; \
+                 keep all directories, and see docs/corruption.md"
+            );
+        }
+        Err(Objection::Forked)
+    }
+}
