@@ -73,7 +73,7 @@ async fn local_read(cluster: &Cluster, position: usize) -> Result<(), Status> {
 }
 
 /// Waits until the member refuses for the sake of its state.
-async fn wait_quarantined(cluster: &Cluster, position: usize) -> Status {
+pub(crate) async fn wait_quarantined(cluster: &Cluster, position: usize) -> Status {
     wait::until("a quarantine", wait::DEADLINE, async || {
         match local_read(cluster, position).await {
             Err(status) if is_quarantine(&status) => Ok(status),
@@ -116,7 +116,7 @@ async fn member_id(cluster: &Cluster, position: usize) -> u64 {
 }
 
 /// Runs `quoinctl member repair` and answers what it printed.
-fn repair(cluster: &Cluster, member: u64) -> Result<String, String> {
+pub(crate) fn repair(cluster: &Cluster, member: u64) -> Result<String, String> {
     let mut command = Command::new(binaries::quoinctl().unwrap());
     let endpoints = format!("--endpoints={}", cluster.urls().join(","));
     command.args([&endpoints, "member", "repair", &format!("{member:x}")]);

@@ -57,7 +57,7 @@ pub(crate) fn plan(directories: &[&Path]) -> Value {
     plan
 }
 
-fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(crate) fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = files_under(directory).into_iter();
     paths
         .map(|path| (path.clone(), fs::read(path).unwrap()))

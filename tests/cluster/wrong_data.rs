@@ -17,7 +17,7 @@ pub(crate) fn copy(from: &Path, to: &Path) {
     }
 }
 
-fn replace(from: &Path, to: &Path) {
+pub(crate) fn replace(from: &Path, to: &Path) {
     fs::remove_dir_all(to).unwrap();
     copy(from, to);
 }
@@ -27,7 +27,7 @@ fn log(cluster: &Cluster, position: usize) -> String {
 }
 
 /// Expects a member to end by itself, with one line that holds all of `texts`.
-async fn assert_refused(cluster: &mut Cluster, position: usize, texts: &[&str]) {
+pub(crate) async fn assert_refused(cluster: &mut Cluster, position: usize, texts: &[&str]) {
     cluster.start_member(position).unwrap();
     let process = cluster.process(position).unwrap();
     let status = process.wait_ended(wait::DEADLINE).await.unwrap();

@@ -20,6 +20,7 @@ pub(super) fn quick(config: &mut Config) {
 
 fn purging(config: &mut Config) {
     (config.snapshot_count, config.kept_entries_count) = (5, 1);
+    config.kept_bytes_max = 64;
 }
 
 /// The last members of `cluster` survive; the majority before them has `copies`.
@@ -154,7 +155,12 @@ async fn a_snapshot_does_not_overwrite_a_survivor_when_both_logs_are_purged() {
     accident.write("other", 60).await;
     let purged = |member: &TestMember| member.store.as_ref().unwrap().purged_index();
     until(|| purged(&survivors[0]) > 10).await;
-    until(|| accident.cluster.members.iter().all(|it| purged(it) > 40)).await;
+    within(async {
+        while accident.cluster.members.iter().any(|it| purged(it) < 40) {
+            accident.write("other", 20).await;
+        }
+    })
+    .await;
     restart(&mut survivors[0]).await;
     accident.assert_both_are_kept(survivors).await;
 }

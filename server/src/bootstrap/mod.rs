@@ -18,6 +18,7 @@ mod file_check;
 mod follow;
 mod forced;
 mod founding;
+mod halt;
 mod identity;
 mod join;
 mod leadership;
@@ -33,6 +34,7 @@ mod start_error;
 mod stores;
 mod tls;
 mod voters;
+mod witness;
 
 #[doc(hidden)]
 pub use enrolment::retire;

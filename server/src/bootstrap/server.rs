@@ -30,6 +30,7 @@ use super::{
     core::{Core, Peers, Plan, publisher},
     encryption::Encryption,
     file_check, forced,
+    halt::Halt,
     identity::{Identity, open_origin},
     log_mark::{adopt_log, check_finished},
     managed::{Directory, cleanup},
@@ -38,7 +39,7 @@ use super::{
     start_error::StartError,
     stores,
     tls::Tls,
-    voters,
+    voters, witness,
 };
 use crate::duties::archive::Archive;
 use crate::{
@@ -78,6 +79,7 @@ pub struct Server {
     defrag_bytes_min: u64,
     /// Taken once the member has caught up, to delete or report the data that was set aside.
     cleanup: Option<(Arc<ServerConfig>, Option<cleanup::Examined>)>,
+    halt: Halt,
     /// A background duty failed in a way that must stop the process.
     failure: watch::Receiver<Option<String>>,
 }
@@ -151,6 +153,9 @@ async fn open_and_start(
         metrics: metrics_listeners,
     } = listener::bind_all(&config)?;
     check_finished(&config)?;
+    if !config.force_new_cluster {
+        Halt::of(&config).check()?;
+    }
     let tls = Tls::load(&config)?;
     let encryption = Encryption::load(&config)?;
     let target = super::archive::target(&config, encryption.as_ref())?;
@@ -186,7 +191,10 @@ async fn open_and_start(
             (log_store, stores) =
                 open_data(&config, &identity, encryption.as_ref(), &metrics).await?;
         }
+        Halt::of(&config).lift()?;
     }
+    let attributes = witness::attributes(&config, identity.member_id);
+    raft_config.witness = Some(witness::of(&config, &stores, attributes));
     let plan = Plan::new(
         &config,
         &identity,
@@ -338,22 +346,14 @@ fn assemble(
     let gateway = Gateway::new(config, &router, &context, serving.tasks());
     let client_http = client_http(config, Arc::clone(&probe), Arc::clone(metrics), gateway);
     let metrics_http = Endpoints::metrics_port(probe, Arc::clone(metrics));
-    let attributes = MemberAttributes {
-        member_id: identity.member_id,
-        name: config.name.clone(),
-        client_urls: config
-            .advertise_client_urls
-            .iter()
-            .map(|u| u.as_str().to_owned())
-            .collect(),
-    };
     Server {
         node: context.node.clone(),
         router,
         context,
         serving,
         tasks,
-        attributes,
+        attributes: witness::attributes(config, identity.member_id),
+        halt: Halt::of(config),
         client,
         serves_clients,
         client_http,
@@ -476,15 +476,17 @@ impl Server {
     /// The future borrows nothing, so that it can run beside [`Server::ready`].
     pub fn stopped(&self) -> impl Future<Output = MemberEnd> + Send + use<> {
         let (node, mut failure) = (self.node.clone(), self.failure.clone());
+        let (halt, member_id) = (self.halt.clone(), self.attributes.member_id);
         async move {
-            tokio::select! {
-                reason = node.stopped() => match reason {
-                    quoin_raft::StopReason::Removed => MemberEnd::Removed,
-                    reason => MemberEnd::Failed(reason.to_string()),
-                },
+            let reason = tokio::select! {
+                reason = node.stopped() => reason,
                 Ok(reason) = failure.wait_for(Option::is_some) => {
-                    MemberEnd::Failed(reason.clone().unwrap_or_default())
+                    return MemberEnd::Failed(reason.clone().unwrap_or_default());
                 }
+            };
+            match reason {
+                quoin_raft::StopReason::Removed => MemberEnd::Removed,
+                reason => MemberEnd::Failed(halt.record(member_id, &reason).await),
             }
         }
     }

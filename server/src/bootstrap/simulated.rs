@@ -27,6 +27,7 @@ use super::{
     identity::Identity,
     start_error::StartError,
     stores::{self, Stores},
+    witness,
 };
 pub use crate::duties::archive::{ArchiveKeys, ArchiveTarget};
 use crate::service::{Call, Loopback, Observers, Router};
@@ -140,6 +141,12 @@ impl SimulatedMember {
             return Err(StartError::Removed);
         }
         raft.stands = !stores.quarantine.is_active();
+        let attributes = MemberAttributes {
+            member_id: identity.member_id,
+            name: config.name.clone(),
+            client_urls: Vec::new(),
+        };
+        raft.witness = Some(witness::of(&config, &stores, attributes.clone()));
         let plan = Plan::new(
             &config,
             &identity,
@@ -158,11 +165,6 @@ impl SimulatedMember {
         let peers = Peers::of(&raft, &transport);
         let node = Node::start_on(raft, log, machine, transport, handler).await?;
         let core = plan.assemble(&config, &stores, &node, peers, source);
-        let attributes = MemberAttributes {
-            member_id: identity.member_id,
-            name: config.name.clone(),
-            client_urls: Vec::new(),
-        };
         let publisher = publisher(&core.context);
         core.tasks.spawn_until_stopped("publish", async move {
             publisher.publish_member(attributes).await;

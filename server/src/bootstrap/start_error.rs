@@ -88,6 +88,14 @@ pub enum StartError {
         /// What tells it.
         path: String,
     },
+    /// An earlier run found that the directory is of another history, or a clone's.
+    #[error("{path} forbids this start: {reason}")]
+    Halted {
+        /// The marker file.
+        path: String,
+        /// What that run found, and what to do.
+        reason: String,
+    },
     /// The flags are those of another member than the data.
     #[error(
         "{path} is the data of member {owner}, but --name and --initial-advertise-peer-urls are \
@@ -171,6 +179,7 @@ impl StartError {
             | Self::Incomplete { .. }
             | Self::LogMark { .. }
             | Self::Quarantine(_)
+            | Self::Halted { .. }
             | Self::Unfinished { .. }
             | Self::OthersData { .. } => "failed to open data directory",
             // etcd's message when a member cannot found or join its cluster; tools match it.

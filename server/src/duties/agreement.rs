@@ -314,6 +314,8 @@ impl AgreementDuty {
 
     /// Begins the quarantine.
     async fn enter(&self, divergence: Divergence) {
+        let has_epochs = self.store.read().point().is_some();
+        self.quarantine.note_epochs(has_epochs);
         self.write_down(move |quarantine| quarantine.enter(divergence))
             .await;
     }

@@ -219,6 +219,13 @@ pub(crate) fn not_replaced(error: &ReplaceError) -> Status {
     Status::unavailable(format!("quoin: not repaired: {error}; try again"))
 }
 
+/// A repair would overwrite a state that may be of another history.
+pub(crate) fn history_unproven() -> Status {
+    Status::failed_precondition(
+        "quoin: not repaired: this member may hold the last copy of another history; stop it, move its data directory aside, where 'quoinctl recover' reads it, and replace the member",
+    )
+}
+
 /// The state that came from the leader is not its state.
 pub(crate) fn repaired_state_differs(index: u64) -> Status {
     Status::data_loss(format!(

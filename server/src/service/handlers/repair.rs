@@ -45,6 +45,37 @@ impl RepairService {
     /// Waits until the digest is equal to the leader's behind an entry after
     /// `installed`, the digest of which came with the state; answers at which.
     async fn verify(&self, installed: u64) -> Result<u64, Status> {
+        match self.compare(installed).await? {
+            Some(Parting::Nowhere(index)) => Ok(index),
+            Some(Parting::At(index) | Parting::AtOrBefore(index)) => {
+                Err(status::repaired_state_differs(index))
+            }
+            None => Err(status::repaired_state_not_compared(installed)),
+        }
+    }
+
+    /// Refuses unless epochs or equal digests prove that the leader has this member's history.
+    async fn check_history(&self) -> Result<(), Status> {
+        let context = &self.context;
+        if context.quarantine.had_epochs() {
+            return Ok(());
+        }
+        // A leader would compare with itself.
+        match context.node.status().leader {
+            None => Err(status::not_replaced(&ReplaceError::NoLeader)),
+            Some(leader) if leader == context.header.member_id => {
+                Err(status::not_replaced(&ReplaceError::Leads))
+            }
+            Some(_) => match self.compare(0).await? {
+                Some(Parting::Nowhere(_)) => Ok(()),
+                _ => Err(status::history_unproven()),
+            },
+        }
+    }
+
+    /// Compares digests with the leader until they differ, or are equal behind entry `after`.
+    /// `None` if neither happens in time.
+    async fn compare(&self, after: u64) -> Result<Option<Parting>, Status> {
         let context = &self.context;
         if let Some(own) = context.agreement.own(context.header.member_id) {
             // Something to compare in an idle cluster too.
@@ -54,14 +85,12 @@ impl RepairService {
         loop {
             let theirs = context.leaders_ring().await?;
             match context.agreement.ring().parting(&theirs) {
-                Some(Parting::Nowhere(index)) if index > installed => return Ok(index),
-                Some(Parting::At(index) | Parting::AtOrBefore(index)) => {
-                    return Err(status::repaired_state_differs(index));
-                }
-                Some(Parting::Nowhere(_)) | None => {}
+                Some(Parting::Nowhere(index)) if index <= after => {}
+                None => {}
+                parting => return Ok(parting),
             }
             if Instant::now() >= deadline {
-                return Err(status::repaired_state_not_compared(installed));
+                return Ok(None);
             }
             tokio::time::sleep(VERIFY_PAUSE).await;
         }
@@ -147,6 +176,7 @@ impl Repair for RepairService {
         let Some(divergence) = context.quarantine.divergence() else {
             return self.finish_earlier().await.map(Response::new);
         };
+        self.check_history().await?;
         tracing::info!(
             "differed-index" = divergence.differed_index,
             "replacing the state of this member by the leader's"

@@ -43,6 +43,8 @@ struct Inner {
     path: PathBuf,
     /// The same as `divergence`, for checks on every request.
     is_active: AtomicBool,
+    /// See [`Quarantine::had_epochs`].
+    had_epochs: AtomicBool,
     divergence: watch::Sender<Option<Divergence>>,
     /// Held for a change on disk and in memory: the two say the same.
     turn: Mutex<()>,
@@ -82,6 +84,8 @@ struct Stored {
     is_located: bool,
     #[serde(default)]
     is_of_hash: bool,
+    #[serde(default)]
+    had_epochs: bool,
 }
 
 impl Quarantine {
@@ -91,12 +95,13 @@ impl Quarantine {
     /// There is a file, and it cannot be read.
     pub fn open(directory: &Path) -> Result<Self, QuarantineError> {
         let path = directory.join(FILE_NAME);
-        let divergence = read(&path)?;
+        let (divergence, had_epochs) = read(&path)?.unzip();
         Ok(Self {
             inner: Arc::new(Inner {
                 path,
                 is_active: AtomicBool::new(divergence.is_some()),
                 divergence: watch::Sender::new(divergence),
+                had_epochs: AtomicBool::new(had_epochs == Some(true)),
                 turn: Mutex::new(()),
             }),
         })
@@ -110,6 +115,17 @@ impl Quarantine {
     /// What is known, if the member is in quarantine.
     pub fn divergence(&self) -> Option<Divergence> {
         *self.inner.divergence.borrow()
+    }
+
+    /// Whether the state recorded epochs when the quarantine began. Then Raft had compared its
+    /// ancestry with every leader's, and the difference is not that of another history.
+    pub fn had_epochs(&self) -> bool {
+        self.inner.had_epochs.load(Ordering::Acquire)
+    }
+
+    /// Sets [`Self::had_epochs`] for the next [`Self::enter`].
+    pub fn note_epochs(&self, has_epochs: bool) {
+        self.inner.had_epochs.store(has_epochs, Ordering::Release);
     }
 
     /// Follows beginnings and ends.
@@ -159,6 +175,7 @@ impl Quarantine {
             differed_index: divergence.differed_index,
             is_located: divergence.is_located,
             is_of_hash: divergence.is_of_hash,
+            had_epochs: self.had_epochs(),
         };
         atomic_file::write(&self.inner.path, &serde_json::to_vec_pretty(&stored)?)
     }
@@ -179,7 +196,7 @@ impl Quarantine {
     }
 }
 
-fn read(path: &Path) -> Result<Option<Divergence>, QuarantineError> {
+fn read(path: &Path) -> Result<Option<(Divergence, bool)>, QuarantineError> {
     let shown = || path.display().to_string();
     let text = match std::fs::read(path) {
         Ok(text) => text,
@@ -197,12 +214,13 @@ fn read(path: &Path) -> Result<Option<Divergence>, QuarantineError> {
     if stored.format != FORMAT {
         return Err(damaged(format!("format {} is not {FORMAT}", stored.format)));
     }
-    Ok(Some(Divergence {
+    let divergence = Divergence {
         found_index: stored.found_index,
         differed_index: stored.differed_index,
         is_located: stored.is_located,
         is_of_hash: stored.is_of_hash,
-    }))
+    };
+    Ok(Some((divergence, stored.had_epochs)))
 }
 
 #[cfg(test)]

@@ -92,8 +92,8 @@ async fn drive(input: &[u8]) -> Verdict {
         return Ok(());
     }
     match node.stopped().await {
-        // A peer may tell that this member was removed.
-        StopReason::Removed => Ok(()),
+        // A peer may tell that this member was removed, or lead another history.
+        StopReason::Removed | StopReason::Forked { .. } => Ok(()),
         reason => Err(format!("the member stopped: {reason}")),
     }
 }
@@ -195,10 +195,12 @@ struct PeersOf {
 }
 
 impl Transport for PeersOf {
-    fn connect(&self, _url: &str) -> BoxFuture<'static, io::Result<Connection>> {
+    fn connect(&self, url: &str) -> BoxFuture<'static, io::Result<Connection>> {
         let answers = self.answers.clone();
+        // An answer at the member's own URL would make it a clone.
+        let is_own = url == format!("http://m{OWN}:1");
         async move {
-            if answers.0.lock().is_empty() {
+            if is_own || answers.0.lock().is_empty() {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
             let (near, far) = duplex(PIPE_BYTES);

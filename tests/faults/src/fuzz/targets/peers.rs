@@ -117,7 +117,22 @@ pub(super) fn payload_seeds() -> Vec<Vec<u8>> {
         &crc32fast::hash(b"data").to_le_bytes(),
     ]
     .concat();
-    let all: [(u8, Vec<u8>); 26] = [
+    let all: [(u8, Vec<u8>); 27] = [
+        (
+            51,
+            [
+                &number[..],
+                &[0],
+                &number,
+                &[0],
+                &id,
+                &id,
+                &word,
+                &word,
+                &[0],
+            ]
+            .concat(),
+        ),
         (1, hello.concat()),
         (3, [&[2][..], text].concat()),
         (6, b"QUOINPR\x01\x01\0".to_vec()),
