@@ -63,7 +63,7 @@ async fn a_survivor_and_a_learner_stop_for_good_and_can_be_recovered() {
     let mut cluster = Cluster::start(Options::new(3).flags(QUICK)).await.unwrap();
     let learner = cluster.add_member(0, true).await.unwrap();
     cluster.start_member(learner).unwrap();
-    cluster.wait_member_ready(learner).await.unwrap();
+    cluster.wait_applied(learner, 1).await.unwrap();
     roll_back(&mut cluster, 2).await;
     assert_refused(&mut cluster, 2, &FORKED).await;
     assert_refused(&mut cluster, learner, &FORKED).await;

@@ -17,6 +17,7 @@ use openraft::{ChangeMembers, Instant, RaftMetrics};
 use quoin_failpoint::failpoint;
 
 use crate::core::Core;
+use crate::core::quorum::ask_report;
 use crate::error::{MembershipError, StopReason, TransferError};
 use crate::member::{Member, MembershipChange};
 use crate::protocol::types::{Membership, PeerNode, TypeConfig};
@@ -82,6 +83,13 @@ pub(crate) async fn transfer<S: StateMachine>(
     }
     if target == Some(own) {
         return Ok(());
+    }
+    // A restarted member can serve before the leader's control connection to it is back.
+    let member = target.filter(|id| core.membership().membership().get_node(id).is_some());
+    let link = member.map(|id| core.link(id, Class::Control));
+    if let Some(link) = link.filter(|link| !link.is_connected()) {
+        let limit = timeout.min(core.config.election_timeout);
+        let _ = TypeConfig::timeout(limit, ask_report(&link)).await;
     }
     hand_over(core, target).await?;
     // Somebody else than the target may be elected when that does not stand.
