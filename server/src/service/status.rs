@@ -594,15 +594,5 @@ pub(crate) fn is_auth_refusal(status: &Status) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn texts_are_unique_and_carry_an_error_code() {
-        let mut texts: Vec<_> = TABLE.iter().map(|(text, _)| *text).collect();
-        texts.sort_unstable();
-        texts.dedup();
-        assert_eq!(texts.len(), TABLE.len());
-        assert!(TABLE.iter().all(|(_, code)| *code != Code::Ok));
-    }
-}
+#[path = "status_tests.rs"]
+mod tests;
