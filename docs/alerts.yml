@@ -161,6 +161,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a {{ $labels.side }} certificate expires in {{ $value | humanize }} days."
 
+      - alert: quoinDataSetAside
+        expr: quoin_set_aside_bytes > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: {{ $labels.path }} may have writes that the cluster lacks. Run `quoinctl recover --plan` on it."
+
+      - alert: quoinUpgradeNotFinalized
+        expr: max by (job) (quoin_upgrade_finalized) == 0
+        for: 7d
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the upgrade is not finalized, so some checks for forked histories are off. Run `quoinctl upgrade status`."
+
       # Keep the threshold well above --archive-interval. A member without a leader is left out,
       # because it does not learn of uploads.
       - alert: quoinArchiveLags

@@ -7,15 +7,13 @@ use super::{extended::ArchiveConfig, flags::Values};
 /// A shorter interval would make an object of nearly every write.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
+/// A bare number in the configuration file counts nanoseconds. Days, hours or a year of seconds
+/// come to less than this, and as a retention would expire the whole past.
+const UNITLESS_BELOW: Duration = Duration::from_millis(50);
+
 pub(super) fn resolve(values: &Values) -> Result<Option<ArchiveConfig>, String> {
     if !values.is_set("archive") {
         return Ok(None);
-    }
-    if values.text("archive-retention").starts_with('-') {
-        return Err("--archive-retention must not be negative; 0 deletes nothing".into());
-    }
-    if values.text("archive-check-interval").starts_with('-') {
-        return Err("--archive-check-interval must not be negative; 0 turns the check off".into());
     }
     if values.unsigned("archive-check-rate") == 0 {
         return Err("--archive-check-rate must be above 0; see --archive-check-interval".into());
@@ -25,13 +23,22 @@ pub(super) fn resolve(values: &Values) -> Result<Option<ArchiveConfig>, String> 
         interval if interval >= INTERVAL_MIN => Ok(interval),
         _ => Err(format!("--{flag} must be at least {INTERVAL_MIN:?}")),
     };
+    let optional = |flag, zero| match values.duration(flag) {
+        _ if values.text(flag).starts_with('-') => {
+            Err(format!("--{flag} must not be negative; 0 {zero}"))
+        }
+        Duration::ZERO => Ok(None),
+        time if time >= UNITLESS_BELOW => Ok(Some(time)),
+        time => Err(format!(
+            "--{flag} is only {time:?}; give a unit, as in 14d or 6h"
+        )),
+    };
     Ok(Some(ArchiveConfig {
         url: url.map_err(|error| format!("--archive: {error}"))?,
         interval: interval("archive-interval")?,
         base_interval: interval("archive-base-interval")?,
-        retention: Some(values.duration("archive-retention")).filter(|time| !time.is_zero()),
-        check_interval: Some(values.duration("archive-check-interval"))
-            .filter(|time| !time.is_zero()),
+        retention: optional("archive-retention", "deletes nothing")?,
+        check_interval: optional("archive-check-interval", "turns the check off")?,
         check_bytes_per_second: values.unsigned("archive-check-rate"),
     }))
 }

@@ -46,3 +46,16 @@ tests:
         exp_samples:
           - {labels: '{alertname="quoinArchiveDoesNotRestore", job="red"}', value: 1}
           - {labels: '{alertname="quoinArchiveUnchecked", job="stale"}', value: 1}
+  - interval: 4m
+    input_series:
+      - {series: 'quoin_set_aside_bytes{job="kept"}', values: 9+0x2600}
+      - {series: 'quoin_upgrade_finalized{job="waits"}', values: 0+0x2600}
+      # None of these may fire.
+      - {series: 'quoin_set_aside_bytes{job="deleted"}', values: 9+0x10 0+0x2600}
+      - {series: 'quoin_upgrade_finalized{job="final"}', values: 0+0x10 1+0x2600}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 169h
+        exp_samples:
+          - {labels: '{alertname="quoinDataSetAside", job="kept"}', value: 1}
+          - {labels: '{alertname="quoinUpgradeNotFinalized", job="waits"}', value: 1}
