@@ -79,7 +79,7 @@ pub(crate) async fn run<S: StateMachine>(start: Start<S>) {
         handler,
         shared,
         queues,
-        mut shutdown,
+        shutdown,
         ready,
     } = start;
     let history = history(&config, &log_store, &shared);
@@ -147,6 +147,12 @@ pub(crate) async fn run<S: StateMachine>(start: Start<S>) {
         Ok(()) => Ok(Handles { data }),
         Err(error) => Err(error),
     });
+    await_stop(&core, shutdown).await;
+}
+
+/// Shuts openraft down once that is requested, or the member has stopped by itself.
+async fn await_stop<S: StateMachine>(core: &Core<S>, mut shutdown: watch::Receiver<bool>) {
+    let shared = &core.shared;
     let mut stop = shared.stop.subscribe();
     tokio::select! {
         _ = shutdown.wait_for(|requested| *requested) => shared.set_stopped(StopReason::Shutdown),

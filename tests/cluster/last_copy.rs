@@ -83,7 +83,8 @@ async fn set_aside_data_that_is_damaged_or_in_quarantine_is_kept() {
     let (member, removed) = ["member", "member.removed"]
         .map(|it| data(&cluster, 0).join(it))
         .into();
-    let faults: [(fn(&Path), &str); 2] = [
+    type Harm = fn(&Path);
+    let faults: [(Harm, &str); 2] = [
         (
             |it| fs::remove_dir_all(it.join("member/wal")).unwrap(),
             "it cannot be checked",

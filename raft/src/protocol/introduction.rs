@@ -1,4 +1,4 @@
-//! What a process tells a peer about itself and its history (docs/formats/peer_wire.md).
+//! The introduction: a process's id and the claims about its history (docs/formats/peer_wire.md).
 
 use bytes::{BufMut, Bytes, BytesMut};
 

@@ -1,4 +1,4 @@
-//! Whether surviving directories are of one history, as the argument of `verdict` assumes.
+//! Checks that surviving directories are of one history, as the argument of `verdict` assumes.
 //!
 //! The lineage decides. Where a state has none or cannot be read, the logs still show a breach of
 //! Raft's log matching or leader completeness. Source: Raft paper, figure 3.

@@ -42,3 +42,21 @@ pub(super) fn resolve(values: &Values) -> Result<Option<ArchiveConfig>, String> 
         check_bytes_per_second: values.unsigned("archive-check-rate"),
     }))
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_retention_of_nanoseconds_is_refused() {
+        for (retention, is_taken) in [("14ns", false), ("-1h", false), ("0", true), ("14d", true)] {
+            let flags = [
+                "--archive=file:///a".to_owned(),
+                format!("--archive-retention={retention}"),
+            ];
+            assert_eq!(
+                crate::config::load(&flags, &[]).is_ok(),
+                is_taken,
+                "{retention}"
+            );
+        }
+    }
+}

@@ -1,4 +1,4 @@
-//! What a managed member does to its files, with a separate log.
+//! A managed member's renames and deletions, with a separate log.
 
 use quoin_base::markers::{LOG_MARK, REMOVED_MEMBER};
 use quoin_state::cluster::origin;

@@ -52,22 +52,7 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
             ));
         }
         if takes_over {
-            let heir = Heir {
-                cluster_id: founder.cluster_id(),
-                first_revision: revision,
-                timeline: None,
-                parent: Parent {
-                    timeline: point.timeline.clone(),
-                    revision: point.position.revision,
-                },
-                is_presumed: false,
-            };
-            bequeath(&source.storage()?, heir).map_err(|error| Failure {
-                diagnosis: "Next: the member is restored; once it runs, use `quoinctl archive \
-                    take-over`"
-                    .to_owned(),
-                ..failure(&error)
-            })?;
+            take_over(&source, &point, founder.cluster_id(), revision)?;
         }
         Ok(point)
     })
@@ -98,4 +83,29 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
         position_text(point.position),
     );
     output::write(text.as_bytes())
+}
+
+/// Names the cluster that was restored from `point` as the next owner. Blocks.
+fn take_over(
+    source: &Source,
+    point: &Point,
+    cluster_id: u64,
+    revision: i64,
+) -> Result<(), Failure> {
+    let heir = Heir {
+        cluster_id,
+        first_revision: revision,
+        timeline: None,
+        parent: Parent {
+            timeline: point.timeline.clone(),
+            revision: point.position.revision,
+        },
+        is_presumed: false,
+    };
+    bequeath(&source.storage()?, heir).map_err(|error| Failure {
+        diagnosis: "Next: the member is restored; once it runs, use `quoinctl archive \
+            take-over`"
+            .to_owned(),
+        ..failure(&error)
+    })
 }

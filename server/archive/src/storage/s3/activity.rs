@@ -1,4 +1,4 @@
-//! When a request last moved a byte, so that a slow one is not taken for a stalled one.
+//! Tracks when a request last moved a byte, so that a slow one is not taken for a stalled one.
 //!
 //! `object_store` passes no context with a part, so the transport finds this in its task.
 

@@ -1,4 +1,4 @@
-//! What servers require: certificates, fresh credentials, checksums and encryption headers.
+//! Servers' requirements: certificates, fresh credentials, checksums and encryption headers.
 
 use std::{fs, sync::Arc};
 
