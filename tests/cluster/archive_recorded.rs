@@ -1,6 +1,6 @@
-//! The promise on stored data, for archives of format 1 and the members that wrote them.
+//! The promise on stored data, for archives and the members that wrote them.
 //!
-//! Each recording is the data directory of one member, with its archive in `archive`:
+//! Each recording of format 1 is the data directory of one member, with its archive in `archive`:
 //!
 //! | revisions | steps |
 //! |---|---|
@@ -12,7 +12,7 @@
 use std::{fs::File, path::Path};
 
 use quoin_archive::storage;
-use quoin_offline::archive::{Catalog, Past, Reader, Target, verify};
+use quoin_offline::archive::{Catalog, Past, Reader, Role, Target, choose, verify};
 use quoin_offline::{EtcdSource, HashCheck, KeyFile, etcd_file_hash};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{upgrade::unpack, wait};
@@ -89,5 +89,48 @@ async fn a_recorded_archive_restores_and_its_member_continues_it() {
             }
         });
         assert_restores(&continued.await.unwrap(), key, &ANSWERS[4..]);
+    }
+}
+
+/// 0.7.1 and 0.8.0 wrote its first timeline in turns, and the upgrade was finalized at revision 8.
+/// Then revision 10 was restored with `--take-over` and a bump of 100.
+#[test]
+fn a_recorded_archive_with_epochs_and_an_owner_restores() {
+    let folder = tempfile::tempdir().unwrap();
+    let (work, name) = (folder.path(), "testdata/upgrade/v7-archive.tar.gz");
+    unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(name), work).unwrap();
+    let url = format!("file://{}", work.display()).parse().unwrap();
+    let storage = storage::open(&url).unwrap();
+    let all = Catalog::read_all(&storage).unwrap();
+    assert!(
+        !quoin_archive::Owner::read(&*storage)
+            .unwrap()
+            .unwrap()
+            .is_presumed
+    );
+    assert!(
+        all.iter()
+            .map(|it| it.role)
+            .eq([Role::Former(0), Role::Owner])
+    );
+    assert_eq!(all[1].parent.as_ref().unwrap().revision, 10);
+    assert_eq!(all[1].timeline.outlived().unwrap().len(), 1);
+    let epoch = all[1].bases[0].epoch.unwrap();
+    assert!(all[1].timeline.lineage_of(epoch).unwrap().is_some());
+    for (target, hash) in [
+        (Target::Revision(7), 2_948_784_956),
+        (Target::Revision(11), 479_501_180),
+        (Target::Latest, 605_902_979),
+    ] {
+        let (catalog, path) = (
+            choose(all.clone(), None, target).unwrap(),
+            work.join("a.db"),
+        );
+        let reader = Reader::new(catalog.timeline.clone(), None, work).unwrap();
+        assert_eq!(verify(&catalog, &reader, &mut |_| {}).unwrap().faults, []);
+        let past = Past::read(&catalog, &reader, target, &mut |_| {}).unwrap();
+        past.save(&mut File::create(&path).unwrap(), &mut |_| {})
+            .unwrap();
+        assert_eq!(etcd_file_hash(&path, 0, work, None).unwrap().hash, hash);
     }
 }

@@ -22,7 +22,7 @@ pub(super) async fn its_objects_are_lost(observer: &Observer) {
     member.is("quoin_archive_gaps_total", 0.0).await;
     member.is("quoin_archive_owner", 1.0).await;
     member
-        .is("quoin_archive_check_interval_seconds", 21_600.0)
+        .constant("quoin_archive_check_interval_seconds", 21_600.0..=21_600.0)
         .await;
     member
         .rises("quoin_archive_check_last_success_timestamp_seconds")
