@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join;
 use openraft::RaftLogReader;
 use parking_lot::Mutex;
+use quoin_failpoint::planted;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
@@ -193,7 +194,7 @@ impl History {
         if self.has_stopped.load(Ordering::Relaxed) && leads {
             return Err(Objection::Forked);
         }
-        if !is_forked {
+        if !is_forked || planted!("raft-fork-unnoticed") {
             return Ok(());
         }
         if leads && (self.leader)().is_none_or(|leader| leader == peer) {

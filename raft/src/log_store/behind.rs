@@ -34,9 +34,17 @@ impl LogStore {
     /// # Errors
     /// As [`Self::create_behind`].
     pub fn create_behind_in_term(config: &Config, position: LogId, term: u64) -> Result<(), Error> {
+        hidden(&position).ok_or_else(no_position)?;
+        Self::open(config)?.begin_behind(config, position, term)
+    }
+
+    /// Like [`Self::create_behind_in_term`] for a simulation's open log, which it closes.
+    ///
+    /// # Errors
+    /// As [`Self::create_behind`].
+    pub fn begin_behind(self, config: &Config, position: LogId, term: u64) -> Result<(), Error> {
         let upto = hidden(&position).ok_or_else(no_position)?;
-        let log = Self::open(config)?;
-        if !log.is_new() {
+        if !self.is_new() {
             let directory = config.wal.directory.display();
             return Err(Error::Config(format!("{directory} holds a log already")));
         }
@@ -49,10 +57,10 @@ impl LogStore {
         };
         // A failure of the write is what closing answers with.
         let vote = entry_codec::encode_vote(&vote);
-        log.shared.wal.save_vote(vote, Box::new(drop));
+        self.shared.wal.save_vote(vote, Box::new(drop));
         failpoint!("raft-behind-before-purge", |text| Err(Error::Config(text)));
-        log.purge_to(upto);
-        log.close()
+        self.purge_to(upto);
+        self.close()
     }
 }
 

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 
 use parking_lot::Mutex;
+use quoin_failpoint::planted;
 use tokio::sync::watch;
 
 /// The process id of a release that has none.
@@ -30,11 +31,19 @@ pub(crate) struct Processes {
     answering: Mutex<HashMap<u64, u64>>,
 }
 
+fn ignores_clones() -> bool {
+    planted!("raft-clone-unnoticed")
+}
+
 impl Processes {
     pub(crate) fn new(presence: Presence) -> Self {
         Self {
             own: rand::random::<u64>().max(UNNAMED + 1),
-            presence: watch::Sender::new(presence),
+            presence: watch::Sender::new(if ignores_clones() {
+                Presence::Confirmed
+            } else {
+                presence
+            }),
             answering: Mutex::default(),
         }
     }
@@ -66,6 +75,6 @@ impl Processes {
     /// Whether another process than `process` answered the last dial to `member`.
     pub(super) fn is_displaced(&self, member: u64, process: u64) -> bool {
         let answering = self.answering.lock();
-        answering.get(&member).is_some_and(|it| *it != process)
+        answering.get(&member).is_some_and(|it| *it != process) && !ignores_clones()
     }
 }

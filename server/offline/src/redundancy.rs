@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use quoin_base::error_chain::error_chain;
+use quoin_failpoint::planted;
 use quoin_store::mvcc::ReadTransaction;
 use quoin_store::mvcc::lineage::{Ancestry, Point};
 
@@ -82,6 +83,7 @@ impl Contents {
             return Err(KeepReason::OtherCluster(self.cluster_id));
         }
         match self.end.map(|end| live.ancestry(end)) {
+            _ if planted!("enrol-deletes-without-proof") => Ok(()),
             Some(Ancestry::Ancestor) => Ok(()),
             Some(Ancestry::Ahead | Ancestry::Forked { .. }) => Err(KeepReason::Forked),
             Some(Ancestry::Unknown) | None => Err(KeepReason::Unknown),

@@ -48,6 +48,6 @@ pub use server::{Embedding, start_embedded};
 pub use server::{MemberEnd, Server, start};
 #[doc(hidden)]
 pub use simulated::{
-    Ground, Observer, Seen, SimulatedMember, {ArchiveKeys, ArchiveTarget},
+    ArchiveHealth, Ground, Observer, Seen, SimulatedMember, {ArchiveKeys, ArchiveTarget},
 };
 pub use start_error::StartError;

@@ -24,6 +24,7 @@ use quoin_store::{
 
 use super::{
     core::{Core, Peers, Plan, publisher},
+    forced,
     identity::Identity,
     start_error::StartError,
     stores::{self, Stores},
@@ -50,6 +51,59 @@ pub struct Ground {
     pub metrics: Arc<Metrics>,
     /// Is shown everything that the member applies.
     pub observer: Arc<dyn Observer>,
+}
+
+impl Ground {
+    /// Fills the empty disk from a snapshot stream, as a restore does. Blocks.
+    ///
+    /// # Errors
+    /// The stream is damaged, or the disk is not empty.
+    pub fn restore(self, stream: &[u8]) -> Result<(), StartError> {
+        let (backend, _pump) = open(
+            &self.config,
+            &identity(&self.raft),
+            self.backend,
+            self.limits,
+        )?;
+        let (term, index) = (1, 1);
+        let founding = quoin_raft::Applied::founding(LogId { term, index }, &self.raft.members)?;
+        let mut staging = backend.stage()?;
+        staging.write(stream)?;
+        staging.found(
+            backend::Applied { term, index },
+            founding.membership.unwrap_or_default(),
+        );
+        backend.install(staging)?;
+        backend.close()?;
+        Ok(self
+            .log
+            .begin_behind(&self.raft, LogId { term, index }, term)?)
+    }
+
+    /// Writes the entry of `--force-new-cluster`, so that a start with that flag need not block.
+    /// The log must be written as soon as it wakes its pump.
+    ///
+    /// # Errors
+    /// As of a real start with the flag.
+    pub fn force(self) -> Result<(), StartError> {
+        let identity = identity(&self.raft);
+        let (backend, _pump) = open(&self.config, &identity, self.backend, self.limits)?;
+        let stores = stores::stand_on(&self.config, backend)?;
+        forced::leave_alone(&identity, &self.log, &stores).map(drop)
+    }
+}
+
+/// What a member's metrics say of the archive.
+#[derive(Clone, Copy, Debug)]
+pub struct ArchiveHealth {
+    /// Its cluster owns the archive.
+    pub is_owner: bool,
+    /// It owns it, a check has succeeded, none is failing, and no gap is open.
+    pub is_green: bool,
+    /// The time of the last successful check, in milliseconds since 1970.
+    pub checked_at: i64,
+    /// The newest archived revision.
+    pub revision: i64,
 }
 
 impl std::fmt::Debug for Ground {
@@ -124,12 +178,7 @@ impl SimulatedMember {
             metrics,
             observer,
         } = ground;
-        let identity = Identity {
-            cluster_id: raft.cluster_id,
-            member_id: raft.member_id,
-            members: raft.members.clone(),
-            contacts: raft.contacts.clone(),
-        };
+        let identity = identity(&raft);
         let (backend, pump) = open(&config, &identity, backend, limits)?;
         tokio::spawn(pump.run());
         let stores = stores::stand_on(&config, backend)?;
@@ -147,6 +196,9 @@ impl SimulatedMember {
             client_urls: Vec::new(),
         };
         raft.witness = Some(witness::of(&config, &stores, attributes.clone()));
+        if config.force_new_cluster {
+            raft.refused_members = forced::leave_alone(&identity, &log, &stores)?;
+        }
         let plan = Plan::new(
             &config,
             &identity,
@@ -218,6 +270,26 @@ impl SimulatedMember {
         self.core.context.alarm_texts()
     }
 
+    /// Never green without an archive.
+    #[must_use]
+    pub fn archive_health(&self) -> ArchiveHealth {
+        let figures = self
+            .core
+            .archive
+            .as_ref()
+            .map(|it| it.figures.lock().clone())
+            .unwrap_or_default();
+        ArchiveHealth {
+            is_owner: figures.is_owner,
+            is_green: figures.is_owner
+                && figures.checked_at != 0
+                && !figures.is_check_failing
+                && !figures.is_in_gap,
+            checked_at: figures.checked_at,
+            revision: figures.revision,
+        }
+    }
+
     /// Whether it has found its own state to be wrong.
     #[must_use]
     pub fn is_quarantined(&self) -> bool {
@@ -271,6 +343,15 @@ impl SimulatedMember {
         if let Err(error) = self.stores.backend.close() {
             tracing::warn!(%error, "the last checkpoint failed; the log has everything");
         }
+    }
+}
+
+fn identity(raft: &quoin_raft::Config) -> Identity {
+    Identity {
+        cluster_id: raft.cluster_id,
+        member_id: raft.member_id,
+        members: raft.members.clone(),
+        contacts: raft.contacts.clone(),
     }
 }
 

@@ -47,7 +47,7 @@ impl Catalog {
     /// # Errors
     /// The storage failed, or a format is a later one.
     pub fn read_all(storage: &Arc<dyn Storage>) -> Result<Vec<Self>, Error> {
-        let recorded = Owner::read(&**storage)?;
+        let mut recorded = Owner::read(&**storage)?;
         let owner = recorded.clone().unwrap_or_default();
         let catalogs = owner.all_timelines(storage)?.into_iter().map(Self::read);
         let mut catalogs = catalogs.collect::<Result<Vec<_>, _>>()?;
@@ -56,6 +56,10 @@ impl Catalog {
             it.end() > Position::default() && !it.awaits_first_base()
                 || claimants.contains(&Some(it.timeline.id()))
         });
+        if planted!("archive-owner-ignored") {
+            recorded = None;
+            catalogs.iter_mut().for_each(|it| it.outlived.clear());
+        }
         role::assign(&mut catalogs, recorded);
         Ok(catalogs)
     }
@@ -99,7 +103,6 @@ impl Catalog {
         catalog.retain(|object| {
             let ancestry = object.point().map(|it| lineage.ancestry(Position::MAX, it));
             !matches!(ancestry, Some(Ancestry::Ahead | Ancestry::Forked { .. }))
-                || planted!("archive-epochs-ignored")
         });
         catalog.foreign_count = count - catalog.objects().count();
         Ok(catalog)

@@ -149,7 +149,8 @@ impl History {
         bequeath(&self.storage, heir)
     }
 
-    fn first_revision(&self) -> i64 {
+    /// The revision at which the restored cluster starts.
+    pub fn first_revision(&self) -> i64 {
         self.last_revision.saturating_add(REVISION_BUMP)
     }
 }

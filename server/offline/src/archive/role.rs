@@ -3,7 +3,6 @@
 //! Clocks decide nothing here. They can only make a timeline a rival, so that an operator decides.
 
 use quoin_archive::Owner;
-use quoin_failpoint::planted;
 
 use super::catalog::Catalog;
 
@@ -24,7 +23,6 @@ pub enum Role {
 
 /// Sets the role of each of `catalogs`.
 pub(super) fn assign(catalogs: &mut [Catalog], recorded: Option<Owner>) {
-    let recorded = recorded.filter(|_| !planted!("archive-owner-ignored"));
     let mut owner = recorded.unwrap_or_else(|| presume_owner(catalogs));
     let find = |id: Option<&str>| catalogs.iter().find(|it| Some(it.timeline.id()) == id);
     let witness = find(owner.timeline());
@@ -59,9 +57,7 @@ pub(super) fn assign(catalogs: &mut [Catalog], recorded: Option<Owner>) {
 /// The owner of an archive that records none: the timeline that continues all others.
 pub(super) fn presume_owner(catalogs: &[Catalog]) -> Owner {
     let is_outlived = |it: &Catalog| catalogs.iter().any(|by| by.has_outlived(it) == Some(true));
-    let current = catalogs
-        .iter()
-        .filter(|it| !is_outlived(it) || planted!("archive-owner-ignored"));
+    let current = catalogs.iter().filter(|it| !is_outlived(it));
     let line = line_of(current).into_iter();
     Owner {
         line: line.map(|it| it.timeline.id().to_owned()).collect(),

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use quoin_failpoint::planted;
 use tokio::time::Instant;
 
 /// The id of a calling member's cluster.
@@ -46,7 +47,7 @@ impl Callers {
     }
 
     pub(super) fn handle_call(&mut self, caller: Caller, now: Instant) {
-        self.last = Some((caller, now));
+        self.last = Some((caller, now)).filter(|_| !planted!("enrol-ignores-callers"));
     }
 
     pub(super) fn last(&self) -> Option<(Caller, Instant)> {

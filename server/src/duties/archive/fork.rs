@@ -4,7 +4,6 @@ use std::sync::{Arc, atomic::Ordering};
 use std::{collections::BTreeMap, ops::ControlFlow};
 
 use quoin_archive::{Cause, Head, Kind, Object, Parent, Timeline};
-use quoin_failpoint::planted;
 use quoin_state::cluster::ArchiveStep;
 use quoin_store::mvcc::Feed;
 use quoin_store::mvcc::change_set::{Effect, Position};
@@ -12,7 +11,7 @@ use quoin_store::mvcc::lineage::Ancestry;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::ownership::{self, Beginning};
-use super::{chain::Survey, error::Error, worker::Worker};
+use super::{chain::Survey, error::Error, member::ignores_epochs, worker::Worker};
 
 /// Lists this cluster's timeline, after it has begun a new one if it must.
 pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error> {
@@ -81,7 +80,7 @@ fn has_forked(worker: &Worker, timeline: &Timeline, survey: &Survey) -> Result<b
     if survey.furthest() > mark.intended {
         return Ok(true);
     }
-    if planted!("archive-epochs-ignored") {
+    if ignores_epochs() {
         return Ok(false);
     }
     if member.is_foreign(survey.head.as_ref().and_then(Head::point)) {

@@ -1,6 +1,7 @@
 //! The parts of a running member that the archive's tasks use.
 
 use quoin_base::budget::Client;
+use quoin_failpoint::planted;
 use quoin_raft::Node;
 use quoin_state::cluster::{ArchiveCommand, ArchiveMark, ArchiveStep, Cluster, Feature};
 use quoin_state::proposal::{Envelope, LeaderView, ProposalError, Proposer, ReadGate};
@@ -29,6 +30,11 @@ pub(crate) struct Member {
     pub(crate) leader: watch::Receiver<LeaderView>,
 }
 
+/// The planted bug leaves the epochs out of all objects, so readers cannot use them either.
+pub(super) fn ignores_epochs() -> bool {
+    planted!("archive-epochs-ignored")
+}
+
 impl Member {
     /// The mark as this member has applied it.
     pub(super) fn mark(&self) -> ArchiveMark {
@@ -37,7 +43,8 @@ impl Member {
 
     /// `None` until the cluster's upgrade is finalized.
     pub(super) fn lineage(&self) -> Option<Lineage> {
-        Some(self.store.read().lineage()).filter(|lineage| lineage.last().is_some())
+        Some(self.store.read().lineage())
+            .filter(|lineage| lineage.last().is_some() && !ignores_epochs())
     }
 
     /// Whether `point` is known to be of another history. The member must be current.

@@ -115,7 +115,7 @@ impl Worker {
         self.member
             .commit(self.term, timeline.id(), ArchiveStep::Intend(end))
             .await?;
-        let (timeline, lineage) = (timeline.clone(), self.member.store.read().lineage());
+        let (timeline, lineage) = (timeline.clone(), self.member.lineage().unwrap_or_default());
         let epoch = lineage.last().map(|last| last.id);
         if self.requests.lock().stored_epoch != epoch {
             self.run(move |_| Ok(timeline.write_lineage(&lineage)?))

@@ -154,11 +154,8 @@ impl World {
         }
     }
 
-    /// Gives `host` an empty disk. A member that it had never runs again.
-    fn seat_anew(&mut self, host: u64, kind: &'static str) {
-        let id = self.next_id;
-        self.next_id += 1;
-        self.record.note(kind, &[host, id]);
+    /// Gives `host` the disk of member `id`, and stops the member that it had.
+    pub(super) fn seat(&mut self, host: u64, id: u64) {
         if let Some(former) = self.managed.occupants.insert(host, id) {
             let is_silent = self.random.chance(500);
             self.crash(former, Loss::Drop, is_silent, 1);
@@ -168,6 +165,14 @@ impl World {
                 .and_modify(|it| (it.is_lost, it.is_removed) = (true, true));
         }
         self.network.assign(host, id);
+    }
+
+    /// Gives `host` an empty disk.
+    pub(super) fn seat_anew(&mut self, host: u64, kind: &'static str) {
+        let id = self.next_id;
+        self.next_id += 1;
+        self.record.note(kind, &[host, id]);
+        self.seat(host, id);
         let mut member =
             SimulatedMember::new(id, Vec::new(), self.around.clone(), self.random.fork());
         member.seat = Some(Seat::new(host, self.managed.occupants.len() as u64));
@@ -189,6 +194,16 @@ impl World {
         }
     }
 
+    /// The first host loses its disk, and still lists only itself, as before the cluster grew.
+    fn wipe_with_outdated_list(&mut self) {
+        let id = self.next_id;
+        self.seat_anew(1, "wipe-outdated-list");
+        self.members
+            .entry(id)
+            .and_modify(|it| it.seat = Some(Seat::new(1, 1)));
+        self.run_until(self.record.now() + RESTRAINT, |_| false);
+    }
+
     /// Ends a run: all disks but one are lost, and the empty members must wait, whether or not they
     /// reach the last one. Once that is lost too, they must found a cluster.
     pub(super) fn lose_all_disks(&mut self) {
@@ -196,6 +211,9 @@ impl World {
         let Some((last, last_host)) = staying.last().map(|(it, seat)| (it.id, seat.host)) else {
             return;
         };
+        if last_host != 1 && self.staying().contains(&self.managed.occupants[&1]) {
+            self.wipe_with_outdated_list();
+        }
         for host in (1..=self.managed.occupants.len() as u64).filter(|it| *it != last_host) {
             self.seat_anew(host, "wipe-majority");
         }

@@ -29,21 +29,30 @@ use super::seat::{Applying, Seat};
 use super::stepped::SteppedRuntime;
 use super::surroundings::Surroundings;
 
+/// Draws the time that an operation of a disk takes.
+type Delay = Arc<dyn Fn() -> Duration + Send + Sync>;
+
 /// A member and what is its own.
 pub(super) struct SimulatedMember {
     pub(super) id: u64,
-    around: Surroundings,
+    /// Differs from `id`, which names the machine, only on a clone.
+    pub(super) raft_id: u64,
+    pub(super) around: Surroundings,
     /// The first membership; empty for one that joins.
-    founders: Vec<Member>,
+    pub(super) founders: Vec<Member>,
     /// What it tells its peers that it was founded with.
     pub(super) origin: Origin,
     pub(super) storage: FaultyStorage,
     /// The state, on the same disk.
-    state: SimulatedDisk,
+    pub(super) state: SimulatedDisk,
     pub(super) pace: Pace,
     random: Random,
     /// What its clock shows, microseconds.
     shows: u64,
+    /// Milliseconds by which its wall clock is ahead of the true time, in a run with accidents.
+    pub(super) wall_offset: i64,
+    /// It starts with `--force-new-cluster`.
+    pub(super) is_forced: bool,
     dies_at: Option<u64>,
     /// Why it did not start.
     failed: Option<StopReason>,
@@ -112,6 +121,9 @@ impl SimulatedMember {
             pace: Pace::default(),
             random,
             shows: 0,
+            raft_id: id,
+            wall_offset: 0,
+            is_forced: false,
             dies_at: None,
             failed: None,
             process: None,
@@ -130,9 +142,20 @@ impl SimulatedMember {
     }
 
     fn config(&self) -> Result<ServerConfig, String> {
-        let flags = self.seat.as_ref().map(Seat::flags);
-        self.around
-            .server_config(self.id, flags.unwrap_or_default())
+        let flags = match (&self.seat, self.is_forced) {
+            (seat, true) => {
+                let host = seat.as_ref().map_or(self.id, |seat| seat.host);
+                vec!["--force-new-cluster".to_owned(), format!("--name=m{host}")]
+            }
+            (Some(seat), false) => seat.flags(),
+(None, false) => vec![format!("--name=m{}", self.id)],
+        };
+        self.around.server_config(self.raft_id, flags)
+    }
+
+    /// A managed cluster may remove it although it has its disk.
+    pub(super) fn expect_removal(&mut self) {
+        self.seat.iter_mut().for_each(|it| it.is_leaving = true);
     }
 
     pub(super) fn take_decision(&mut self) -> Option<Enrolment> {
@@ -143,6 +166,13 @@ impl SimulatedMember {
     pub(super) fn last_index(&self) -> u64 {
         let last = self.process.as_ref().and_then(|it| it.log.last());
         last.map_or(0, |it| it.index)
+    }
+
+    /// The end of the durable part of its log, while it runs.
+    pub(super) fn synced_index(&self) -> u64 {
+        self.process
+            .as_ref()
+            .map_or(0, |it| it.log.durable().index())
     }
 
     /// Starts it on what its disk holds.
@@ -194,13 +224,7 @@ impl SimulatedMember {
             });
         }
         let delay = self.delay();
-        let mut config = around.raft_config(id, self.founders.clone(), Arc::clone(&delay));
-        config.origin = self.origin.clone();
-        if let Some(enrolment) = self.seat.as_ref().and_then(|seat| seat.enrolment.clone()) {
-            // The cluster keeps the fixed id by which the archive's checks know it.
-            config.members = enrolment.founders;
-            config.origin.fingerprint = enrolment.origin;
-        }
+        let mut config = self.raft_config(Arc::clone(&delay));
         let waiting = Arc::new(tokio::sync::Notify::new());
         let wake = Arc::clone(&waiting);
         let opened = LogStore::open_pumped(storage, &config, move || wake.notify_one());
@@ -216,23 +240,10 @@ impl SimulatedMember {
         let random = Arc::new(Mutex::new(self.random.fork()));
         let (pace, record) = (self.pace.clone(), around.record.clone());
         tasks.spawn(disk::work(id, pump.clone(), waiting, pace, random, record));
-        let eye = Eye {
-            member: id,
-            oracle: around.oracle.clone(),
-            archive: around.archive.clone(),
-        };
-        let ground = Ground {
-            config: self.config()?,
-            raft: config,
-            log: log.clone(),
-            transport: Arc::new(around.network.join(id)),
-            backend: self.backend(&log, pump, delay),
-            limits: Box::new(around.limits()),
-            metrics: Arc::clone(&around.metrics),
-            observer: Arc::new(eye),
-        };
+        let ground = self.ground(config, &log, pump, delay)?;
         let source = around.dialer.get().map(|dialer| dialer.source());
         let target = around.archive.map(|archive| archive.target.clone());
+        let target = target.or_else(|| around.site?.target(id));
         let started = Arc::new(Mutex::new(None));
         let result = Arc::clone(&started);
         tasks.spawn(async move {
@@ -249,19 +260,55 @@ impl SimulatedMember {
         })
     }
 
+    pub(super) fn raft_config(&self, delay: Delay) -> quoin_raft::Config {
+        let mut config = self
+            .around
+            .raft_config(self.raft_id, self.founders.clone(), delay);
+        config.origin = self.origin.clone();
+        if let Some(enrolment) = self.seat.as_ref().and_then(|seat| seat.enrolment.clone()) {
+            // The cluster keeps the fixed id by which the archive's checks know it.
+            config.members = enrolment.founders;
+            config.origin.fingerprint = enrolment.origin;
+        }
+        config
+    }
+
+    /// Also connects it to the network.
+    pub(super) fn ground(
+        &self,
+        raft: quoin_raft::Config,
+        log: &LogStore,
+        pump: Pump,
+        delay: Delay,
+    ) -> Result<Ground, String> {
+        let (id, around) = (self.id, &self.around);
+        Ok(Ground {
+            config: self.config()?,
+            raft,
+            log: log.clone(),
+            transport: Arc::new(around.network.join(id)),
+            backend: self.backend(log, pump, delay),
+            limits: Box::new(around.limits()),
+            metrics: Arc::clone(&around.metrics),
+            observer: match &around.site {
+                Some(site) => site.observer(id),
+                None => Arc::new(Eye {
+                    member: id,
+                    oracle: around.oracle.clone(),
+                    archive: around.archive.clone(),
+                }),
+            },
+        })
+    }
+
     /// How long the disk takes, each time anew.
-    fn delay(&mut self) -> Arc<dyn Fn() -> Duration + Send + Sync> {
+    fn delay(&mut self) -> Delay {
         let (pace, record) = (self.pace.clone(), self.around.record.clone());
         let random = Mutex::new(self.random.fork());
         Arc::new(move || pace.draw(record.now(), &mut random.lock()))
     }
 
-    fn backend(
-        &self,
-        log: &LogStore,
-        pump: Pump,
-        delay: Arc<dyn Fn() -> Duration + Send + Sync>,
-    ) -> backend::Ground {
+    fn backend(&self, log: &LogStore, pump: Pump, delay: Delay) -> backend::Ground {
         let durable = log.durable();
         backend::Ground {
             disk: self.state.clone(),
@@ -320,6 +367,9 @@ impl SimulatedMember {
         };
         self.shows += u64::try_from(time.as_micros()).unwrap_or(0);
         process::set_now(self.shows);
+        if self.around.site.is_some() {
+            process::set_wall(self.around.record.now().cast_signed() + self.wall_offset);
+        }
         let has_run = run(runtime);
         if let Some(process) = &self.process {
             self.durable_index = self.durable_index.max(process.log.durable().index());
@@ -488,7 +538,7 @@ fn why(error: &StartError) -> StopReason {
 }
 
 /// The same disk once more.
-fn copy(disk: &FaultyStorage) -> FaultyStorage {
+pub(super) fn copy(disk: &FaultyStorage) -> FaultyStorage {
     let copy = FaultyStorage::new(0);
     for (path, content) in disk.files() {
         copy.overwrite(&path, &content);

@@ -13,6 +13,7 @@
 //! whose commit is atomic in the others. Outside: gRPC and its connections, TCP itself,
 //! sled, and the threads of log and checkpoints, which pumps stand for.
 
+mod accident;
 mod apart;
 mod archive;
 mod asking;
@@ -24,7 +25,9 @@ mod disk;
 mod failover;
 mod field;
 mod foreign;
+mod histories;
 mod hosts;
+mod image;
 mod judge;
 mod leases;
 mod ledger;
@@ -155,6 +158,9 @@ pub fn run(seed: u64, settings: &Settings) -> std::io::Result<Outcome> {
     Ok(match settings.situation.or(drawn) {
         Some(situation) if Situation::OF_A_PAIR.contains(&situation) => {
             pair::Pair::new(seed, settings, situation)?.run(settings)
+        }
+        Some(first) if Situation::ACCIDENTS.contains(&first) => {
+            accident::run(seed, settings, first)?
         }
         situation => {
             let settings = &Settings {

@@ -6,7 +6,7 @@
 //! system.
 
 use std::io::Write as _;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -18,6 +18,7 @@ static IS_SIMULATED: AtomicBool = AtomicBool::new(false);
 static HAS_ENTROPY: AtomicBool = AtomicBool::new(false);
 static ENTROPY: AtomicU64 = AtomicU64::new(0);
 static NOW: AtomicU64 = AtomicU64::new(0);
+static WALL_OFFSET: AtomicI64 = AtomicI64::new(0);
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
 /// From now on the process has no time and no entropy but those of the seed, and
@@ -56,7 +57,7 @@ pub fn fill(bytes: &mut [u8]) -> bool {
     true
 }
 
-/// The time on every clock; `None` outside of a simulation.
+/// The time on the monotonic clocks; `None` outside of a simulation.
 pub fn time() -> Option<Duration> {
     if !IS_SIMULATED.load(Ordering::Relaxed) {
         return None;
@@ -64,9 +65,24 @@ pub fn time() -> Option<Duration> {
     Some(EPOCH + Duration::from_micros(NOW.load(Ordering::Relaxed)))
 }
 
+/// The time on the wall clock; `None` outside of a simulation.
+pub fn wall_time() -> Option<Duration> {
+    let monotonic = u64::try_from(time()?.as_micros()).ok()?;
+    Some(Duration::from_micros(
+        monotonic.saturating_add_signed(WALL_OFFSET.load(Ordering::Relaxed)),
+    ))
+}
+
+/// Sets the wall clock alone, in milliseconds since the start, until the next [`set_now`].
+pub(super) fn set_wall(milliseconds: i64) {
+    let monotonic = NOW.load(Ordering::Relaxed).cast_signed();
+    WALL_OFFSET.store(milliseconds * 1000 - monotonic, Ordering::Relaxed);
+}
+
 /// What clocks show, in microseconds since the start: each member has its own.
 pub(super) fn set_now(microseconds: u64) {
     NOW.store(microseconds, Ordering::Relaxed);
+    WALL_OFFSET.store(0, Ordering::Relaxed);
 }
 
 /// The first panic.
@@ -83,4 +99,5 @@ pub fn cpu_time() -> Duration {
 }
 
 /// Where simulated clocks begin.
-const EPOCH: Duration = Duration::from_secs(1_700_000_000);
+const EPOCH: Duration = Duration::from_millis(EPOCH_MS.unsigned_abs());
+pub(super) const EPOCH_MS: i64 = 1_700_000_000_000;

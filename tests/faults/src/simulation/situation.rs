@@ -37,6 +37,26 @@ pub enum Situation {
     MoveFromEtcd,
     /// The members manage their membership, and lose their disks.
     Managed,
+    /// One volume, a quorum or all return from disk snapshots.
+    RolledBackVolumes,
+    /// A copy of a member's machine starts on the same network.
+    ClonedMember,
+    /// A copy of the cluster's machines starts on another network, with the same archive.
+    ClonedCluster,
+    /// One volume or all are missing at a start, and are mounted later.
+    LateVolume,
+    /// A member is started with --force-new-cluster, and the others return.
+    ForcedCluster,
+    /// A drill or an empty cluster uses the same archive.
+    SecondCluster,
+    /// All volumes are lost, and the cluster restores itself.
+    LostDisks,
+    /// Wall clocks are wrong by ten minutes to a year, and are corrected.
+    ClockJumps,
+    /// The archive's listings are empty or incomplete.
+    ShortListings,
+    /// The archive's directory is empty for a while.
+    LateArchive,
 }
 
 impl Situation {
@@ -53,9 +73,27 @@ impl Situation {
     /// Those with two clusters (`pair`).
     pub const OF_A_PAIR: [Self; 3] = [Self::Standby, Self::Promotion, Self::MoveFromEtcd];
 
-    /// Five seeds of 13 have one of those, or are managed, without the setting.
+    /// An operator's accidents (`accident`).
+    pub const ACCIDENTS: [Self; 10] = [
+        Self::RolledBackVolumes,
+        Self::ClonedMember,
+        Self::ClonedCluster,
+        Self::LateVolume,
+        Self::ForcedCluster,
+        Self::SecondCluster,
+        Self::LostDisks,
+        Self::ClockJumps,
+        Self::ShortListings,
+        Self::LateArchive,
+    ];
+
+    /// Seven seeds of 13 have one of those, or are managed, without the setting.
     pub(super) fn of_seed(seed: u64) -> Option<Self> {
         match seed % 13 {
+            0 | 2 => {
+                let turn = seed / 13 * 2 + seed % 13 / 2;
+                Some(Self::ACCIDENTS[turn as usize % Self::ACCIDENTS.len()])
+            }
             6 | 12 => Some(Self::Managed),
             8 => Some(Self::Standby),
             10 => Some(Self::Promotion),

@@ -11,13 +11,14 @@ use quoin_server::encryption::{KeyFile, Keyring};
 use quoin_server::telemetry::metrics::Metrics;
 
 use super::archive::SimulatedArchive;
+use super::histories::Site;
 use super::hosts::Hosts;
 use super::link::Dialer;
 use super::network::{Network, Weather};
 use super::oracle::Oracle;
 use super::random::Random;
 use super::record::Record;
-use super::{CLUSTER_ID, Plant, Settings, process};
+use super::{CLUSTER_ID, Plant, Settings, Situation, process};
 
 /// What all members share.
 #[derive(Clone)]
@@ -32,6 +33,9 @@ pub(super) struct Surroundings {
     /// Encrypts every member's log and state.
     pub(super) cipher: Option<Arc<dyn Cipher>>,
     pub(super) archive: Option<Arc<SimulatedArchive>>,
+    /// In a run with accidents.
+    pub(super) site: Option<Site>,
+    pub(super) cluster_id: u64,
     /// Once it is set, members start with `--follow`.
     pub(super) dialer: Arc<OnceLock<Arc<Dialer>>>,
     /// The members differ in their leader priority.
@@ -78,8 +82,15 @@ impl Surroundings {
             around.cipher = Some(Arc::new(Keyring::new(&KeyFile::ephemeral())));
             record.count("encrypted");
         }
+        let has_accident = settings
+            .situation
+            .is_some_and(|it| Situation::ACCIDENTS.contains(&it));
         // Outside a process that simulates, the archive's work would run on real threads.
-        if (3..7).contains(&(seed % ARCHIVED_SEEDS)) && is_alone && process::time().is_some() {
+        if (3..7).contains(&(seed % ARCHIVED_SEEDS))
+            && is_alone
+            && !has_accident
+            && process::time().is_some()
+        {
             let archive = SimulatedArchive::draw(seed, record);
             if settings.is_calm {
                 archive.heal();
@@ -113,6 +124,8 @@ impl Surroundings {
             false => SimulatedEngine::Memory,
         };
         Ok(Self {
+            cluster_id: CLUSTER_ID + oracle.side as u64,
+            site: None,
             record,
             oracle,
             network,
@@ -157,8 +170,7 @@ impl Surroundings {
         let mut wal = WalConfig::new(PathBuf::from("/wal"));
         wal.segment_bytes = self.sizes.segment_bytes;
         wal.cipher = self.cipher.clone();
-        let cluster_id = CLUSTER_ID + self.oracle.side as u64;
-        let mut config = quoin_raft::Config::new(id, cluster_id, founders, wal);
+        let mut config = quoin_raft::Config::new(id, self.cluster_id, founders, wal);
         config.snapshot_count = self.sizes.snapshot_count;
         config.kept_entries_count = self.sizes.kept_entries_count;
         if self.keeps_few_bytes() {
@@ -189,6 +201,7 @@ impl Surroundings {
             ));
         }
         flags.extend(self.archive.iter().flat_map(|it| it.flags.clone()));
+        flags.extend(self.site.iter().flat_map(Site::flags));
         flags.extend(more);
         match config::load(&flags, &[]) {
             Ok(loaded) => Ok(loaded.config),

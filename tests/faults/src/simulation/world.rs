@@ -353,7 +353,7 @@ impl World {
     }
 
     /// A member that stops by itself must have a reason.
-    fn see_who_stopped(&mut self, ran: &[u64]) {
+    pub(super) fn see_who_stopped(&mut self, ran: &[u64]) {
         let stopped = ran.iter().filter(|id| !self.returns.contains_key(id));
         let stopped = stopped.filter_map(|id| Some((*id, self.members.get(id)?.stopped()?)));
         let stopped: Vec<_> = stopped.collect();

@@ -297,3 +297,108 @@ fn managed_members_replace_lost_disks_and_a_second_cluster_is_seen() {
         &["founds a cluster beside"],
     );
 }
+
+/// The accident does no harm in the seed in which the planted `bug` shows its `sign`.
+fn assert_harmless_unless(accident: Situation, bug: &str, first: u64, sign: &str) {
+    let planted = Settings {
+        armed: format!("{bug}=on"),
+        ..calm(accident)
+    };
+    let is_seen = |seed: &u64| {
+        run(*seed, &planted)
+            .violation
+            .is_some_and(|it| it.contains(sign))
+    };
+    let seed = (first..first + 100).find(is_seen).unwrap();
+    assert_eq!(run(seed, &calm(accident)).violation, None, "seed {seed}");
+}
+
+#[test]
+fn rolled_back_volumes_overwrite_no_survivor() {
+    assert_harmless_unless(
+        Situation::RolledBackVolumes,
+        "raft-fork-unnoticed",
+        9,
+        "has overwritten",
+    );
+}
+
+#[test]
+fn a_cloned_member_takes_no_place() {
+    assert_harmless_unless(
+        Situation::ClonedMember,
+        "raft-clone-unnoticed",
+        4,
+        "a clone has served",
+    );
+}
+
+#[test]
+fn a_cloned_cluster_mixes_no_histories() {
+    assert_harmless_unless(
+        Situation::ClonedCluster,
+        "archive-epochs-ignored",
+        8,
+        "mixes histories",
+    );
+}
+
+#[test]
+fn a_forced_cluster_deletes_no_returning_volume() {
+    assert_harmless_unless(
+        Situation::ForcedCluster,
+        "enrol-deletes-without-proof",
+        5,
+        "its cluster lacks",
+    );
+}
+
+#[test]
+fn a_drill_does_not_replace_production() {
+    assert_harmless_unless(
+        Situation::SecondCluster,
+        "archive-owner-ignored",
+        2,
+        "of a drill",
+    );
+}
+
+#[test]
+fn a_slow_clock_restores_no_later_state() {
+    assert_harmless_unless(
+        Situation::ClockJumps,
+        "archive-time-trusts-clock",
+        1,
+        "gives the later",
+    );
+}
+
+#[test]
+fn a_short_listing_expires_nothing() {
+    assert_harmless_unless(
+        Situation::ShortListings,
+        "archive-expires-by-listing",
+        5,
+        "inside the retention",
+    );
+}
+
+#[test]
+fn an_outdated_list_founds_no_second_cluster() {
+    assert_harmless_unless(
+        Situation::Managed,
+        "enrol-ignores-callers",
+        9,
+        "founds a cluster beside",
+    );
+}
+
+#[test]
+fn a_cluster_gets_green_again_after_late_mounts_and_lost_disks() {
+    assert_occur(&["accident-old-data-deleted"], &calm(Situation::LateVolume));
+    assert_occur(&["archive-mounted"], &calm(Situation::LateArchive));
+    let [first, again] = [(); 2].map(|()| run(1, &calm(Situation::LostDisks)));
+    assert_eq!((first.violation, first.hash), (None, again.hash));
+    let has = |kind| first.by_kind.contains_key(kind);
+    assert!(has("accident-restored") && !has("accident-take-over"));
+}

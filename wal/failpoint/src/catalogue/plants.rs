@@ -113,6 +113,22 @@ pub const PLANTS: &[Listed] = &[
         "a read needs a user, but no permission",
     ),
     plant(
+        "raft-fork-unnoticed",
+        "a member follows a leader whose volume was rolled back",
+    ),
+    plant(
+        "raft-clone-unnoticed",
+        "a cloned machine passes for its member",
+    ),
+    plant(
+        "enrol-deletes-without-proof",
+        "a member that has joined again deletes old data that the cluster lacks",
+    ),
+    plant(
+        "enrol-ignores-callers",
+        "an empty member founds a cluster while a live one dials it",
+    ),
+    plant(
         "archive-hold-ignored",
         "compaction removes records that the archive still needs",
     ),

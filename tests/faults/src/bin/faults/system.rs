@@ -50,7 +50,11 @@ pub(crate) unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags
 /// `out` points to a `timespec`, as its callers promise to libc.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn clock_gettime(clock: i32, out: *mut TimeSpec) -> i32 {
-    let (seconds, nanoseconds) = match process::time() {
+    let (seconds, nanoseconds) = match if clock == 0 {
+        process::wall_time()
+    } else {
+        process::time()
+    } {
         Some(time) => parts(time),
         None => {
             let time = system_clock_gettime(match clock {

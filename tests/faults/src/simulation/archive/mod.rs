@@ -12,3 +12,5 @@ mod storage;
 mod truth;
 
 pub(super) use run::SimulatedArchive;
+pub(super) use storage::FailingStorage;
+pub(super) use truth::Checked;

@@ -18,9 +18,9 @@ const TROUBLE_MS_MAX: u64 = 7000;
 
 /// Clones share their objects and faults.
 #[derive(Clone, Debug)]
-pub(super) struct FailingStorage {
+pub(crate) struct FailingStorage {
     /// The objects that are there now.
-    pub(super) present: Memory,
+    pub(crate) present: Memory,
     /// Those, and the deleted ones.
     pub(super) ever: Memory,
     pub(super) state: Arc<Mutex<State>>,
@@ -59,7 +59,7 @@ struct FailingUpload {
 }
 
 impl FailingStorage {
-    pub(super) fn new(record: Record, random: Random) -> Self {
+    pub(crate) fn new(record: Record, random: Random) -> Self {
         let state = State {
             random,
             mode: Mode::Working,
@@ -78,7 +78,7 @@ impl FailingStorage {
     }
 
     /// Changes the mode and lands late objects, when either is due.
-    pub(super) fn step(&self, now: u64) {
+    pub(crate) fn step(&self, now: u64) {
         let mut state = self.state.lock();
         if now >= state.mode_until {
             state.mode_until = now + state.random.between(200, TROUBLE_MS_MAX);
@@ -97,15 +97,32 @@ impl FailingStorage {
     }
 
     /// No later call fails. Objects in flight still land.
-    pub(super) fn heal(&self) {
+    pub(crate) fn heal(&self) {
         let mut state = self.state.lock();
         (state.mode, state.mode_until) = (Mode::Working, u64::MAX);
+    }
+
+    /// Undoes [`Self::heal`].
+    pub(crate) fn relapse(&self) {
+        self.state.lock().mode_until = 0;
+    }
+
+    /// Whether every failed upload has landed.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.state.lock().in_flight.is_empty()
     }
 
     fn store(&self, state: &mut State, name: &str, content: Bytes) {
         let fields = [crc32c::crc32c(name.as_bytes()).into(), content.len() as u64];
         self.record.note("archive-object", &fields);
         self.record.tell(|| format!("stored {name}"));
+        if name == "owner.json" {
+            self.record.tell(|| {
+                String::from_utf8_lossy(&content)
+                    .split_whitespace()
+                    .collect()
+            });
+        }
         for memory in [&self.present, &self.ever] {
             memory
                 .objects

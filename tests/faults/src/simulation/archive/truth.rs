@@ -21,7 +21,7 @@ use quoin_store::{
 use crate::simulation::CLUSTER_ID;
 
 /// The error is a violation.
-pub(super) type Checked<T = ()> = Result<T, Box<dyn Error>>;
+pub(crate) type Checked<T = ()> = Result<T, Box<dyn Error>>;
 
 #[derive(Debug)]
 pub(super) struct Truth {
