@@ -89,12 +89,15 @@ async fn check(
     let (timeline, began) = (chain.timeline.clone(), Instant::now());
     let archived = chain.head.end;
     let read = worker.run(move |worker| {
-        let mut all = Catalog::read_all(&worker.archive.target.storage)?.into_iter();
-        let own = all.find(|it| it.timeline.id() == timeline.id());
+        let all = Catalog::read_all(&worker.archive.target.storage)?;
+        // Until the next look at the owner, no other alert reports such a timeline.
+        let has_new_rival =
+            standing == Standing::Owner && all.iter().any(|it| it.role > Role::Owner);
+        let own = all.into_iter().find(|it| it.timeline.id() == timeline.id());
         let own = own
             .filter(|it| Some(it.end()) >= archived)
             .ok_or(Error::Lost)?;
-        if standing.is_owner() && (own.role != Role::Owner || own.is_distrusted) {
+        if standing.is_owner() && (own.role != Role::Owner || own.is_distrusted || has_new_rival) {
             return Err(Error::NotChosen);
         }
         Ok(worker.read_back(&timeline, |read_back| probe(&own, read_back)))

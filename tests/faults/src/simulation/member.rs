@@ -148,7 +148,7 @@ impl SimulatedMember {
                 vec!["--force-new-cluster".to_owned(), format!("--name=m{host}")]
             }
             (Some(seat), false) => seat.flags(),
-(None, false) => vec![format!("--name=m{}", self.id)],
+            (None, false) => vec![format!("--name=m{}", self.id)],
         };
         self.around.server_config(self.raft_id, flags)
     }
