@@ -239,6 +239,16 @@ async fn expiry_leaves_an_unbroken_span() {
     put_archived(&cluster).await;
     let mut first = files_under(&place.path("works"));
     first.retain(|file| file.extension().is_none_or(|it| it != "json"));
+    // A clone's segment behind a base, where no survey meets it.
+    let name = format!(
+        "{:020}.{:020}_from_0.0_at_20260101T000000.000Z_in_99-{:016}.seg",
+        1, 0, 1
+    );
+    let foreign = place.path(&format!(
+        "works/{}/changes/{name}",
+        place.catalogs()[0].timeline.id()
+    ));
+    fs::write(&foreign, "").unwrap();
     let expired = wait::until("expiry", wait::DEADLINE, async || {
         let revision = put_archived(&cluster).await;
         first
@@ -251,6 +261,7 @@ async fn expiry_leaves_an_unbroken_span() {
     cluster.kill_all().unwrap();
     assert_eq!(place.catalogs()[0].faults(), []);
     assert!(matches!(place.spans()[0][..], [(2.., last)] if last == revision));
+    assert!(foreign.exists());
 }
 
 #[tokio::test]

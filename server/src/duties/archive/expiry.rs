@@ -81,7 +81,9 @@ async fn expire_before(
         else {
             return Ok(None);
         };
-        let obsolete = listed.before(&kept)?;
+        let mut obsolete = listed.before(&kept)?;
+        // The kept base lacks the writes of a clone, whose objects may be their last copy.
+        obsolete.retain(|it| !worker.member.is_foreign(it.point()));
         if !obsolete.is_empty() && known != Some(kept.rank()) {
             worker.read_back(&listed, |read_back| read_back.check(&kept))?;
         }
