@@ -1,7 +1,7 @@
 //! Lower bounds for the ages of bases, from time that leaders have seen pass.
 //!
-//! A name's time and the wall clock can both be wrong by any amount, so expiry uses neither. Time
-//! without a leader does not count, which only keeps objects for longer.
+//! A name's time and the wall clock can both be wrong by any amount, so neither adds to an age.
+//! Time without a leader does not count, which only keeps objects for longer.
 
 use std::time::Duration;
 
@@ -10,6 +10,18 @@ use serde::{Deserialize, Serialize};
 
 /// A base gets a sample once the last sample has this part of the retention, which bounds the list.
 pub(super) const SAMPLES_PER_RETENTION: u32 = 16;
+
+/// A wall clock that gains more than this during one tick has jumped.
+const JUMP_MIN: Duration = Duration::from_secs(10);
+
+/// The part of a timer's `tick` that the wall clock confirms, which has moved by `wall_ms`. A timer
+/// may run fast, and the wall clock may jump.
+pub(super) fn proven_part(tick: Duration, wall_ms: i64) -> Duration {
+    let wall = u64::try_from(wall_ms).ok().map(Duration::from_millis);
+    wall.filter(|it| *it <= tick + JUMP_MIN)
+        .unwrap_or_default()
+        .min(tick)
+}
 
 /// Each base up to a sample's rank has at least its age, in milliseconds. Oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +60,12 @@ mod tests {
     use quoin_store::mvcc::change_set::Position;
 
     use super::*;
+
+    #[test]
+    fn a_tick_counts_only_as_far_as_both_clocks_agree() {
+        let counted = |wall_ms| proven_part(Duration::from_secs(1), wall_ms).as_millis();
+        assert_eq!([700, 1200, -5, 600_000].map(counted), [700, 1000, 0, 0]);
+    }
 
     #[test]
     fn the_horizon_trails_by_the_retention_whatever_the_names_say() {

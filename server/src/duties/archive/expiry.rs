@@ -7,7 +7,7 @@ use quoin_archive::{Cause, Rank, Timeline};
 use quoin_failpoint::planted;
 use tokio::time::sleep;
 
-use super::ages::{Ages, SAMPLES_PER_RETENTION};
+use super::ages::{Ages, SAMPLES_PER_RETENTION, proven_part};
 use super::{error::Error, worker::Worker};
 
 /// The limits of the time between two commits of the ages. A change of leader loses one tick.
@@ -30,9 +30,9 @@ async fn count(worker: &Worker, timeline: &Timeline, retention: Duration, tick: 
         ages.advance(elapsed, worker.settled_chain().await.base.rank(), retention);
         // The next tick commits them again.
         let _ = worker.member.publish(timeline.id(), &ages).await;
+        let began = worker.archive.now();
         sleep(tick).await;
-        // Not measured, because even a monotonic clock jumps when a virtual machine resumes.
-        elapsed = tick;
+        elapsed = proven_part(tick, worker.archive.now().saturating_sub(began));
     }
 }
 
