@@ -23,7 +23,7 @@ use super::applier::Applier;
 use crate::core::Core;
 use crate::error::StopReason;
 use crate::protocol::rpc::AppendRequest;
-use crate::protocol::types::{SnapshotMeta, Vote};
+use crate::protocol::types::{SnapshotMeta, Vote, log_id};
 use crate::snapshot::SnapshotData;
 use crate::state_machine::{SnapshotSink, StateMachine};
 
@@ -92,6 +92,7 @@ async fn move_log<S: StateMachine>(
     let mut server = core.raft.server_metrics();
     loop {
         if let Probe::Absent = probe(core, leader, meta).await? {
+            drop_later_terms(core, leader, meta).await?;
             let snapshot = Snapshot {
                 meta: meta.clone(),
                 snapshot: SnapshotData::Checkpoint,
@@ -111,6 +112,24 @@ async fn move_log<S: StateMachine>(
         });
         leader = elected.await.map_err(|_| "the member stops")?.vote;
     }
+}
+
+/// Truncates the entries of a later term than the snapshot's last, which a deposed leader may have
+/// below that index. They were never committed, and openraft asserts that it purges none.
+async fn drop_later_terms<S: StateMachine>(
+    core: &Core<S>,
+    leader: Vote,
+    meta: &SnapshotMeta,
+) -> Result<(), String> {
+    let mut conflict = meta.clone();
+    while let Some((last, end)) = core.log_store.last_id().zip(conflict.last_log_id)
+        && last > end
+        && last.index < end.index
+    {
+        conflict.last_log_id = Some(log_id(end.leader_id.term, last.index));
+        probe(core, leader, &conflict).await?;
+    }
+    Ok(())
 }
 
 /// Whether the log has the last entry of a snapshot.
