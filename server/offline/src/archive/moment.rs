@@ -71,6 +71,13 @@ fn refine(
             inner.push((position, time));
         }
     })?;
+    // After a clock went back, the name has the time of an earlier position than the segment's end.
+    if inner
+        .iter()
+        .any(|&(position, time)| position < segment.to && time == segment.time)
+    {
+        stamps.retain(|stamp| *stamp != (segment.to, segment.time));
+    }
     stamps.extend(inner);
     stamps.sort_by_key(|(position, _)| *position);
     Ok(())

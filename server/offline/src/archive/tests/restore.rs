@@ -166,6 +166,24 @@ fn a_time_means_the_last_state_known_by_then() {
 }
 
 #[test]
+fn a_name_does_not_date_the_changes_after_a_clock_went_back_in_its_segment() {
+    let mut source = Source::new(false, 1 << 20);
+    source.base();
+    source.put_until(3);
+    source.stamps[2].time -= 600_000;
+    source.segments(source.end);
+    source.segment_until(4);
+    let Err(ArchiveError::Clock(both)) = source.restore(Target::Time(25)) else {
+        panic!("the time is not refused");
+    };
+    assert_eq!((both.earlier, both.later), (2, 3));
+    assert_eq!(
+        source.restore(Target::Time(40)).unwrap().store.revision(),
+        4
+    );
+}
+
+#[test]
 fn the_newest_timeline_is_chosen_only_if_it_continues_the_others() {
     let catalog = |began, first_revision, last_revision| {
         let mut source = Source::new(false, 1 << 20);

@@ -27,7 +27,7 @@ pub(super) struct Source {
     pub(super) end: Position,
     pub(super) head: Head,
     /// Entry `n` has the time `10 * n`.
-    stamps: Vec<Stamp>,
+    pub(super) stamps: Vec<Stamp>,
     directory: TempDir,
 }
 
