@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use quoin_archive::{Cause, Timeline};
+use quoin_archive::{Cause, Head, Timeline};
 use quoin_offline::archive::{Catalog, Probed, Role, probe};
 use tokio::time::{Instant, sleep};
 
@@ -97,6 +97,13 @@ async fn check(
         let own = own
             .filter(|it| Some(it.end()) >= archived)
             .ok_or(Error::Lost)?;
+        // A clone has continued the timeline, and the next round leaves it.
+        if worker
+            .member
+            .is_foreign(own.head.as_ref().and_then(Head::point))
+        {
+            return Err(Error::NotChosen);
+        }
         if standing.is_owner() && (own.role != Role::Owner || own.is_distrusted || has_new_rival) {
             return Err(Error::NotChosen);
         }
