@@ -12,7 +12,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::timeline::is_id;
-use crate::{Error, Storage, Timeline, document};
+use crate::{Error, Head, Storage, Timeline, document};
 
 const NAME: &str = "owner.json";
 
@@ -30,6 +30,9 @@ pub struct Owner {
     pub heir: Option<Heir>,
     /// A timeline with an equal claim. Until an operator decides, the archive has no owner.
     pub contested_by: Option<String>,
+    /// The line before an operator went back to a former owner, in case that was a mistake.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub undone_line: Vec<String>,
 }
 
 /// A cluster that is to own the archive.
@@ -52,7 +55,7 @@ pub struct Heir {
 pub struct Parent {
     /// Its id.
     pub timeline: String,
-    /// The two share no later revision.
+    /// The two have the same history up to this revision.
     pub revision: i64,
 }
 
@@ -64,7 +67,9 @@ impl Owner {
     pub fn read(storage: &dyn Storage) -> Result<Option<Self>, Error> {
         let owner: Option<Self> = document::read(storage, NAME)?;
         // The ids become paths.
-        Ok(owner.filter(|owner| owner.named_timelines().all(is_id)))
+        Ok(owner.filter(|owner| {
+            owner.named_timelines().all(is_id) && owner.undone_line.iter().all(|it| is_id(it))
+        }))
     }
 
     /// Replaces the object.
@@ -84,6 +89,7 @@ impl Owner {
         timeline.outlive_others()?;
         let decided = Self {
             line: self.line,
+            undone_line: self.undone_line,
             ..Self::default()
         };
         decided.write(timeline.storage())
@@ -97,6 +103,19 @@ impl Owner {
             // An operator's choice of the heir also ends a contest.
             self.contested_by.take_if(|_| !heir.is_presumed);
         }
+    }
+
+    /// Drops an heir that presumed the owner lost, if the owner's `head` has later writes.
+    pub fn refute_heir(&mut self, head: Option<&Head>) {
+        let end = head.and_then(|head| head.end).unwrap_or_default();
+        self.heir
+            .take_if(|heir| heir.is_presumed && heir.parent.revision < end.revision);
+    }
+
+    /// Whether the timeline `id` holds the past of another cluster than the one that writes it.
+    pub fn is_past_of_another(&self, id: &str) -> bool {
+        let is_sole_owner = self.timeline() == Some(id) && self.contested_by.is_none();
+        !is_sole_owner && self.line.iter().any(|it| it == id)
     }
 
     /// The last timeline of the line, contested or not.
@@ -129,9 +148,38 @@ impl Owner {
 
     /// If a former owner returns, those that came after it were copies.
     fn extend_line(&mut self, id: &str) {
-        let place = self.line.iter().position(|it| it == id);
-        self.line.truncate(place.unwrap_or(usize::MAX));
+        let place_in = |line: &[String]| line.iter().position(|it| it == id);
+        if place_in(&self.line).is_none() && place_in(&self.undone_line).is_some() {
+            std::mem::swap(&mut self.line, &mut self.undone_line);
+        }
+        if let Some(place) = place_in(&self.line) {
+            if place + 1 < self.line.len() && !self.undone_line.starts_with(&self.line) {
+                self.undone_line.clone_from(&self.line);
+            }
+            self.line.truncate(place);
+        }
         self.line.push(id.to_owned());
         self.line.drain(..self.line.len().saturating_sub(LINE_MAX));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn naming_the_right_owner_after_wrong_ones_restores_its_line() {
+        for (named, line) in [
+            ("abcac", "abc"),
+            ("abcbac", "abc"),
+            ("abcaxc", "abc"),
+            ("axa", "a"),
+        ] {
+            let mut owner = Owner::default();
+            named
+                .chars()
+                .for_each(|id| owner.extend_line(&id.to_string()));
+            assert_eq!(owner.line.concat(), line, "{named}");
+        }
     }
 }

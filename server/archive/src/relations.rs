@@ -70,7 +70,12 @@ impl Timeline {
         }
         let (mut outlived, mut moved) = (self.outlived()?, Vec::new());
         for other in others {
-            let end = other.head()?.and_then(|head| head.end).unwrap_or_default();
+            let end = match other.head() {
+                Ok(Some(head)) => head.end.unwrap_or_default(),
+                Err(error @ Error::Format { .. }) => return Err(error),
+                // The folder may be in cold storage, where its names can still be listed.
+                _ => other.listed_end(outlived.get(other.id()).copied().unwrap_or_default())?,
+            };
             if outlived.get(other.id()) < Some(&end) {
                 outlived.insert(other.id().to_owned(), end);
                 moved.push(other.id().to_owned());
@@ -80,6 +85,12 @@ impl Timeline {
             document::write(self.storage(), &self.document("outlived"), &outlived)?;
         }
         Ok(moved)
+    }
+
+    /// The end of the last object, if that is after `known`.
+    fn listed_end(&self, known: Position) -> Result<Position, Error> {
+        let objects = [self.bases()?, self.segments(known, Position::MAX)?].concat();
+        Ok(objects.iter().map(|it| it.to).fold(known, Position::max))
     }
 
     fn epoch_document(&self, epoch: EpochId) -> String {

@@ -115,3 +115,35 @@ async fn nothing_expires_behind_a_base_that_cannot_be_read_back() {
     site.wait_logged("nothing expires until").await;
     assert_eq!(site.objects("db"), bases);
 }
+
+#[tokio::test]
+async fn a_member_without_the_key_is_red_and_as_the_leader_uploads_no_plain_base() {
+    let mut site = Site::prepare(Options::new(2).flags(crate::support::CALM));
+    site.new_key();
+    let key = format!("--encryption-key-file={}", site.path("new.key").display());
+    site.cluster.set_flags(1, &[&key]).unwrap();
+    site.cluster.start_all().unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    lead(&site, 1).await;
+    site.wait_logged("lacks the leader's key").await;
+    wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
+    let is_sealed = || {
+        site.objects("db")
+            .last()
+            .is_some_and(|it| fs::read(it).unwrap().starts_with(b"quoinenc"))
+    };
+    wait::until_true("a sealed base", wait::DEADLINE, is_sealed)
+        .await
+        .unwrap();
+    lead(&site, 0).await;
+    wait_gauge(&site.cluster, "failures_total", |it| it > 3).await;
+    assert!(is_sealed());
+}
+
+async fn lead(site: &Site, position: usize) {
+    let id = site.cluster.member_id(0, position).await.unwrap();
+    if site.cluster.wait_leader().await.unwrap() != position {
+        let other = site.cluster.url(1 - position);
+        site.run(&format!("--endpoints={other} move-leader {id:x}"), 0);
+    }
+}

@@ -107,10 +107,13 @@ async fn a_drill_while_production_is_down_makes_the_restore_wait_for_an_operator
 
 #[tokio::test]
 async fn a_live_owner_contests_the_unattended_restore_of_a_copy() {
-    let site = production().await;
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
     let mut copy = site.prepare_other(&[MANAGED]);
     start_and_write(&mut copy, "copy").await;
-    let ids = site.wait_roles(&["rival", "owner"]).await;
+    wait_gauge(&copy, "owner", |it| it == 1).await;
+    site.cluster.start_all().unwrap();
+    let ids = site.wait_roles(&["rival", "rival"]).await;
     for cluster in [&site.cluster, &copy] {
         wait_gauge(cluster, "owner", |it| it == 0).await;
     }
@@ -131,7 +134,7 @@ async fn a_restore_to_the_past_that_takes_over_is_what_returns() {
     let mut site = production().await;
     site.write(&["put who mistake"]).await;
     site.restore("--to=2 --take-over").await;
-    site.says("archive list archive", 0, "by revision 2");
+    site.says("archive list archive", 0, "from revision 2");
     site.lose_disk();
     assert_eq!(site.served().await, "production");
 }
@@ -177,13 +180,23 @@ async fn clone_during_an_outage(mut site: Site) {
     site.cluster.kill_all().unwrap();
     start_and_write(&mut clone, "clone").await;
     clone.kill_all().unwrap();
+    let cloned = site.json("archive extract archive a.db");
 
     site.cluster.start_all().unwrap();
     site.cluster.wait_ready().await.unwrap();
     site.wait_archived().await;
-    let ids = site.wait_roles(&["owner", "rival"]).await;
+    let ids = site.wait_roles(&["rival", "rival"]).await;
     wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
-    site.restore(&format!("--timeline={}", ids[1])).await;
+    site.run(
+        &format!("archive take-over archive --timeline={}", ids[1]),
+        0,
+    );
+    let line = format!(
+        "archive extract archive a.db --to={}",
+        cloned["time"].as_str().unwrap()
+    );
+    site.says(&line, 1, "the writes of a clone");
+    site.restore("").await;
     assert_eq!(get(&site.cluster, 0, "first").await.unwrap(), "production");
 }
 
@@ -203,4 +216,76 @@ async fn a_clone_is_noticed_before_the_upgrade_is_finalized() {
     let head = fs::read_to_string(site.head()).unwrap();
     assert!(head.starts_with(r#"{"format":1,"#), "{head}");
     clone_during_an_outage(site).await;
+}
+
+#[tokio::test]
+async fn a_live_owner_drops_an_heir_that_died_between_its_base_and_its_claim() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    let mut copy = site.prepare_other(&[MANAGED]);
+    // The third head is the one after the base.
+    let dies = (
+        "QUOIN_FAILPOINTS",
+        "archive-before-head=2*off->1*kill".to_owned(),
+    );
+    copy.start_member_with(0, &[dies]).unwrap();
+    site.wait_roles(&["former owner", "owner"]).await;
+    site.cluster.start_all().unwrap();
+    site.wait_roles(&["owner", "copy"]).await;
+}
+
+#[tokio::test]
+async fn a_member_whose_restored_volume_is_not_mounted_does_not_inherit() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    let mut heir = site.prepare_other(&[]);
+    let member = heir.founding_flags(0).unwrap().join(" ");
+    site.run(
+        &format!("snapshot restore archive {member} {BUMP} --take-over"),
+        0,
+    );
+    fs::remove_dir_all(&heir.member(0).unwrap().data).unwrap();
+    start_and_write(&mut heir, "empty").await;
+    site.wait_roles(&["owner", "rival"]).await;
+}
+
+#[tokio::test]
+async fn a_former_owner_that_cannot_be_read_does_not_block_the_restore() {
+    let mut site = production().await;
+    site.restore(&format!("{BUMP} --take-over")).await;
+    wait_gauge(&site.cluster, "owner", |it| it == 1).await;
+    let head = site.head();
+    fs::remove_file(&head).unwrap();
+    fs::create_dir(head).unwrap();
+    site.says("archive extract archive a.db --to=2", 1, "may be whole");
+    site.lose_disk();
+    assert_eq!(site.served().await, "production");
+}
+
+#[tokio::test]
+async fn a_former_owner_does_not_expire_the_past_of_the_present_one() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    drill(&site).await;
+    let ids = site.wait_roles(&["owner", "successor"]).await;
+    let oldest = site.objects("db").remove(0);
+    site.run(
+        &format!("archive take-over archive --timeline={}", ids[1]),
+        0,
+    );
+    let flags = ["--archive-retention=100ms", "--archive-base-interval=400ms"];
+    site.cluster.set_flags(0, &flags).unwrap();
+    start_and_write(&mut site.cluster, "former").await;
+    // These bases span many retentions.
+    while wait_gauge(&site.cluster, "bases_total", |_| true).await < 6 {
+        site.write(&["put who former"]).await;
+    }
+    assert!(oldest.exists());
+    site.run(
+        &format!("archive take-over archive --timeline={}", ids[0]),
+        0,
+    );
+    wait::until_true("the expiry", wait::DEADLINE, || !oldest.exists())
+        .await
+        .unwrap();
 }

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use quoin_archive::{Error, Head, Object, Outlived, Owner, Parent, Storage, Timeline, chain};
+use quoin_archive::{
+    Cause, Error, Head, Object, Outlived, Owner, Parent, Storage, Timeline, Unusable, chain,
+};
+use quoin_base::error_chain::error_chain;
 use quoin_failpoint::planted;
 use quoin_store::mvcc::change_set::Position;
 use quoin_store::mvcc::lineage::{Ancestry, Lineage};
@@ -29,6 +32,12 @@ pub struct Catalog {
     pub parent: Option<Parent>,
     /// Set by [`Self::read_all`].
     pub role: Role,
+    /// It is the owner, but a rival has an equal claim.
+    pub is_contested: bool,
+    /// Its cluster left it after this revision, so later ones are a clone's or were rolled back.
+    pub forked_after: Option<i64>,
+    /// The storage lists the folder but does not deliver its head, as in cold storage.
+    pub(super) unreadable: Option<Fault>,
     outlived: Outlived,
 }
 
@@ -49,9 +58,20 @@ impl Catalog {
     pub fn read_all(storage: &Arc<dyn Storage>) -> Result<Vec<Self>, Error> {
         let mut recorded = Owner::read(&**storage)?;
         let owner = recorded.clone().unwrap_or_default();
-        let catalogs = owner.all_timelines(storage)?.into_iter().map(Self::read);
-        let mut catalogs = catalogs.collect::<Result<Vec<_>, _>>()?;
         let claimants = [owner.timeline(), owner.contested_by.as_deref()];
+        let read = |timeline: Timeline| {
+            let id = Some(timeline.id());
+            let is_needed =
+                recorded.is_none() || claimants.contains(&id) || owner.heir_timeline() == id;
+            match Self::read(timeline.clone()) {
+                Err(error @ Error::Storage { .. }) if !is_needed => {
+                    Self::unreadable(timeline, error)
+                }
+                read => read,
+            }
+        };
+        let catalogs = owner.all_timelines(storage)?.into_iter().map(read);
+        let mut catalogs = catalogs.collect::<Result<Vec<_>, _>>()?;
         catalogs.retain(|it| {
             it.end() > Position::default() && !it.awaits_first_base()
                 || claimants.contains(&Some(it.timeline.id()))
@@ -81,25 +101,53 @@ impl Catalog {
         }
     }
 
-    fn list(timeline: Timeline) -> Result<Self, Error> {
-        // A leader writes segments, a base that they reach, and the head in this order.
-        let (head, bases) = (timeline.head()?, timeline.bases()?);
+    /// The names alone, which show whether the owner has outlived the timeline.
+    fn unreadable(timeline: Timeline, error: Error) -> Result<Self, Error> {
+        let (name, cause, reason) = (
+            timeline.id().to_owned(),
+            Cause::Storage,
+            error_chain(&error),
+        );
+        let mut catalog = Self::of_names(timeline, None)?;
+        catalog.unreadable = Some(Fault::Damaged(Unusable {
+            name,
+            cause,
+            reason,
+        }));
+        if catalog.bases.is_empty() {
+            Err(error)
+        } else {
+            Ok(catalog)
+        }
+    }
+
+    fn of_names(timeline: Timeline, head: Option<Head>) -> Result<Self, Error> {
+        let bases = timeline.bases()?;
         // Segments before both the start and the oldest base are being expired.
         let start = head.as_ref().and_then(|head| head.start);
         let start = start.min(bases.first().map(|base| base.to));
-        let mut catalog = Self {
+        Ok(Self {
             segments: timeline.segments(start.unwrap_or_default(), Position::MAX)?,
             is_distrusted: timeline.is_distrusted()?,
-            parent: timeline.parent()?,
-            outlived: timeline.outlived()?,
+            parent: None,
+            outlived: Outlived::new(),
             timeline,
             head,
             bases,
             foreign_count: 0,
             role: Role::Rival,
-        };
+            is_contested: false,
+            forked_after: None,
+            unreadable: None,
+        })
+    }
+
+    fn list(timeline: Timeline) -> Result<Self, Error> {
+        // A leader writes segments, a base that they reach, and the head in this order.
+        let mut catalog = Self::of_names(timeline.clone(), timeline.head()?)?;
+        (catalog.parent, catalog.outlived) = (timeline.parent()?, timeline.outlived()?);
         let (lineage, count) = (catalog.lineage()?, catalog.objects().count());
-        // A leader checked the objects of epochs that the list has dropped, before it continued them.
+        // A leader checked the objects of epochs that the list has dropped, and continued them.
         catalog.retain(|object| {
             let ancestry = object.point().map(|it| lineage.ancestry(Position::MAX, it));
             !matches!(ancestry, Some(Ancestry::Ahead | Ancestry::Forked { .. }))
@@ -142,7 +190,13 @@ impl Catalog {
     /// seen `other`.
     pub(super) fn has_outlived(&self, other: &Self) -> Option<bool> {
         let seen = self.outlived.get(other.timeline.id())?;
-        Some(Some(*seen) >= other.head.as_ref().and_then(|head| head.end))
+        Some(
+            Some(*seen)
+                >= other
+                    .head
+                    .as_ref()
+                    .map_or(Some(other.end()), |head| head.end),
+        )
     }
 
     /// The cluster's revision when it began the timeline; 0 without the head.
@@ -228,8 +282,10 @@ impl Catalog {
     }
 
     pub(super) fn missing_head(&self) -> Option<Fault> {
-        self.head
-            .is_none()
-            .then(|| Fault::NoHead(self.timeline.head_name()))
+        self.head.is_none().then(|| {
+            self.unreadable
+                .clone()
+                .unwrap_or(Fault::NoHead(self.timeline.head_name()))
+        })
     }
 }

@@ -46,9 +46,19 @@ pub fn choose(
     let is_line = !has_owner && !line_of(catalogs.iter()).is_empty();
     catalogs.sort_by_key(|it| (it.role, it.end().revision, it.first_revision()));
     let last = catalogs.pop().ok_or(ArchiveError::Empty)?;
+    let is_parent = |older: &Catalog| {
+        last.parent
+            .as_ref()
+            .is_some_and(|it| it.timeline == older.timeline.id())
+    };
     let replaces = |older: &Catalog| match target {
+        Target::Revision(revision) if Some(revision) <= older.forked_after && is_parent(older) => {
+            true
+        }
         _ if last.role == Role::Rival => is_line && target != Target::Latest,
         Target::Latest => true,
+        // The operator has preferred `last` to the other branch.
+        _ if older.forked_after.is_some() && may_have(&last, target) => true,
         Target::Time(time) => {
             older.objects().max().is_none_or(|it| it.time <= time) || !may_have(older, target)
         }

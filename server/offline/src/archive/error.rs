@@ -38,6 +38,17 @@ pub enum ArchiveError {
          archive list`, and choose with --timeline: {}", .0.join(", ")
     )]
     Ambiguous(Vec<String>),
+    /// The target lies in the branch that the cluster has left.
+    #[error(
+        "after revision {revision}, timeline {timeline} has the writes of a clone, or writes that \
+         were rolled back; ask for that revision, or for those writes with --timeline={timeline}"
+    )]
+    OtherBranch {
+        /// The timeline that has the target.
+        timeline: String,
+        /// The last revision that both branches are known to share.
+        revision: i64,
+    },
     /// A time could mean either of two revisions.
     #[error("{0}")]
     Clock(quoin_base::wall_time::Ambiguous<i64>),

@@ -66,16 +66,19 @@ impl History {
     pub fn find(storage: Arc<dyn Storage>) -> Result<Option<Self>, FoundingError> {
         let owner = Owner::read(&*storage)?.unwrap_or_default();
         let mut last_start = owner.heir.as_ref().map_or(0, |heir| heir.first_revision);
-        let timelines = owner.all_timelines(&storage)?;
-        for timeline in &timelines {
-            last_start = last_start.max(timeline.head()?.map_or(0, |it| it.first_revision));
-        }
         let mut catalogs = Catalog::read_all(&storage)?;
         if catalogs.is_empty() {
             // An archive of 0.7.1 names no owner, and one short listing must not hide it.
             catalogs = Catalog::read_all(&storage)?;
         }
-        let ends = catalogs.iter().map(|it| it.end().revision);
+        for timeline in owner.all_timelines(&storage)? {
+            if catalogs.iter().all(|it| it.timeline.id() != timeline.id()) {
+                last_start = last_start.max(timeline.head()?.map_or(0, |it| it.first_revision));
+            }
+        }
+        let ends = catalogs
+            .iter()
+            .map(|it| it.end().revision.max(it.first_revision()));
         let last_revision = ends.fold(last_start, i64::max);
         let id = |catalog: Catalog| catalog.timeline.id().to_owned();
         match choose(catalogs, None, Target::Latest) {

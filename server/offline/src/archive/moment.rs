@@ -21,11 +21,12 @@ pub(super) fn position_at(
     objects.extend(&listed.segments);
     objects.sort_by_key(|it| (it.to, it.time));
     let mut stamps = Vec::from_iter(objects.iter().map(|it| (it.to, it.time)));
+    // The shortest, because one that was uploaded again has coarser stamps.
     let next_segment = |after| {
         usable
             .segments
             .iter()
-            .rfind(|it| it.from <= after && after < it.to)
+            .find(|it| it.from <= after && after < it.to)
     };
 
     // A name has only the latest stamp, so the segments on both sides of `time` are read.

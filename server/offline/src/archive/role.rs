@@ -26,6 +26,11 @@ pub(super) fn assign(catalogs: &mut [Catalog], recorded: Option<Owner>) {
     let mut owner = recorded.unwrap_or_else(|| presume_owner(catalogs));
     let find = |id: Option<&str>| catalogs.iter().find(|it| Some(it.timeline.id()) == id);
     let witness = find(owner.timeline());
+    owner.refute_heir(
+        witness
+            .filter(|it| !it.is_distrusted)
+            .and_then(|it| it.head.as_ref()),
+    );
     // The heir's leader may have died between its first base and its claim.
     if find(owner.heir_timeline()).is_some() {
         owner.inherit();
@@ -46,12 +51,27 @@ pub(super) fn assign(catalogs: &mut [Catalog], recorded: Option<Owner>) {
     let roles = Vec::from_iter(catalogs.iter().map(role_of));
     for (catalog, role) in catalogs.iter_mut().zip(roles) {
         catalog.role = role;
+        catalog.is_contested = role == Role::Owner && owner.contested_by.is_some();
+    }
+    for place in 0..catalogs.len() {
+        catalogs[place].forked_after = fork_in(&catalogs[place], catalogs);
     }
     let current = catalogs.iter().filter(|it| it.role >= Role::Owner);
     if line_of(current).last().map(|it| it.role) != Some(Role::Successor) {
         let successors = catalogs.iter_mut().filter(|it| it.role == Role::Successor);
         successors.for_each(|it| it.role = Role::Rival);
     }
+}
+
+/// The revision after which a later timeline of the same cluster has left `catalog`.
+fn fork_in(catalog: &Catalog, all: &[Catalog]) -> Option<i64> {
+    let cluster_id = |it: &Catalog| it.head.as_ref().map(|head| head.cluster_id);
+    let later = all
+        .iter()
+        .filter(|it| it.role > catalog.role && cluster_id(it) == cluster_id(catalog));
+    let parents = later.filter_map(|it| it.parent.as_ref());
+    let forks = parents.filter(|it| it.timeline == catalog.timeline.id());
+    forks.map(|it| it.revision).min()
 }
 
 /// The owner of an archive that records none: the timeline that continues all others.

@@ -27,6 +27,13 @@ impl Route {
         reader: &Reader,
         target: Target,
     ) -> Result<Self, ArchiveError> {
+        if let Some(fault) = listed.unreadable.clone() {
+            // Without its lineage, the objects could be of two histories.
+            return Err(ArchiveError::Unreachable {
+                faults: vec![fault],
+                reachable: None,
+            });
+        }
         let (goal, doubt) = match target {
             Target::Latest => (listed.end(), listed.missing_head()),
             Target::Revision(revision) => (first_position_of(usable, revision), None),
@@ -55,7 +62,19 @@ impl Route {
         doubt: Option<Fault>,
     ) -> Option<Self> {
         let base = *usable.bases.iter().rfind(|base| base.to <= goal)?;
-        let segments = chain(&usable.segments, base.to, goal);
+        // A long segment that was uploaded again may know the rows only at its end. So the route
+        // ends with the shortest segment that has the goal, if it can.
+        let shortest = usable
+            .segments
+            .iter()
+            .find(|it| it.from < goal && goal <= it.to);
+        let count = usable
+            .segments
+            .partition_point(|it| Some(it.to) <= shortest.map(|it| it.to));
+        let mut segments = chain(&usable.segments[..count], base.to, goal);
+        if segments.last().unwrap_or(&base).to < goal {
+            segments = chain(&usable.segments, base.to, goal);
+        }
         let end = goal.min(segments.last().unwrap_or(&base).to);
         let hole = || listed.fault_after(end).unwrap_or(Fault::Ends(end.revision));
         let shortfall = (end < goal).then(hole).or(doubt);

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quoin_archive::Stamp;
-use quoin_base::wall_time::{ERROR_MAX, JumpDetector};
+use quoin_base::wall_time::JumpDetector;
 use quoin_store::mvcc::change_set::Position;
 use tokio::time::Instant;
 
@@ -51,10 +51,8 @@ impl Backlog {
 
     /// Replaces this member's stamps, which are late if it was down or behind, by the leaders' time
     /// marks as far as those reach.
-    pub(super) fn adopt(&mut self, mut marks: Vec<Stamp>, now: i64) {
-        marks.retain(|mark| mark.time.abs_diff(now) <= ERROR_MAX.unsigned_abs());
-        marks.sort();
-        marks.dedup_by_key(|mark| mark.position);
+    pub(super) fn adopt(&mut self, marks: Vec<Stamp>, now: i64) {
+        debug_assert!(marks.is_sorted());
         let mut own = std::mem::take(&mut self.stamps).into_iter().peekable();
         for mark in marks {
             let age = Duration::from_millis((now - mark.time).max(0).unsigned_abs());
@@ -103,7 +101,7 @@ mod tests {
     #[test]
     fn a_position_keeps_the_earliest_time_known() {
         let mut backlog = observed([(2, 50), (9, 60), (9, 70)]);
-        backlog.adopt([(5, 20), (1, 10)].map(stamp).to_vec(), 80);
+        backlog.adopt([(1, 10), (5, 20)].map(stamp).to_vec(), 80);
         backlog.trim(Position::of_revision(1));
         assert_eq!(backlog.stamps(), [(5, 20), (9, 60)].map(stamp));
     }

@@ -73,6 +73,7 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
             }
             ended = Instant::now();
         }
+        checked.key = archive.key().map(|key| key.id());
         // The next tick commits it again, also if a deposed leader's note arrives late.
         let _ = member.publish(timeline.id(), &checked).await;
         sleep(archive.tick()).await;
@@ -110,6 +111,9 @@ async fn check(
         Ok(worker.read_back(&timeline, |read_back| probe(&own, read_back)))
     });
     let probed = read.await?;
+    // A leader without a key would replace an encrypted base by a plain one.
+    let is_sealed = probed.unusable.iter().any(|it| it.cause == Cause::Key);
+    let failures_count = failures_count.filter(|_| !is_sealed || worker.archive.key().is_some());
     if let Some(repair) = failures_count.and_then(|count| repair_for(&probed, chain, count)) {
         worker.requests.lock().repair = Some((chain.base.rank(), repair));
         worker.archive.wake.notify_one();

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use quoin_archive::{Cause, Rank, Timeline};
+use quoin_archive::{Cause, Owner, Rank, Timeline};
 use quoin_failpoint::planted;
 use tokio::time::sleep;
 
 use super::ages::{Ages, SAMPLES_PER_RETENTION, proven_part};
-use super::{error::Error, worker::Worker};
+use super::{error::Error, ownership, worker::Worker};
 
 /// The limits of the time between two commits of the ages. A change of leader loses one tick.
 const TICKS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(120));
@@ -38,6 +38,8 @@ async fn count(worker: &Worker, timeline: &Timeline, retention: Duration, tick: 
 
 async fn expire(worker: &Worker, timeline: &Timeline, retention: Duration, tick: Duration) {
     let (mut done, mut proven) = (None, None);
+    // If this is a clone with a shorter retention, the original needs time to contest the timeline.
+    sleep(ownership::period(worker)).await;
     loop {
         let mut horizon = worker.member.note::<Ages>(timeline.id()).horizon(retention);
         if planted!("archive-expires-by-listing") {
@@ -48,8 +50,11 @@ async fn expire(worker: &Worker, timeline: &Timeline, retention: Duration, tick:
         if let Some(horizon) = horizon.filter(|_| horizon > done) {
             match expire_before(worker, timeline, horizon, &mut proven).await {
                 Ok(()) => done = Some(horizon),
+                // The cluster alerts already, and an operator may return the timeline to it.
+                Err(Error::NotChosen) => {}
                 Err(Error::Unusable(base)) if matches!(base.cause, Cause::Key | Cause::Content) => {
-                    tracing::warn!(error = %base, "nothing expires until a later base is old enough");
+                    let error = base.to_string();
+                    tracing::warn!(error, "nothing expires until a later base is old enough");
                     done = Some(horizon);
                 }
                 Err(error) => {
@@ -75,6 +80,9 @@ async fn expire_before(
 ) -> Result<(), Error> {
     let (listed, known) = (timeline.clone(), *proven);
     let found = worker.run(move |worker| {
+        if Owner::read(listed.storage())?.is_some_and(|it| it.is_past_of_another(listed.id())) {
+            return Err(Error::NotChosen);
+        }
         let mut bases = listed.bases()?.into_iter();
         let Some(kept) =
             bases.rfind(|it| it.rank() <= horizon && !worker.member.is_foreign(it.point()))

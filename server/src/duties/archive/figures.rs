@@ -19,6 +19,8 @@ pub(crate) struct Figures {
     pub(crate) check_interval: Duration,
     /// An unattended restore is known not to bring this cluster back.
     pub(crate) is_check_failing: bool,
+    /// One cause of that: this member's key file lacks the leader's key.
+    pub(crate) lacks_key: bool,
     /// No base has closed the last gap yet.
     pub(crate) is_in_gap: bool,
     /// Bases uploaded.

@@ -6,8 +6,7 @@ use std::{collections::BTreeMap, ops::ControlFlow};
 use quoin_archive::{Cause, Head, Kind, Object, Parent, Timeline};
 use quoin_state::cluster::ArchiveStep;
 use quoin_store::mvcc::Feed;
-use quoin_store::mvcc::change_set::{Effect, Position};
-use quoin_store::mvcc::lineage::Ancestry;
+use quoin_store::mvcc::change_set::Effect;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::ownership::{self, Beginning};
@@ -40,9 +39,7 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
                 .run(move |worker| Ok((has_forked(&worker, &timeline, &survey)?, survey)))
                 .await?
             {
-                (true, survey) => {
-                    Beginning::Fork(parent(id, last_shared_revision(worker, &survey)))
-                }
+                (true, _) => Beginning::Fork(parent(id, archived.unwrap_or_default().revision)),
                 _ if archive.must_branch.load(Ordering::Relaxed) => {
                     Beginning::Sequel(parent(id, revision))
                 }
@@ -134,23 +131,4 @@ fn differs(worker: &Worker, timeline: &Timeline, segment: &Object) -> Result<boo
         Err(error) if error.cause == Cause::Storage => Err(error.into()),
         read => Ok(hashed.is_ok() && read.is_ok() && own.digest128() != found.digest128()),
     }
-}
-
-/// The two histories share no later revision. Either one may know where the other left it.
-fn last_shared_revision(worker: &Worker, survey: &Survey) -> i64 {
-    let (view, head) = (
-        worker.member.store.read(),
-        survey.head.clone().unwrap_or_default(),
-    );
-    let by_own = head.point().map(|point| view.ancestry(point));
-    let by_other = head.lineage.zip(view.point());
-    let by_other = by_other.map(|(lineage, point)| lineage.ancestry(Position::MAX, point));
-    let forks = by_own
-        .into_iter()
-        .chain(by_other)
-        .filter_map(|it| match it {
-            Ancestry::Forked { revision } => revision,
-            _ => None,
-        });
-    forks.fold(view.position().revision, i64::min)
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use quoin_archive::Stamp;
+use quoin_base::wall_time::ERROR_MAX;
 use quoin_state::cluster::ArchiveMark;
 use quoin_store::mvcc::{Journal, change_set::Position};
 use tokio::time::Instant;
@@ -57,15 +58,21 @@ pub(super) async fn run(member: &Member, archive: &Archive) {
 
 /// Adds the cluster's time marks to the backlog, for changes that this member saw late or never.
 pub(super) fn add_time_marks(member: &Member, archive: &Archive, archived: Position) {
-    let marks = member.cluster.timeline().into_marks().into_iter();
-    let stamps = marks.map(|mark| Stamp {
+    let marks = time_marks(member, archive, archived);
+    archive.backlog.lock().adopt(marks, archive.now());
+}
+
+/// The cluster's time marks after `start`, ascending, without those of an unset clock.
+pub(super) fn time_marks(member: &Member, archive: &Archive, start: Position) -> Vec<Stamp> {
+    let (marks, now) = (member.cluster.timeline().into_marks(), archive.now());
+    let mut stamps = Vec::from_iter(marks.iter().map(|mark| Stamp {
         position: Position::of_revision(mark.revision),
         time: mark.time,
-    });
-    archive.backlog.lock().adopt(
-        stamps.filter(|stamp| stamp.position > archived).collect(),
-        archive.now(),
-    );
+    }));
+    stamps.retain(|it| it.position > start && it.time.abs_diff(now) <= ERROR_MAX.unsigned_abs());
+    stamps.sort();
+    stamps.dedup_by_key(|stamp| stamp.position);
+    stamps
 }
 
 fn publish(archive: &Archive, mark: &ArchiveMark, lag: Duration) {
@@ -84,11 +91,25 @@ fn publish(archive: &Archive, mark: &ArchiveMark, lag: Duration) {
 fn publish_notes(member: &Member, archive: &Archive, mark: &ArchiveMark) {
     let (standing, checked): (Standing, Checked) =
         (member.note(&mark.timeline), member.note(&mark.timeline));
+    // Any member may be the one that restores, and each has its own key file.
+    let lacks_key = checked
+        .key
+        .as_ref()
+        .is_some_and(|id| !archive.key().is_some_and(|it| it.has(id)));
     let is_file_rejected = archive.target.keys.lock().is_file_rejected;
     let mut figures = archive.figures.lock();
     (figures.is_owner, figures.checked_at) = (standing.is_owner(), checked.succeeded_at);
     figures.check_interval = archive.config.check_interval.unwrap_or_default();
-    figures.is_check_failing = checked.is_failing && archive.config.check_interval.is_some()
+    if lacks_key && !figures.lacks_key {
+        tracing::warn!(
+            key = checked.key,
+            "this member lacks the leader's key, and could not restore the archive; give all \
+             members the same --encryption-key-file"
+        );
+    }
+    figures.lacks_key = lacks_key;
+    figures.is_check_failing = (checked.is_failing || lacks_key)
+        && archive.config.check_interval.is_some()
         || matches!(standing, Standing::Shared | Standing::Guest)
         || is_file_rejected;
 }

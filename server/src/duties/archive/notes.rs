@@ -38,6 +38,8 @@ pub(super) struct Checked {
     pub(super) succeeded_at: i64,
     /// Describes the base and the keys of the last check.
     pub(super) subject: String,
+    /// The id of the key with which that leader seals.
+    pub(super) key: Option<String>,
     /// The last check failed.
     pub(super) is_failing: bool,
 }

@@ -2,9 +2,9 @@
 //!
 //! A cluster that is not the owner still archives into its own timeline, and raises an alert.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use quoin_archive::{Heir, Owner, Parent, Timeline};
+use quoin_archive::{Heir, Owner, Parent, Storage, Timeline};
 use quoin_offline::archive::{Catalog, owner_of};
 use tokio::time::sleep;
 
@@ -31,7 +31,6 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
     let Worker {
         member, archive, ..
     } = worker;
-    let interval = archive.config.interval;
     let mut logged = Standing::Unknown;
     loop {
         worker.settled_chain().await;
@@ -46,8 +45,19 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
             let error = archive.count_failure(&error);
             tracing::warn!(error, "cannot confirm the archive's owner; it is retried");
         }
-        sleep(PAUSE_MAX.min(interval.saturating_mul(INTERVALS_PER_LOOK))).await;
+        sleep(period(worker)).await;
     }
+}
+
+/// The time within which a live cluster notices another one on its archive.
+pub(super) fn period(worker: &Worker) -> Duration {
+    PAUSE_MAX.min(
+        worker
+            .archive
+            .config
+            .interval
+            .saturating_mul(INTERVALS_PER_LOOK),
+    )
 }
 
 /// Returns the standing, and the other timelines that cause it.
@@ -60,7 +70,7 @@ async fn look(worker: &Worker, timeline: &Timeline) -> Result<(Standing, String)
             let (storage, id) = (&worker.archive.target.storage, timeline.id());
             let recorded = Owner::read(&**storage)?;
             let mut owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
-            settle(&mut owner, id, worker.member.cluster_id);
+            settle(&mut owner, storage, id, worker.member.cluster_id)?;
             let is_owner = owner.timeline() == Some(id) && owner.contested_by.is_none();
             // Before the claim, so that the former owner's copies never count as successors.
             let moved = if is_owner {
@@ -91,18 +101,37 @@ async fn look(worker: &Worker, timeline: &Timeline) -> Result<(Standing, String)
         .await
 }
 
-/// Changes `owner` by the fact that the timeline `id` is alive and has a base.
-fn settle(owner: &mut Owner, id: &str, cluster_id: u64) {
+/// Changes `owner` by the fact that the timeline `id` is alive and has a base. Blocks.
+fn settle(
+    owner: &mut Owner,
+    storage: &Arc<dyn Storage>,
+    id: &str,
+    cluster_id: u64,
+) -> Result<(), Error> {
+    let open = |id: &str| Timeline::new(Arc::clone(storage), id);
     if owner.heir_timeline() == Some(id) {
+        if let Some(former) = owner.timeline().map(open)
+            && !former.is_distrusted()?
+        {
+            owner.refute_heir(former.head()?.as_ref());
+        }
         owner.inherit();
     } else if owner.timeline() == Some(id) {
-        // The late restore of a member of this cluster has named it again.
-        owner
-            .heir
-            .take_if(|heir| heir.cluster_id == cluster_id && heir.timeline.is_none());
+        // The owner is not lost, or the late restore of one of its members has named it again.
+        owner.heir.take_if(|heir| {
+            heir.is_presumed || heir.cluster_id == cluster_id && heir.timeline.is_none()
+        });
+        // Readers take an heir with a base for the owner, also if it died before its claim.
+        if let Some(heir) = owner.heir_timeline().map(open)
+            && !heir.bases()?.is_empty()
+        {
+            heir.outlive_others()?;
+            owner.inherit();
+        }
     } else if owner.is_presumed && owner.line.iter().any(|it| it == id) {
         owner.contested_by.get_or_insert_with(|| id.to_owned());
     }
+    Ok(())
 }
 
 /// Records the parent of `timeline` and its claim to the archive, before it begins. Blocks.
@@ -120,10 +149,12 @@ pub(super) fn announce(
     let id = Some(timeline.id().to_owned());
     let parent = match beginning {
         Beginning::First => {
+            // A member whose restored volume is not mounted has the same id, and no data.
             let heir = owner
                 .heir
                 .as_mut()
-                .filter(|it| it.cluster_id == member.cluster_id);
+                .filter(|it| it.cluster_id == member.cluster_id)
+                .filter(|it| it.first_revision <= member.store.revision());
             heir.map(|heir| {
                 heir.timeline = id;
                 heir.parent.clone()

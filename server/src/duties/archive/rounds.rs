@@ -258,11 +258,21 @@ impl Rounds<'_> {
         if end == chain.last.to {
             return Ok((Vec::new(), true));
         }
-        let stamps = {
+        let mut stamps = {
             let mut backlog = archive.backlog.lock();
             backlog.observe(end, archive.now());
             backlog.stamps()
         };
+        if Some(chain.last.to) < member.mark().archived {
+            // The backlog has dropped the stamps of changes that are uploaded again.
+            let mut marks = monitor::time_marks(member, archive, chain.last.to);
+            marks.retain(|mark| {
+                stamps
+                    .first()
+                    .is_some_and(|it| mark.position <= it.position)
+            });
+            stamps.splice(..0, marks);
+        }
         let timeline = chain.timeline.clone();
         let segments = self
             .worker

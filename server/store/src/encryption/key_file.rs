@@ -50,6 +50,12 @@ impl KeyFile {
         id_text(self.newest().id())
     }
 
+    /// Whether any key has this id.
+    #[doc(hidden)]
+    pub fn has(&self, id: &str) -> bool {
+        self.keys.iter().any(|key| id_text(key.id()) == id)
+    }
+
     /// Changes when a key is added or removed, but not with their order.
     #[doc(hidden)]
     pub fn fingerprint(&self) -> u64 {

@@ -65,10 +65,10 @@ pub(super) fn timeline_text(
             if is_gap(fault) { "Note" } else { "Problem" }
         );
     }
-    text += &format!("Role: {}", role_text(catalog.role));
+    text += &format!("Role: {}", role_text(catalog));
     if let Some(parent) = &catalog.parent {
         text += &format!(
-            "; left timeline {} by revision {}",
+            "; continues timeline {} from revision {}",
             parent.timeline, parent.revision
         );
     }
@@ -78,13 +78,13 @@ pub(super) fn timeline_text(
     text + "\n"
 }
 
-fn role_text(role: Role) -> &'static str {
-    match role {
+fn role_text(catalog: &Catalog) -> &'static str {
+    match catalog.role {
         Role::Copy => "copy",
         Role::Former(_) => "former owner",
-        Role::Owner => "owner",
+        Role::Owner if !catalog.is_contested => "owner",
         Role::Successor => "successor",
-        Role::Rival => "rival",
+        Role::Owner | Role::Rival => "rival",
     }
 }
 
@@ -109,7 +109,7 @@ pub(super) fn timeline_json(catalog: &Catalog, spans: &[Span], faults: &[Fault])
         "timeline": catalog.timeline.id(),
         "cluster_id": catalog.head.as_ref().map(|head| head.cluster_id),
         "distrusted": catalog.is_distrusted,
-        "role": role_text(catalog.role),
+        "role": role_text(catalog),
         "parent": catalog.parent,
         "foreign_objects": catalog.foreign_count,
         "bases": catalog.bases.len(),

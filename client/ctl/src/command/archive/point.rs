@@ -30,6 +30,12 @@ impl Point {
     ) -> Result<(Self, T), Failure> {
         source.read(catalog, |reader, told| {
             let past = Past::read(catalog, reader, target, told)?;
+            if let (None, Some(revision)) = (&source.timeline, catalog.forked_after)
+                && past.position().revision > revision
+            {
+                let timeline = catalog.timeline.id().to_owned();
+                return Err(ArchiveError::OtherBranch { timeline, revision });
+            }
             let point = Self {
                 timeline: catalog.timeline.id().to_owned(),
                 position: past.position(),

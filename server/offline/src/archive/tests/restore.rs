@@ -225,3 +225,22 @@ fn the_newest_timeline_is_chosen_only_if_it_continues_the_others() {
         Err(ArchiveError::Empty)
     ));
 }
+
+#[test]
+fn a_segment_that_was_uploaded_again_does_not_displace_the_exact_ones() {
+    let mut source = Source::new(false, 200);
+    let base = source.base();
+    for revision in 2..12 {
+        source.entry(|tx| grant(tx, revision, 100));
+        source.segment_until(revision);
+    }
+    source.put_until(12);
+    source.stamps.drain(..source.stamps.len() - 1);
+    source.segments(base.to);
+    let restored = source.restore(Target::Time(65)).unwrap();
+    assert_eq!(
+        (restored.store.revision(), restored.rows_revision),
+        (3, None)
+    );
+    assert_eq!(rows(&restored.store).len(), 3);
+}
