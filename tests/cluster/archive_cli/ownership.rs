@@ -237,6 +237,8 @@ async fn a_live_owner_drops_an_heir_that_died_between_its_base_and_its_claim() {
 #[tokio::test]
 async fn a_member_whose_restored_volume_is_not_mounted_does_not_inherit() {
     let mut site = production().await;
+    // The empty member's put may precede its timeline, and must not reach production's revision.
+    site.write(&["put who production"]).await;
     site.cluster.kill_all().unwrap();
     let mut heir = site.prepare_other(&[]);
     let member = heir.founding_flags(0).unwrap().join(" ");
