@@ -161,6 +161,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a {{ $labels.side }} certificate expires in {{ $value | humanize }} days."
 
+      - alert: quoinHistoryForked
+        expr: quoin_forked_peers > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: a peer has another history, and each side may lack acknowledged writes. `quoinctl endpoint status` names it."
+
       - alert: quoinDataSetAside
         expr: quoin_set_aside_bytes > 0
         for: 15m

@@ -174,6 +174,8 @@ pub enum StopReason {
     Forked {
         /// The leader of the other history.
         leader: u64,
+        /// This member's history lacks the voters by which the leader's cluster has grown.
+        is_minority: bool,
     },
     /// This process runs on a copy of a running member's data.
     #[error("another process with this member's id answers at its peer URL {peer_urls}")]

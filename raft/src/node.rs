@@ -285,6 +285,22 @@ impl Node {
         }
     }
 
+    /// The peers that this process has found to have another history, ascending by id.
+    pub fn forked_peers(&self) -> Vec<u64> {
+        let membership = Arc::clone(&self.inner.shared.membership.read());
+        self.inner
+            .shared
+            .forks
+            .peers(|id| membership.get_node(&id).is_some())
+    }
+
+    /// The forked peers, and then the removed members.
+    pub fn refused_peers(&self) -> impl Iterator<Item = u64> {
+        self.forked_peers()
+            .into_iter()
+            .chain(self.inner.shared.removed())
+    }
+
     /// What this member has measured of its disk and its links.
     pub fn links(&self) -> Links {
         Links {

@@ -28,7 +28,9 @@ use crate::core::{Core, DataMetrics, ReadRequest, membership, presence};
 use crate::error::{Error, StopReason};
 use crate::history::History;
 use crate::leader_handler::LeaderHandler;
-use crate::leadership::{announce, disk_watch, election, heartbeats, priority, probes, stall};
+use crate::leadership::{
+    announce, disk_watch, election, heartbeats, priority, probes, removal, stall,
+};
 use crate::log_store::LogStore;
 use crate::protocol::conversions::is_learner;
 use crate::protocol::quorum::reached_by_quorum;
@@ -209,6 +211,8 @@ impl<S: StateMachine> Core<S> {
         tokio::spawn(priority::run(Arc::clone(self)));
         tokio::spawn(announce_syncs(Arc::clone(self)));
         tokio::spawn(membership::upkeep_loop(Arc::clone(self)));
+        tokio::spawn(removal::check_claims(Arc::clone(self)));
+        tokio::spawn(removal::look_for_rivals(Arc::clone(self)));
         tokio::spawn(membership::leave(Arc::clone(self)));
         tokio::spawn(membership::ask_around(Arc::clone(self)));
     }
@@ -291,11 +295,10 @@ impl<S: StateMachine> Core<S> {
         let changed = **self.shared.membership.read() != *membership;
         if changed {
             *self.shared.membership.write() = Arc::new(membership.clone());
-            let urls = membership.nodes();
-            self.peers.follow(
-                urls.map(|(id, node)| (*id, Arc::clone(&node.peer_urls)))
-                    .collect(),
-            );
+            let urls = membership
+                .nodes()
+                .map(|(id, _)| (*id, self.shared.urls_of(*id)));
+            self.peers.follow(urls.collect());
             let is_learner = is_learner(membership, server.id);
             self.shared.is_learner.store(is_learner, Ordering::Relaxed);
         }
@@ -304,6 +307,7 @@ impl<S: StateMachine> Core<S> {
             // Losing a leader is not a change; learning of the next one is. Source: etcd 3.7.
             if leadership.leader.is_some() && current.leader != leadership.leader {
                 self.metrics().leader_changes.add(1);
+                self.shared.note_live_cluster();
             }
             *current = leadership;
             is_new
@@ -316,13 +320,11 @@ fn is_not_allowed(error: &openraft::errors::InitializeError<TypeConfig>) -> bool
 }
 
 fn history(config: &Config, log_store: &LogStore, shared: &Arc<Shared>) -> Arc<History> {
-    let (leadership, stopping) = (shared.leadership.subscribe(), Arc::clone(shared));
     Arc::new(History::new(
         config,
         log_store.clone(),
         Arc::clone(&shared.applied_terms),
-        move || leadership.borrow().leader,
-        move |reason| stopping.set_stopped(reason),
+        Arc::<Shared>::clone(shared),
     ))
 }
 
@@ -363,9 +365,7 @@ fn connect_peers(
         }),
         pool: log_store.entry_pool().clone(),
         metrics: Arc::clone(log_store.metrics()),
-        on_removed: Box::new(move || {
-            leaving.left.send_replace(true);
-        }),
+        on_removal_claim: Box::new(move |peer, is_made| leaving.note_removal_claim(peer, is_made)),
         is_removed: Box::new(move |member| refusing.is_removed(member)),
         removals: shared.removals.subscribe(),
         roster: Box::new(move || telling.roster(own, |id| naming.published_name(id))),

@@ -1,4 +1,4 @@
-//! Two of three volumes return from older copies, and a member's machine is cloned.
+//! Volumes return from older copies or late, members are forced, and a machine is cloned.
 
 use std::fs;
 
@@ -7,8 +7,9 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::wait;
 
 use crate::digest::{plant, repair, wait_quarantined};
-use crate::recover::{contents, recovered};
-use crate::support::{assert_members_agree, get, put};
+use crate::managed::{self, MANAGED, wait_logged};
+use crate::recover::{contents, plan, recovered};
+use crate::support::{assert_members_agree, get, put, revision};
 use crate::wrong_data::{assert_refused, copy, replace};
 
 const QUICK: [&str; 3] = [
@@ -51,7 +52,10 @@ async fn roll_back(cluster: &mut Cluster, later_writes: usize) {
     let last = cluster.members_count() - 1;
     cluster.wait_applied(last, index).await.unwrap();
     cluster.kill_all().unwrap();
-    old.iter().for_each(|(data, old)| replace(old.path(), data));
+    for (data, old) in &old {
+        fs::rename(data, data.with_extension("today")).unwrap();
+        copy(old.path(), data);
+    }
     start(cluster, 2).await;
     for _ in 0..later_writes {
         put(cluster, 0, "key", "other").await;
@@ -83,8 +87,130 @@ async fn a_survivor_and_a_learner_stop_for_good_and_can_be_recovered() {
         cluster.start_member(2).unwrap();
         cluster.wait_member_ready(2).await.unwrap();
         assert_eq!(get(&cluster, 2, "key").await.unwrap(), "today");
+        assert!(!is_closed_to_older_releases(&cluster, 2));
         stop(&mut cluster).await;
     }
+}
+
+/// 0.7.1 starts on no other format.
+fn is_closed_to_older_releases(cluster: &Cluster, position: usize) -> bool {
+    let path = cluster
+        .member(position)
+        .unwrap()
+        .data
+        .join("member/identity.json");
+    !fs::read_to_string(path).unwrap().contains("\"format\": 1,")
+}
+
+/// Waits until a status names a fork, or until none does.
+async fn wait_reported(cluster: &Cluster, positions: &[usize], is_forked: bool) {
+    let reported = wait::until("the status", wait::DEADLINE, async || {
+        let mut errors = String::new();
+        for position in positions {
+            errors.extend(cluster.status(*position).await.unwrap().errors);
+        }
+        (errors.contains("has another history") == is_forked)
+            .then_some(())
+            .ok_or(errors)
+    });
+    reported.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_halt_is_reported_voids_the_proof_of_a_recovery_and_ends_with_the_right_volumes() {
+    let mut cluster = Cluster::start(Options::new(3).flags(QUICK)).await.unwrap();
+    let [one, two, survivor] = [0, 1, 2].map(|it| cluster.member(it).unwrap().data.clone());
+    roll_back(&mut cluster, 50).await;
+    let right = one.with_extension("today");
+    assert_eq!(plan(&[&survivor, &right])["missing"]["verdict"], "complete");
+    assert_refused(&mut cluster, 2, &["right volumes return", "member/HALTED"]).await;
+    assert!(is_closed_to_older_releases(&cluster, 2));
+    wait_reported(&cluster, &[0, 1], true).await;
+
+    assert_eq!(plan(&[&survivor, &right])["missing"]["verdict"], "unproven");
+    let (mut new, _) = recovered(&[&survivor, &right], &["--accept-missing-writes"]);
+    start(&mut new, 1).await;
+    assert!(revision(&new, 0).await > revision(&cluster, 0).await);
+
+    cluster.kill_all().unwrap();
+    for data in [one, two] {
+        replace(&data.with_extension("today"), &data);
+    }
+    fs::remove_file(survivor.join("member/HALTED")).unwrap();
+    start(&mut cluster, 3).await;
+    assert_eq!(get(&cluster, 2, "key").await.unwrap(), "today");
+    assert!(!is_closed_to_older_releases(&cluster, 2));
+}
+
+#[tokio::test]
+async fn a_first_member_without_its_volume_stops_alone_and_returns_with_it() {
+    let mut cluster = Cluster::start(Options::new(1).flags(QUICK)).await.unwrap();
+    for _ in 0..2 {
+        cluster.grow(0).await.unwrap();
+    }
+    put(&cluster, 2, "key", "today").await;
+    stop(&mut cluster).await;
+    let first = cluster.member(0).unwrap();
+    let (data, volume) = (first.data.clone(), first.data.with_extension("volume"));
+    let alone = format!("--initial-cluster={}={}", first.name, first.peer_url());
+    fs::rename(&data, &volume).unwrap();
+    cluster.set_flags(0, &[&alone]).unwrap();
+    start(&mut cluster, 1).await;
+    managed::start(&mut cluster, &[1, 2]).await;
+    managed::wait_ended(&mut cluster, 0).await;
+    wait_logged(&cluster, "Mount this member's right volume").await;
+    wait_reported(&cluster, &[1, 2], true).await;
+    replace(&volume, &data);
+    start(&mut cluster, 1).await;
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "today");
+    wait_reported(&cluster, &[0, 1, 2], false).await;
+}
+
+#[tokio::test]
+async fn two_forced_members_report_each_other_and_an_empty_one_joins_neither() {
+    let mut cluster = Cluster::start(Options::new(3).flags(QUICK)).await.unwrap();
+    cluster.kill_all().unwrap();
+    for (position, value) in [(0, "stale"), (1, "chosen")] {
+        cluster
+            .set_flags(position, &["--force-new-cluster", MANAGED])
+            .unwrap();
+        managed::start(&mut cluster, &[position]).await;
+        put(&cluster, position, "key", value).await;
+    }
+    fs::remove_dir_all(&cluster.member(2).unwrap().data).unwrap();
+    cluster.set_flags(2, &[MANAGED]).unwrap();
+    cluster.start_member(2).unwrap();
+    wait_logged(&cluster, "different clusters").await;
+    for position in [0, 1] {
+        wait_reported(&cluster, &[position], true).await;
+    }
+    cluster.kill(0).unwrap();
+    cluster.wait_member_ready(2).await.unwrap();
+    assert_eq!(get(&cluster, 2, "key").await.unwrap(), "chosen");
+}
+
+#[tokio::test]
+async fn a_forced_copy_takes_its_own_peer_url_only_beside_the_original_and_then_grows() {
+    let mut cluster = Cluster::start(Options::new(2).flags(QUICK)).await.unwrap();
+    put(&cluster, 0, "key", "production").await;
+    stop(&mut cluster).await;
+    let mut drill = Cluster::prepare(Options::new(1).flags(QUICK)).unwrap();
+    let (from, to) = (cluster.member(0).unwrap(), drill.member(0).unwrap());
+    copy(&from.data, &to.data);
+    for (running_count, url) in [(0, from.peer_url()), (2, to.peer_url())] {
+        stop(&mut drill).await;
+        start(&mut cluster, running_count).await;
+        drill.set_flags(0, &["--force-new-cluster"]).unwrap();
+        start(&mut drill, 1).await;
+        assert_eq!(drill.members(0).await.unwrap()[0].peer_urls, [url]);
+    }
+    drill.grow(0).await.unwrap();
+    stop(&mut drill).await;
+    drill.set_flags(0, &[]).unwrap();
+    start(&mut drill, 2).await;
+    put(&drill, 1, "key", "drill").await;
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "production");
+    assert!(cluster.status(0).await.unwrap().errors.is_empty());
 }
 
 #[tokio::test]

@@ -183,8 +183,9 @@ pub(crate) async fn ask_around<S: StateMachine>(core: Arc<Core<S>>) {
         if leadership.borrow().leader.is_some() || membership.voter_ids().any(|id| id == own) {
             continue;
         }
-        if membership.nodes().next().is_none() {
-            ask_contacts(&core).await;
+        if core.shared.precedes_join(&membership) {
+            ask_contacts(&core, &membership).await;
+            continue;
         }
         for (other, _) in membership.nodes().filter(|(id, _)| **id != own) {
             // Who leads may answer, but does not replicate to this member.
@@ -196,11 +197,12 @@ pub(crate) async fn ask_around<S: StateMachine>(core: Arc<Core<S>>) {
     }
 }
 
-/// A member that no leader has reached yet knows the id of none that could refuse it, so
+/// A member whose log does not list it yet has no link on which it could be refused, so
 /// it asks who was removed. Whatever else it hears, or does not, it goes on waiting.
-async fn ask_contacts<S: StateMachine>(core: &Core<S>) {
+async fn ask_contacts<S: StateMachine>(core: &Core<S>, earlier: &Membership) {
     let peers = core.peers.shared();
-    for url in &core.config.contacts {
+    let listed = Vec::from_iter(earlier.nodes().flat_map(|(_, node)| node.peer_urls.iter()));
+    for url in core.config.contacts.iter().chain(listed) {
         let asked = ask_roster(&*peers.transport, url, core.config.election_timeout).await;
         if asked.is_ok_and(|roster| roster.has_removed(peers.own)) {
             core.shared.left.send_replace(true);

@@ -1,7 +1,7 @@
 //! Finds out whether this process is its member, or runs on a copy of the member's directory.
 //!
-//! The process dials its member's peer URLs before it dials any peer, so a clone also stays away
-//! from peers of a release that cannot tell two processes apart.
+//! The process dials its member's peer URLs before it sends any request, so a clone also stays
+//! away from peers of a release that cannot tell two processes apart.
 
 use std::sync::Arc;
 

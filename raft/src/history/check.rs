@@ -1,16 +1,17 @@
 //! Compares a peer's claims and a leader's requests with what this member has committed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join;
 use openraft::RaftLogReader;
-use parking_lot::Mutex;
 use quoin_failpoint::planted;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
+use super::forks::{Forks, outvotes};
 use super::terms::AppliedTerms;
 use crate::config::Config;
 use crate::error::StopReason;
@@ -23,8 +24,17 @@ use crate::witness::Witness;
 
 /// Reads for checksums at once, so that none pile up behind a disk that hangs.
 const READS_MAX: usize = 4;
-/// A refused peer dials again several times a second.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The running member, as far as a fork concerns it.
+pub(crate) trait Side: Send + Sync {
+    /// The leader that is in contact.
+    fn leader(&self) -> Option<u64>;
+    /// The voters of the newest membership.
+    fn voters(&self) -> BTreeSet<u64>;
+    fn has_removed(&self, member: u64) -> bool;
+    fn forks(&self) -> &Forks;
+    fn stop(&self, reason: StopReason);
+}
 
 /// This member's side of every comparison.
 pub(crate) struct History {
@@ -36,12 +46,9 @@ pub(crate) struct History {
     start_term: u64,
     reads: Arc<Semaphore>,
     read_timeout: Duration,
-    /// The leader that is in contact.
-    leader: Box<dyn Fn() -> Option<u64> + Send + Sync>,
-    stop: Box<dyn Fn(StopReason) + Send + Sync>,
+    side: Arc<dyn Side>,
     /// Tasks outlive a stop for a moment, and must take nothing from a leader in it.
     has_stopped: AtomicBool,
-    logged_at: Mutex<Option<Instant>>,
 }
 
 impl History {
@@ -49,8 +56,7 @@ impl History {
         config: &Config,
         log: LogStore,
         applied: Arc<AppliedTerms>,
-        leader: impl Fn() -> Option<u64> + Send + Sync + 'static,
-        stop: impl Fn(StopReason) + Send + Sync + 'static,
+        side: Arc<dyn Side>,
     ) -> Self {
         Self {
             member_id: config.member_id,
@@ -60,10 +66,8 @@ impl History {
             witness: config.witness.clone(),
             reads: Arc::new(Semaphore::new(READS_MAX)),
             read_timeout: config.election_timeout / 4,
-            leader: Box::new(leader),
-            stop: Box::new(stop),
+            side,
             has_stopped: AtomicBool::new(false),
-            logged_at: Mutex::new(None),
         }
     }
 
@@ -91,11 +95,12 @@ impl History {
         let point = self.witness.as_ref().map(|witness| witness.point());
         Claim {
             term: self.term(),
-            is_leader: (self.leader)() == Some(self.member_id),
+            is_leader: self.side.leader() == Some(self.member_id),
             committed: self.committed(),
             last: self.log.last_id(),
             checksums: [0; 2],
             point: point.unwrap_or_default(),
+            voters: self.side.voters(),
         }
     }
 
@@ -189,6 +194,19 @@ impl History {
         self.settle(leader, true, is_behind || is_foreign)
     }
 
+    /// As [`Self::settle`], for a peer that has just introduced itself with `claim`.
+    pub(crate) fn settle_claim(
+        &self,
+        peer: u64,
+        claim: &Claim,
+        is_forked: bool,
+    ) -> Result<(), Objection> {
+        self.side.forks().note_voters(peer, claim.voters.clone());
+        self.settle(peer, claim.is_leader, is_forked)?;
+        self.side.forks().clear(peer);
+        Ok(())
+    }
+
     /// Acts on the result of a comparison with `peer`. Every proof of a fork passes through here.
     pub(crate) fn settle(&self, peer: u64, leads: bool, is_forked: bool) -> Result<(), Objection> {
         if self.has_stopped.load(Ordering::Relaxed) && leads {
@@ -197,21 +215,34 @@ impl History {
         if !is_forked || planted!("raft-fork-unnoticed") {
             return Ok(());
         }
-        if leads && (self.leader)().is_none_or(|leader| leader == peer) {
+        if leads && let Some(reason) = self.reason_to_stop(peer) {
             self.has_stopped.store(true, Ordering::Relaxed);
-            (self.stop)(StopReason::Forked { leader: peer });
-            return Err(Objection::Forked);
-        }
-        let mut logged_at = self.logged_at.lock();
-        if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-            *logged_at = Some(Instant::now());
-            tracing::error!(
-                "remote-peer-id" = format!("{peer:x}"),
-                "refused a member that has another history: data directories were put back from \
-                 older copies, and each side may have acknowledged writes that the other lacks; \
-                 keep all directories, and see docs/corruption.md"
-            );
+            self.side.stop(reason);
+        } else {
+            let cause = "a volume is not mounted, or was put back from an older copy";
+            self.side.forks().note(peer, cause);
         }
         Err(Objection::Forked)
+    }
+
+    /// Decides whether this member gives way to the `leader` of another history.
+    fn reason_to_stop(&self, leader: u64) -> Option<StopReason> {
+        let own = self.side.voters();
+        // A leader of 0.7.1 names no voters.
+        let theirs = self
+            .side
+            .forks()
+            .voters_of(leader)
+            .unwrap_or_else(|| own.clone());
+        // The cluster has grown by voters that this history never had. Had it shrunk instead, the
+        // larger membership would be the stale one.
+        let is_minority =
+            !outvotes(&own, &theirs) && !theirs.iter().any(|id| self.side.has_removed(*id));
+        let has_leader = self.side.leader().is_some_and(|own| own != leader);
+        let reason = StopReason::Forked {
+            leader,
+            is_minority,
+        };
+        (outvotes(&theirs, &own) && (is_minority || !has_leader)).then_some(reason)
     }
 }

@@ -5,11 +5,13 @@
 //! then holds the last copy of acknowledged writes, so neither may overwrite the other.
 //!
 //! Every rule here is a breach of one of Raft's guarantees (Raft, figure 3), and so never applies
-//! in a healthy cluster. Forked members refuse each other, and those without a leader of their
-//! own stop when they meet the other side's.
+//! in a healthy cluster. Forked members refuse each other. A member stops when it meets a leader
+//! that leaves its own side no quorum.
 
 mod check;
+mod forks;
 mod terms;
 
-pub(crate) use check::History;
+pub(crate) use check::{History, Side};
+pub(crate) use forks::{Forks, PROOF_LIFETIME};
 pub(crate) use terms::AppliedTerms;

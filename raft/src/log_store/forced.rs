@@ -37,9 +37,7 @@ impl LogStore {
         let before = applied_membership(applied)?;
         let written = self.written_membership(position.map(|at| at.index))?;
         let membership = written.as_ref().unwrap_or(&before);
-        let node = membership.get_node(&own).cloned().ok_or_else(|| {
-            Error::Config("this member is not in the last membership of its data".to_owned())
-        })?;
+        let node = node_of(membership, own)?;
         let nodes = membership.nodes().chain(before.nodes());
         // Also those whom an earlier run removed, while that is not applied.
         let others: BTreeSet<u64> = nodes.map(|(id, _)| *id).filter(|id| *id != own).collect();
@@ -49,6 +47,37 @@ impl LogStore {
             self.append_alone(own, node)?;
         }
         Ok(others.into_iter().collect())
+    }
+
+    /// The peer URLs of `own` in the newest membership. Blocks.
+    ///
+    /// # Errors
+    /// As [`Self::force_alone`].
+    pub fn peer_urls(&self, applied: &Applied, own: u64) -> Result<Vec<String>, Error> {
+        Ok(self.newest_node(applied, own)?.peer_urls.to_vec())
+    }
+
+    /// Gives `own` other peer URLs, after [`Self::force_alone`]; durable when it returns. Blocks.
+    ///
+    /// # Errors
+    /// As [`Self::force_alone`].
+    pub fn force_peer_urls(
+        &self,
+        applied: &Applied,
+        own: u64,
+        urls: &[String],
+    ) -> Result<(), Error> {
+        let mut node = self.newest_node(applied, own)?;
+        node.peer_urls = urls.into();
+        self.append_alone(own, node)
+    }
+
+    fn newest_node(&self, applied: &Applied, own: u64) -> Result<PeerNode, Error> {
+        let position = applied.log_id.as_ref().and_then(hidden);
+        match self.written_membership(position.map(|at| at.index))? {
+            Some(written) => node_of(&written, own),
+            None => node_of(&applied_membership(applied)?, own),
+        }
     }
 
     /// The last membership in the log behind the applied entry `position`.
@@ -109,6 +138,12 @@ impl LogStore {
         state.last = Some(entry.log_id);
         Ok(())
     }
+}
+
+fn node_of(membership: &Membership, own: u64) -> Result<PeerNode, Error> {
+    membership.get_node(&own).cloned().ok_or_else(|| {
+        Error::Config("this member is not in the last membership of its data".to_owned())
+    })
 }
 
 /// The membership that the state keeps.

@@ -1,5 +1,7 @@
 //! The introduction: a process's id and the claims about its history (docs/formats/peer_wire.md).
 
+use std::collections::BTreeSet;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::entry_codec::{CodecError, Reader, put_log_id_option};
@@ -36,6 +38,8 @@ pub(crate) struct Claim {
     pub(crate) checksums: [u32; 2],
     /// See [`crate::Witness::point`].
     pub(crate) point: Bytes,
+    /// The voters of its newest membership.
+    pub(crate) voters: BTreeSet<u64>,
 }
 
 impl Introduction {
@@ -52,6 +56,11 @@ impl Introduction {
         debug_assert_eq!(usize::from(length), claim.point.len());
         out.put_u8(length);
         out.put_slice(&claim.point[..length.into()]);
+        let count = u8::try_from(claim.voters.len()).unwrap_or(u8::MAX);
+        out.put_u8(count);
+        for id in claim.voters.iter().take(count.into()) {
+            out.put_u64_le(*id);
+        }
         out.freeze()
     }
 
@@ -80,6 +89,9 @@ impl Introduction {
                     // A slice would keep a pooled buffer for as long as the connection lives.
                     Bytes::copy_from_slice(&reader.slice(length.into())?)
                 },
+                voters: (0..reader.byte()?)
+                    .map(|_| reader.long())
+                    .collect::<Result<_, _>>()?,
             },
         })
     }
@@ -102,10 +114,11 @@ mod tests {
                 last: Some(log_id(3, 7)),
                 checksums: [0, 5],
                 point: "ab".into(),
+                voters: [6].into(),
             },
         };
         let [process, term, last_term, last] = [9, 4, 3, 7].map(u64::to_le_bytes);
-        let end = b"\0\0\0\0\x05\0\0\0\x02ab";
+        let end = b"\0\0\0\0\x05\0\0\0\x02ab\x01\x06\0\0\0\0\0\0\0";
         let bytes = [
             &process[..],
             &[2],

@@ -111,3 +111,21 @@ async fn a_moved_member_serves_once_its_url_is_updated() {
     old.start().await;
     assert_only_the_clone_stops(cluster, &mut old).await;
 }
+
+#[tokio::test]
+async fn members_with_new_flags_that_cannot_dial_themselves_confirm_each_other() {
+    let network = MemoryNetwork::new();
+    let (mut cluster, _) = cloned(&network, false).await;
+    for member in &mut cluster.members {
+        member.stop().await;
+        member.config.witness = Some(Arc::new(OtherFlags));
+        network.cut(&member.address, &member.address);
+    }
+    for member in &mut cluster.members {
+        member.start().await;
+    }
+    for member in &cluster.members {
+        assert_eq!(member.read("k").await.unwrap(), "new");
+    }
+    cluster.stop().await;
+}

@@ -15,6 +15,7 @@ mod full;
 pub(crate) mod harness;
 mod installs;
 mod membership;
+mod minorities;
 pub(crate) mod register;
 mod repair;
 mod rpc;

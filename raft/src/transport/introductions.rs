@@ -122,7 +122,7 @@ impl Requester {
             return Err(Objection::Cloned);
         }
         let is_forked = is_forked || theirs.objection.is_some();
-        history.settle(self.peer, theirs.claim.is_leader, is_forked)?;
+        history.settle_claim(self.peer, &theirs.claim, is_forked)?;
         *self.claim.lock() = theirs.claim;
         Ok(())
     }
@@ -195,7 +195,7 @@ impl<'a> Responder<'a> {
         };
         let is_forked = is_forked || theirs.objection == Some(Objection::Forked);
         // A clone's history must not stop a member.
-        let settle = |()| history.settle(self.peer, theirs.claim.is_leader, is_forked);
+        let settle = |()| history.settle_claim(self.peer, &theirs.claim, is_forked);
         self.objection = self.check().await.and_then(settle).err();
         Ok(frame(
             self.shared,

@@ -346,6 +346,10 @@ impl Task {
     /// Connects and introduces this process, unless it may be a clone.
     async fn open(&mut self) -> Result<(Framed, Requester, Option<String>), String> {
         if self.shared.processes.presence(Presence::Elsewhere).await == Presence::Elsewhere {
+            // The hello shows the peer that it answers at its URL. Members that cannot dial
+            // themselves would otherwise wait for each other.
+            let urls = self.urls.lock().clone();
+            let _ = self.dialer.dial(&urls).await;
             return Err("this process does not answer at its member's peer URL".into());
         }
         let (mut framed, dial_error) = self.connect().await?;
@@ -378,6 +382,8 @@ impl Task {
         match dialled {
             Ok(framed) => Ok((framed, None)),
             Err(DialError::Refused(reason)) => Err(reason),
+            // A joiner learns the address from its log, and has no fault of the network to report.
+            Err(DialError::Unreachable(reason)) if urls.is_empty() => Err(reason),
             Err(DialError::Unreachable(reason)) => match called_back().await {
                 Some(framed) => Ok((framed, Some(reason))),
                 None => Err(reason),

@@ -12,3 +12,5 @@ pub const LOG_MARK: &str = "PARTIAL";
 pub const RESTORING: &str = "quoin.restoring";
 /// The files of a managed member that its cluster has removed.
 pub const REMOVED_MEMBER: &str = "member.removed";
+/// File in a member directory that forbids its start (docs/formats/halted.md).
+pub const HALTED: &str = "HALTED";

@@ -4,6 +4,7 @@
 //! Raft's log matching or leader completeness. Source: Raft paper, figure 3.
 
 use bytes::Bytes;
+use quoin_base::markers::HALTED;
 use quoin_raft::{Applied, LogId, Payload, Quorums};
 use quoin_store::mvcc::lineage::{Ancestry, Point};
 
@@ -42,6 +43,11 @@ pub(crate) fn doubt(
 ) -> Option<String> {
     survivors.iter().find_map(|survivor| {
         let path = survivor.report.directory.display();
+        if survivor.member_directory.join(HALTED).exists() {
+            return Some(format!(
+                "{path} was halted as a fork or a clone, so its cluster has gone on without it"
+            ));
+        }
         if is_in(newest, survivor) {
             return is_set_aside(&survivor.member_directory).then(|| {
                 format!(

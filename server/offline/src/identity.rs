@@ -12,6 +12,9 @@ use crate::identity_error::IdentityError;
 pub const FILE_NAME: &str = "identity.json";
 /// Format of the file; another one is refused.
 pub(crate) const FORMAT: u32 = 1;
+/// The same fields in a halted directory. Releases that ignore `HALTED` refuse this number.
+const HALTED_FORMAT: u32 = 2;
+
 /// What the file says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ids {
@@ -61,28 +64,41 @@ struct StoredOrigin {
     source: String,
 }
 
-/// Reads the file at `path`; `None` if there is none.
-pub fn read(path: &Path) -> Result<Option<(Ids, Origin)>, IdentityError> {
+fn damaged(path: &Path, reason: &impl ToString) -> IdentityError {
+    IdentityError::Damaged {
+        path: path.display().to_string(),
+        reason: reason.to_string(),
+    }
+}
+
+fn read_stored(path: &Path) -> Result<Option<Stored>, IdentityError> {
     let text = match fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(failed(path, source)),
     };
-    let damaged = |reason: String| IdentityError::Damaged {
-        path: path.display().to_string(),
-        reason,
-    };
-    let stored: Stored = serde_json::from_slice(&text).map_err(|e| damaged(e.to_string()))?;
-    if stored.format > FORMAT {
+    let stored: Stored = serde_json::from_slice(&text).map_err(|e| damaged(path, &e))?;
+    if stored.format > HALTED_FORMAT {
         return Err(IdentityError::Newer {
             path: path.display().to_string(),
             found: stored.format,
         });
     }
-    if stored.format != FORMAT {
-        return Err(damaged(format!("format {} is not {FORMAT}", stored.format)));
+    if stored.format < FORMAT {
+        return Err(damaged(
+            path,
+            &format!("format {} is not {FORMAT}", stored.format),
+        ));
     }
-    let id = |hex: &str| u64::from_str_radix(hex, 16).map_err(|e| damaged(e.to_string()));
+    Ok(Some(stored))
+}
+
+/// Reads the file at `path`; `None` if there is none.
+pub fn read(path: &Path) -> Result<Option<(Ids, Origin)>, IdentityError> {
+    let Some(stored) = read_stored(path)? else {
+        return Ok(None);
+    };
+    let id = |hex: &str| u64::from_str_radix(hex, 16).map_err(|e| damaged(path, &e));
     let ids = Ids {
         cluster_id: id(&stored.cluster_id)?,
         member_id: id(&stored.member_id)?,
@@ -110,8 +126,24 @@ pub fn write(path: &Path, ids: Ids, origin: &Origin) -> Result<(), IdentityError
             source: origin.source.clone(),
         }),
     };
+    write_stored(path, &stored)
+}
+
+/// Closes a member directory to releases before 0.8.0, or opens it to them again.
+pub fn set_halted(member_directory: &Path, is_halted: bool) -> Result<(), IdentityError> {
+    let path = member_directory.join(FILE_NAME);
+    let format = if is_halted { HALTED_FORMAT } else { FORMAT };
+    match read_stored(&path)? {
+        Some(stored) if stored.format != format => {
+            write_stored(&path, &Stored { format, ..stored })
+        }
+        _ => Ok(()),
+    }
+}
+
+fn write_stored(path: &Path, stored: &Stored) -> Result<(), IdentityError> {
     let written =
-        || -> io::Result<()> { atomic_file::write(path, &serde_json::to_vec_pretty(&stored)?) };
+        || -> io::Result<()> { atomic_file::write(path, &serde_json::to_vec_pretty(stored)?) };
     written().map_err(|source| failed(path, source))
 }
 
@@ -143,6 +175,22 @@ mod tests {
             assert_eq!(read(&path).unwrap(), Some((ids, origin)));
             let text = fs::read_to_string(&path).unwrap();
             assert_eq!(text.contains("joined"), joined);
+        }
+    }
+
+    #[test]
+    fn a_halted_identity_differs_only_in_its_number() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(FILE_NAME);
+        let recorded = "{\n  \"format\": 2,\n  \"cluster_id\": \"a\",\n  \"member_id\": \"b\"\n}";
+        fs::write(&path, recorded).unwrap();
+        assert_eq!(read(&path).unwrap().unwrap().0.member_id, 0xb);
+        for (is_halted, number) in [(false, "1"), (true, "2")] {
+            set_halted(directory.path(), is_halted).unwrap();
+            assert_eq!(
+                fs::read_to_string(&path).unwrap(),
+                recorded.replace('2', number)
+            );
         }
     }
 

@@ -8,9 +8,10 @@
 use std::sync::Arc;
 
 use quoin_base::{blocking, config::ServerConfig, error_chain::error_chain};
-use quoin_raft::LogStore;
+use quoin_raft::{LogStore, ask_roster};
 
-use super::{identity::Identity, start_error::StartError, stores::Stores};
+use super::{identity::Identity, start_error::StartError, stores::Stores, witness::texts};
+use crate::peer::PeerNetwork;
 
 /// Makes this member the only one; returns the others.
 pub(super) fn leave_alone(
@@ -40,6 +41,52 @@ pub(super) fn leave_alone(
          now on"
     );
     Ok(others)
+}
+
+/// Gives a copy the peer URLs of its flags, if the original answers at the listed ones. Any other
+/// member keeps its URLs, as in etcd: a script may force it on temporary ports.
+pub(super) async fn leave_original(
+    config: &ServerConfig,
+    identity: &Identity,
+    log_store: &LogStore,
+    stores: &Stores,
+    network: &PeerNetwork,
+) -> Result<(), StartError> {
+    let failed = |error: quoin_raft::Error| StartError::NotForced {
+        reason: error.to_string(),
+    };
+    let (applied, id) = (
+        quoin_state::apply::applied(&stores.backend),
+        identity.member_id,
+    );
+    let listed = log_store.peer_urls(&applied, id).map_err(failed)?;
+    let own = texts(&config.advertise_peer_urls);
+    if own.iter().any(|url| listed.contains(url)) {
+        return Ok(());
+    }
+    let transport = network.transport();
+    for url in &listed {
+        // This process accepts no connection yet, so an answer is another one's.
+        if ask_roster(&transport, url, config.election_timeout)
+            .await
+            .is_ok()
+        {
+            tracing::warn!(
+                from = listed.join(","),
+                to = own.join(","),
+                "another process answers at this member's peer URL; taking the URLs of the flags"
+            );
+            return log_store
+                .force_peer_urls(&applied, id, &own)
+                .map_err(failed);
+        }
+    }
+    tracing::warn!(
+        "listed-peer-urls" = listed.join(","),
+        "this member keeps its listed peer URLs; if they do not lead here, run `quoinctl member \
+         update {id:x} --peer-urls=URL` against this member before you add others"
+    );
+    Ok(())
 }
 
 /// Whether the revision is to be bumped. Warns if it stays although clients may know later ones.

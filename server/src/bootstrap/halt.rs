@@ -2,17 +2,18 @@
 //!
 //! A supervisor restarts the process, and the proof may be gone by then: the leader has purged its
 //! log, or the real member is down. So the first finding is written into the directory.
+//! Older releases ignore the marker, so the identity's format number follows it.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
 
-use quoin_base::{atomic_file, blocking, config::ServerConfig};
+use quoin_base::{atomic_file, blocking, config::ServerConfig, markers::HALTED};
+use quoin_offline::identity::set_halted;
 use quoin_raft::StopReason;
 
 use super::start_error::StartError;
 
-const FILE_NAME: &str = "HALTED";
 /// Bytes of the file that a refused start repeats.
 const TEXT_BYTES_MAX: u64 = 16 << 10;
 
@@ -20,6 +21,7 @@ const TEXT_BYTES_MAX: u64 = 16 << 10;
 #[derive(Clone)]
 pub(super) struct Halt {
     path: PathBuf,
+    member_directory: PathBuf,
     /// The directories as `quoinctl recover` takes them.
     source: String,
     is_managed: bool,
@@ -29,7 +31,8 @@ impl Halt {
     pub(super) fn of(config: &ServerConfig) -> Self {
         let (data, log) = (config.data_directory.display(), &config.wal_directory);
         Self {
-            path: config.member_directory().join(FILE_NAME),
+            path: config.member_directory().join(HALTED),
+            member_directory: config.member_directory(),
             source: match *log == config.member_directory().join("wal") {
                 true => data.to_string(),
                 false => format!("{data}={}", log.display()),
@@ -40,8 +43,11 @@ impl Halt {
 
     /// Refuses a marked directory, before any of its data is opened.
     pub(super) fn check(&self) -> Result<(), StartError> {
-        if !self.path.exists() {
-            return Ok(());
+        let is_halted = self.path.exists();
+        // A crash may have come between the two writes, or the operator has deleted the marker.
+        let aligned = set_halted(&self.member_directory, is_halted);
+        if !is_halted {
+            return Ok(aligned?);
         }
         let mut text = String::new();
         let file = File::open(&self.path);
@@ -56,47 +62,64 @@ impl Halt {
     pub(super) fn lift(&self) -> Result<(), StartError> {
         atomic_file::remove(&self.path).map_err(|error| StartError::NotForced {
             reason: format!("cannot remove {}: {error}", self.path.display()),
-        })
+        })?;
+        Ok(set_halted(&self.member_directory, false)?)
     }
 
     /// Marks the directory if `reason` calls for it, and returns the text for the last log line.
     pub(super) async fn record(self, member_id: u64, reason: &StopReason) -> String {
         let advice = match reason {
-            StopReason::Forked { .. } => self.fork_advice(member_id),
+            StopReason::Forked { is_minority, .. } => self.fork_advice(member_id, *is_minority),
             StopReason::Cloned { .. } => Self::clone_advice(member_id),
             _ => return reason.to_string(),
         };
         let text = format!("{reason}. {advice}. See docs/corruption.md");
         let line = format!("{text}\n");
-        let written = blocking::spawn(move || atomic_file::write(&self.path, line.as_bytes()));
+        let written = blocking::spawn(move || {
+            atomic_file::write(&self.path, line.as_bytes())?;
+            set_halted(&self.member_directory, true).map_err(io::Error::other)
+        });
         if let Err(error) = written.await.map_err(io::Error::from).flatten() {
             tracing::error!(%error, "cannot mark the data directory; do not restart this member");
         }
         text
     }
 
-    fn fork_advice(&self, member_id: u64) -> String {
+    fn fork_advice(&self, member_id: u64, is_minority: bool) -> String {
         let rejoin = match self.is_managed {
             true => "start the member again".to_owned(),
             false => format!("run `quoinctl member remove {member_id:x}` and `member add`"),
         };
+        let (source, marker) = (&self.source, self.path.display());
+        let choices = match is_minority {
+            true => format!(
+                "This directory is new, or from before the cluster grew, and the other members go \
+                 on without it. Mount this member's right volume, and start it again. `quoinctl \
+                 recover --plan {source}` reads the writes that it has taken meanwhile"
+            ),
+            false => format!(
+                "Data directories were put back from older copies, and this one may hold the last \
+                 copy of acknowledged writes; its data is untouched. If the other members' right \
+                 volumes return, restart them on those, delete {marker} and start this member. To \
+                 go on from this data alone, stop the other members, keep their directories, and \
+                 run `quoinctl recover --plan {source}`"
+            ),
+        };
         format!(
-            "Data directories were put back from older copies, and this one may hold the last \
-             copy of acknowledged writes; its data is untouched. To go on from this data, stop \
-             the other members, keep their directories, and run `quoinctl recover --plan {}` \
-             (docs/recovery.md). To give it up, move the contents of --data-dir and --wal-dir \
-             aside, then {rejoin}",
-            self.source
+            "{choices} (docs/recovery.md). To give this data up, move the contents of --data-dir \
+             and --wal-dir aside, then {rejoin}"
         )
     }
 
     fn clone_advice(member_id: u64) -> String {
         format!(
             "This process runs on a copy of the data directory of member {member_id:x}, as on a \
-             cloned machine. To make it a new member, move the contents of --data-dir and \
-             --wal-dir aside, and add it under its own name and URLs. To move the member here, \
-             stop the other process first, replace this directory by a new copy, and run \
-             `quoinctl member update {member_id:x} --peer-urls=URL`"
+             cloned machine. To run it as a cluster of its own, as for a drill, start it once with \
+             --force-new-cluster and its own --initial-advertise-peer-urls. To make it a new \
+             member, move the contents of --data-dir and --wal-dir aside, and add it under its \
+             own name and URLs. Only if the member is to move here, stop the other process, \
+             replace this directory by a new copy, and run `quoinctl member update {member_id:x} \
+             --peer-urls=URL`"
         )
     }
 }

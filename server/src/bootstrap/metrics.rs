@@ -73,6 +73,7 @@ pub(super) fn connect(
     member.on_scrape(digest_gauges);
     alarm_gauges(&member);
     upgrade_gauge(&member);
+    fork_gauge(&member);
     peer_counters(metrics, context);
     Registration(member)
 }
@@ -91,6 +92,18 @@ fn upgrade_gauge(member: &Arc<Scraped>) {
         "1 if the cluster uses the formats of this release, 0 while an upgrade waits for that.",
         &[],
         move || f64::from(weak.upgrade().is_some_and(is_finalized)),
+    );
+}
+
+fn fork_gauge(member: &Arc<Scraped>) {
+    let weak = Arc::downgrade(member);
+    let count = |member: Arc<Scraped>| member.context.node.forked_peers().len();
+    member.context.metrics.add_source(
+        SourceKind::Gauge,
+        "quoin_forked_peers",
+        "Peers that have this cluster's id and another history.",
+        &[],
+        move || weak.upgrade().map_or(0, count) as f64,
     );
 }
 

@@ -46,7 +46,7 @@ pub(super) fn attributes(config: &ServerConfig, member_id: u64) -> MemberAttribu
     }
 }
 
-fn texts(urls: &[Url]) -> Vec<String> {
+pub(super) fn texts(urls: &[Url]) -> Vec<String> {
     urls.iter().map(|url| url.as_str().to_owned()).collect()
 }
 

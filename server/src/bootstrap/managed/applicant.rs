@@ -313,6 +313,16 @@ impl Surveyed<'_> {
         }
     }
 
+    /// Whether both run as members, and this one has removed `other` or found it forked.
+    fn refuses(&self, other: &Self) -> bool {
+        match (&self.reply, &other.reply) {
+            (Reply::Member { refused, .. }, Reply::Member { member_id, .. }) => {
+                refused.contains(member_id)
+            }
+            _ => false,
+        }
+    }
+
     fn says(&self, reason: &str) -> String {
         format!("{} ({}): {reason}", self.member.name, self.url)
     }
@@ -324,6 +334,7 @@ fn admitted(reply: &Reply) -> Option<Enrolment> {
             cluster_id,
             origin,
             has_sender: true,
+            ..
         } => Some(Enrolment {
             cluster_id,
             origin,
@@ -333,7 +344,7 @@ fn admitted(reply: &Reply) -> Option<Enrolment> {
     }
 }
 
-/// The cluster of the peers that have one.
+/// The cluster of the peers that have one. A fork keeps the cluster id, so that is no proof.
 fn only_cluster(survey: &[Surveyed<'_>]) -> Result<Option<u64>, String> {
     let members = survey.iter().filter_map(|peer| match peer.reply {
         Reply::Member { cluster_id, .. } => {
@@ -341,9 +352,15 @@ fn only_cluster(survey: &[Surveyed<'_>]) -> Result<Option<u64>, String> {
         }
         _ => None,
     });
-    let (ids, texts): (BTreeSet<_>, Vec<_>) = members.unzip();
+    let (ids, mut texts): (BTreeSet<_>, Vec<_>) = members.unzip();
+    let split = survey.iter().find_map(|one| {
+        let other = survey.iter().find(|other| one.refuses(other))?;
+        let (one, other) = (&one.member.name, &other.member.name);
+        Some(format!("{one} has removed {other}, or has another history"))
+    });
+    texts.extend(split.clone());
     match ids.len() {
-        0 | 1 => Ok(ids.first().copied()),
+        0 | 1 if split.is_none() => Ok(ids.first().copied()),
         _ => Err(format!(
             "the listed members belong to different clusters; stop those that do not belong: {}",
             texts.join("; ")

@@ -38,6 +38,8 @@ fn member(has_sender: bool) -> Reply {
         cluster_id: 7,
         origin: 8,
         has_sender,
+        member_id: 2,
+        refused: vec![3],
     }
 }
 

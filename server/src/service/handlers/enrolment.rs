@@ -11,6 +11,9 @@ use super::validate;
 use crate::service::leader::calls::{LeaderCall, NOT_PRIMARY};
 use crate::service::leader::enrolment_call::{ADMISSION_TIMEOUT, Reply, Request, encode};
 
+/// Keeps a reply below 256 KiB.
+const REFUSED_COUNT_MAX: usize = 10_000;
+
 /// Answers surveys, and forwards requests to join to the leader. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct EnrolmentService {
@@ -61,6 +64,8 @@ impl EnrolmentService {
             cluster_id: self.cluster_id,
             origin: self.origin,
             has_sender,
+            member_id: self.node.status().member_id,
+            refused: self.node.refused_peers().take(REFUSED_COUNT_MAX).collect(),
         })
     }
 

@@ -53,6 +53,11 @@ impl MaintenanceService {
             errors.push(refused.message().to_owned());
         }
         errors.extend(context.alarm_texts());
+        errors.extend(context.node.forked_peers().into_iter().map(|id| {
+            format!(
+                "quoin: member {id:x} has another history (split brain); see docs/corruption.md"
+            )
+        }));
         StatusResponse {
             header: Some(context.current_header()),
             version: version::ETCD.to_owned(),

@@ -49,6 +49,12 @@ pub(crate) enum Reply {
         origin: u64,
         /// The sender's id belongs to the cluster and has never been used.
         has_sender: bool,
+        /// 0 from a release before 0.8.0.
+        #[serde(default)]
+        member_id: u64,
+        /// The peers that it refuses, because they have another history or were removed.
+        #[serde(default)]
+        refused: Vec<u64>,
     },
     /// A reason to ask again later.
     Refused(String),

@@ -48,9 +48,11 @@ tests:
           - {labels: '{alertname="quoinArchiveUnchecked", job="stale"}', value: 1}
   - interval: 4m
     input_series:
+      - {series: 'quoin_forked_peers{job="split"}', values: 1+0x2600}
       - {series: 'quoin_set_aside_bytes{job="kept"}', values: 9+0x2600}
       - {series: 'quoin_upgrade_finalized{job="waits"}', values: 0+0x2600}
       # None of these may fire.
+      - {series: 'quoin_forked_peers{job="healed"}', values: 1+0x10 0+0x2600}
       - {series: 'quoin_set_aside_bytes{job="deleted"}', values: 9+0x10 0+0x2600}
       - {series: 'quoin_upgrade_finalized{job="final"}', values: 0+0x10 1+0x2600}
     promql_expr_test:
@@ -58,4 +60,5 @@ tests:
         eval_time: 169h
         exp_samples:
           - {labels: '{alertname="quoinDataSetAside", job="kept"}', value: 1}
+          - {labels: '{alertname="quoinHistoryForked", job="split"}', value: 1}
           - {labels: '{alertname="quoinUpgradeNotFinalized", job="waits"}', value: 1}

@@ -129,7 +129,8 @@ pub(super) fn payload_seeds() -> Vec<Vec<u8>> {
                 &id,
                 &word,
                 &word,
-                &[0],
+                &[0, 1],
+                &number,
             ]
             .concat(),
         ),

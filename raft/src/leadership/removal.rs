@@ -1,0 +1,92 @@
+//! Tells a removal by this member's cluster from one by a peer's `--force-new-cluster`.
+//!
+//! A peer that refuses this member as removed has applied that removal. If both have one history,
+//! every later linearizable read includes it. So a read that succeeds without it proves a fork.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+
+use crate::core::Core;
+use crate::history::PROOF_LIFETIME;
+use crate::protocol::quorum::is_quorum;
+use crate::shared::RemovalClaim;
+use crate::state_machine::StateMachine;
+use crate::transport::ask_roster;
+
+/// Election timeouts for the read. The forced member may have led, so they cover an election.
+const READ_TIMEOUTS: u32 = 5;
+const FORCED: &str = "it was started with --force-new-cluster";
+
+/// Makes this member leave at the first claim of its removal that no quorum disproves.
+pub(crate) async fn check_claims<S: StateMachine>(core: Arc<Core<S>>) {
+    let shared = &core.shared;
+    let mut claims = shared.removal_claims.subscribe();
+    loop {
+        claims.mark_unchanged();
+        let Some(peer) = shared.unchecked_removal_claim() else {
+            // The sender lives in `core`.
+            let _ = claims.changed().await;
+            continue;
+        };
+        let hopeless = claims.wait_for(|claims| {
+            let stored = core.membership();
+            stored.membership().get_node(&shared.member_id).is_none()
+                || !is_quorum(stored.membership(), |id| !claims.contains_key(&id))
+        });
+        let is_disproved = tokio::select! {
+            biased;
+            _ = hopeless => false,
+            read = timeout(core.config.election_timeout * READ_TIMEOUTS, read(&core)) => {
+                read.is_ok() && !*shared.left.borrow()
+            }
+        };
+        if !is_disproved {
+            shared.left.send_replace(true);
+            return;
+        }
+        shared.removal_claims.send_modify(|claims| {
+            if let Some(claim) = claims.get_mut(&peer) {
+                *claim = RemovalClaim::Disproved;
+                shared.forks.note(peer, FORCED);
+            }
+        });
+    }
+}
+
+/// Resolves once this member has applied all that its cluster had committed before the call.
+async fn read<S: StateMachine>(core: &Core<S>) {
+    let mut index = None;
+    loop {
+        if index.is_none() {
+            index = core.read_round(0).await.ok().map(|read| read.index);
+        }
+        if index.is_some_and(|index| core.shared.applied.load(Ordering::Acquire) >= index) {
+            return;
+        }
+        sleep(core.config.heartbeat_interval).await;
+    }
+}
+
+/// Two forced members have removed each other, which no single history allows, and neither dials
+/// the other. So a member that is alone after removals asks those of its initial cluster.
+pub(crate) async fn look_for_rivals<S: StateMachine>(core: Arc<Core<S>>) {
+    let (shared, peers) = (&core.shared, core.peers.shared());
+    let ask = async |url: &String| {
+        let asked = ask_roster(&*peers.transport, url, core.config.election_timeout).await;
+        if let Ok(roster) = asked
+            && roster.has_removed(peers.own)
+            && shared.is_removed(roster.member_id)
+        {
+            shared.forks.note(roster.member_id, FORCED);
+        }
+    };
+    while !core.config.contacts.is_empty() {
+        sleep((core.config.election_timeout * 4).min(PROOF_LIFETIME / 3)).await;
+        if core.membership().nodes().count() == 1 && !shared.removed().is_empty() {
+            join_all(core.config.contacts.iter().map(&ask)).await;
+        }
+    }
+}
