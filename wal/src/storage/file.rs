@@ -22,7 +22,14 @@ pub struct FileStorage;
 struct OpenFile(File);
 
 #[derive(Debug)]
-struct FileLock(#[expect(dead_code, reason = "held for its lock, never read")] File);
+pub(super) struct FileLock(pub(super) File);
+
+impl Drop for FileLock {
+    fn drop(&mut self) {
+        // A child that another thread has forked shares the lock until its `exec`.
+        let _ = flock(&self.0, FlockOperation::Unlock);
+    }
+}
 
 impl Storage for FileStorage {
     fn available_bytes(&self, directory: &Path) -> Option<u64> {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use rustix::fs::{FlockOperation, flock};
 
+use super::file::FileLock;
 use super::{FileStorage, LockGuard, Storage, StorageFile};
 
 /// The disk, to be read only.
@@ -22,7 +23,7 @@ struct ReadFile(File);
 #[derive(Debug)]
 struct SharedLock {
     /// Open for as long as the lock is held; `None` where there is no file.
-    _file: Option<File>,
+    _file: Option<FileLock>,
 }
 
 impl Storage for ReadOnlyStorage {
@@ -39,7 +40,9 @@ impl Storage for ReadOnlyStorage {
         if let Some(file) = &file {
             flock(file, FlockOperation::NonBlockingLockShared)?;
         }
-        Ok(Box::new(SharedLock { _file: file }))
+        Ok(Box::new(SharedLock {
+            _file: file.map(FileLock),
+        }))
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
