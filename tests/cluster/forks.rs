@@ -172,10 +172,13 @@ async fn two_forced_members_report_each_other_and_an_empty_one_joins_neither() {
     cluster.kill_all().unwrap();
     for (position, value) in [(0, "stale"), (1, "chosen")] {
         cluster
-            .set_flags(position, &["--force-new-cluster", MANAGED])
+            .set_flags(position, &["--force-new-cluster"])
             .unwrap();
         managed::start(&mut cluster, &[position]).await;
         put(&cluster, position, "key", value).await;
+        cluster.terminate(position).await.unwrap();
+        cluster.set_flags(position, &[MANAGED]).unwrap();
+        managed::start(&mut cluster, &[position]).await;
     }
     fs::remove_dir_all(&cluster.member(2).unwrap().data).unwrap();
     cluster.set_flags(2, &[MANAGED]).unwrap();

@@ -24,6 +24,8 @@ use crate::witness::Witness;
 
 /// Reads for checksums at once, so that none pile up behind a disk that hangs.
 const READS_MAX: usize = 4;
+/// The checksum of every blank entry and membership.
+const NO_COMMAND: u32 = 1;
 
 /// The running member, as far as a fork concerns it.
 pub(crate) trait Side: Send + Sync {
@@ -159,8 +161,10 @@ impl History {
         });
         let entry = read.await.ok()?.ok()?.pop()?;
         // Each founder writes the first membership itself, in its own spelling.
-        let is_comparable = entry.log_id == id && entry.body.tag == Tag::Normal;
-        is_comparable.then(|| crc32fast::hash(&entry.body.bytes))
+        (entry.log_id == id).then(|| match entry.body.tag {
+            Tag::Normal => crc32fast::hash(&entry.body.bytes),
+            _ => NO_COMMAND,
+        })
     }
 
     /// Checks a request before openraft sees it, which would truncate the log at a conflict, or
