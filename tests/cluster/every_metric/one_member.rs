@@ -215,7 +215,7 @@ pub(super) async fn storage(observer: &Observer) {
         .await;
 
     // A defragmentation goes on when its client gives up, and so must the gauge.
-    arm(&cluster, 0, "backend-checkpoint-before-commit", "pause").await;
+    arm(&cluster, 0, "backend-recycle-before-begin", "pause").await;
     caller.ok("KV.Put", json!({"key": "k"})).await;
     let defragment = caller.open("Maintenance.Defragment", json!({})).await;
     member.is("etcd_disk_defrag_inflight", 1.0).await;
@@ -224,7 +224,7 @@ pub(super) async fn storage(observer: &Observer) {
         .is("grpc_server_handled_total grpc_method=\"Defragment\"", 1.0)
         .await;
     member.is("etcd_disk_defrag_inflight", 1.0).await;
-    arm(&cluster, 0, "backend-checkpoint-before-commit", "off").await;
+    arm(&cluster, 0, "backend-recycle-before-begin", "off").await;
     member
         .is("etcd_disk_backend_defrag_duration_seconds_count", 1.0)
         .await;
