@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use quoin_store::mvcc::change_set::Position;
 use serde::{Deserialize, Serialize};
 
 use crate::timeline::is_id;
@@ -57,6 +58,28 @@ pub struct Parent {
     pub timeline: String,
     /// The two have the same history up to this revision.
     pub revision: i64,
+    /// The last shared change of users or leases in that revision, if a later one may differ.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub index: Option<u64>,
+}
+
+impl Parent {
+    /// A parent that is shared up to exactly `position`.
+    pub fn up_to(timeline: &str, position: Position) -> Self {
+        Self {
+            timeline: timeline.to_owned(),
+            revision: position.revision,
+            index: Some(position.index),
+        }
+    }
+
+    /// The last position that the two share.
+    pub fn position(&self) -> Position {
+        Position {
+            revision: self.revision,
+            index: self.index.unwrap_or(u64::MAX),
+        }
+    }
 }
 
 impl Owner {
@@ -68,7 +91,9 @@ impl Owner {
         let owner: Option<Self> = document::read(storage, NAME)?;
         // The ids become paths.
         Ok(owner.filter(|owner| {
-            owner.named_timelines().all(is_id) && owner.undone_line.iter().all(|it| is_id(it))
+            let parent = owner.heir.as_ref().map(|heir| &heir.parent.timeline);
+            let mut others = owner.undone_line.iter().chain(parent);
+            owner.named_timelines().all(is_id) && others.all(|it| is_id(it))
         }))
     }
 
@@ -98,6 +123,8 @@ impl Owner {
     /// Makes the heir the owner, if it has begun its timeline.
     pub fn inherit(&mut self) {
         if let Some(heir) = self.heir.take_if(|heir| heir.timeline.is_some()) {
+            // The heir's past is the timeline that it was made from, whichever owned the archive.
+            self.extend_line(&heir.parent.timeline);
             self.extend_line(&heir.timeline.unwrap_or_default());
             self.is_presumed = heir.is_presumed;
             // An operator's choice of the heir also ends a contest.
@@ -109,7 +136,7 @@ impl Owner {
     pub fn refute_heir(&mut self, head: Option<&Head>) {
         let end = head.and_then(|head| head.end).unwrap_or_default();
         self.heir
-            .take_if(|heir| heir.is_presumed && heir.parent.revision < end.revision);
+            .take_if(|heir| heir.is_presumed && heir.parent.position() < end);
     }
 
     /// Whether the timeline `id` holds the past of another cluster than the one that writes it.
@@ -166,6 +193,25 @@ impl Owner {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_heirs_line_leads_through_its_parent() {
+        for (parent, line) in [("b", "abh"), ("a", "ah"), ("x", "abxh")] {
+            let mut owner = Owner {
+                line: vec!["a".into(), "b".into()],
+                heir: Some(Heir {
+                    cluster_id: 1,
+                    first_revision: 1,
+                    timeline: Some("h".into()),
+                    parent: Parent::up_to(parent, Position::default()),
+                    is_presumed: false,
+                }),
+                ..Owner::default()
+            };
+            owner.inherit();
+            assert_eq!(owner.line.concat(), line);
+        }
+    }
 
     #[test]
     fn naming_the_right_owner_after_wrong_ones_restores_its_line() {

@@ -248,7 +248,9 @@ async fn a_member_whose_restored_volume_is_not_mounted_does_not_inherit() {
     );
     fs::remove_dir_all(&heir.member(0).unwrap().data).unwrap();
     start_and_write(&mut heir, "empty").await;
-    site.wait_roles(&["owner", "rival"]).await;
+    let ids = site.wait_roles(&["owner", "rival"]).await;
+    let line = format!("archive take-over archive --timeline={}", ids[1]);
+    site.says(&line, 0, "started empty by mistake");
 }
 
 #[tokio::test]
@@ -290,4 +292,120 @@ async fn a_former_owner_does_not_expire_the_past_of_the_present_one() {
     wait::until_true("the expiry", wait::DEADLINE, || !oldest.exists())
         .await
         .unwrap();
+}
+
+#[tokio::test]
+async fn a_take_over_keeps_its_source_as_its_past_also_without_the_record() {
+    let mut site = production().await;
+    let mut times = Vec::new();
+    for value in ["first", "second"] {
+        site.restore(BUMP).await;
+        site.write(&[&format!("put who {value}")]).await;
+        times.push(site.json("archive extract archive a.db"));
+    }
+    site.restore(&format!("{BUMP} --take-over")).await;
+    wait_gauge(&site.cluster, "owner", |it| it == 1).await;
+    site.wait_roles(&["former owner", "copy", "former owner", "owner"])
+        .await;
+    let [first, second] = [0, 1].map(|it| {
+        format!(
+            "archive extract archive a.db --to={}",
+            times[it]["time"].as_str().unwrap()
+        )
+    });
+    site.says(&first, 1, times[0]["timeline"].as_str().unwrap());
+    assert_eq!(site.json(&second)["revision"], times[1]["revision"]);
+    fs::remove_file(site.path("archive/owner.json")).unwrap();
+    assert_eq!(site.json(&second)["revision"], times[1]["revision"]);
+}
+
+#[tokio::test]
+async fn a_discarded_take_over_passes_to_no_drill_and_can_be_repeated() {
+    let mut site = production().await;
+    site.write(&["put who later"]).await;
+    site.cluster.kill_all().unwrap();
+    let mut heir = site.prepare_other(&[]);
+    let member = heir.founding_flags(0).unwrap().join(" ");
+    for (flags, status, text) in [
+        (
+            &*format!("--to=2 {BUMP} --take-over"),
+            0,
+            "owns the archive",
+        ),
+        (&format!("--to=2 {BUMP}"), 0, "owns the archive"),
+        (BUMP, 1, "another --initial-cluster-token"),
+        ("--to=2 --take-over", 0, "owns the archive"),
+    ] {
+        let _ = fs::remove_dir_all(&heir.member(0).unwrap().data);
+        site.says(
+            &format!("snapshot restore archive {member} {flags}"),
+            status,
+            text,
+        );
+    }
+    start_and_write(&mut heir, "heir").await;
+    wait_gauge(&heir, "owner", |it| it == 1).await;
+}
+
+#[tokio::test]
+async fn the_users_of_a_rolled_back_branch_need_its_timeline() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who production"]).await;
+    site.cluster.terminate(0).await.unwrap();
+    let data = site.cluster.member(0).unwrap().data.clone();
+    crate::wrong_data::copy(&data, &site.path("old"));
+    site.cluster.start_all().unwrap();
+    site.served().await;
+    let count = site.objects("seg").len();
+    site.write(&["role add tester"]).await;
+    wait::until_true("the role", wait::DEADLINE, || {
+        site.objects("seg").len() > count
+    })
+    .await
+    .unwrap();
+    site.cluster.terminate(0).await.unwrap();
+    let time = site.json("archive extract archive a.db")["time"].clone();
+    crate::wrong_data::replace(&site.path("old"), &data);
+    site.cluster.start_all().unwrap();
+    let ids = site.wait_roles(&["rival", "rival"]).await;
+    let line = format!(
+        "archive extract archive a.db --to={}",
+        time.as_str().unwrap()
+    );
+    wait_gauge(&site.cluster, "bases_total", |it| it > 0).await;
+    site.says(&line, 1, "the history forks after revision 2");
+    assert_eq!(
+        site.json("archive extract archive a.db --to=2")["timeline"],
+        ids[0]
+    );
+}
+
+#[tokio::test]
+async fn an_unreadable_owner_is_red_and_an_unreadable_stray_blocks_nothing() {
+    let mut site = production().await;
+    wait_gauge(
+        &site.cluster,
+        "check_last_success_timestamp_seconds",
+        |it| it > 0,
+    )
+    .await;
+    let (owner, stray) = (
+        site.path("archive/owner.json"),
+        "20261228T120501.507Z-8898e7ef",
+    );
+    let outlived = site.head().with_file_name("outlived.json");
+    std::os::unix::fs::symlink(".", site.path("unreadable")).unwrap();
+    fs::rename(site.path("unreadable"), &owner).unwrap();
+    wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
+    fs::remove_file(&owner).unwrap();
+    wait::until_true("the owner", wait::DEADLINE, || owner.exists())
+        .await
+        .unwrap();
+
+    fs::create_dir_all(site.path(&format!("archive/{stray}/timeline.json"))).unwrap();
+    wait::until_true("a look", wait::DEADLINE, || outlived.exists())
+        .await
+        .unwrap();
+    site.lose_disk();
+    assert_eq!(site.served().await, "production");
 }

@@ -6,7 +6,7 @@
 
 use std::fs::{self, DirBuilder, DirEntry, File};
 use std::io::{self, BufRead, Cursor, ErrorKind, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -236,6 +236,7 @@ impl Upload for FileUpload {
         let path = self.path.clone();
         self.append(move |file| {
             create_folder(parent(&path))?;
+            keep_owner(file.as_file(), &path)?;
             file.into_temp_path().persist(&path)?;
             sync_folder(parent(&path))
         })
@@ -284,6 +285,19 @@ fn create_temporary(root: &Path) -> io::Result<NamedTempFile> {
         }
     }
     created
+}
+
+/// Gives root's `file` to the owner of the object that it replaces, or else of its folder.
+/// Otherwise `sudo quoinctl` would leave an object that the members cannot read.
+fn keep_owner(file: &File, path: &Path) -> io::Result<()> {
+    if file.metadata()?.uid() == 0 {
+        let model = fs::metadata(path).or_else(|_| fs::metadata(parent(path)))?;
+        // Root may lack the capability. A leader that then cannot read the object fails its check.
+        if model.uid() != 0 && fchown(file, Some(model.uid()), Some(model.gid())).is_ok() {
+            file.sync_all()?;
+        }
+    }
+    Ok(())
 }
 
 /// Creates `path` and its missing ancestors, durably and with mode 0700.

@@ -34,8 +34,8 @@ pub struct Catalog {
     pub role: Role,
     /// It is the owner, but a rival has an equal claim.
     pub is_contested: bool,
-    /// Its cluster left it after this revision, so later ones are a clone's or were rolled back.
-    pub forked_after: Option<i64>,
+    /// Its cluster left it after this position, so later ones are a clone's or were rolled back.
+    pub forked_after: Option<Position>,
     /// The storage lists the folder but does not deliver its head, as in cold storage.
     pub(super) unreadable: Option<Fault>,
     outlived: Outlived,
@@ -65,7 +65,7 @@ impl Catalog {
                 recorded.is_none() || claimants.contains(&id) || owner.heir_timeline() == id;
             match Self::read(timeline.clone()) {
                 Err(error @ Error::Storage { .. }) if !is_needed => {
-                    Self::unreadable(timeline, error)
+                    Self::unreadable(timeline, &error)
                 }
                 read => read,
             }
@@ -102,23 +102,15 @@ impl Catalog {
     }
 
     /// The names alone, which show whether the owner has outlived the timeline.
-    fn unreadable(timeline: Timeline, error: Error) -> Result<Self, Error> {
-        let (name, cause, reason) = (
-            timeline.id().to_owned(),
-            Cause::Storage,
-            error_chain(&error),
-        );
+    fn unreadable(timeline: Timeline, error: &Error) -> Result<Self, Error> {
+        let (name, cause, reason) = (timeline.id().to_owned(), Cause::Storage, error_chain(error));
         let mut catalog = Self::of_names(timeline, None)?;
         catalog.unreadable = Some(Fault::Damaged(Unusable {
             name,
             cause,
             reason,
         }));
-        if catalog.bases.is_empty() {
-            Err(error)
-        } else {
-            Ok(catalog)
-        }
+        Ok(catalog)
     }
 
     fn of_names(timeline: Timeline, head: Option<Head>) -> Result<Self, Error> {
@@ -186,6 +178,11 @@ impl Catalog {
         self.segments.retain(is_kept);
     }
 
+    /// Whether this timeline's cluster was the owner, and alive, after the timeline `id` began.
+    pub(super) fn has_seen(&self, id: &str) -> bool {
+        self.outlived.contains_key(id)
+    }
+
     /// Whether this timeline's cluster has seen the present end of `other`; `None` if it has never
     /// seen `other`.
     pub(super) fn has_outlived(&self, other: &Self) -> Option<bool> {
@@ -200,7 +197,7 @@ impl Catalog {
     }
 
     /// The cluster's revision when it began the timeline; 0 without the head.
-    pub(super) fn first_revision(&self) -> i64 {
+    pub fn first_revision(&self) -> i64 {
         self.head.as_ref().map_or(0, |head| head.first_revision)
     }
 

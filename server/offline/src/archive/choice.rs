@@ -3,6 +3,7 @@
 //! The newest is not always right: a drill, a clone and members that started on empty disks also
 //! begin a timeline. So the choice follows the line of owners (`role`).
 
+use quoin_archive::Parent;
 use quoin_store::mvcc::change_set::Position;
 
 use super::role::{Role, line_of};
@@ -37,12 +38,18 @@ pub fn choose(
         return found.ok_or_else(|| ArchiveError::NoTimeline(id.to_owned()));
     }
     let has_owner = catalogs.iter().any(|it| it.role == Role::Owner);
-    catalogs.retain(|it| it.role != Role::Copy);
+    let copies = Vec::from_iter(catalogs.extract_if(.., |it| it.role == Role::Copy));
     // If no timeline has the target, all stay, so that the read reports the available range.
     if catalogs.iter().any(|catalog| may_have(catalog, target)) {
         catalogs.retain(|catalog| may_have(catalog, target));
     }
-    let ids = Vec::from_iter(catalogs.iter().map(|it| it.timeline.id().to_owned()));
+    let mut ids = Vec::from_iter(catalogs.iter().map(|it| it.timeline.id().to_owned()));
+    // Up to its fork, a rival has nothing but its parent's history.
+    let is_shared = |parent: &Parent| {
+        ids.contains(&parent.timeline)
+            && matches!(target, Target::Revision(revision) if revision <= parent.revision)
+    };
+    catalogs.retain(|it| it.role != Role::Rival || !it.parent.as_ref().is_some_and(is_shared));
     let is_line = !has_owner && !line_of(catalogs.iter()).is_empty();
     catalogs.sort_by_key(|it| (it.role, it.end().revision, it.first_revision()));
     let last = catalogs.pop().ok_or(ArchiveError::Empty)?;
@@ -52,7 +59,9 @@ pub fn choose(
             .is_some_and(|it| it.timeline == older.timeline.id())
     };
     let replaces = |older: &Catalog| match target {
-        Target::Revision(revision) if Some(revision) <= older.forked_after && is_parent(older) => {
+        Target::Revision(revision)
+            if Some(Position::of_revision(revision)) <= older.forked_after && is_parent(older) =>
+        {
             true
         }
         _ if last.role == Role::Rival => is_line && target != Target::Latest,
@@ -64,10 +73,21 @@ pub fn choose(
         }
         Target::Revision(_) | Target::Position(_) => last.first_revision() >= older.end().revision,
     };
-    match catalogs.iter().all(replaces) {
+    let interim = Vec::from_iter(copies.iter().filter(|it| has_stood_in(it, &last, target)));
+    ids.extend(interim.iter().map(|it| it.timeline.id().to_owned()));
+    match interim.is_empty() && catalogs.iter().all(replaces) {
         true => Ok(last),
         false => Err(ArchiveError::Ambiguous(ids)),
     }
+}
+
+/// Whether `copy` may have been production at the time `target`: it began after the last sign of
+/// life of the `former` owner, and no owner had followed yet.
+fn has_stood_in(copy: &Catalog, former: &Catalog, target: Target) -> bool {
+    let ended = former.objects().map(|it| it.time).max().unwrap_or(0);
+    former.role < Role::Owner
+        && !former.has_seen(copy.timeline.id())
+        && matches!(target, Target::Time(time) if (ended..=time).contains(&copy.timeline.began()))
 }
 
 fn may_have(catalog: &Catalog, target: Target) -> bool {

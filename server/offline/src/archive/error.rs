@@ -40,8 +40,9 @@ pub enum ArchiveError {
     Ambiguous(Vec<String>),
     /// The target lies in the branch that the cluster has left.
     #[error(
-        "after revision {revision}, timeline {timeline} has the writes of a clone, or writes that \
-         were rolled back; ask for that revision, or for those writes with --timeline={timeline}"
+        "the history forks after revision {revision}, so timeline {timeline} may go on with the \
+         writes of a clone, or writes that were rolled back; ask for that revision, or for those \
+         writes with --timeline={timeline}"
     )]
     OtherBranch {
         /// The timeline that has the target.

@@ -73,7 +73,12 @@ impl History {
         }
         for timeline in owner.all_timelines(&storage)? {
             if catalogs.iter().all(|it| it.timeline.id() != timeline.id()) {
-                last_start = last_start.max(timeline.head()?.map_or(0, |it| it.first_revision));
+                let head = match timeline.head() {
+                    // A stray's folder in cold storage must not keep the owner from returning.
+                    Err(_) if catalogs.iter().any(|it| it.has_seen(timeline.id())) => None,
+                    head => head?,
+                };
+                last_start = last_start.max(head.map_or(0, |it| it.first_revision));
             }
         }
         let ends = catalogs
@@ -138,10 +143,7 @@ impl History {
     /// # Errors
     /// The storage failed.
     pub fn take_over(&self, cluster_id: u64) -> Result<(), quoin_archive::Error> {
-        let parent = Parent {
-            timeline: self.newest.timeline.id().to_owned(),
-            revision: self.newest.end().revision,
-        };
+        let parent = Parent::up_to(self.newest.timeline.id(), self.newest.end());
         let heir = Heir {
             cluster_id,
             first_revision: self.first_revision(),

@@ -2,7 +2,8 @@
 //!
 //! Clocks decide nothing here. They can only make a timeline a rival, so that an operator decides.
 
-use quoin_archive::Owner;
+use quoin_archive::{Owner, Parent};
+use quoin_store::mvcc::change_set::Position;
 
 use super::catalog::Catalog;
 
@@ -63,24 +64,33 @@ pub(super) fn assign(catalogs: &mut [Catalog], recorded: Option<Owner>) {
     }
 }
 
-/// The revision after which a later timeline of the same cluster has left `catalog`.
-fn fork_in(catalog: &Catalog, all: &[Catalog]) -> Option<i64> {
+/// The position after which a later timeline of the same cluster has left `catalog`.
+fn fork_in(catalog: &Catalog, all: &[Catalog]) -> Option<Position> {
     let cluster_id = |it: &Catalog| it.head.as_ref().map(|head| head.cluster_id);
     let later = all
         .iter()
         .filter(|it| it.role > catalog.role && cluster_id(it) == cluster_id(catalog));
     let parents = later.filter_map(|it| it.parent.as_ref());
     let forks = parents.filter(|it| it.timeline == catalog.timeline.id());
-    forks.map(|it| it.revision).min()
+    forks.map(Parent::position).min()
 }
 
 /// The owner of an archive that records none: the timeline that continues all others.
 pub(super) fn presume_owner(catalogs: &[Catalog]) -> Owner {
     let is_outlived = |it: &Catalog| catalogs.iter().any(|by| by.has_outlived(it) == Some(true));
     let current = catalogs.iter().filter(|it| !is_outlived(it));
-    let line = line_of(current).into_iter();
+    let mut line = line_of(current);
+    // An owner has outlived its ancestors too.
+    while let Some(parent) = line.first().and_then(|it| it.parent.as_ref())
+        && line.iter().all(|it| it.timeline.id() != parent.timeline)
+        && let Some(parent) = catalogs
+            .iter()
+            .find(|it| it.timeline.id() == parent.timeline)
+    {
+        line.insert(0, parent);
+    }
     Owner {
-        line: line.map(|it| it.timeline.id().to_owned()).collect(),
+        line: line.iter().map(|it| it.timeline.id().to_owned()).collect(),
         is_presumed: true,
         ..Owner::default()
     }

@@ -23,7 +23,10 @@ pub fn owner_of(storage: &Arc<dyn Storage>) -> Result<Owner, Error> {
 /// As [`owner_of`].
 pub fn bequeath(storage: &Arc<dyn Storage>, heir: Heir) -> Result<(), Error> {
     let mut owner = owner_of(storage)?;
-    let is_same = |it: &Heir| (it.cluster_id, &it.parent) == (heir.cluster_id, &heir.parent);
+    let is_same = |it: &Heir| {
+        (it.cluster_id, it.first_revision, &it.parent)
+            == (heir.cluster_id, heir.first_revision, &heir.parent)
+    };
     if owner.heir.as_ref().is_some_and(is_same) {
         // The restore of another member has named it, and it may have begun its timeline.
         return Ok(());

@@ -49,16 +49,20 @@ impl Backlog {
         }
     }
 
-    /// Replaces this member's stamps, which are late if it was down or behind, by the leaders' time
-    /// marks as far as those reach.
+    /// Adds the leaders' time marks, and drops the stamps of this member that contradict them, as
+    /// if it was down or behind. The others stay, because no mark dates users or leases.
     pub(super) fn adopt(&mut self, marks: Vec<Stamp>, now: i64) {
         debug_assert!(marks.is_sorted());
         let mut own = std::mem::take(&mut self.stamps).into_iter().peekable();
         for mark in marks {
             let age = Duration::from_millis((now - mark.time).max(0).unsigned_abs());
             let mut since = Instant::now().checked_sub(age).unwrap_or_else(Instant::now);
-            while let Some((_, seen)) = own.next_if(|(it, _)| it.position <= mark.position) {
+            while let Some((stamp, seen)) = own.next_if(|(it, _)| it.position <= mark.position) {
                 since = since.min(seen);
+                let earliest = self.stamps.last().map_or(i64::MIN, |(last, _)| last.time);
+                if stamp.position < mark.position && (earliest..mark.time).contains(&stamp.time) {
+                    self.stamps.push((stamp, seen));
+                }
             }
             self.stamps.push((mark, since));
         }
@@ -104,6 +108,15 @@ mod tests {
         backlog.adopt([(1, 10), (5, 20)].map(stamp).to_vec(), 80);
         backlog.trim(Position::of_revision(1));
         assert_eq!(backlog.stamps(), [(5, 20), (9, 60)].map(stamp));
+    }
+
+    #[test]
+    fn a_timely_stamp_between_two_marks_stays() {
+        let mut backlog = observed([(2, 5), (3, 15), (4, 25)]);
+        for _ in 0..2 {
+            backlog.adopt([(1, 10), (5, 20)].map(stamp).to_vec(), 80);
+            assert_eq!(backlog.stamps(), [(1, 10), (3, 15), (5, 20)].map(stamp));
+        }
     }
 
     #[test]

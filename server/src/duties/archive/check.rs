@@ -41,7 +41,8 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
             timeline.name_of(&chain.base),
             standing.is_owner()
         );
-        let is_due = ended.elapsed() >= pause;
+        let is_asked = std::mem::take(&mut worker.requests.lock().is_check_due);
+        let is_due = is_asked || ended.elapsed() >= pause;
         if standing != Standing::Unknown && (is_due || subject != checked.subject) {
             // A storage that spoils every base must not get one after another without a pause.
             let may_repair = is_due || failures_count == 0;
@@ -113,8 +114,13 @@ async fn check(
     let probed = read.await?;
     // A leader without a key would replace an encrypted base by a plain one.
     let is_sealed = probed.unusable.iter().any(|it| it.cause == Cause::Key);
-    let failures_count = failures_count.filter(|_| !is_sealed || worker.archive.key().is_some());
-    if let Some(repair) = failures_count.and_then(|count| repair_for(&probed, chain, count)) {
+    if is_sealed && worker.archive.key().is_none() {
+        tracing::warn!(
+            "the archive is encrypted, and this leader has no key; give it --encryption-key-file, \
+             or, if you have turned encryption off, give all members a new --archive"
+        );
+    } else if let Some(repair) = failures_count.and_then(|count| repair_for(&probed, chain, count))
+    {
         worker.requests.lock().repair = Some((chain.base.rank(), repair));
         worker.archive.wake.notify_one();
     }

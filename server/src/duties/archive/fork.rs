@@ -20,13 +20,14 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
     let open = |id: &str| Timeline::new(Arc::clone(&archive.target.storage), id);
     member.gate.pass().await?;
     let (mark, revision) = (member.mark(), member.store.revision());
-    let parent = |timeline: &str, revision| Parent {
+    let parent = |timeline: &str| Parent {
         timeline: timeline.to_owned(),
         revision,
+        index: None,
     };
     let beginning = match (&*mark.timeline, &*mark.distrusted) {
         ("", "") => Beginning::First,
-        ("", distrusted) => Beginning::Sequel(parent(distrusted, revision)),
+        ("", distrusted) => Beginning::Sequel(parent(distrusted)),
         (id, _) => {
             let (timeline, archived) = (open(id), mark.archived);
             let survey = worker
@@ -39,10 +40,8 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
                 .run(move |worker| Ok((has_forked(&worker, &timeline, &survey)?, survey)))
                 .await?
             {
-                (true, _) => Beginning::Fork(parent(id, archived.unwrap_or_default().revision)),
-                _ if archive.must_branch.load(Ordering::Relaxed) => {
-                    Beginning::Sequel(parent(id, revision))
-                }
+                (true, _) => Beginning::Fork(Parent::up_to(id, archived.unwrap_or_default())),
+                _ if archive.must_branch.load(Ordering::Relaxed) => Beginning::Sequel(parent(id)),
                 (false, survey) => return Ok((open(id), survey)),
             }
         }

@@ -4,6 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use quoin_archive::{Heir, Owner, Parent, Storage, Timeline};
 use quoin_offline::archive::{Catalog, owner_of};
 use tokio::time::sleep;
@@ -13,6 +14,29 @@ use super::{error::Error, notes::Standing, worker::Worker};
 /// The leader looks at the owner and the other timelines after this many intervals.
 const INTERVALS_PER_LOOK: u32 = 6;
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// A live owner drops an heir that has not started after this many looks.
+const HEIR_LOOKS_MAX: u32 = 60;
+
+/// After this many failed looks in a row, the cause may keep a restore from reading the owner too.
+const FAILED_LOOKS_MAX: u32 = 2;
+
+/// An heir without a timeline, and the number of looks that have found it.
+#[derive(Debug, Default)]
+struct AwaitedHeir(Option<Heir>, u32);
+
+impl AwaitedHeir {
+    /// An operator who discards a restore leaves its claim, which a later drill must not inherit.
+    fn drop_if_abandoned(&mut self, owner: &mut Owner) {
+        let awaited = owner.heir.clone().filter(|it| it.timeline.is_none());
+        let is_same = awaited.is_some() && awaited == self.0;
+        *self = Self(awaited, if is_same { self.1 + 1 } else { 0 });
+        if self.1 >= HEIR_LOOKS_MAX {
+            tracing::warn!("a restore with --take-over has not started; its claim lapses");
+            owner.heir = None;
+        }
+    }
+}
 
 /// The reason for a new timeline.
 #[derive(Debug)]
@@ -31,11 +55,11 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
     let Worker {
         member, archive, ..
     } = worker;
-    let mut logged = Standing::Unknown;
+    let (mut logged, mut failures_count, awaited) = (Standing::Unknown, 0, Arc::default());
     loop {
         worker.settled_chain().await;
         let looked = async {
-            let (standing, other) = look(worker, timeline).await?;
+            let (standing, other) = look(worker, timeline, Arc::clone(&awaited)).await?;
             if std::mem::replace(&mut logged, standing) != standing {
                 log(standing, timeline, &other);
             }
@@ -44,6 +68,10 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
         if let Err(error) = looked.await {
             let error = archive.count_failure(&error);
             tracing::warn!(error, "cannot confirm the archive's owner; it is retried");
+            failures_count += 1;
+            worker.requests.lock().is_check_due |= failures_count == FAILED_LOOKS_MAX;
+        } else {
+            failures_count = 0;
         }
         sleep(period(worker)).await;
     }
@@ -61,7 +89,11 @@ pub(super) fn period(worker: &Worker) -> Duration {
 }
 
 /// Returns the standing, and the other timelines that cause it.
-async fn look(worker: &Worker, timeline: &Timeline) -> Result<(Standing, String), Error> {
+async fn look(
+    worker: &Worker,
+    timeline: &Timeline,
+    awaited: Arc<Mutex<AwaitedHeir>>,
+) -> Result<(Standing, String), Error> {
     // Only a leader with a quorum may give a sign of life.
     worker.member.gate.pass().await?;
     let timeline = timeline.clone();
@@ -74,6 +106,7 @@ async fn look(worker: &Worker, timeline: &Timeline) -> Result<(Standing, String)
             let is_owner = owner.timeline() == Some(id) && owner.contested_by.is_none();
             // Before the claim, so that the former owner's copies never count as successors.
             let moved = if is_owner {
+                awaited.lock().drop_if_abandoned(&mut owner);
                 timeline.outlive_others()?
             } else {
                 Vec::new()
@@ -199,8 +232,34 @@ fn log(standing: Standing, timeline: &Timeline, other: &str) {
             timeline,
             other,
             "this cluster does not own the archive, so an unattended restore would not bring it \
-             back. If it is a copy, give it its own --archive. Otherwise stop the other cluster, \
-             and run `quoinctl archive take-over URL --timeline={timeline}`"
+             back. If it is a copy, give it its own --archive. If it started empty by mistake, \
+             stop it, move its data aside and restore the archive. If it has the right data, stop \
+             the other cluster, and run `quoinctl archive take-over URL --timeline={timeline}`"
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_heir_lapses_unless_it_has_started() {
+        for timeline in [None, Some("heir".to_owned())] {
+            let (mut awaited, mut owner) = (AwaitedHeir::default(), Owner::default());
+            for cluster_id in [1, 2] {
+                owner.heir = Some(Heir {
+                    cluster_id,
+                    first_revision: 1,
+                    timeline: timeline.clone(),
+                    parent: Parent::up_to("owner", Default::default()),
+                    is_presumed: false,
+                });
+                (0..HEIR_LOOKS_MAX).for_each(|_| awaited.drop_if_abandoned(&mut owner));
+                assert!(owner.heir.is_some());
+            }
+            awaited.drop_if_abandoned(&mut owner);
+            assert_eq!(owner.heir.is_some(), timeline.is_some());
+        }
     }
 }

@@ -50,6 +50,8 @@ pub(super) struct Requests {
     pub(super) start: Option<Position>,
     /// The check's request, which is void once the chain has another base.
     pub(super) repair: Option<(Rank, Repair)>,
+    /// The owner cannot be read, so the last check may no longer hold.
+    pub(super) is_check_due: bool,
     /// The epoch whose lineage this leader has stored in the chain's timeline.
     pub(super) stored_epoch: Option<EpochId>,
 }

@@ -30,10 +30,10 @@ impl Point {
     ) -> Result<(Self, T), Failure> {
         source.read(catalog, |reader, told| {
             let past = Past::read(catalog, reader, target, told)?;
-            if let (None, Some(revision)) = (&source.timeline, catalog.forked_after)
-                && past.position().revision > revision
+            if let (None, Some(fork)) = (&source.timeline, catalog.forked_after)
+                && past.position() > fork
             {
-                let timeline = catalog.timeline.id().to_owned();
+                let (timeline, revision) = (catalog.timeline.id().to_owned(), fork.revision);
                 return Err(ArchiveError::OtherBranch { timeline, revision });
             }
             let point = Self {

@@ -1,13 +1,13 @@
 //! snapshot restore of an archive: an extract to a temporary file, and the usual restore of that.
 
-use quoin_archive::{Heir, Parent};
+use quoin_archive::{Heir, Owner, Parent};
 use quoin_offline::{NewDirectory, archive::bequeath};
 
 use super::point::{Point, highest_revision, position_text};
 use super::source::Source;
 use crate::command::etcd_file::{self, failure};
 use crate::command::{moment, recover::aside};
-use crate::failure::Failure;
+use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::progress::Progress;
 use crate::{connect, output};
@@ -21,7 +21,7 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
         crate::complain("Warning: --skip-hash-check has no effect on an archive.");
     }
     let (takes_over, url) = (flags.switch("take-over")?, source.word());
-    let point = aside(move || {
+    let (point, is_heir) = aside(move || {
         let founder = member.founder()?;
         // The claim refuses a directory that is taken before any download, and gives the working
         // copies a place on the member's volume.
@@ -37,6 +37,7 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
             past.to_source(&work, &format!("timeline-{id}-to-{to}"), told)
         })?;
         drop(claim);
+        let is_heir = takes_over || is_named_heir(&source, &point, founder.cluster_id())?;
         let _progress = Progress::start_logged("making the member");
         let (revision, last) = (
             member.make_from(&mut file, &founder)?,
@@ -54,11 +55,11 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
         if takes_over {
             take_over(&source, &point, founder.cluster_id(), revision)?;
         }
-        Ok(point)
+        Ok((point, is_heir))
     })
     .await?;
     point.warn_of_rows();
-    crate::complain(&match takes_over {
+    crate::complain(&match is_heir {
         true => "The new cluster owns the archive as soon as it has uploaded a base.".to_owned(),
         false => format!(
             "The new cluster does not own the archive. If it is a copy, give it its own --archive. \
@@ -85,6 +86,29 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
     output::write(text.as_bytes())
 }
 
+/// Whether the restore of another member has named this cluster as the next owner. A cluster with
+/// that id and other data is refused, because it would inherit too. Blocks.
+fn is_named_heir(source: &Source, point: &Point, cluster_id: u64) -> Result<bool, Failure> {
+    let owner = Owner::read(&*source.storage()?).map_err(|error| failure(&error))?;
+    match owner
+        .and_then(|it| it.heir)
+        .filter(|it| it.cluster_id == cluster_id)
+    {
+        None => Ok(false),
+        Some(heir) if heir.parent == Parent::up_to(&point.timeline, point.position) => Ok(true),
+        Some(Heir { parent, .. }) => Err(Failure::new(
+            STATUS_ERROR,
+            format!(
+                "an earlier restore with this token and these members is to take the archive \
+                 over, and has other data; give --timeline={} --to={} to join it, --take-over to \
+                 replace it, or another --initial-cluster-token for a copy",
+                parent.timeline,
+                position_text(parent.position())
+            ),
+        )),
+    }
+}
+
 /// Names the cluster that was restored from `point` as the next owner. Blocks.
 fn take_over(
     source: &Source,
@@ -96,10 +120,7 @@ fn take_over(
         cluster_id,
         first_revision: revision,
         timeline: None,
-        parent: Parent {
-            timeline: point.timeline.clone(),
-            revision: point.position.revision,
-        },
+        parent: Parent::up_to(&point.timeline, point.position),
         is_presumed: false,
     };
     bequeath(&source.storage()?, heir).map_err(|error| Failure {

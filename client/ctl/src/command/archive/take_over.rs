@@ -1,6 +1,6 @@
 //! archive take-over: the operator names the timeline that an unattended restore takes.
 
-use quoin_offline::archive::{ArchiveError, owner_of};
+use quoin_offline::archive::{ArchiveError, Catalog, Role, owner_of};
 use serde_json::json;
 
 use super::source::{Source, warn_if_distrusted};
@@ -20,22 +20,23 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         )));
     };
     aside(move || {
-        let catalog = source
-            .catalogs()?
-            .into_iter()
-            .find(|it| source.includes(it));
+        let catalogs = source.catalogs()?;
+        let catalog = catalogs.iter().find(|it| source.includes(it));
         let catalog = catalog.ok_or_else(|| failure(&ArchiveError::NoTimeline(id.clone())))?;
         if catalog.bases.is_empty() {
             let text =
                 format!("timeline {id} has no base; wait until its cluster has uploaded one");
             return Err(Failure::new(STATUS_ERROR, text));
         }
-        warn_if_distrusted(&catalog);
+        warn_if_distrusted(catalog);
         let owner = owner_of(&source.storage()?).map_err(|error| failure(&error))?;
         let (before, revision) = (owner.timeline().map(str::to_owned), catalog.end().revision);
         owner
             .hand_to(&catalog.timeline)
             .map_err(|error| failure(&error))?;
+        if let Some(former) = catalogs.iter().find(|it| it.role == Role::Owner) {
+            warn_if_behind(&source, catalog, former);
+        }
         if is_json {
             return output::write_json(
                 &json!({"owner": id, "revision": revision, "before": before}),
@@ -48,4 +49,21 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         output::write(text.as_bytes())
     })
     .await
+}
+
+/// A cluster that missed its restore, as when the archive was mounted late, begins like this.
+fn warn_if_behind(source: &Source, new: &Catalog, former: &Catalog) {
+    let (first, end, id) = (
+        new.first_revision(),
+        former.end().revision,
+        former.timeline.id(),
+    );
+    if new.parent.is_none() && new.timeline.began() > former.timeline.began() && first < end {
+        crate::complain(&format!(
+            "Warning: this timeline began at revision {first}, and lacks the former owner's writes \
+             up to revision {end}. If its cluster started empty by mistake, stop it, run `quoinctl \
+             archive take-over {} --timeline={id}`, and restore.",
+            source.word()
+        ));
+    }
 }

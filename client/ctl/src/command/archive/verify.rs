@@ -91,7 +91,10 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
 fn advice(source: &Source, faults: &[Fault], repairable: &[String]) -> String {
     // An object that could not be read may be whole, and must not be deleted.
     if faults.iter().any(lacks_key) {
-        return KEY_ADVICE.to_owned();
+        return format!(
+            "{KEY_ADVICE}. A former owner's folder does not expire; delete it if you have given \
+             up its key"
+        );
     }
     if faults.iter().any(is_undelivered) {
         return STORAGE_ADVICE.to_owned();
