@@ -214,6 +214,8 @@ pub(super) async fn storage(observer: &Observer) {
         .is("etcd_mvcc_hash_rev_duration_seconds_count", 1.0)
         .await;
 
+    // Without waste, the member begins no move of its own that would take the pause.
+    caller.ok("Maintenance.Defragment", json!({})).await;
     // A defragmentation goes on when its client gives up, and so must the gauge.
     arm(&cluster, 0, "backend-recycle-before-begin", "pause").await;
     caller.ok("KV.Put", json!({"key": "k"})).await;
@@ -221,12 +223,12 @@ pub(super) async fn storage(observer: &Observer) {
     member.is("etcd_disk_defrag_inflight", 1.0).await;
     drop(defragment);
     member
-        .is("grpc_server_handled_total grpc_method=\"Defragment\"", 1.0)
+        .is("grpc_server_handled_total grpc_method=\"Defragment\"", 2.0)
         .await;
     member.is("etcd_disk_defrag_inflight", 1.0).await;
     arm(&cluster, 0, "backend-recycle-before-begin", "off").await;
     member
-        .is("etcd_disk_backend_defrag_duration_seconds_count", 1.0)
+        .is("etcd_disk_backend_defrag_duration_seconds_count", 2.0)
         .await;
     member.is("etcd_disk_defrag_inflight", 0.0).await;
     member.rises("quoin_wal_segments_recycled_total").await;
