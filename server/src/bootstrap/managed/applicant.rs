@@ -313,11 +313,12 @@ impl Surveyed<'_> {
         }
     }
 
-    /// Whether both run as members, and this one has removed `other` or found it forked.
+    /// Whether this member has removed the leader of `other`, or found it forked. A removed member
+    /// without a leader can admit nobody, and must not keep others from joining.
     fn refuses(&self, other: &Self) -> bool {
         match (&self.reply, &other.reply) {
-            (Reply::Member { refused, .. }, Reply::Member { member_id, .. }) => {
-                refused.contains(member_id)
+            (Reply::Member { refused, .. }, Reply::Member { leader, .. }) => {
+                leader.is_some_and(|id| refused.contains(&id))
             }
             _ => false,
         }
@@ -356,7 +357,9 @@ fn only_cluster(survey: &[Surveyed<'_>]) -> Result<Option<u64>, String> {
     let split = survey.iter().find_map(|one| {
         let other = survey.iter().find(|other| one.refuses(other))?;
         let (one, other) = (&one.member.name, &other.member.name);
-        Some(format!("{one} has removed {other}, or has another history"))
+        Some(format!(
+            "{one} has removed the leader of {other}, or has another history"
+        ))
     });
     texts.extend(split.clone());
     match ids.len() {

@@ -38,7 +38,7 @@ fn member(has_sender: bool) -> Reply {
         cluster_id: 7,
         origin: 8,
         has_sender,
-        member_id: 2,
+        leader: Some(2),
         refused: vec![3],
     }
 }
@@ -97,4 +97,24 @@ async fn a_promise_to_a_new_founder_voids_the_round_and_a_decision_ends_promises
     assert_eq!(applicant.reply(&survey), applicant.empty());
     assert!(applicant.commit(before));
     assert!(matches!(applicant.reply(&survey), Reply::Refused(_)));
+}
+
+#[tokio::test]
+async fn a_removed_member_is_another_cluster_only_while_it_leads() {
+    let (applicant, _) = round(NEW, |_, _| member(true)).await;
+    for (leader, is_one) in [(None, true), (Some(2), true), (Some(3), false)] {
+        let removed = Reply::Member {
+            cluster_id: 7,
+            origin: 8,
+            has_sender: false,
+            leader,
+            refused: Vec::new(),
+        };
+        let survey = [member(false), removed].map(|reply| Surveyed {
+            member: &applicant.listed[0],
+            url: "",
+            reply,
+        });
+        assert_eq!(only_cluster(&survey).is_ok(), is_one, "{leader:?}");
+    }
 }

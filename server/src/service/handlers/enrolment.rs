@@ -64,7 +64,7 @@ impl EnrolmentService {
             cluster_id: self.cluster_id,
             origin: self.origin,
             has_sender,
-            member_id: self.node.status().member_id,
+            leader: self.node.status().leader,
             refused: self.node.refused_peers().take(REFUSED_COUNT_MAX).collect(),
         })
     }

@@ -49,9 +49,9 @@ pub(crate) enum Reply {
         origin: u64,
         /// The sender's id belongs to the cluster and has never been used.
         has_sender: bool,
-        /// 0 from a release before 0.8.0.
+        /// The leader that it is in contact with; `None` also from a release before 0.8.0.
         #[serde(default)]
-        member_id: u64,
+        leader: Option<u64>,
         /// The peers that it refuses, because they have another history or were removed.
         #[serde(default)]
         refused: Vec<u64>,
