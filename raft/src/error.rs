@@ -145,6 +145,9 @@ pub enum MembershipError {
     /// The learner is too far behind to vote.
     #[error("learner {0} is not in sync with the leader")]
     NotReady(u64),
+    /// The only member may be a copy, and must not grow.
+    #[error("this member does not answer at its listed peer URL")]
+    Elsewhere,
     /// Another change is in progress, or the change is not allowed.
     #[error("membership change refused: {0}")]
     Refused(String),

@@ -11,6 +11,9 @@ pub trait Witness: std::fmt::Debug + Send + Sync + 'static {
     /// Whether the applied state proves that a peer's [`Self::point`] is of another history.
     fn is_forked(&self, point: &[u8]) -> bool;
 
+    /// Whether this process advertises one of `peer_urls`.
+    fn advertises(&self, peer_urls: &[String]) -> bool;
+
     /// Whether this process has the settings of the member that is listed with `peer_urls`. It
     /// decides only while nothing answers at those URLs.
     fn is_configured_as(&self, peer_urls: &[String]) -> bool;

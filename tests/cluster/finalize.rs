@@ -16,7 +16,7 @@ use crate::upgrade::{assert_as_recorded, recordings};
 
 const REMINDER: &str = "the upgrade is not finalized";
 
-fn ctl(cluster: &Cluster, line: &str) -> std::process::Command {
+pub(crate) fn ctl(cluster: &Cluster, line: &str) -> std::process::Command {
     command(&format!(
         "--endpoints={} --command-timeout=30s {line}",
         cluster.url(0)

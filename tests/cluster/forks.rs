@@ -6,7 +6,9 @@ use quoin_proto::etcdserverpb::MemberUpdateRequest;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::wait;
 
+use crate::client_tls::{command, finish, succeed};
 use crate::digest::{plant, repair, wait_quarantined};
+use crate::finalize::ctl;
 use crate::managed::{self, MANAGED, wait_logged};
 use crate::recover::{contents, plan, recovered};
 use crate::support::{assert_members_agree, get, put, revision};
@@ -167,6 +169,34 @@ async fn a_first_member_without_its_volume_stops_alone_and_returns_with_it() {
 }
 
 #[tokio::test]
+async fn a_removed_member_that_leads_alone_at_its_successors_url_is_reported() {
+    let mut cluster = Cluster::start(
+        Options::new(1)
+            .flags(QUICK)
+            .flags(["--strict-reconfig-check=false"]),
+    )
+    .await
+    .unwrap();
+    for _ in 0..2 {
+        cluster.grow(0).await.unwrap();
+    }
+    let first = cluster.member(0).unwrap();
+    let (data, url) = (first.data.clone(), first.peer_url());
+    cluster.terminate(0).await.unwrap();
+    cluster.remove_member(1, 0).await.unwrap();
+    succeed(&mut command(&format!(
+        "--endpoints={} member add m0 --learner --peer-urls={url}",
+        cluster.url(1)
+    )));
+    fs::remove_dir_all(data).unwrap();
+    cluster
+        .set_flags(0, &[&format!("--initial-cluster=m0={url}")])
+        .unwrap();
+    start(&mut cluster, 1).await;
+    wait_reported(&cluster, &[1, 2], true).await;
+}
+
+#[tokio::test]
 async fn two_forced_members_report_each_other_and_an_empty_one_joins_neither() {
     let mut cluster = Cluster::start(Options::new(3).flags(QUICK)).await.unwrap();
     cluster.kill_all().unwrap();
@@ -206,6 +236,11 @@ async fn a_forced_copy_takes_its_own_peer_url_only_beside_the_original_and_then_
         drill.set_flags(0, &["--force-new-cluster"]).unwrap();
         start(&mut drill, 1).await;
         assert_eq!(drill.members(0).await.unwrap()[0].peer_urls, [url]);
+        if running_count == 0 {
+            let add = "member add m9 --learner --peer-urls=http://127.0.0.1:9";
+            let (status, _, errors) = finish(&mut ctl(&drill, add), "");
+            assert!(status == 1 && errors.contains("member update"), "{errors}");
+        }
     }
     drill.grow(0).await.unwrap();
     stop(&mut drill).await;

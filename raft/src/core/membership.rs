@@ -16,8 +16,8 @@ use openraft::type_config::TypeConfigExt;
 use openraft::{ChangeMembers, Instant, RaftMetrics};
 use quoin_failpoint::failpoint;
 
-use crate::core::Core;
 use crate::core::quorum::ask_report;
+use crate::core::{Core, presence};
 use crate::error::{MembershipError, StopReason, TransferError};
 use crate::member::{Member, MembershipChange};
 use crate::protocol::types::{Membership, PeerNode, TypeConfig};
@@ -37,6 +37,9 @@ pub(crate) async fn change<S: StateMachine>(
         return Err(MembershipError::NotLeader {
             leader: leadership.leader,
         });
+    }
+    if matches!(change, MembershipChange::Add(_)) {
+        presence::check_before_growth(core).await?;
     }
     let mut attempts = 0;
     loop {

@@ -6,16 +6,22 @@
 use std::sync::Arc;
 
 use super::Core;
-use crate::error::StopReason;
+use crate::error::{MembershipError, StopReason};
 use crate::state_machine::StateMachine;
 use crate::transport::{Presence, answers_at};
+
+/// A member that has moved is dialled by its peers within this many election timeouts.
+const SILENT_LOOKS_MAX: u64 = 3;
 
 /// Runs until a dial of this process or of a peer has decided.
 pub(crate) async fn establish<S: StateMachine>(core: Arc<Core<S>>) {
     let processes = &core.peers.shared().processes;
     let look = async {
+        let mut looks_count = 0;
         while let Some(presence) = look(&core).await {
-            if processes.raise(presence) && presence == Presence::Elsewhere {
+            processes.raise(presence);
+            looks_count += 1;
+            if looks_count == SILENT_LOOKS_MAX && presence == Presence::Elsewhere {
                 let own = core.shared.member_id;
                 tracing::error!(
                     "local-member-id" = format!("{own:x}"),
@@ -35,6 +41,21 @@ pub(crate) async fn establish<S: StateMachine>(core: Arc<Core<S>>) {
         _ = processes.presence(Presence::Confirmed) => {}
         () = look => {}
     }
+}
+
+/// A member without peers may be a copy whose URL leads to its original. Members that it added
+/// would dial that URL, and take the original for their peer.
+pub(super) async fn check_before_growth<S: StateMachine>(
+    core: &Core<S>,
+) -> Result<(), MembershipError> {
+    if core.membership().nodes().count() > 1 {
+        return Ok(());
+    }
+    let (own, witness) = (core.shared.member_id, core.config.witness.as_ref());
+    let urls = core.shared.urls_of(own);
+    let answers = answers_at(core.peers.shared(), &urls).await;
+    let is_here = answers.unwrap_or_else(|| witness.is_none_or(|it| it.advertises(&urls)));
+    is_here.then_some(()).ok_or(MembershipError::Elsewhere)
 }
 
 /// `None` once the member stops.

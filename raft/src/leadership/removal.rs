@@ -3,18 +3,19 @@
 //! A peer that refuses this member as removed has applied that removal. If both have one history,
 //! every later linearizable read includes it. So a read that succeeds without it proves a fork.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::core::Core;
 use crate::history::PROOF_LIFETIME;
 use crate::protocol::quorum::is_quorum;
 use crate::shared::RemovalClaim;
 use crate::state_machine::StateMachine;
-use crate::transport::ask_roster;
+use crate::transport::{Class, ask_roster};
 
 /// Election timeouts for the read. The forced member may have led, so they cover an election.
 const READ_TIMEOUTS: u32 = 5;
@@ -70,23 +71,49 @@ async fn read<S: StateMachine>(core: &Core<S>) {
     }
 }
 
-/// Two forced members have removed each other, which no single history allows, and neither dials
-/// the other. So a member that is alone after removals asks those of its initial cluster.
+/// Reports a removed member that runs on. It refuses the hello, or is not dialled at all, so the
+/// two never compare their histories.
 pub(crate) async fn look_for_rivals<S: StateMachine>(core: Arc<Core<S>>) {
     let (shared, peers) = (&core.shared, core.peers.shared());
-    let ask = async |url: &String| {
-        let asked = ask_roster(&*peers.transport, url, core.config.election_timeout).await;
-        if let Ok(roster) = asked
-            && roster.has_removed(peers.own)
-            && shared.is_removed(roster.member_id)
-        {
-            shared.forks.note(roster.member_id, FORCED);
-        }
+    let ask = async |url: String| {
+        let roster = ask_roster(&*peers.transport, &url, core.config.election_timeout).await;
+        roster
+            .ok()
+            .filter(|it| it.cluster_id == peers.own.cluster_id && shared.is_removed(it.member_id))
     };
-    while !core.config.contacts.is_empty() {
+    let mut first_seen = BTreeMap::new();
+    loop {
         sleep((core.config.election_timeout * 4).min(PROOF_LIFETIME / 3)).await;
-        if core.membership().nodes().count() == 1 && !shared.removed().is_empty() {
-            join_all(core.config.contacts.iter().map(&ask)).await;
+        let rosters = join_all(suspect_urls(&core).into_iter().map(&ask)).await;
+        first_seen.retain(|id, _| rosters.iter().flatten().any(|it| it.member_id == *id));
+        for roster in rosters.iter().flatten() {
+            let since = first_seen
+                .entry(roster.member_id)
+                .or_insert_with(Instant::now);
+            // No single history lets two members remove each other.
+            if roster.has_removed(peers.own) {
+                shared.forks.note(roster.member_id, FORCED);
+            } else if since.elapsed() > core.config.election_timeout * READ_TIMEOUTS * 2 {
+                shared
+                    .forks
+                    .note(roster.member_id, "it was removed but runs on");
+            }
         }
     }
+}
+
+/// The URLs of peers that admit no connection or, without peers, of the initial cluster.
+fn suspect_urls<S: StateMachine>(core: &Core<S>) -> Vec<String> {
+    let (stored, own) = (core.membership(), core.shared.member_id);
+    if core.shared.removed().is_empty() || stored.membership().get_node(&own).is_none() {
+        return Vec::new();
+    }
+    if stored.nodes().count() == 1 {
+        return core.config.contacts.clone();
+    }
+    let is_silent = |id: u64| id != own && !core.link(id, Class::Control).is_connected();
+    let silent = stored.nodes().filter(|(id, _)| is_silent(**id));
+    silent
+        .flat_map(|(_, node)| node.peer_urls.to_vec())
+        .collect()
 }

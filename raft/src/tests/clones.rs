@@ -22,6 +22,10 @@ impl Witness for OtherFlags {
         false
     }
 
+    fn advertises(&self, _peer_urls: &[String]) -> bool {
+        false
+    }
+
     fn is_configured_as(&self, _peer_urls: &[String]) -> bool {
         false
     }

@@ -48,13 +48,13 @@ impl Processes {
         }
     }
 
-    /// Returns whether `presence` is higher than what was known.
-    pub(crate) fn raise(&self, presence: Presence) -> bool {
+    /// Records `presence`, unless a higher one is known.
+    pub(crate) fn raise(&self, presence: Presence) {
         self.presence.send_if_modified(|known| {
             let is_higher = presence > *known;
             *known = presence.max(*known);
             is_higher
-        })
+        });
     }
 
     /// Waits until at least `least` is known.

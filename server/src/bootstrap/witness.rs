@@ -71,9 +71,12 @@ impl Witness for MemberWitness {
         matches!(self.store.read().ancestry(point), Ancestry::Forked { .. })
     }
 
+    fn advertises(&self, peer_urls: &[String]) -> bool {
+        self.peer_urls.iter().any(|url| peer_urls.contains(url))
+    }
+
     fn is_configured_as(&self, peer_urls: &[String]) -> bool {
         let published = self.cluster.published_name(self.attributes.member_id);
-        self.peer_urls.iter().any(|url| peer_urls.contains(url))
-            && (published.is_none() || self.cluster.has(&self.attributes))
+        self.advertises(peer_urls) && (published.is_none() || self.cluster.has(&self.attributes))
     }
 }

@@ -505,6 +505,7 @@ pub(crate) fn reconfiguration(error: ReconfigurationError) -> Status {
         ReconfigurationError::NotLearner => member_not_learner(),
         ReconfigurationError::LearnerNotReady => learner_not_ready(),
         ReconfigurationError::IdInUse => member_exists(),
+        ReconfigurationError::Elsewhere => Status::failed_precondition(format!("quoin: {error}")),
     }
 }
 

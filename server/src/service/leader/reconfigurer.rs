@@ -253,6 +253,7 @@ fn refusal(error: &MembershipError, is_repeated: bool) -> Result<Reconfiguration
         MembershipError::NotFound(_) => Ok(ReconfigurationError::NotFound),
         MembershipError::Exists(_) => Ok(ReconfigurationError::IdInUse),
         MembershipError::NotReady(_) => Ok(ReconfigurationError::LearnerNotReady),
+        MembershipError::Elsewhere => Ok(ReconfigurationError::Elsewhere),
         _ => Err(error.to_string()),
     }
 }

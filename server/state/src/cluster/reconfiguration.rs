@@ -118,6 +118,12 @@ pub enum ReconfigurationError {
     /// The id is taken.
     #[error("a member with this id exists")]
     IdInUse = 8,
+    /// The only member may be a copy. It has no peer, so no older release receives this number.
+    #[error(
+        "the only member does not answer at its peer URL in `member list`; run `quoinctl member \
+         update ID --peer-urls=URL` against it first"
+    )]
+    Elsewhere = 9,
 }
 
 impl ReconfigurationError {
@@ -132,6 +138,7 @@ impl ReconfigurationError {
             Self::NotLearner,
             Self::LearnerNotReady,
             Self::IdInUse,
+            Self::Elsewhere,
         ];
         all.into_iter().find(|error| *error as u8 == number)
     }
