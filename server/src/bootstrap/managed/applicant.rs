@@ -90,9 +90,10 @@ impl Applicant {
             settings: settings_fingerprint(config),
             veto: veto.map(str::to_owned),
             promise: Mutex::default(),
-            // A dial that began while the host was down takes a further election timeout to fail.
+            // After a silent crash, a peer probes within one election timeout, and dials again
+            // only when its old connection has been silent for more than two.
             callers: Mutex::new(Callers::new(
-                (config.election_timeout + config.heartbeat_interval) * 2,
+                (config.election_timeout + config.heartbeat_interval) * 4,
             )),
         })
     }

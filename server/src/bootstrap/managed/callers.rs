@@ -1,6 +1,6 @@
 //! An empty member's evidence of a cluster that `--initial-cluster` does not list.
 //!
-//! Every member dials each of its peers at least once per election timeout. So an address that
+//! Every member probes each of its peers at least once per election timeout. So an address that
 //! belongs to a live cluster is never quiet for long, and a new cluster needs quiet addresses.
 
 use std::time::Duration;
