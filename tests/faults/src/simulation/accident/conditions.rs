@@ -92,6 +92,10 @@ impl Estate {
 
     /// Leaves the members an empty directory.
     fn unmount_archive(&mut self) {
+        // The archive may have been back, and rightly green, only since the oracle's last look.
+        if let Err(error) = self.check_latest() {
+            self.record.violated(|| format!("archive: {error}"));
+        }
         let (present, until) = (
             &self.bucket.failing.present,
             self.record.now() + self.random.between(500, 6000),
