@@ -87,6 +87,7 @@ impl Node {
         let (shutdown, shutdown_requested) = watch::channel(false);
         let (ready, started) = oneshot::channel();
         let (store, priority) = (log_store.clone(), config.leader_priority);
+        let origin = config.origin.fingerprint;
         let start = Start {
             config,
             log_store,
@@ -117,6 +118,7 @@ impl Node {
             runtime,
             store,
             priority,
+            origin,
         };
         Ok(Self {
             inner: Arc::new(inner),
@@ -285,6 +287,11 @@ impl Node {
         }
     }
 
+    /// The fingerprint of the cluster's [`crate::Origin`].
+    pub fn origin(&self) -> u64 {
+        self.inner.origin
+    }
+
     /// The peers that this process has found to have another history, ascending by id.
     pub fn forked_peers(&self) -> Vec<u64> {
         let membership = Arc::clone(&self.inner.shared.membership.read());
@@ -428,6 +435,7 @@ struct Inner {
     runtime: tokio::runtime::Handle,
     store: LogStore,
     priority: u8,
+    origin: u64,
 }
 
 impl Drop for Inner {

@@ -29,7 +29,7 @@ use crate::error::{Error, StopReason};
 use crate::history::History;
 use crate::leader_handler::LeaderHandler;
 use crate::leadership::{
-    announce, disk_watch, election, heartbeats, priority, probes, removal, stall,
+    announce, disk_watch, election, heartbeats, priority, probes, rivals, stall,
 };
 use crate::log_store::LogStore;
 use crate::protocol::conversions::is_learner;
@@ -211,8 +211,7 @@ impl<S: StateMachine> Core<S> {
         tokio::spawn(priority::run(Arc::clone(self)));
         tokio::spawn(announce_syncs(Arc::clone(self)));
         tokio::spawn(membership::upkeep_loop(Arc::clone(self)));
-        tokio::spawn(removal::check_claims(Arc::clone(self)));
-        tokio::spawn(removal::look_for_rivals(Arc::clone(self)));
+        tokio::spawn(rivals::run(Arc::clone(self)));
         tokio::spawn(membership::leave(Arc::clone(self)));
         tokio::spawn(membership::ask_around(Arc::clone(self)));
     }
@@ -307,7 +306,6 @@ impl<S: StateMachine> Core<S> {
             // Losing a leader is not a change; learning of the next one is. Source: etcd 3.7.
             if leadership.leader.is_some() && current.leader != leadership.leader {
                 self.metrics().leader_changes.add(1);
-                self.shared.note_live_cluster();
             }
             *current = leadership;
             is_new
@@ -365,7 +363,9 @@ fn connect_peers(
         }),
         pool: log_store.entry_pool().clone(),
         metrics: Arc::clone(log_store.metrics()),
-        on_removal_claim: Box::new(move |peer, is_made| leaving.note_removal_claim(peer, is_made)),
+        on_removed: Box::new(move || {
+            leaving.left.send_replace(true);
+        }),
         is_removed: Box::new(move |member| refusing.is_removed(member)),
         removals: shared.removals.subscribe(),
         roster: Box::new(move || telling.roster(own, |id| naming.published_name(id))),

@@ -1,7 +1,7 @@
 //! What both sides of the thread boundary see: the raft thread writes, the
 //! server reads. Nothing here blocks the raft thread for longer than a copy.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -39,12 +39,8 @@ pub(crate) struct Shared {
     /// In the newest membership this member is to stay without a vote.
     pub(crate) is_learner: AtomicBool,
     /// True once this member was in an applied membership and no longer is, or another one
-    /// says so and no quorum disproves it.
+    /// says so.
     pub(crate) left: watch::Sender<bool>,
-    /// The peers that have refused this member as removed, and have not admitted it since.
-    pub(crate) removal_claims: watch::Sender<BTreeMap<u64, RemovalClaim>>,
-    /// This process has had a leader, or a peer's request for a pre-vote.
-    has_seen_live_cluster: AtomicBool,
     pub(crate) forks: Forks,
     /// The term for which this member lets another candidate go first, and until when.
     deferred: Mutex<Option<(u64, Instant)>>,
@@ -80,8 +76,6 @@ impl Shared {
             applied_membership: RwLock::default(),
             is_learner: AtomicBool::new(false),
             left: watch::channel(removed.contains(&member_id)).0,
-            removal_claims: watch::Sender::default(),
-            has_seen_live_cluster: AtomicBool::new(false),
             forks: Forks::default(),
             deferred: Mutex::new(None),
             stands: AtomicBool::new(stands),
@@ -160,36 +154,6 @@ impl Shared {
         self.removed.lock().union(&self.refused).copied().collect()
     }
 
-    pub(crate) fn note_removal_claim(&self, peer: u64, is_made: bool) {
-        self.removal_claims.send_if_modified(|claims| {
-            let count = claims.len();
-            if is_made {
-                claims.entry(peer).or_insert(RemovalClaim::Unchecked);
-            } else {
-                claims.remove(&peer);
-            }
-            claims.len() != count
-        });
-    }
-
-    pub(crate) fn unchecked_removal_claim(&self) -> Option<u64> {
-        let claims = self.removal_claims.borrow();
-        claims
-            .iter()
-            .find_map(|(peer, claim)| (*claim == RemovalClaim::Unchecked).then_some(*peer))
-    }
-
-    pub(crate) fn note_live_cluster(&self) {
-        self.has_seen_live_cluster.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether this process was told of its removal before any sign that its cluster still runs. It
-    /// must not campaign: old members that return to a forced one would revive their cluster.
-    pub(crate) fn is_left_behind(&self) -> bool {
-        !self.has_seen_live_cluster.load(Ordering::Relaxed)
-            && self.unchecked_removal_claim().is_some()
-    }
-
     /// What a new member asks for, with the names that members have published.
     pub(crate) fn roster(
         &self,
@@ -241,13 +205,6 @@ impl Side for Shared {
     fn stop(&self, reason: StopReason) {
         self.set_stopped(reason);
     }
-}
-
-/// The state of a peer's claim that this member was removed; see `leadership::removal`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RemovalClaim {
-    Unchecked,
-    Disproved,
 }
 
 /// Who leads, as far as this member knows.

@@ -197,6 +197,18 @@ async fn a_removed_member_that_leads_alone_at_its_successors_url_is_reported() {
 }
 
 #[tokio::test]
+async fn a_member_is_not_forced_beside_a_running_quorum() {
+    let mut cluster = Cluster::start(Options::new(3).flags(QUICK)).await.unwrap();
+    cluster.terminate(0).await.unwrap();
+    put(&cluster, 1, "key", "later").await;
+    cluster.set_flags(0, &["--force-new-cluster"]).unwrap();
+    assert_refused(&mut cluster, 0, &["run as a quorum"]).await;
+    cluster.set_flags(0, &[]).unwrap();
+    start(&mut cluster, 1).await;
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "later");
+}
+
+#[tokio::test]
 async fn two_forced_members_report_each_other_and_an_empty_one_joins_neither() {
     let mut cluster = Cluster::start(Options::new(3).flags(QUICK)).await.unwrap();
     cluster.kill_all().unwrap();

@@ -133,7 +133,7 @@ impl<S: StateMachine> Timer<'_, S> {
                      everything that is in the log here"
                 );
             }
-            if (core.shared.stands() || is_last_resort) && !core.shared.is_left_behind() {
+            if core.shared.stands() || is_last_resort {
                 start_pre_vote(core, vote).await;
             }
             let (_, round) = self.turns(vote);

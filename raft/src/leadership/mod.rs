@@ -7,5 +7,5 @@ pub(crate) mod heartbeats;
 mod large_probes;
 pub(crate) mod priority;
 pub(crate) mod probes;
-pub(crate) mod removal;
+pub(crate) mod rivals;
 pub(crate) mod stall;

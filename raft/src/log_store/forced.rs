@@ -18,8 +18,9 @@ use quoin_failpoint::failpoint;
 
 use super::LogStore;
 use crate::error::Error;
-use crate::protocol::entry_codec;
+use crate::member::Member;
 use crate::protocol::types::{Entry, EntryBody, Membership, PeerNode, Tag, Vote, hidden, log_id};
+use crate::protocol::{conversions::members_of, entry_codec};
 use crate::state_machine::Applied;
 
 impl LogStore {
@@ -49,12 +50,12 @@ impl LogStore {
         Ok(others.into_iter().collect())
     }
 
-    /// The peer URLs of `own` in the newest membership. Blocks.
+    /// The newest membership. Blocks.
     ///
     /// # Errors
     /// As [`Self::force_alone`].
-    pub fn peer_urls(&self, applied: &Applied, own: u64) -> Result<Vec<String>, Error> {
-        Ok(self.newest_node(applied, own)?.peer_urls.to_vec())
+    pub fn members(&self, applied: &Applied) -> Result<Vec<Member>, Error> {
+        Ok(members_of(&self.newest_membership(applied)?))
     }
 
     /// Gives `own` other peer URLs, after [`Self::force_alone`]; durable when it returns. Blocks.
@@ -67,16 +68,16 @@ impl LogStore {
         own: u64,
         urls: &[String],
     ) -> Result<(), Error> {
-        let mut node = self.newest_node(applied, own)?;
+        let mut node = node_of(&self.newest_membership(applied)?, own)?;
         node.peer_urls = urls.into();
         self.append_alone(own, node)
     }
 
-    fn newest_node(&self, applied: &Applied, own: u64) -> Result<PeerNode, Error> {
+    fn newest_membership(&self, applied: &Applied) -> Result<Membership, Error> {
         let position = applied.log_id.as_ref().and_then(hidden);
         match self.written_membership(position.map(|at| at.index))? {
-            Some(written) => node_of(&written, own),
-            None => node_of(&applied_membership(applied)?, own),
+            Some(written) => Ok(written),
+            None => applied_membership(applied),
         }
     }
 

@@ -40,7 +40,10 @@ impl<S: StateMachine> Core<S> {
         let count = counts.fold(0, u32::saturating_add);
         let mut wait = RETRY_MIN;
         while waiting.iter().any(|request| !request.reply.is_closed()) {
-            let round = self.read_round(count).await;
+            let round = match self.is_leader() {
+                true => self.lead_read(None).await.map(|last| shown(&last)),
+                false => self.forward_read(count).await,
+            };
             self.count_round(count, round.is_ok());
             if let Ok(position) = round {
                 for request in waiting {
@@ -49,14 +52,6 @@ impl<S: StateMachine> Core<S> {
                 return;
             }
             wait = self.back_off(wait).await;
-        }
-    }
-
-    /// One attempt to get a read index.
-    pub(crate) async fn read_round(&self, readers_count: u32) -> Result<LogId, String> {
-        match self.is_leader() {
-            true => self.lead_read(None).await.map(|last| shown(&last)),
-            false => self.forward_read(readers_count).await,
         }
     }
 

@@ -29,7 +29,6 @@ pub(super) async fn pre_vote<S: StateMachine>(
     request: VoteRequest<TypeConfig>,
 ) -> Answer {
     let candidate = request.vote.leader_id;
-    core.shared.note_live_cluster();
     look_for_lost_leader(core).await;
     let leader = core.contact.leader();
     let is_led = leader.is_some_and(|leader| leader != candidate.voted_for)

@@ -2,9 +2,8 @@
 
 use super::forks::quick;
 use super::harness::{Cluster, Net, TestMember, until, within};
-use super::register::Register;
 use crate::transport::memory::MemoryNetwork;
-use crate::{LogStore, MembershipChange, StateMachine, StopReason};
+use crate::{MembershipChange, StopReason};
 
 async fn write(cluster: &Cluster, value: &str) {
     let text = format!("k={value}");
@@ -83,64 +82,5 @@ async fn a_lone_stale_leader_halts_nobody_and_stops_when_the_majority_has_a_lead
     for member in &cluster.members {
         wait_forked(member, &[]).await;
     }
-    cluster.stop().await;
-}
-
-/// Starts a forced copy of a stopped member in its place.
-async fn force(member: &TestMember) -> TestMember {
-    let mut forced = member.copy();
-    let log = LogStore::open(&forced.config).unwrap();
-    let applied = Register::open(forced.disk.clone(), None).applied();
-    forced.config.refused_members = log.force_alone(&applied, forced.config.member_id).unwrap();
-    log.close().unwrap();
-    drop(log);
-    forced.start().await;
-    forced.read("k").await;
-    forced
-}
-
-async fn three() -> Cluster {
-    let cluster = Cluster::start(&Net::Memory(MemoryNetwork::new()), 3, quick).await;
-    write(&cluster, "old").await;
-    cluster
-}
-
-#[tokio::test]
-async fn a_quorum_outlives_a_forced_leader_or_follower_and_a_restart_beside_it() {
-    for offset in [0, 1] {
-        let mut cluster = three().await;
-        let place = (cluster.leader().await + offset) % 3;
-        let others = [(place + 1) % 3, (place + 2) % 3];
-        cluster.members[place].stop().await;
-        let mut forced = force(&cluster.members[place]).await;
-        for restarted in others {
-            for other in others {
-                wait_forked(&cluster.members[other], &[forced.config.member_id]).await;
-            }
-            cluster.members[restarted].stop().await;
-            cluster.members[restarted].start().await;
-        }
-        write(&cluster, "new").await;
-        assert_eq!(forced.read("k").await.unwrap(), "old");
-        forced.stop().await;
-        cluster.stop().await;
-    }
-}
-
-#[tokio::test]
-async fn old_members_that_start_after_a_forced_one_leave_without_an_election() {
-    let mut cluster = three().await;
-    for member in &mut cluster.members {
-        member.stop().await;
-    }
-    let mut forced = force(&cluster.members[0]).await;
-    for member in &mut cluster.members[1..] {
-        member.start().await;
-    }
-    for member in &cluster.members[1..] {
-        let reason = within(member.node().stopped()).await;
-        assert!(matches!(reason, StopReason::Removed), "{reason}");
-    }
-    forced.stop().await;
     cluster.stop().await;
 }

@@ -144,7 +144,7 @@ fn timed_peers(
         on_cloned: Box::new(|| {}),
         pool: EntryPool::new(Arc::clone(&metrics)),
         metrics,
-        on_removal_claim: Box::new(|_, _| {}),
+        on_removed: Box::new(|| {}),
         is_removed: Box::new(|member| member == 13),
         removals: tokio::sync::watch::channel(()).1,
         roster: Box::new(move || Roster::new(own, Vec::new(), vec![13])),

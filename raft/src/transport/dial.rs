@@ -94,7 +94,6 @@ impl Dialer {
                     self.took = began.elapsed().min(self.shared.timing.dead_after);
                     (self.timeouts_count, self.refusal) = (0, None);
                     self.shared.processes.note_dial(peer, Some(framed.process));
-                    (self.shared.on_removal_claim)(peer, false);
                     return Ok(framed);
                 }
                 Some(Err(failure)) => failure,
@@ -170,7 +169,7 @@ impl Dialer {
                     tracing::error!("remote-peer-id" = peer, reason = %refusal, "peer refused us");
                 }
                 if refusal.reason == Reason::Removed {
-                    (self.shared.on_removal_claim)(self.hello.to, true);
+                    (self.shared.on_removed)();
                 }
                 Err(DialError::Refused(format!("{url}: refused: {refusal}")))
             }

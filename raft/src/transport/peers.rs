@@ -137,8 +137,8 @@ pub(crate) struct Shared {
     pub(crate) on_cloned: Box<dyn Fn() + Send + Sync>,
     pub(crate) pool: EntryPool,
     pub(crate) metrics: Arc<Metrics>,
-    /// Called with a dialled peer, and whether it says that this member was removed.
-    pub(crate) on_removal_claim: Box<dyn Fn(u64, bool) + Send + Sync>,
+    /// Called when a peer says that this member was removed.
+    pub(crate) on_removed: Box<dyn Fn() + Send + Sync>,
     /// Tells whether a peer is known to be removed.
     pub(crate) is_removed: Box<dyn Fn(u64) -> bool + Send + Sync>,
     /// Changes whenever `is_removed` may have become true for a peer.

@@ -5,10 +5,11 @@
 //! away: this member cannot tell what a quorum had acknowledged from what it had
 //! not.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
+use futures_util::future::join_all;
 use quoin_base::{blocking, config::ServerConfig, error_chain::error_chain};
-use quoin_raft::{LogStore, ask_roster};
+use quoin_raft::{LogStore, Member, Roster, ask_roster, transport::Transport};
 
 use super::{identity::Identity, start_error::StartError, stores::Stores, witness::texts};
 use crate::peer::PeerNetwork;
@@ -43,15 +44,16 @@ pub(super) fn leave_alone(
     Ok(others)
 }
 
-/// Gives a copy the peer URLs of its flags, if the original answers at the listed ones. Any other
-/// member keeps its URLs, as in etcd: a script may force it on temporary ports.
-pub(super) async fn leave_original(
+/// As [`leave_alone`], unless that would end a running quorum. A copy whose original answers at the
+/// listed peer URLs takes those of its flags. Any other member keeps its URLs, as in etcd: a script
+/// may force it on temporary ports.
+pub(super) async fn force(
     config: &ServerConfig,
     identity: &Identity,
     log_store: &LogStore,
     stores: &Stores,
     network: &PeerNetwork,
-) -> Result<(), StartError> {
+) -> Result<Vec<u64>, StartError> {
     let failed = |error: quoin_raft::Error| StartError::NotForced {
         reason: error.to_string(),
     };
@@ -59,34 +61,82 @@ pub(super) async fn leave_original(
         quoin_state::apply::applied(&stores.backend),
         identity.member_id,
     );
-    let listed = log_store.peer_urls(&applied, id).map_err(failed)?;
-    let own = texts(&config.advertise_peer_urls);
-    if own.iter().any(|url| listed.contains(url)) {
-        return Ok(());
-    }
-    let transport = network.transport();
-    for url in &listed {
-        // This process accepts no connection yet, so an answer is another one's.
-        if ask_roster(&transport, url, config.election_timeout)
-            .await
-            .is_ok()
-        {
-            tracing::warn!(
-                from = listed.join(","),
-                to = own.join(","),
-                "another process answers at this member's peer URL; taking the URLs of the flags"
-            );
-            return log_store
-                .force_peer_urls(&applied, id, &own)
-                .map_err(failed);
-        }
-    }
-    tracing::warn!(
-        "listed-peer-urls" = listed.join(","),
-        "this member keeps its listed peer URLs; if they do not lead here, run `quoinctl member \
-         update {id:x} --peer-urls=URL` against this member before you add others"
+    let mut others = log_store.members(&applied).map_err(failed)?;
+    let listed = Vec::from_iter(
+        others
+            .extract_if(.., |it| it.id == id)
+            .flat_map(|it| it.peer_urls),
     );
-    Ok(())
+    let (own, transport) = (texts(&config.advertise_peer_urls), network.transport());
+    let survey = Survey {
+        transport: &transport,
+        timeout: config.election_timeout,
+        cluster_id: identity.cluster_id,
+    };
+    if own.iter().any(|url| listed.contains(url)) {
+        survey.check_quorum_is_lost(&others).await?;
+        return leave_alone(identity, log_store, stores);
+    }
+    let removed = leave_alone(identity, log_store, stores)?;
+    // This process accepts no connection yet, so an answer is another one's.
+    if survey.ask(&listed).await.is_some() {
+        tracing::warn!(
+            from = listed.join(","),
+            to = own.join(","),
+            "another process answers at this member's peer URL; taking the URLs of the flags"
+        );
+        log_store
+            .force_peer_urls(&applied, id, &own)
+            .map_err(failed)?;
+    } else {
+        tracing::warn!(
+            "listed-peer-urls" = listed.join(","),
+            "this member keeps its listed peer URLs; if they do not lead here, run `quoinctl \
+             member update {id:x} --peer-urls=URL` against this member before you add others"
+        );
+    }
+    Ok(removed)
+}
+
+/// Asks which members of the cluster still run.
+struct Survey<'a> {
+    transport: &'a dyn Transport,
+    timeout: Duration,
+    cluster_id: u64,
+}
+
+impl Survey<'_> {
+    async fn ask(&self, urls: &[String]) -> Option<Roster> {
+        let asked = urls
+            .iter()
+            .map(|url| ask_roster(self.transport, url, self.timeout));
+        let mut rosters = join_all(asked).await.into_iter().flatten();
+        rosters.find(|it| it.cluster_id == self.cluster_id)
+    }
+
+    /// The others dial this member's URL and leave as removed, with all their later writes.
+    async fn check_quorum_is_lost(&self, others: &[Member]) -> Result<(), StartError> {
+        let asked = join_all(others.iter().map(|it| self.ask(&it.peer_urls))).await;
+        let running = Vec::from_iter(asked.into_iter().flatten());
+        // Their membership counts, because this member's may be old. A lone member dials nobody.
+        let has_quorum = |roster: &Roster| {
+            let voters = roster.members.iter().filter(|it| !it.is_learner);
+            let is_running = |voter: &&Member| running.iter().any(|it| it.member_id == voter.id);
+            roster.members.len() > 1
+                && 2 * voters.clone().filter(is_running).count() > voters.count()
+        };
+        if !running.iter().any(has_quorum) {
+            return Ok(());
+        }
+        let ids = Vec::from_iter(running.iter().map(|it| format!("{:x}", it.member_id)));
+        Err(StartError::NotForced {
+            reason: format!(
+                "members {} run as a quorum, and may have later writes; start this one without \
+                 the flag, or stop them first",
+                ids.join(", ")
+            ),
+        })
+    }
 }
 
 /// Whether the revision is to be bumped. Warns if it stays although clients may know later ones.

@@ -185,8 +185,8 @@ async fn open_and_start(
     mixed_up::check(&config, &identity, &stores)?;
     raft_config.origin = open_origin(&config, &stores.backend.recovered(), log_store.last())?;
     if config.force_new_cluster && !log_store.is_new() {
-        raft_config.refused_members = forced::leave_alone(&identity, &log_store, &stores)?;
-        forced::leave_original(&config, &identity, &log_store, &stores, &network).await?;
+        raft_config.refused_members =
+            forced::force(&config, &identity, &log_store, &stores, &network).await?;
         if forced::should_bump(&config, &stores) {
             forced::bump(&config, log_store, stores).await?;
             (log_store, stores) =

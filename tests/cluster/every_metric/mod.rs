@@ -36,7 +36,7 @@ async fn every_exported_metric_moves_or_is_a_checked_constant() {
         Box::pin(one_member::storage(&observer)),
         Box::pin(archive::its_objects_are_lost(&observer)),
         Box::pin(budgets::a_client_stalls(&observer)),
-        Box::pin(fork::a_member_is_forced(&observer)),
+        Box::pin(fork::two_members_are_forced(&observer)),
         Box::pin(logs::an_output_is_full(&observer)),
         Box::pin(moving::its_fence_is_lifted(&observer)),
         Box::pin(outages::members_fail(&observer)),
