@@ -7,7 +7,7 @@
 //! No storage needs conditional writes: the object changes only at such events, and every leader
 //! reads it at intervals, so a lost update raises an alert.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use quoin_store::mvcc::change_set::Position;
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,9 @@ pub struct Owner {
     /// The line before an operator went back to a former owner, in case that was a mistake.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub undone_line: Vec<String>,
+    /// Timelines that may be production's past or a copy's. Only an operator chooses one of them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub disputed: BTreeSet<String>,
 }
 
 /// A cluster that is to own the archive.
@@ -49,6 +52,17 @@ pub struct Heir {
     pub parent: Parent,
     /// Becomes [`Owner::is_presumed`].
     pub is_presumed: bool,
+    /// The fingerprint of the restored data; `None` if the cluster id is random.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<u64>,
+}
+
+impl Heir {
+    /// Whether a new cluster is this heir. A drill with the same token has its id too, and so has a
+    /// member whose restored volume is not mounted.
+    pub fn is(&self, cluster_id: u64, origin: u64) -> bool {
+        self.cluster_id == cluster_id && self.origin.is_none_or(|it| it == origin)
+    }
 }
 
 /// The timeline from which another one was restored or has forked.
@@ -110,11 +124,13 @@ impl Owner {
     /// # Errors
     /// The storage failed.
     pub fn hand_to(mut self, timeline: &Timeline) -> Result<(), Error> {
+        self.end_contest(timeline.id());
         self.extend_line(timeline.id());
         timeline.outlive_others()?;
         let decided = Self {
             line: self.line,
             undone_line: self.undone_line,
+            disputed: self.disputed,
             ..Self::default()
         };
         decided.write(timeline.storage())
@@ -123,12 +139,32 @@ impl Owner {
     /// Makes the heir the owner, if it has begun its timeline.
     pub fn inherit(&mut self) {
         if let Some(heir) = self.heir.take_if(|heir| heir.timeline.is_some()) {
-            // The heir's past is the timeline that it was made from, whichever owned the archive.
-            self.extend_line(&heir.parent.timeline);
+            let parent = heir.parent.timeline;
+            let has_contested = self.contested_by.as_ref() == Some(&parent);
+            if !heir.is_presumed {
+                self.end_contest(&parent);
+                self.disputed.remove(&parent);
+            }
+            match self.line.iter().position(|it| *it == parent) {
+                // The later owners were production before a restore to the past, or were drills.
+                Some(place) if !has_contested => {
+                    self.disputed.extend(self.line[place + 1..].iter().cloned());
+                }
+                _ => self.extend_line(&parent),
+            }
             self.extend_line(&heir.timeline.unwrap_or_default());
             self.is_presumed = heir.is_presumed;
-            // An operator's choice of the heir also ends a contest.
-            self.contested_by.take_if(|_| !heir.is_presumed);
+        }
+    }
+
+    /// An operator who chooses a third timeline has not said which contestant was production.
+    fn end_contest(&mut self, chosen: &str) {
+        if let Some(rival) = self.contested_by.take()
+            && rival != chosen
+            && self.timeline() != Some(chosen)
+        {
+            self.disputed.extend(self.line.last().cloned());
+            self.disputed.insert(rival);
         }
     }
 
@@ -142,7 +178,7 @@ impl Owner {
     /// Whether the timeline `id` holds the past of another cluster than the one that writes it.
     pub fn is_past_of_another(&self, id: &str) -> bool {
         let is_sole_owner = self.timeline() == Some(id) && self.contested_by.is_none();
-        !is_sole_owner && self.line.iter().any(|it| it == id)
+        !is_sole_owner && self.line.iter().chain(&self.disputed).any(|it| it == id)
     }
 
     /// The last timeline of the line, contested or not.
@@ -196,7 +232,14 @@ mod tests {
 
     #[test]
     fn an_heirs_line_leads_through_its_parent() {
-        for (parent, line) in [("b", "abh"), ("a", "ah"), ("x", "abxh")] {
+        for (parent, rival, line, disputed) in [
+            ("b", None, "abh", ""),
+            ("a", None, "abh", "b"),
+            ("x", None, "abxh", ""),
+            ("a", Some("a"), "ah", ""),
+            ("b", Some("a"), "abh", ""),
+            ("x", Some("a"), "abxh", "ab"),
+        ] {
             let mut owner = Owner {
                 line: vec!["a".into(), "b".into()],
                 heir: Some(Heir {
@@ -205,11 +248,14 @@ mod tests {
                     timeline: Some("h".into()),
                     parent: Parent::up_to(parent, Position::default()),
                     is_presumed: false,
+                    origin: None,
                 }),
+                contested_by: rival.map(str::to_owned),
                 ..Owner::default()
             };
             owner.inherit();
             assert_eq!(owner.line.concat(), line);
+            assert_eq!(String::from_iter(owner.disputed), disputed);
         }
     }
 

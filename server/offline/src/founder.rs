@@ -112,6 +112,16 @@ impl Founder {
         self.ids.member_id
     }
 
+    /// The fingerprint of the data in the member's directory, once that is made. Blocks.
+    pub fn origin(&self) -> Option<u64> {
+        let path = self
+            .data_directory
+            .join("member")
+            .join(crate::identity::FILE_NAME);
+        let (_, origin) = crate::identity::read(&path).ok()??;
+        Some(origin.fingerprint)
+    }
+
     /// The owner that its backend records.
     pub(crate) fn owner(&self) -> quoin_store::backend::Identity {
         quoin_store::backend::Identity {

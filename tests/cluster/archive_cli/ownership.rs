@@ -326,20 +326,17 @@ async fn a_discarded_take_over_passes_to_no_drill_and_can_be_repeated() {
     site.cluster.kill_all().unwrap();
     let mut heir = site.prepare_other(&[]);
     let member = heir.founding_flags(0).unwrap().join(" ");
-    for (flags, status, text) in [
-        (
-            &*format!("--to=2 {BUMP} --take-over"),
-            0,
-            "owns the archive",
-        ),
-        (&format!("--to=2 {BUMP}"), 0, "owns the archive"),
-        (BUMP, 1, "another --initial-cluster-token"),
-        ("--to=2 --take-over", 0, "owns the archive"),
+    for (flags, text) in [
+        (&*format!("--to=2 {BUMP} --take-over"), "owns the archive"),
+        (&format!("--to=2 {BUMP}"), "owns the archive"),
+        (BUMP, "does not own"),
+        ("--to=2", "does not own"),
+        ("--to=2 --take-over", "owns the archive"),
     ] {
         let _ = fs::remove_dir_all(&heir.member(0).unwrap().data);
         site.says(
             &format!("snapshot restore archive {member} {flags}"),
-            status,
+            0,
             text,
         );
     }
@@ -393,10 +390,13 @@ async fn an_unreadable_owner_is_red_and_an_unreadable_stray_blocks_nothing() {
         site.path("archive/owner.json"),
         "20261228T120501.507Z-8898e7ef",
     );
+    let id = site.wait_roles(&["owner"]).await.remove(0);
     let outlived = site.head().with_file_name("outlived.json");
     std::os::unix::fs::symlink(".", site.path("unreadable")).unwrap();
     fs::rename(site.path("unreadable"), &owner).unwrap();
     wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
+    let line = format!("archive extract archive a.db --timeline={id}");
+    site.says(&line, 0, "other timelines");
     fs::remove_file(&owner).unwrap();
     wait::until_true("the owner", wait::DEADLINE, || owner.exists())
         .await
@@ -408,4 +408,50 @@ async fn an_unreadable_owner_is_red_and_an_unreadable_stray_blocks_nothing() {
         .unwrap();
     site.lose_disk();
     assert_eq!(site.served().await, "production");
+}
+
+#[tokio::test]
+async fn a_copy_that_was_named_by_mistake_does_not_become_the_past() {
+    let mut site = production().await;
+    drill(&site).await;
+    let ids = site.wait_roles(&["owner", "copy"]).await;
+    site.restore("--bump-revision=2000000000 --mark-compacted")
+        .await;
+    let new = site
+        .wait_roles(&["owner", "copy", "successor"])
+        .await
+        .remove(2);
+    site.says(
+        &format!("archive take-over archive --timeline={}", ids[1]),
+        0,
+        "a drill's",
+    );
+    site.run(&format!("archive take-over archive --timeline={new}"), 0);
+    site.says(
+        "archive extract archive a.db --to=1000000003",
+        1,
+        "may not descend",
+    );
+    assert_eq!(
+        site.json("archive extract archive a.db --to=2")["timeline"],
+        ids[0]
+    );
+}
+
+#[tokio::test]
+async fn a_forced_cluster_continues_its_parent_from_before_its_bump() {
+    let mut site = production().await;
+    site.cluster.terminate(0).await.unwrap();
+    let flags = [
+        "--manage-membership=false",
+        "--force-new-cluster",
+        "--force-new-cluster-bump-amount=1000",
+    ];
+    site.cluster.set_flags(0, &flags).unwrap();
+    start_and_write(&mut site.cluster, "forced").await;
+    site.wait_roles(&["former owner", "owner"]).await;
+    assert_eq!(
+        site.json("archive list archive")["timelines"][1]["parent"]["revision"],
+        2
+    );
 }

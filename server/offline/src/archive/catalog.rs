@@ -34,6 +34,8 @@ pub struct Catalog {
     pub role: Role,
     /// It is the owner, but a rival has an equal claim.
     pub is_contested: bool,
+    /// It is a former owner or was a rival, and may be production's past or a copy's.
+    pub is_disputed: bool,
     /// Its cluster left it after this position, so later ones are a clone's or were rolled back.
     pub forked_after: Option<Position>,
     /// The storage lists the folder but does not deliver its head, as in cold storage.
@@ -129,6 +131,7 @@ impl Catalog {
             foreign_count: 0,
             role: Role::Rival,
             is_contested: false,
+            is_disputed: false,
             forked_after: None,
             unreadable: None,
         })

@@ -75,6 +75,9 @@ pub fn choose(
     };
     let interim = Vec::from_iter(copies.iter().filter(|it| has_stood_in(it, &last, target)));
     ids.extend(interim.iter().map(|it| it.timeline.id().to_owned()));
+    if last.is_disputed {
+        return Err(ArchiveError::Disputed(last.timeline.id().to_owned()));
+    }
     match interim.is_empty() && catalogs.iter().all(replaces) {
         true => Ok(last),
         false => Err(ArchiveError::Ambiguous(ids)),

@@ -150,6 +150,7 @@ impl History {
             timeline: None,
             parent,
             is_presumed: true,
+            origin: None,
         };
         bequeath(&self.storage, heir)
     }

@@ -45,6 +45,7 @@ pub(super) fn assign(catalogs: &mut [Catalog], recorded: Option<Owner>) {
             _ if id == owner.timeline() => Role::Owner,
             (_, Some(false)) => Role::Rival,
             (Some(place), _) => Role::Former(place),
+            _ if owner.disputed.contains(catalog.timeline.id()) => Role::Former(0),
             (None, Some(true)) => Role::Copy,
             (None, None) => Role::Successor,
         }
@@ -52,6 +53,7 @@ pub(super) fn assign(catalogs: &mut [Catalog], recorded: Option<Owner>) {
     let roles = Vec::from_iter(catalogs.iter().map(role_of));
     for (catalog, role) in catalogs.iter_mut().zip(roles) {
         catalog.role = role;
+        catalog.is_disputed = role < Role::Owner && owner.disputed.contains(catalog.timeline.id());
         catalog.is_contested = role == Role::Owner && owner.contested_by.is_some();
     }
     for place in 0..catalogs.len() {

@@ -24,8 +24,7 @@ pub fn owner_of(storage: &Arc<dyn Storage>) -> Result<Owner, Error> {
 pub fn bequeath(storage: &Arc<dyn Storage>, heir: Heir) -> Result<(), Error> {
     let mut owner = owner_of(storage)?;
     let is_same = |it: &Heir| {
-        (it.cluster_id, it.first_revision, &it.parent)
-            == (heir.cluster_id, heir.first_revision, &heir.parent)
+        (it.cluster_id, it.origin, &it.parent) == (heir.cluster_id, heir.origin, &heir.parent)
     };
     if owner.heir.as_ref().is_some_and(is_same) {
         // The restore of another member has named it, and it may have begun its timeline.

@@ -20,14 +20,13 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
     let open = |id: &str| Timeline::new(Arc::clone(&archive.target.storage), id);
     member.gate.pass().await?;
     let (mark, revision) = (member.mark(), member.store.revision());
-    let parent = |timeline: &str| Parent {
-        timeline: timeline.to_owned(),
-        revision,
-        index: None,
-    };
     let beginning = match (&*mark.timeline, &*mark.distrusted) {
         ("", "") => Beginning::First,
-        ("", distrusted) => Beginning::Sequel(parent(distrusted)),
+        ("", distrusted) => Beginning::Sequel(Parent {
+            timeline: distrusted.to_owned(),
+            revision,
+            index: None,
+        }),
         (id, _) => {
             let (timeline, archived) = (open(id), mark.archived);
             let survey = worker
@@ -41,7 +40,13 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
                 .await?
             {
                 (true, _) => Beginning::Fork(Parent::up_to(id, archived.unwrap_or_default())),
-                _ if archive.must_branch.load(Ordering::Relaxed) => Beginning::Sequel(parent(id)),
+                _ if archive.must_branch.load(Ordering::Relaxed) => {
+                    // Not the store's revision, which a bump has moved past the parent's writes.
+                    Beginning::Sequel(Parent::up_to(
+                        id,
+                        member.mark().intended.unwrap_or_default(),
+                    ))
+                }
                 (false, survey) => return Ok((open(id), survey)),
             }
         }

@@ -15,26 +15,39 @@ use super::{error::Error, notes::Standing, worker::Worker};
 const INTERVALS_PER_LOOK: u32 = 6;
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// A live owner drops an heir that has not started after this many looks.
+/// A live owner drops an heir that has no base after this many looks.
 const HEIR_LOOKS_MAX: u32 = 60;
 
 /// After this many failed looks in a row, the cause may keep a restore from reading the owner too.
 const FAILED_LOOKS_MAX: u32 = 2;
 
-/// An heir without a timeline, and the number of looks that have found it.
+/// What the owner's leader has found at its earlier looks.
 #[derive(Debug, Default)]
-struct AwaitedHeir(Option<Heir>, u32);
+struct Memory {
+    owner: Owner,
+    /// The looks in a row that have found the same heir.
+    heir_looks_count: u32,
+}
 
-impl AwaitedHeir {
-    /// An operator who discards a restore leaves its claim, which a later drill must not inherit.
-    fn drop_if_abandoned(&mut self, owner: &mut Owner) {
-        let awaited = owner.heir.clone().filter(|it| it.timeline.is_none());
-        let is_same = awaited.is_some() && awaited == self.0;
-        *self = Self(awaited, if is_same { self.1 + 1 } else { 0 });
-        if self.1 >= HEIR_LOOKS_MAX {
-            tracing::warn!("a restore with --take-over has not started; its claim lapses");
+impl Memory {
+    /// Takes a look that has found this cluster to be the sole `owner`.
+    fn update(&mut self, owner: &mut Owner, is_recorded: bool) {
+        if !is_recorded && owner.timeline() == self.owner.timeline() {
+            // The timelines alone do not tell former owners from copies.
+            owner.clone_from(&self.owner);
+        }
+        let is_same = owner.heir.is_some() && owner.heir == self.owner.heir;
+        self.heir_looks_count = if is_same {
+            self.heir_looks_count + 1
+        } else {
+            0
+        };
+        // An operator who discards a restore leaves its claim, which no later drill may inherit.
+        if self.heir_looks_count >= HEIR_LOOKS_MAX {
+            tracing::warn!("a restore with --take-over has uploaded no base; its claim lapses");
             owner.heir = None;
         }
+        self.owner.clone_from(owner);
     }
 }
 
@@ -55,11 +68,11 @@ pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
     let Worker {
         member, archive, ..
     } = worker;
-    let (mut logged, mut failures_count, awaited) = (Standing::Unknown, 0, Arc::default());
+    let (mut logged, mut failures_count, memory) = (Standing::Unknown, 0, Arc::default());
     loop {
         worker.settled_chain().await;
         let looked = async {
-            let (standing, other) = look(worker, timeline, Arc::clone(&awaited)).await?;
+            let (standing, other) = look(worker, timeline, Arc::clone(&memory)).await?;
             if std::mem::replace(&mut logged, standing) != standing {
                 log(standing, timeline, &other);
             }
@@ -92,7 +105,7 @@ pub(super) fn period(worker: &Worker) -> Duration {
 async fn look(
     worker: &Worker,
     timeline: &Timeline,
-    awaited: Arc<Mutex<AwaitedHeir>>,
+    memory: Arc<Mutex<Memory>>,
 ) -> Result<(Standing, String), Error> {
     // Only a leader with a quorum may give a sign of life.
     worker.member.gate.pass().await?;
@@ -106,7 +119,8 @@ async fn look(
             let is_owner = owner.timeline() == Some(id) && owner.contested_by.is_none();
             // Before the claim, so that the former owner's copies never count as successors.
             let moved = if is_owner {
-                awaited.lock().drop_if_abandoned(&mut owner);
+                owner.disputed.remove(id);
+                memory.lock().update(&mut owner, recorded.is_some());
                 timeline.outlive_others()?
             } else {
                 Vec::new()
@@ -182,12 +196,8 @@ pub(super) fn announce(
     let id = Some(timeline.id().to_owned());
     let parent = match beginning {
         Beginning::First => {
-            // A member whose restored volume is not mounted has the same id, and no data.
-            let heir = owner
-                .heir
-                .as_mut()
-                .filter(|it| it.cluster_id == member.cluster_id)
-                .filter(|it| it.first_revision <= member.store.revision());
+            let (cluster_id, origin) = (member.cluster_id, member.node.origin());
+            let heir = owner.heir.as_mut().filter(|it| it.is(cluster_id, origin));
             heir.map(|heir| {
                 heir.timeline = id;
                 heir.parent.clone()
@@ -205,6 +215,7 @@ pub(super) fn announce(
                     timeline: id,
                     parent: parent.clone(),
                     is_presumed: true,
+                    origin: None,
                 });
             }
             Some(parent.clone())
@@ -241,25 +252,36 @@ fn log(standing: Standing, timeline: &Timeline, other: &str) {
 
 #[cfg(test)]
 mod tests {
+    use quoin_store::mvcc::change_set::Position;
+
     use super::*;
 
     #[test]
-    fn an_heir_lapses_unless_it_has_started() {
-        for timeline in [None, Some("heir".to_owned())] {
-            let (mut awaited, mut owner) = (AwaitedHeir::default(), Owner::default());
-            for cluster_id in [1, 2] {
-                owner.heir = Some(Heir {
-                    cluster_id,
-                    first_revision: 1,
-                    timeline: timeline.clone(),
-                    parent: Parent::up_to("owner", Default::default()),
-                    is_presumed: false,
-                });
-                (0..HEIR_LOOKS_MAX).for_each(|_| awaited.drop_if_abandoned(&mut owner));
-                assert!(owner.heir.is_some());
-            }
-            awaited.drop_if_abandoned(&mut owner);
-            assert_eq!(owner.heir.is_some(), timeline.is_some());
+    fn each_heir_lapses_after_its_own_looks() {
+        let (mut memory, mut owner) = (Memory::default(), Owner::default());
+        for cluster_id in [1, 2] {
+            owner.heir = Some(Heir {
+                cluster_id,
+                first_revision: 1,
+                timeline: Some("heir".into()),
+                parent: Parent::up_to("owner", Position::default()),
+                is_presumed: false,
+                origin: None,
+            });
+            (0..HEIR_LOOKS_MAX).for_each(|_| memory.update(&mut owner, true));
+            assert!(owner.heir.is_some());
         }
+        memory.update(&mut owner, true);
+        assert_eq!(owner.heir, None);
+    }
+
+    #[test]
+    fn a_lost_record_gets_its_former_owners_back() {
+        let (mut memory, mut owner) = (Memory::default(), Owner::default());
+        owner.line = vec!["former".into(), "own".into()];
+        memory.update(&mut owner, true);
+        owner.line.remove(0);
+        memory.update(&mut owner, false);
+        assert_eq!(owner.line, ["former", "own"]);
     }
 }

@@ -7,7 +7,7 @@ use super::point::{Point, highest_revision, position_text};
 use super::source::Source;
 use crate::command::etcd_file::{self, failure};
 use crate::command::{moment, recover::aside};
-use crate::failure::{Failure, STATUS_ERROR};
+use crate::failure::Failure;
 use crate::flags::Flags;
 use crate::progress::Progress;
 use crate::{connect, output};
@@ -37,7 +37,6 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
             past.to_source(&work, &format!("timeline-{id}-to-{to}"), told)
         })?;
         drop(claim);
-        let is_heir = takes_over || is_named_heir(&source, &point, founder.cluster_id())?;
         let _progress = Progress::start_logged("making the member");
         let (revision, last) = (
             member.make_from(&mut file, &founder)?,
@@ -52,8 +51,17 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
                 point.bump(&catalogs)
             ));
         }
+        let heir = Heir {
+            cluster_id: founder.cluster_id(),
+            first_revision: revision,
+            timeline: None,
+            parent: Parent::up_to(&point.timeline, point.position),
+            is_presumed: false,
+            origin: founder.origin(),
+        };
+        let is_heir = takes_over || is_named(&source, &heir);
         if takes_over {
-            take_over(&source, &point, founder.cluster_id(), revision)?;
+            take_over(&source, heir)?;
         }
         Ok((point, is_heir))
     })
@@ -62,9 +70,9 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
     crate::complain(&match is_heir {
         true => "The new cluster owns the archive as soon as it has uploaded a base.".to_owned(),
         false => format!(
-            "The new cluster does not own the archive. If it is a copy, give it its own --archive. \
-             If it replaces the owner, start it and run `quoinctl archive take-over {url} \
-             --timeline=ID`."
+            "The new cluster does not own the archive, unless its other members have taken it \
+             over. If it is a copy, give it its own --archive. If it replaces the owner, start it \
+             and run `quoinctl archive take-over {url} --timeline=ID`."
         ),
     });
     if is_json {
@@ -86,43 +94,15 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
     output::write(text.as_bytes())
 }
 
-/// Whether the restore of another member has named this cluster as the next owner. A cluster with
-/// that id and other data is refused, because it would inherit too. Blocks.
-fn is_named_heir(source: &Source, point: &Point, cluster_id: u64) -> Result<bool, Failure> {
-    let owner = Owner::read(&*source.storage()?).map_err(|error| failure(&error))?;
-    match owner
-        .and_then(|it| it.heir)
-        .filter(|it| it.cluster_id == cluster_id)
-    {
-        None => Ok(false),
-        Some(heir) if heir.parent == Parent::up_to(&point.timeline, point.position) => Ok(true),
-        Some(Heir { parent, .. }) => Err(Failure::new(
-            STATUS_ERROR,
-            format!(
-                "an earlier restore with this token and these members is to take the archive \
-                 over, and has other data; give --timeline={} --to={} to join it, --take-over to \
-                 replace it, or another --initial-cluster-token for a copy",
-                parent.timeline,
-                position_text(parent.position())
-            ),
-        )),
-    }
+/// Whether the restore of another member has named `own` cluster as the next owner. Blocks.
+fn is_named(source: &Source, own: &Heir) -> bool {
+    let owner = source.storage().ok().and_then(|it| Owner::read(&*it).ok()?);
+    let named = owner.and_then(|it| it.heir);
+    named.is_some_and(|it| it.is(own.cluster_id, own.origin.unwrap_or(0)))
 }
 
-/// Names the cluster that was restored from `point` as the next owner. Blocks.
-fn take_over(
-    source: &Source,
-    point: &Point,
-    cluster_id: u64,
-    revision: i64,
-) -> Result<(), Failure> {
-    let heir = Heir {
-        cluster_id,
-        first_revision: revision,
-        timeline: None,
-        parent: Parent::up_to(&point.timeline, point.position),
-        is_presumed: false,
-    };
+/// Names the restored cluster as the next owner. Blocks.
+fn take_over(source: &Source, heir: Heir) -> Result<(), Failure> {
     bequeath(&source.storage()?, heir).map_err(|error| Failure {
         diagnosis: "Next: the member is restored; once it runs, use `quoinctl archive \
             take-over`"

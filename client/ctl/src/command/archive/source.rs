@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quoin_archive::{Cause, Storage, Timeline, storage};
+use quoin_archive::{Cause, Error, Storage, Timeline, storage};
 use quoin_base::config::ArchiveUrl;
 use quoin_offline::KeyFile;
 use quoin_offline::archive::{ArchiveError, Catalog, Fault, Reader, Role, Target, choose};
@@ -105,7 +105,10 @@ impl Source {
     /// Lists all timelines. Blocks.
     pub(super) fn catalogs(&self) -> Result<Vec<Catalog>, Failure> {
         let _progress = Progress::start_logged("listing the archive");
-        let catalogs = Catalog::read_all(&self.storage()?).map_err(|error| failure(&error))?;
+        let storage = self.storage()?;
+        let catalogs =
+            Catalog::read_all(&storage).or_else(|error| self.named_alone(&storage, error));
+        let catalogs = catalogs.map_err(|error| failure(&error))?;
         match &self.timeline {
             _ if catalogs.is_empty() => Err(failure(&ArchiveError::Empty)),
             Some(id) if !catalogs.iter().any(|it| self.includes(it)) => {
@@ -113,6 +116,21 @@ impl Source {
             }
             _ => Ok(catalogs),
         }
+    }
+
+    /// An operator who names the timeline needs neither `owner.json` nor the others. Blocks.
+    fn named_alone(&self, storage: &Arc<dyn Storage>, error: Error) -> Result<Vec<Catalog>, Error> {
+        let (Some(id), Error::Storage { .. }) = (&self.timeline, &error) else {
+            return Err(error);
+        };
+        let Some(timeline) = Timeline::all(storage)?.into_iter().find(|it| it.id() == id) else {
+            return Err(error);
+        };
+        let catalog = Catalog::read(timeline)?;
+        crate::complain(&format!(
+            "Warning: {error}. The other timelines and their revisions are unknown."
+        ));
+        Ok(vec![catalog])
     }
 
     /// Whether `--timeline` names this one, or none.

@@ -29,8 +29,16 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
             return Err(Failure::new(STATUS_ERROR, text));
         }
         warn_if_distrusted(catalog);
-        let owner = owner_of(&source.storage()?).map_err(|error| failure(&error))?;
+        let mut owner = owner_of(&source.storage()?).map_err(|error| failure(&error))?;
         let (before, revision) = (owner.timeline().map(str::to_owned), catalog.end().revision);
+        if catalog.role == Role::Copy && !owner.undone_line.contains(&id) {
+            // The id may be mistyped. If not, that timeline's leader removes the mark.
+            owner.disputed.insert(id.clone());
+            crate::complain(
+                "Warning: the former owner was alive after this timeline's last upload; check \
+                 that it is not a drill's.",
+            );
+        }
         owner
             .hand_to(&catalog.timeline)
             .map_err(|error| failure(&error))?;
