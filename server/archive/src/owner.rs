@@ -125,7 +125,11 @@ impl Owner {
     /// The storage failed.
     pub fn hand_to(mut self, timeline: &Timeline) -> Result<(), Error> {
         self.end_contest(timeline.id());
+        let before = self.line.clone();
         self.extend_line(timeline.id());
+        // The operator has gone back behind these, which makes them copies.
+        self.disputed
+            .retain(|id| self.line.contains(id) || !before.contains(id));
         timeline.outlive_others()?;
         let decided = Self {
             line: self.line,
@@ -143,8 +147,8 @@ impl Owner {
             let has_contested = self.contested_by.as_ref() == Some(&parent);
             if !heir.is_presumed {
                 self.end_contest(&parent);
-                self.disputed.remove(&parent);
             }
+            self.disputed.remove(&parent);
             match self.line.iter().position(|it| *it == parent) {
                 // The later owners were production before a restore to the past, or were drills.
                 Some(place) if !has_contested => {

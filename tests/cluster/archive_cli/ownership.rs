@@ -329,7 +329,6 @@ async fn a_discarded_take_over_passes_to_no_drill_and_can_be_repeated() {
     for (flags, text) in [
         (&*format!("--to=2 {BUMP} --take-over"), "owns the archive"),
         (&format!("--to=2 {BUMP}"), "owns the archive"),
-        (BUMP, "does not own"),
         ("--to=2", "does not own"),
         ("--to=2 --take-over", "owns the archive"),
     ] {
@@ -340,6 +339,8 @@ async fn a_discarded_take_over_passes_to_no_drill_and_can_be_repeated() {
             text,
         );
     }
+    let line = format!("snapshot restore archive {member} --data-dir=other");
+    site.says(&line, 1, "--to=2");
     start_and_write(&mut heir, "heir").await;
     wait_gauge(&heir, "owner", |it| it == 1).await;
 }
@@ -415,6 +416,10 @@ async fn a_copy_that_was_named_by_mistake_does_not_become_the_past() {
     let mut site = production().await;
     drill(&site).await;
     let ids = site.wait_roles(&["owner", "copy"]).await;
+    for id in [&ids[1], &ids[0]] {
+        site.run(&format!("archive take-over archive --timeline={id}"), 0);
+    }
+    site.wait_roles(&["owner", "copy"]).await;
     site.restore("--bump-revision=2000000000 --mark-compacted")
         .await;
     let new = site

@@ -76,7 +76,7 @@ pub fn choose(
     let interim = Vec::from_iter(copies.iter().filter(|it| has_stood_in(it, &last, target)));
     ids.extend(interim.iter().map(|it| it.timeline.id().to_owned()));
     if last.is_disputed {
-        return Err(ArchiveError::Disputed(last.timeline.id().to_owned()));
+        return Err(ArchiveError::Disputed(ids));
     }
     match interim.is_empty() && catalogs.iter().all(replaces) {
         true => Ok(last),

@@ -40,10 +40,10 @@ pub enum ArchiveError {
     Ambiguous(Vec<String>),
     /// The target lies in a timeline that is not known to be the owner's past.
     #[error(
-        "timeline {0} has that point, but the archive's owner may not descend from it; compare the \
-         timelines with `quoinctl archive list`, and choose with --timeline"
+        "the archive's owner may not descend from that point; compare the timelines with `quoinctl \
+         archive list`, and choose with --timeline: {}", .0.join(", ")
     )]
-    Disputed(String),
+    Disputed(Vec<String>),
     /// The target lies in the branch that the cluster has left.
     #[error(
         "the history forks after revision {revision}, so timeline {timeline} may go on with the \

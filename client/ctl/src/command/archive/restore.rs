@@ -7,7 +7,7 @@ use super::point::{Point, highest_revision, position_text};
 use super::source::Source;
 use crate::command::etcd_file::{self, failure};
 use crate::command::{moment, recover::aside};
-use crate::failure::Failure;
+use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::progress::Progress;
 use crate::{connect, output};
@@ -37,6 +37,10 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
             past.to_source(&work, &format!("timeline-{id}-to-{to}"), told)
         })?;
         drop(claim);
+        let named = match takes_over {
+            true => None,
+            false => named_heir(&source, &point, founder.cluster_id())?,
+        };
         let _progress = Progress::start_logged("making the member");
         let (revision, last) = (
             member.make_from(&mut file, &founder)?,
@@ -59,7 +63,7 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
             is_presumed: false,
             origin: founder.origin(),
         };
-        let is_heir = takes_over || is_named(&source, &heir);
+        let is_heir = takes_over || named.is_some_and(|it| it.origin == heir.origin);
         if takes_over {
             take_over(&source, heir)?;
         }
@@ -94,11 +98,27 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
     output::write(text.as_bytes())
 }
 
-/// Whether the restore of another member has named `own` cluster as the next owner. Blocks.
-fn is_named(source: &Source, own: &Heir) -> bool {
-    let owner = source.storage().ok().and_then(|it| Owner::read(&*it).ok()?);
-    let named = owner.and_then(|it| it.heir);
-    named.is_some_and(|it| it.is(own.cluster_id, own.origin.unwrap_or(0)))
+/// The next owner, if the restore of another member has named this cluster. Another point is
+/// refused, because the two members would refuse each other. Blocks.
+fn named_heir(source: &Source, point: &Point, cluster_id: u64) -> Result<Option<Heir>, Failure> {
+    // The listing has warned of an owner that cannot be read.
+    let owner = Owner::read(&*source.storage()?).unwrap_or_default();
+    match owner
+        .and_then(|it| it.heir)
+        .filter(|it| it.cluster_id == cluster_id)
+    {
+        Some(Heir { parent, .. }) if parent != Parent::up_to(&point.timeline, point.position) => {
+            let text = format!(
+                "an earlier restore with this token and these members is to take the archive \
+                 over, and has other data; give --timeline={} --to={} to join it, --take-over to \
+                 replace it, or another --initial-cluster-token for a copy",
+                parent.timeline,
+                position_text(parent.position())
+            );
+            Err(Failure::new(STATUS_ERROR, text))
+        }
+        named => Ok(named),
+    }
 }
 
 /// Names the restored cluster as the next owner. Blocks.

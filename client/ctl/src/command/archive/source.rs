@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quoin_archive::{Cause, Error, Storage, Timeline, storage};
-use quoin_base::config::ArchiveUrl;
+use quoin_base::{config::ArchiveUrl, error_chain::error_chain};
 use quoin_offline::KeyFile;
 use quoin_offline::archive::{ArchiveError, Catalog, Fault, Reader, Role, Target, choose};
 
@@ -128,7 +128,8 @@ impl Source {
         };
         let catalog = Catalog::read(timeline)?;
         crate::complain(&format!(
-            "Warning: {error}. The other timelines and their revisions are unknown."
+            "Warning: {}. The other timelines are unknown, so this one counts as a rival.",
+            error_chain(&error)
         ));
         Ok(vec![catalog])
     }

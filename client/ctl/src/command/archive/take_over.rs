@@ -31,7 +31,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         warn_if_distrusted(catalog);
         let mut owner = owner_of(&source.storage()?).map_err(|error| failure(&error))?;
         let (before, revision) = (owner.timeline().map(str::to_owned), catalog.end().revision);
-        if catalog.role == Role::Copy && !owner.undone_line.contains(&id) {
+        if catalog.role == Role::Copy {
             // The id may be mistyped. If not, that timeline's leader removes the mark.
             owner.disputed.insert(id.clone());
             crate::complain(
