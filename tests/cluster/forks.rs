@@ -197,6 +197,56 @@ async fn a_removed_member_that_leads_alone_at_its_successors_url_is_reported() {
 }
 
 #[tokio::test]
+async fn another_cluster_at_a_members_url_is_reported_but_no_removed_member_that_waits() {
+    let options = Options::new(4)
+        .flags(QUICK)
+        .flags([MANAGED, "--strict-reconfig-check=false"]);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    let [stray, waiting] = [2, 3].map(|it| cluster.member(it).unwrap().peer_url());
+    cluster.remove_member(0, 3).await.unwrap();
+    succeed(&mut ctl(
+        &cluster,
+        &format!("member add m3 --learner --peer-urls={waiting}"),
+    ));
+    cluster.terminate(2).await.unwrap();
+    fs::remove_dir_all(&cluster.member(2).unwrap().data).unwrap();
+    let alone = format!("--initial-cluster=m2={stray}");
+    cluster
+        .set_flags(2, &[&alone, "--manage-membership=false"])
+        .unwrap();
+    managed::start(&mut cluster, &[2]).await;
+    wait_reported(&cluster, &[0], true).await;
+    let id = cluster.members(2).await.unwrap()[0].id;
+    let mut errors = cluster.status(0).await.unwrap().errors;
+    errors.retain(|it| it.contains("another history") && !it.contains(&format!("{id:x}")));
+    assert!(errors.is_empty(), "{errors:?}");
+}
+
+#[tokio::test]
+async fn a_managed_member_joins_no_lone_copy_that_advertises_its_originals_url() {
+    let original = Cluster::prepare(Options::new(1)).unwrap();
+    let url = original.member(0).unwrap().peer_url();
+    let mut drill = Cluster::prepare(Options::new(2).flags(QUICK).flags([MANAGED])).unwrap();
+    let (advertised, list) = (
+        format!("--initial-advertise-peer-urls={url}"),
+        format!("--initial-cluster=m0={url}"),
+    );
+    drill.set_flags(0, &[&advertised, &list]).unwrap();
+    start(&mut drill, 1).await;
+    drill.start_member(1).unwrap();
+    wait_logged(&drill, "does not answer at its listed peer URL").await;
+    let (id, own) = (
+        drill.members(0).await.unwrap()[0].id,
+        drill.member(0).unwrap().peer_url(),
+    );
+    succeed(&mut ctl(
+        &drill,
+        &format!("member update {id:x} --peer-urls={own}"),
+    ));
+    drill.wait_member_ready(1).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_member_is_not_forced_beside_a_running_quorum() {
     let mut cluster = Cluster::start(Options::new(3).flags(QUICK)).await.unwrap();
     cluster.terminate(0).await.unwrap();

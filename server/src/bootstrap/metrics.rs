@@ -101,7 +101,7 @@ fn fork_gauge(member: &Arc<Scraped>) {
     member.context.metrics.add_source(
         SourceKind::Gauge,
         "quoin_forked_peers",
-        "Peers that have this cluster's id and another history.",
+        "Peers that have another history.",
         &[],
         move || weak.upgrade().map_or(0, count) as f64,
     );

@@ -13,13 +13,15 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quoin_base::config::{self, ClusterState, InitialMember, ServerConfig};
-use quoin_raft::Member;
 use quoin_raft::transport::{Transport, enrolment};
+use quoin_raft::{Member, ask_roster};
 use quoin_state::cluster::origin;
 use tokio::time::Instant;
 
 use super::callers::Callers;
 use crate::service::enrolment_call::{Reply, Request, encode};
+
+const ROSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause between two rounds doubles within these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -253,6 +255,7 @@ impl Applicant {
             .iter()
             .filter(|it| matches!(it.reply, Reply::Member { .. }))
         {
+            peer.check_listed_url(transport).await?;
             match request.send(transport, peer.url).await {
                 Reply::Refused(reason) => refusals.push(peer.says(&reason)),
                 reply => return admitted(&reply).ok_or_else(|| peer.says("unexpected reply")),
@@ -323,6 +326,34 @@ impl Surveyed<'_> {
             }
             _ => false,
         }
+    }
+
+    /// A lone member may be a copy that still advertises its original's URL. A joiner would dial
+    /// that URL, and overwrite the original when it returns.
+    async fn check_listed_url(&self, transport: &dyn Transport) -> Result<(), String> {
+        let roster = ask_roster(transport, self.url, ROSTER_TIMEOUT)
+            .await
+            .unwrap_or_default();
+        let [only] = &roster.members[..] else {
+            return Ok(());
+        };
+        if only.id != roster.member_id {
+            // The peer is a joiner that replays the first membership.
+            return Ok(());
+        }
+        for url in &only.peer_urls {
+            let asked = ask_roster(transport, url, ROSTER_TIMEOUT);
+            if url == self.url || asked.await.is_ok_and(|it| it.member_id == only.id) {
+                return Ok(());
+            }
+        }
+        Err(self.says(&format!(
+            "it does not answer at its listed peer URL {}; run `quoinctl member update {:x} \
+             --peer-urls={}` against it",
+            only.peer_urls.join(","),
+            only.id,
+            self.url
+        )))
     }
 
     fn says(&self, reason: &str) -> String {

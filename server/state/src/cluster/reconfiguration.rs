@@ -121,7 +121,8 @@ pub enum ReconfigurationError {
     /// The only member may be a copy. It has no peer, so no older release receives this number.
     #[error(
         "the only member does not answer at its peer URL in `member list`; run `quoinctl member \
-         update ID --peer-urls=URL` against it first"
+         update ID --peer-urls=URL` against it first, or restart it with the listed URL in \
+         --initial-advertise-peer-urls"
     )]
     Elsewhere = 9,
 }
