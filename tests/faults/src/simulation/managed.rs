@@ -14,8 +14,9 @@ use super::seat::Seat;
 use super::world::{RECOVERY_MAX, World};
 
 const HOSTS_MAX: u64 = 5;
-/// Milliseconds in which empty members must not act: two surveys that time out, and a pause.
-const RESTRAINT: u64 = 7500;
+/// Milliseconds in which empty members must not act: the time for which they listen, two surveys
+/// that time out, and a pause.
+const RESTRAINT: u64 = 13_500;
 
 /// The hosts of a managed cluster.
 #[derive(Default)]
