@@ -211,11 +211,12 @@ fn an_archive_on_a_failing_storage_restores_and_its_planted_bugs_are_seen() {
     for (bug, first) in [
         ("expires-kept-base", 5),
         ("hold-ignored", 3),
-        ("tables-not-resent", 6),
+        ("tables-not-resent", 4),
     ] {
         settings.armed = format!("archive-{bug}=on");
-        let seen = (first..30).find_map(|seed| run(seed, &settings).violation);
-        assert!(seen.is_some_and(|text| text.contains("archive: ")), "{bug}");
+        // A standby reads the same feed, so its checker may see the bug in an earlier seed.
+        let mut seen = (first..30).filter_map(|seed| run(seed, &settings).violation);
+        assert!(seen.any(|text| text.contains("archive: ")), "{bug}");
     }
 }
 
