@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fs::File, io::Read};
 
 use parking_lot::Mutex;
 use quoin_proto::etcdserverpb::{PutRequest, RangeRequest, kv_client::KvClient};
@@ -12,8 +13,8 @@ use quoin_tests::wait;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
-use crate::Result;
 use crate::programs::{STEP_DEADLINE, same};
+use crate::{Error, Result};
 
 const LOAD_PAUSE: Duration = Duration::from_millis(10);
 const LOAD_VALUE_BYTES: usize = 256;
@@ -112,7 +113,10 @@ impl Writes {
             format!("{:032x}", rand::random::<u128>()),
             vec![0_u8; bytes],
         );
-        rand::fill(&mut value[..]);
+        // Without optimisation, `rand` takes minutes for a gigabyte.
+        File::open("/dev/urandom")
+            .and_then(|mut it| it.read_exact(&mut value))
+            .map_err(Error::io("/dev/urandom"))?;
         let hash = hash(key.as_bytes(), &value);
         self.0.lock().insert(hash, None);
         let request = PutRequest {
