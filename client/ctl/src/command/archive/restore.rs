@@ -71,14 +71,7 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
     })
     .await?;
     point.warn_of_rows();
-    crate::complain(&match is_heir {
-        true => "The new cluster owns the archive as soon as it has uploaded a base.".to_owned(),
-        false => format!(
-            "The new cluster does not own the archive, unless its other members have taken it \
-             over. If it is a copy, give it its own --archive. If it replaces the owner, start it \
-             and run `quoinctl archive take-over {url} --timeline=ID`."
-        ),
-    });
+    tell_ownership(is_heir, &url);
     if is_json {
         return output::write_json(&point.json());
     }
@@ -96,6 +89,17 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
         position_text(point.position),
     );
     output::write(text.as_bytes())
+}
+
+fn tell_ownership(is_heir: bool, url: &str) {
+    crate::complain(&match is_heir {
+        true => "The new cluster owns the archive as soon as it has uploaded a base.".to_owned(),
+        false => format!(
+            "The new cluster does not own the archive, unless its other members have taken it \
+             over. If it is a copy, give it its own --archive. If it replaces the owner, start it \
+             and run `quoinctl archive take-over {url} --timeline=ID`."
+        ),
+    });
 }
 
 /// The next owner, if the restore of another member has named this cluster. Another point is
