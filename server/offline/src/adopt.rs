@@ -21,14 +21,12 @@ use quoin_store::{
     backend::Applied,
     etcd_file::{Changes, EtcdFile, EtcdLog, EtcdWal, FENCE, KEPT_MEMBER, etcd_file_in},
 };
-use rustix::{
-    fs::{FlockOperation, flock},
-    io::Errno,
-};
+use rustix::io::Errno;
 use sha2::{Digest as _, Sha256};
 
 use crate::{
     EtcdError, Founder, HashCheck, OfflineError,
+    directory_lock::DirectoryLock,
     etcd::PLACE,
     etcd_member::EtcdMember,
     etcd_plan::prove,
@@ -372,9 +370,9 @@ fn checksum(path: &Path) -> io::Result<[u8; 32]> {
 }
 
 /// Keeps two conversions of one directory apart, until the file is closed.
-fn lock(data: &Path) -> Result<File, OfflineError> {
-    let directory = File::open(data).map_err(OfflineError::io("open", data))?;
-    match flock(&directory, FlockOperation::NonBlockingLockExclusive) {
+fn lock(data: &Path) -> Result<DirectoryLock, OfflineError> {
+    let directory = DirectoryLock::open(data).map_err(OfflineError::io("open", data))?;
+    match directory.take() {
         Err(Errno::WOULDBLOCK) => Err(OfflineError::Busy {
             path: data.to_owned(),
         }),

@@ -12,6 +12,7 @@ mod adopt;
 pub mod archive;
 mod bump;
 mod directory;
+mod directory_lock;
 mod error;
 mod etcd;
 mod etcd_member;

@@ -23,9 +23,8 @@ use quoin_base::{
 use quoin_failpoint::failpoint;
 use quoin_raft::storage::create_directory;
 use quoin_store::etcd_file::etcd_file_in;
-use rustix::fs::{FlockOperation, flock};
 
-use crate::{error::OfflineError, unfinished::Unfinished};
+use crate::{directory_lock::DirectoryLock, error::OfflineError, unfinished::Unfinished};
 
 /// The member directory under its temporary name.
 #[derive(Debug)]
@@ -35,7 +34,7 @@ pub(crate) struct MemberPlace {
     /// Whether the data directory was made here.
     is_ours: bool,
     /// Held until it is complete.
-    lock: Option<File>,
+    lock: Option<DirectoryLock>,
     /// Removes `path` unless it is published.
     unfinished: Option<Unfinished>,
 }
@@ -50,8 +49,8 @@ impl MemberPlace {
         }
         let path = data.join(PARTIAL_MEMBER);
         make_directory(&path)?;
-        let lock = File::open(&path).map_err(OfflineError::io("open", &path))?;
-        if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
+        let lock = DirectoryLock::open(&path).map_err(OfflineError::io("open", &path))?;
+        if lock.take().is_err() {
             let path = data.to_owned();
             return Err(OfflineError::Busy { path });
         }
