@@ -48,7 +48,7 @@ pub use error::{
 };
 pub use leader_handler::LeaderHandler;
 pub use log_store::{Durable, Entries, LogExamination, LogStore, Quorums};
-pub use member::{Member, MembershipChange};
+pub use member::{Member, MembershipChange, is_quorum};
 pub use metrics::{Counter, Metrics, PeerMetrics};
 pub use node::{Node, Status};
 pub use origin::Origin;

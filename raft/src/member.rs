@@ -1,5 +1,7 @@
 //! A member of the cluster, and a change of the membership.
 
+use std::collections::BTreeSet;
+
 /// One member of the cluster as Raft knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
@@ -11,6 +13,12 @@ pub struct Member {
     pub peer_urls: Vec<String>,
     /// True while the member receives the log but has no vote.
     pub is_learner: bool,
+}
+
+/// Whether `ids` has a majority of the voters among `members`.
+pub fn is_quorum(members: &[Member], ids: &BTreeSet<u64>) -> bool {
+    let voters = members.iter().filter(|it| !it.is_learner);
+    2 * voters.clone().filter(|it| ids.contains(&it.id)).count() > voters.count()
 }
 
 /// A change of the membership; see [`crate::Node::change_membership`].

@@ -14,7 +14,7 @@ use crate::recover::{contents, plan, recovered};
 use crate::support::{assert_members_agree, get, put, revision};
 use crate::wrong_data::{assert_refused, copy, replace};
 
-const QUICK: [&str; 3] = [
+pub(crate) const QUICK: [&str; 3] = [
     "--heartbeat-interval=50",
     "--election-timeout=500",
     "--unsafe-no-fsync",
@@ -25,17 +25,24 @@ const FORKED: [&str; 2] = [
 ];
 const CLONED: &str = "another process with this member's id answers";
 
-async fn stop(cluster: &mut Cluster) {
+pub(crate) async fn stop(cluster: &mut Cluster) {
     for position in cluster.running() {
         cluster.terminate(position).await.unwrap();
     }
 }
 
-async fn start(cluster: &mut Cluster, count: usize) {
+pub(crate) async fn start(cluster: &mut Cluster, count: usize) {
     (0..count).for_each(|position| cluster.start_member(position).unwrap());
     for position in 0..count.min(3) {
         cluster.wait_member_ready(position).await.unwrap();
     }
+}
+
+/// Waits until the member has exited as a removed one does.
+pub(crate) async fn wait_left(cluster: &mut Cluster, position: usize) {
+    let process = cluster.process(position).unwrap();
+    assert!(process.wait_ended(wait::DEADLINE).await.unwrap().success());
+    cluster.kill(position).unwrap();
 }
 
 /// Members 0 and 1 run on yesterday's volumes; the others are stopped, with today's key.
@@ -105,7 +112,7 @@ fn is_closed_to_older_releases(cluster: &Cluster, position: usize) -> bool {
 }
 
 /// Waits until a status names a fork, or until none does.
-async fn wait_reported(cluster: &Cluster, positions: &[usize], is_forked: bool) {
+pub(crate) async fn wait_reported(cluster: &Cluster, positions: &[usize], is_forked: bool) {
     let reported = wait::until("the status", wait::DEADLINE, async || {
         let mut errors = String::new();
         for position in positions {
@@ -197,6 +204,25 @@ async fn a_removed_member_that_leads_alone_at_its_successors_url_is_reported() {
 }
 
 #[tokio::test]
+async fn a_removed_member_that_leads_alone_at_a_url_of_the_initial_cluster_is_reported() {
+    let mut cluster = Cluster::start(Options::new(1).flags(QUICK)).await.unwrap();
+    for _ in 0..2 {
+        cluster.grow(0).await.unwrap();
+    }
+    let first = cluster.member(0).unwrap();
+    let (data, alone) = (
+        first.data.clone(),
+        format!("--initial-cluster=m0={}", first.peer_url()),
+    );
+    cluster.remove_member(1, 0).await.unwrap();
+    wait_left(&mut cluster, 0).await;
+    fs::remove_dir_all(data).unwrap();
+    cluster.set_flags(0, &[&alone]).unwrap();
+    start(&mut cluster, 1).await;
+    wait_reported(&cluster, &[1, 2], true).await;
+}
+
+#[tokio::test]
 async fn another_cluster_at_a_members_url_is_reported_but_no_removed_member_that_waits() {
     let options = Options::new(4)
         .flags(QUICK)
@@ -244,18 +270,6 @@ async fn a_managed_member_joins_no_lone_copy_that_advertises_its_originals_url()
         &format!("member update {id:x} --peer-urls={own}"),
     ));
     drill.wait_member_ready(1).await.unwrap();
-}
-
-#[tokio::test]
-async fn a_member_is_not_forced_beside_a_running_quorum() {
-    let mut cluster = Cluster::start(Options::new(3).flags(QUICK)).await.unwrap();
-    cluster.terminate(0).await.unwrap();
-    put(&cluster, 1, "key", "later").await;
-    cluster.set_flags(0, &["--force-new-cluster"]).unwrap();
-    assert_refused(&mut cluster, 0, &["run as a quorum"]).await;
-    cluster.set_flags(0, &[]).unwrap();
-    start(&mut cluster, 1).await;
-    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "later");
 }
 
 #[tokio::test]

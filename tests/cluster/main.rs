@@ -35,6 +35,7 @@ mod every_metric;
 mod failpoints;
 mod finalize;
 mod force_new_cluster;
+mod forced_guards;
 mod forks;
 mod gateway;
 mod install_page;

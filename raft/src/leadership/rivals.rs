@@ -1,7 +1,7 @@
 //! Reports a second cluster on this one's hosts. It refuses the hello, or is not dialled at all, so
 //! the two never compare their histories.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::core::Core;
 use crate::history::PROOF_LIFETIME;
+use crate::member::is_quorum;
 use crate::state_machine::StateMachine;
 use crate::transport::{Class, Roster, ask_roster};
 
@@ -20,53 +21,91 @@ pub(crate) async fn run<S: StateMachine>(core: Arc<Core<S>>) {
     let (shared, peers) = (&core.shared, core.peers.shared());
     let ask = async |url: String| {
         let roster = ask_roster(&*peers.transport, &url, core.config.election_timeout).await;
-        roster.ok().filter(|it| is_rival(&core, it))
+        Some((url, roster.ok()?))
     };
     let mut first_seen = BTreeMap::new();
     loop {
         sleep((core.config.election_timeout * 4).min(PROOF_LIFETIME / 3)).await;
-        let rosters = join_all(suspect_urls(&core).into_iter().map(&ask)).await;
-        first_seen.retain(|id, _| rosters.iter().flatten().any(|it| it.member_id == *id));
-        for roster in rosters.iter().flatten() {
-            let id = roster.member_id;
+        let silent = silent_urls(&core);
+        let urls = BTreeSet::from_iter(silent.iter().cloned().chain(former_urls(&core)));
+        let answers = Vec::from_iter(
+            join_all(urls.into_iter().map(&ask))
+                .await
+                .into_iter()
+                .flatten(),
+        );
+        let running = BTreeSet::from_iter(answers.iter().map(|(_, it)| it.member_id));
+        let rivals = BTreeMap::from_iter(answers.iter().filter_map(|(url, roster)| {
+            let cause = rivalry(&core, roster, &running, silent.contains(url))?;
+            Some((roster.member_id, (cause, roster.has_removed(peers.own))))
+        }));
+        first_seen.retain(|id, _| rivals.contains_key(id));
+        for (id, (cause, is_certain)) in rivals {
             let since = first_seen.entry(id).or_insert_with(Instant::now);
-            if roster.has_removed(peers.own) {
-                shared
-                    .forks
-                    .note(id, "it was started with --force-new-cluster");
-            } else if since.elapsed() > core.config.election_timeout * GRACE_TIMEOUTS {
-                shared
-                    .forks
-                    .note(id, "it runs on an empty or an old volume");
+            if is_certain || since.elapsed() > core.config.election_timeout * GRACE_TIMEOUTS {
+                shared.forks.note(id, cause);
             }
         }
     }
 }
 
-fn is_rival<S: StateMachine>(core: &Core<S>, roster: &Roster) -> bool {
+/// The cause, if the process that gave `roster` serves another history. `running` has all that
+/// answered, and `is_at_peer` says that it answered at the URL of a present member.
+fn rivalry<S: StateMachine>(
+    core: &Core<S>,
+    roster: &Roster,
+    running: &BTreeSet<u64>,
+    is_at_peer: bool,
+) -> Option<&'static str> {
     let own = core.peers.shared().own;
     if roster.cluster_id != own.cluster_id || core.config.origin.conflicts_with(roster.origin) {
         // The host of a removed member may have been given to another cluster.
-        return !roster.members.is_empty() && core.membership().nodes().count() > 1;
+        let is_rival = is_at_peer && !roster.members.is_empty();
+        return is_rival.then_some("another cluster runs at a member's peer URL");
     }
-    // A removed member that only waits answers too. But no history removes its last member, or lets
-    // two remove each other.
-    let is_alone = matches!(&roster.members[..], [only] if only.id == roster.member_id);
-    core.shared.is_removed(roster.member_id) && (is_alone || roster.has_removed(own))
+    // A removed member that only waits answers too. But no history removes its last member, lets
+    // two remove each other, or has a quorum of removed members.
+    let removed = BTreeSet::from_iter(
+        running
+            .iter()
+            .copied()
+            .filter(|id| core.shared.is_removed(*id)),
+    );
+    if !removed.contains(&roster.member_id) {
+        None
+    } else if roster.has_removed(own) {
+        Some("it was started with --force-new-cluster")
+    } else if roster.is_alone() {
+        Some("it runs on an empty or an old volume")
+    } else {
+        is_quorum(&roster.members, &removed).then_some("removed members run as a quorum")
+    }
 }
 
-/// The URLs of peers that admit no connection or, without peers, of the initial cluster.
-fn suspect_urls<S: StateMachine>(core: &Core<S>) -> Vec<String> {
+/// The URLs of peers that admit no connection.
+fn silent_urls<S: StateMachine>(core: &Core<S>) -> Vec<String> {
     let (stored, own) = (core.membership(), core.shared.member_id);
     if stored.membership().get_node(&own).is_none() {
         return Vec::new();
-    }
-    if stored.nodes().count() == 1 && !core.shared.removed().is_empty() {
-        return core.config.contacts.clone();
     }
     let is_silent = |id: u64| id != own && !core.link(id, Class::Control).is_connected();
     let silent = stored.nodes().filter(|(id, _)| is_silent(**id));
     silent
         .flat_map(|(_, node)| node.peer_urls.to_vec())
+        .collect()
+}
+
+/// The URLs of the initial cluster at which a removed member may run.
+fn former_urls<S: StateMachine>(core: &Core<S>) -> Vec<String> {
+    let (stored, own) = (core.membership(), core.shared.member_id);
+    if stored.membership().get_node(&own).is_none() || core.shared.removed().is_empty() {
+        return Vec::new();
+    }
+    let is_former = |url: &&String| stored.nodes().all(|(_, it)| !it.peer_urls.contains(url));
+    core.config
+        .contacts
+        .iter()
+        .filter(is_former)
+        .cloned()
         .collect()
 }

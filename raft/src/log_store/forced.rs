@@ -31,14 +31,12 @@ impl LogStore {
     /// # Errors
     /// The log failed, or `own` is not a member.
     pub fn force_alone(&self, applied: &Applied, own: u64) -> Result<Vec<u64>, Error> {
-        let position = applied.log_id.as_ref().and_then(hidden);
-        if let Some(position) = position {
+        if let Some(position) = applied.log_id.as_ref().and_then(hidden) {
             self.agree_with(position)?;
         }
         let before = applied_membership(applied)?;
-        let written = self.written_membership(position.map(|at| at.index))?;
-        let membership = written.as_ref().unwrap_or(&before);
-        let node = node_of(membership, own)?;
+        let membership = self.newest_membership(applied)?;
+        let node = node_of(&membership, own)?;
         let nodes = membership.nodes().chain(before.nodes());
         // Also those whom an earlier run removed, while that is not applied.
         let others: BTreeSet<u64> = nodes.map(|(id, _)| *id).filter(|id| *id != own).collect();

@@ -5,6 +5,7 @@
 //! wait for each other. The answer is a roster without members. Everything else
 //! is turned away; whoever dials comes again.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,10 +13,11 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use openraft::type_config::TypeConfigExt;
+use parking_lot::Mutex;
 
 use super::admission::accept_each;
 use super::frame::{Frame, FrameReader, Kind, OutFrame};
-use super::handshake::Identity;
+use super::handshake::{Hello, Identity};
 use super::roster::{Roster, check_question};
 use super::vectored::FrameWriter;
 use super::{Connection, Transport};
@@ -40,6 +42,26 @@ pub async fn answer_during<T>(
         is_question.then(|| OutFrame::new(Kind::Roster, 0, nothing.encode()))
     };
     answer_first_frames(transport, answer, work).await
+}
+
+/// Turns callers away until `work` is done, and returns the members of `cluster_id` among them.
+pub async fn callers_during<T>(
+    transport: &dyn Transport,
+    cluster_id: u64,
+    work: impl Future<Output = T>,
+) -> (T, BTreeSet<u64>) {
+    let callers = Arc::new(Mutex::new(BTreeSet::new()));
+    let noted = Arc::clone(&callers);
+    let note = move |frame: Frame| {
+        let hello = (frame.kind == Kind::Hello).then(|| Hello::decode(frame.payload).ok());
+        let (from, mut noted) = (hello.flatten()?.from, noted.lock());
+        if from.cluster_id == cluster_id && noted.len() < CALLERS_MAX {
+            noted.insert(from.member_id);
+        }
+        None
+    };
+    let done = answer_first_frames(transport, note, work).await;
+    (done, std::mem::take(&mut callers.lock()))
 }
 
 /// Gives the first frame of each connection to `answer` until `work` is done.
@@ -80,6 +102,9 @@ async fn answer_one(
     let mut writer = FrameWriter::new(connection.writer, metrics);
     writer.write(&[answer]).await.ok()
 }
+
+/// A caller chooses its own id.
+const CALLERS_MAX: usize = 1024;
 
 /// Limit of the question and its answer.
 const ANSWER_MAX: Duration = Duration::from_secs(1);

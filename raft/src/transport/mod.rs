@@ -35,7 +35,7 @@ use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub(crate) use callback::Callbacks;
-pub use early::answer_during;
+pub use early::{answer_during, callers_during};
 pub use handshake::refuse;
 pub(crate) use handshake::{Identity, greeting_again};
 pub(crate) use introductions::answers_at;

@@ -5,6 +5,7 @@
 //! handshake; see docs/formats/peer_wire.md. The answer is what the asked member
 //! has applied, so one that is behind may not know a new member yet: ask another.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,8 +42,32 @@ pub struct Roster {
 
 /// Why a peer did not tell its members.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct RosterError(String);
+#[error("{text}")]
+pub struct RosterError {
+    text: String,
+    is_tls: bool,
+}
+
+impl RosterError {
+    /// Whether a process listens at the URL, but the TLS handshake with it failed.
+    pub fn is_tls(&self) -> bool {
+        self.is_tls
+    }
+
+    fn new(text: String) -> Self {
+        Self {
+            text,
+            is_tls: false,
+        }
+    }
+
+    fn of_io(error: &io::Error) -> Self {
+        Self {
+            text: error.to_string(),
+            is_tls: error.kind() == io::ErrorKind::InvalidData,
+        }
+    }
+}
 
 /// Asks the member that listens at a peer URL.
 ///
@@ -57,7 +82,7 @@ pub async fn ask_roster(
     let frame = ask_once(transport, url, question, Kind::Roster, limit).await?;
     Ok(Roster {
         origin: frame.id,
-        ..Roster::decode(frame.payload).map_err(|error| RosterError(error.to_string()))?
+        ..Roster::decode(frame.payload).map_err(|error| RosterError::new(error.to_string()))?
     })
 }
 
@@ -70,11 +95,11 @@ pub(super) async fn ask_once(
     limit: Duration,
 ) -> Result<Frame, RosterError> {
     let deadline = Instant::now() + limit;
-    let late = || RosterError(format!("no answer within {limit:?}"));
-    let failed = |error: &dyn std::fmt::Display| RosterError(error.to_string());
+    let late = || RosterError::new(format!("no answer within {limit:?}"));
+    let failed = |error: &dyn std::fmt::Display| RosterError::new(error.to_string());
     let connection = timeout_at(deadline, transport.connect(url)).await;
     let connection = connection.map_err(|_| late())?;
-    let connection = connection.map_err(|error| failed(&error))?;
+    let connection = connection.map_err(|error| RosterError::of_io(&error))?;
     let metrics = Metrics::shared();
     let pool = EntryPool::new(Arc::clone(&metrics));
     let mut reader = FrameReader::new(connection.reader, pool);
@@ -89,14 +114,17 @@ pub(super) async fn ask_once(
         Err(_) if speaks_http(&mut reader, &mut writer, limit).await => Err(FrameError::Http),
         Err(_) => return Err(late()),
     };
-    let frame = frame.map_err(|error| failed(&error))?;
+    let frame = frame.map_err(|error| match &error {
+        FrameError::Io(error) => RosterError::of_io(error),
+        _ => failed(&error),
+    })?;
     match frame.kind {
         kind if kind == expected => Ok(frame),
         Kind::Refused => match Refusal::decode(frame.payload) {
-            Ok(refusal) => Err(RosterError(format!("refused: {refusal}"))),
+            Ok(refusal) => Err(RosterError::new(format!("refused: {refusal}"))),
             Err(error) => Err(failed(&error)),
         },
-        other => Err(RosterError(format!("answered {other:?}"))),
+        other => Err(RosterError::new(format!("answered {other:?}"))),
     }
 }
 
@@ -133,6 +161,11 @@ impl Roster {
             removed,
             origin: 0,
         }
+    }
+
+    /// Whether the member that answered lists only itself.
+    pub fn is_alone(&self) -> bool {
+        matches!(&self.members[..], [only] if only.id == self.member_id)
     }
 
     /// Whether a member is gone for good. That it is not listed does not say so: who

@@ -14,3 +14,5 @@ pub const RESTORING: &str = "quoin.restoring";
 pub const REMOVED_MEMBER: &str = "member.removed";
 /// File in a member directory that forbids its start (docs/formats/halted.md).
 pub const HALTED: &str = "HALTED";
+/// File in the directory of a member that a peer has told of its removal (the same page).
+pub const TOLD_REMOVED: &str = "REMOVED";

@@ -4,7 +4,7 @@
 //! Raft's log matching or leader completeness. Source: Raft paper, figure 3.
 
 use bytes::Bytes;
-use quoin_base::markers::HALTED;
+use quoin_base::markers::{HALTED, TOLD_REMOVED};
 use quoin_raft::{Applied, LogId, Payload, Quorums};
 use quoin_store::mvcc::lineage::{Ancestry, Point};
 
@@ -49,10 +49,9 @@ pub(crate) fn doubt(
             ));
         }
         if is_in(newest, survivor) {
-            return is_set_aside(&survivor.member_directory).then(|| {
-                format!(
-                    "{path} was set aside by a removal that no log here has, so its cluster went on"
-                )
+            let directory = &survivor.member_directory;
+            return (is_set_aside(directory) || directory.join(TOLD_REMOVED).exists()).then(|| {
+                format!("{path} knows of a removal that no log here has, so its cluster went on")
             });
         }
         (has_all(freshest, survivor) != Some(true)).then(|| {

@@ -64,22 +64,6 @@ pub(super) struct Plan {
     has_run: bool,
 }
 
-/// The parts of Raft's setup that the admission of empty members needs.
-pub(super) struct Peers {
-    origin: u64,
-    /// Weak, so that the peer ports close when Raft stops.
-    transport: Weak<dyn Transport>,
-}
-
-impl Peers {
-    pub(super) fn of(raft: &quoin_raft::Config, transport: &Arc<dyn Transport>) -> Self {
-        Self {
-            origin: raft.origin.fingerprint,
-            transport: Arc::downgrade(transport),
-        }
-    }
-}
-
 impl Plan {
     /// The parts, over what was opened.
     pub(super) fn new(
@@ -145,13 +129,14 @@ impl Plan {
         Applier::new(stores.state.clone(), self.parts.clone())
     }
 
-    /// Starts what stands on the node.
+    /// Starts what stands on the node. `transport` is weak, so that the peer ports close when Raft
+    /// stops.
     pub(super) fn assemble(
         self,
         config: &ServerConfig,
         stores: &Stores,
         node: &Node,
-        peers: Peers,
+        transport: Weak<dyn Transport>,
         source: Option<Source>,
     ) -> Core {
         let tasks = TaskSet::new();
@@ -175,16 +160,12 @@ impl Plan {
                 learners_count_max: config.max_learners_count,
             },
             config.election_timeout,
-            config
-                .extended()
-                .manages_membership
-                .then_some(peers.transport),
+            config.extended().manages_membership.then_some(transport),
         ));
         self.peer_calls.enrolment.get_or_init(|| EnrolmentService {
             node: node.clone(),
             cluster: stores.cluster.clone(),
             cluster_id: self.parts.cluster_id,
-            origin: peers.origin,
             token: config.initial_cluster_token.as_str().into(),
         });
         let failure = spawn_duties(config, &context, &tasks);

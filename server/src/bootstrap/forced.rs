@@ -5,14 +5,33 @@
 //! away: this member cannot tell what a quorum had acknowledged from what it had
 //! not.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use futures_util::future::join_all;
 use quoin_base::{blocking, config::ServerConfig, error_chain::error_chain};
-use quoin_raft::{LogStore, Member, Roster, ask_roster, transport::Transport};
+use quoin_offline::{identity::Ids, set_aside_in};
+use quoin_raft::{LogStore, Member};
 
-use super::{identity::Identity, start_error::StartError, stores::Stores, witness::texts};
+use super::running_quorum::{RunningQuorum, Survey, Survivor};
+use super::{
+    halt::Halt, identity::Identity, start_error::StartError, stores::Stores, witness::texts,
+};
 use crate::peer::PeerNetwork;
+
+/// Refuses a directory whose only data is set aside. The start would bootstrap an empty member.
+pub(super) fn check_has_member(config: &ServerConfig) -> Result<(), StartError> {
+    match set_aside_in(&config.data_directory).first() {
+        Some(path) if Ids::read(&config.member_directory())?.is_none() => {
+            Err(StartError::NotForced {
+                reason: format!(
+                    "this directory has no member, only the data of a removed one; make a new \
+                     cluster of that with `quoinctl recover --apply {}`",
+                    path.display()
+                ),
+            })
+        }
+        _ => Ok(()),
+    }
+}
 
 /// Makes this member the only one; returns the others.
 pub(super) fn leave_alone(
@@ -61,25 +80,31 @@ pub(super) async fn force(
         quoin_state::apply::applied(&stores.backend),
         identity.member_id,
     );
-    let mut others = log_store.members(&applied).map_err(failed)?;
-    let listed = Vec::from_iter(
-        others
-            .extract_if(.., |it| it.id == id)
-            .flat_map(|it| it.peer_urls),
-    );
+    let members = log_store.members(&applied).map_err(failed)?;
+    let own_entry = members.iter().find(|it| it.id == id);
+    let listed = own_entry.map(|it| it.peer_urls.clone()).unwrap_or_default();
     let (own, transport) = (texts(&config.advertise_peer_urls), network.transport());
     let survey = Survey {
         transport: &transport,
         timeout: config.election_timeout,
         cluster_id: identity.cluster_id,
     };
-    if own.iter().any(|url| listed.contains(url)) {
-        survey.check_quorum_is_lost(&others).await?;
-        return leave_alone(identity, log_store, stores);
+    let is_listed = own.iter().any(|url| listed.contains(url));
+    // This process accepts no connection yet, so an answer is another one's.
+    let is_copy = !is_listed && survey.is_answered(&listed).await;
+    let survivor = Survivor {
+        members: &members,
+        contacts: &identity.contacts,
+        // A script that forces the member on temporary ports then starts it at its listed URLs.
+        urls: &[&own[..], if is_copy { &[] } else { &listed }].concat(),
+        is_in_place: is_listed,
+    };
+    if let Some(quorum) = survey.find_quorum(&survivor).await {
+        let is_apart = is_copy || Halt::of(config).is_marked();
+        return Err(refusal(&quorum, &members, is_apart));
     }
     let removed = leave_alone(identity, log_store, stores)?;
-    // This process accepts no connection yet, so an answer is another one's.
-    if survey.ask(&listed).await.is_some() {
+    if is_copy {
         tracing::warn!(
             from = listed.join(","),
             to = own.join(","),
@@ -88,7 +113,7 @@ pub(super) async fn force(
         log_store
             .force_peer_urls(&applied, id, &own)
             .map_err(failed)?;
-    } else {
+    } else if !is_listed {
         tracing::warn!(
             "listed-peer-urls" = listed.join(","),
             "this member keeps its listed peer URLs; if they do not lead here, run `quoinctl \
@@ -98,44 +123,24 @@ pub(super) async fn force(
     Ok(removed)
 }
 
-/// Asks which members of the cluster still run.
-struct Survey<'a> {
-    transport: &'a dyn Transport,
-    timeout: Duration,
-    cluster_id: u64,
-}
-
-impl Survey<'_> {
-    async fn ask(&self, urls: &[String]) -> Option<Roster> {
-        let asked = urls
-            .iter()
-            .map(|url| ask_roster(self.transport, url, self.timeout));
-        let mut rosters = join_all(asked).await.into_iter().flatten();
-        rosters.find(|it| it.cluster_id == self.cluster_id)
-    }
-
-    /// The others dial this member's URL and leave as removed, with all their later writes.
-    async fn check_quorum_is_lost(&self, others: &[Member]) -> Result<(), StartError> {
-        let asked = join_all(others.iter().map(|it| self.ask(&it.peer_urls))).await;
-        let running = Vec::from_iter(asked.into_iter().flatten());
-        // Their membership counts, because this member's may be old. A lone member dials nobody.
-        let has_quorum = |roster: &Roster| {
-            let voters = roster.members.iter().filter(|it| !it.is_learner);
-            let is_running = |voter: &&Member| running.iter().any(|it| it.member_id == voter.id);
-            roster.members.len() > 1
-                && 2 * voters.clone().filter(is_running).count() > voters.count()
-        };
-        if !running.iter().any(has_quorum) {
-            return Ok(());
-        }
-        let ids = Vec::from_iter(running.iter().map(|it| format!("{:x}", it.member_id)));
-        Err(StartError::NotForced {
-            reason: format!(
-                "members {} run as a quorum, and may have later writes; start this one without \
-                 the flag, or stop them first",
-                ids.join(", ")
-            ),
-        })
+/// A directory that `is_apart` from the quorum, or that lists none of it, cannot just rejoin it.
+fn refusal(quorum: &RunningQuorum, members: &[Member], is_apart: bool) -> StartError {
+    let ids = Vec::from_iter(quorum.ids.iter().map(|id| format!("{id:x}")));
+    let is_known = members.iter().any(|it| quorum.ids.contains(&it.id));
+    let advice = match &quorum.tls_error {
+        Some(error) => format!("correct the certificates ({error}), and omit the flag"),
+        None if is_known && !is_apart => "start this one without the flag".to_owned(),
+        None => "do not start this directory at a URL that they dial, with or without the flag; \
+                 move it aside, and replace the member"
+            .to_owned(),
+    };
+    StartError::NotForced {
+        reason: format!(
+            "members {} run as a quorum, and may have later writes. To keep their data, {advice}. \
+             To go on from this data instead, stop them first. For a copy of it, use `quoinctl \
+             recover`",
+            ids.join(", ")
+        ),
     }
 }
 

@@ -3,12 +3,16 @@
 //! A supervisor restarts the process, and the proof may be gone by then: the leader has purged its
 //! log, or the real member is down. So the first finding is written into the directory.
 //! Older releases ignore the marker, so the identity's format number follows it.
+//!
+//! A removal that a member knows only from a peer is marked too. Two members that a forced start
+//! has removed would otherwise be a quorum again at their next start.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
 
-use quoin_base::{atomic_file, blocking, config::ServerConfig, markers::HALTED};
+use quoin_base::markers::{HALTED, TOLD_REMOVED};
+use quoin_base::{atomic_file, blocking, config::ServerConfig};
 use quoin_offline::identity::set_halted;
 use quoin_raft::StopReason;
 
@@ -47,7 +51,8 @@ impl Halt {
         // A crash may have come between the two writes, or the operator has deleted the marker.
         let aligned = set_halted(&self.member_directory, is_halted);
         if !is_halted {
-            return Ok(aligned?);
+            aligned?;
+            return self.check_removal();
         }
         let mut text = String::new();
         let file = File::open(&self.path);
@@ -58,12 +63,49 @@ impl Halt {
         })
     }
 
-    /// Removes the marker of a member that has left its peers by `--force-new-cluster`.
+    /// Whether the directory has either marker.
+    pub(super) fn is_marked(&self) -> bool {
+        self.path.exists() || self.removal_path().exists()
+    }
+
+    /// Removes the markers of a member that has left its peers by `--force-new-cluster`.
     pub(super) fn lift(&self) -> Result<(), StartError> {
-        atomic_file::remove(&self.path).map_err(|error| StartError::NotForced {
-            reason: format!("cannot remove {}: {error}", self.path.display()),
-        })?;
+        for path in [self.path.clone(), self.removal_path()] {
+            atomic_file::remove(&path).map_err(|error| StartError::NotForced {
+                reason: format!("cannot remove {}: {error}", path.display()),
+            })?;
+        }
         Ok(set_halted(&self.member_directory, false)?)
+    }
+
+    /// Marks a removal that is not in the member's state. A managed member sets its data aside.
+    pub(super) async fn record_removal(self) {
+        if !self.is_managed {
+            self.explain_removal();
+            let written = blocking::spawn(move || atomic_file::write(&self.removal_path(), b""));
+            log_unmarked(written.await.map_err(io::Error::from).flatten());
+        }
+    }
+
+    fn check_removal(&self) -> Result<(), StartError> {
+        if !self.removal_path().exists() {
+            return Ok(());
+        }
+        self.explain_removal();
+        Err(StartError::Removed)
+    }
+
+    fn explain_removal(&self) {
+        tracing::warn!(
+            "a peer has told this member that it was removed, as by `member remove` or by \
+             --force-new-cluster at that peer; its data is untouched. If that peer was forced by \
+             mistake, stop it and move its directory aside, then delete {} and start this member",
+            self.removal_path().display()
+        );
+    }
+
+    fn removal_path(&self) -> PathBuf {
+        self.member_directory.join(TOLD_REMOVED)
     }
 
     /// Marks the directory if `reason` calls for it, and returns the text for the last log line.
@@ -79,9 +121,7 @@ impl Halt {
             atomic_file::write(&self.path, line.as_bytes())?;
             set_halted(&self.member_directory, true).map_err(io::Error::other)
         });
-        if let Err(error) = written.await.map_err(io::Error::from).flatten() {
-            tracing::error!(%error, "cannot mark the data directory; do not restart this member");
-        }
+        log_unmarked(written.await.map_err(io::Error::from).flatten());
         text
     }
 
@@ -121,5 +161,11 @@ impl Halt {
              replace this directory by a new copy, and run `quoinctl member update {member_id:x} \
              --peer-urls=URL`"
         )
+    }
+}
+
+fn log_unmarked(written: io::Result<()>) {
+    if let Err(error) = written {
+        tracing::error!(%error, "cannot mark the data directory; do not restart this member");
     }
 }

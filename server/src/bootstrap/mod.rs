@@ -28,6 +28,7 @@ mod metrics;
 mod mixed_up;
 mod probe;
 mod registry;
+mod running_quorum;
 mod server;
 mod simulated;
 mod start_error;

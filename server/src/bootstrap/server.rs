@@ -27,7 +27,7 @@ use quoin_state::watch::Hub;
 use tokio::{sync::watch, time::timeout};
 
 use super::{
-    core::{Core, Peers, Plan, publisher},
+    core::{Core, Plan, publisher},
     encryption::Encryption,
     file_check, forced,
     halt::Halt,
@@ -153,8 +153,9 @@ async fn open_and_start(
         metrics: metrics_listeners,
     } = listener::bind_all(&config)?;
     check_finished(&config)?;
-    if !config.force_new_cluster {
-        Halt::of(&config).check()?;
+    match config.force_new_cluster {
+        true => forced::check_has_member(&config)?,
+        false => Halt::of(&config).check()?,
     }
     let tls = Tls::load(&config)?;
     let encryption = Encryption::load(&config)?;
@@ -213,7 +214,7 @@ async fn open_and_start(
         transport = wrap(transport);
     }
     let log = log_store.clone();
-    let peers = Peers::of(&raft_config, &transport);
+    let peers = Arc::downgrade(&transport);
     let node = Node::start_on(raft_config, log_store, applier, transport, handler).await?;
     directory.finish_enrolment().map_err(unmanageable)?;
     peer::warn_of_unserved_tls(
@@ -478,6 +479,7 @@ impl Server {
     pub fn stopped(&self) -> impl Future<Output = MemberEnd> + Send + use<> {
         let (node, mut failure) = (self.node.clone(), self.failure.clone());
         let (halt, member_id) = (self.halt.clone(), self.attributes.member_id);
+        let cluster = self.context.cluster.clone();
         async move {
             let reason = tokio::select! {
                 reason = node.stopped() => reason,
@@ -486,7 +488,12 @@ impl Server {
                 }
             };
             match reason {
-                quoin_raft::StopReason::Removed => MemberEnd::Removed,
+                quoin_raft::StopReason::Removed => {
+                    if !cluster.is_removed(member_id) {
+                        halt.record_removal().await;
+                    }
+                    MemberEnd::Removed
+                }
                 reason => MemberEnd::Failed(halt.record(member_id, &reason).await),
             }
         }

@@ -23,7 +23,7 @@ use quoin_store::{
 };
 
 use super::{
-    core::{Core, Peers, Plan, publisher},
+    core::{Core, Plan, publisher},
     forced,
     identity::Identity,
     start_error::StartError,
@@ -214,7 +214,7 @@ impl SimulatedMember {
             observer,
         };
         let machine = machine.resumed(false);
-        let peers = Peers::of(&raft, &transport);
+        let peers = Arc::downgrade(&transport);
         let node = Node::start_on(raft, log, machine, transport, handler).await?;
         let core = plan.assemble(&config, &stores, &node, peers, source);
         let publisher = publisher(&core.context);

@@ -31,7 +31,8 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     {
         let path = path.display();
         crate::complain(&format!(
-            "Note: {path} holds data that was set aside; recover takes that path too."
+            "Note: {path} holds data that was set aside. It is read if you name it, or if its \
+             directory has no other member."
         ));
     }
     let printer = connect::printer(flags)?;

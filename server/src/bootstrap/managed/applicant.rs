@@ -255,7 +255,10 @@ impl Applicant {
             .iter()
             .filter(|it| matches!(it.reply, Reply::Member { .. }))
         {
-            peer.check_listed_url(transport).await?;
+            if let Err(reason) = peer.check_listed_url(transport).await {
+                refusals.push(reason);
+                continue;
+            }
             match request.send(transport, peer.url).await {
                 Reply::Refused(reason) => refusals.push(peer.says(&reason)),
                 reply => return admitted(&reply).ok_or_else(|| peer.says("unexpected reply")),
@@ -331,16 +334,13 @@ impl Surveyed<'_> {
     /// A lone member may be a copy that still advertises its original's URL. A joiner would dial
     /// that URL, and overwrite the original when it returns.
     async fn check_listed_url(&self, transport: &dyn Transport) -> Result<(), String> {
-        let roster = ask_roster(transport, self.url, ROSTER_TIMEOUT)
-            .await
-            .unwrap_or_default();
-        let [only] = &roster.members[..] else {
+        let roster = ask_roster(transport, self.url, ROSTER_TIMEOUT).await;
+        let roster =
+            roster.map_err(|error| self.says(&format!("it does not list its members: {error}")))?;
+        // A joiner that replays the first membership lists one member too, but not itself.
+        let (Some(only), true) = (roster.members.first(), roster.is_alone()) else {
             return Ok(());
         };
-        if only.id != roster.member_id {
-            // The peer is a joiner that replays the first membership.
-            return Ok(());
-        }
         for url in &only.peer_urls {
             let asked = ask_roster(transport, url, ROSTER_TIMEOUT);
             if url == self.url || asked.await.is_ok_and(|it| it.member_id == only.id) {

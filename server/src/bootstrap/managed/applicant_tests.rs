@@ -85,7 +85,7 @@ async fn founding_needs_the_same_empty_disks_in_two_surveys() {
 
 #[tokio::test]
 async fn a_promise_to_a_new_founder_voids_the_round_and_a_decision_ends_promises() {
-    let (applicant, joined) = round(NEW, |_, count| member(count == 1)).await;
+    let (applicant, joined) = round(NEW, |_, _| member(true)).await;
     assert_eq!(joined.map(|it| (it.cluster_id, it.origin)), Ok((7, 8)));
     let survey = encode(&Request::Survey {
         member_id: 5,
@@ -117,4 +117,11 @@ async fn a_removed_member_is_another_cluster_only_while_it_leads() {
         });
         assert_eq!(only_cluster(&survey).is_ok(), is_one, "{leader:?}");
     }
+}
+
+#[tokio::test]
+async fn a_peer_that_does_not_list_its_members_is_not_asked_to_admit_this_one() {
+    let (_, joined) = round(NEW, |_, count| member(count == 1)).await;
+    let reason = joined.unwrap_err();
+    assert!(reason.contains("does not list its members"), "{reason}");
 }

@@ -20,7 +20,6 @@ pub(crate) struct EnrolmentService {
     pub(crate) node: Node,
     pub(crate) cluster: Cluster,
     pub(crate) cluster_id: u64,
-    pub(crate) origin: u64,
     /// This member's `--initial-cluster-token`.
     pub(crate) token: Arc<str>,
 }
@@ -62,7 +61,7 @@ impl EnrolmentService {
         };
         Ok(Reply::Member {
             cluster_id: self.cluster_id,
-            origin: self.origin,
+            origin: self.node.origin(),
             has_sender,
             leader: self.node.status().leader,
             refused: self.node.refused_peers().take(REFUSED_COUNT_MAX).collect(),

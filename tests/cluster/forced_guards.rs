@@ -1,0 +1,194 @@
+//! `--force-new-cluster` beside members that still run, and those members afterwards.
+
+use std::{fs, path::Path};
+
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::wait;
+use quoin_tests::wires::{End, Trouble};
+
+use crate::forks::{QUICK, start, stop, wait_left, wait_reported};
+use crate::managed::{self, MANAGED, wait_logged};
+use crate::recover::plan;
+use crate::support::{get, put};
+use crate::wrong_data::{assert_refused, copy, replace};
+
+const FORCED: &str = "--force-new-cluster";
+
+/// Three members, of which the first is stopped and lacks the last write.
+async fn without_first(options: Options) -> Cluster {
+    let mut cluster = Cluster::start(options.flags(QUICK)).await.unwrap();
+    cluster.terminate(0).await.unwrap();
+    put(&cluster, 1, "key", "later").await;
+    cluster
+}
+
+#[tokio::test]
+async fn a_member_is_not_forced_beside_a_running_quorum() {
+    let mut cluster = without_first(Options::new(3)).await;
+    cluster.set_flags(0, &["--force-new-cluster"]).unwrap();
+    assert_refused(&mut cluster, 0, &["run as a quorum"]).await;
+    // A script forces it on temporary ports, and would then start it on its own.
+    let mut script = Cluster::prepare(Options::new(1).flags(QUICK)).unwrap();
+    let (from, to) = (cluster.member(0).unwrap(), script.member(0).unwrap());
+    copy(&from.data, &to.data);
+    script.set_flags(0, &["--force-new-cluster"]).unwrap();
+    assert_refused(&mut script, 0, &["run as a quorum"]).await;
+    cluster.set_flags(0, &[]).unwrap();
+    start(&mut cluster, 1).await;
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "later");
+}
+
+#[tokio::test]
+async fn a_volume_from_before_the_cluster_grew_is_not_forced_beside_its_quorum() {
+    let mut cluster = Cluster::start(Options::new(1).flags(QUICK)).await.unwrap();
+    let (data, old) = (
+        cluster.member(0).unwrap().data.clone(),
+        tempfile::tempdir().unwrap(),
+    );
+    stop(&mut cluster).await;
+    copy(&data, old.path());
+    start(&mut cluster, 1).await;
+    for _ in 0..2 {
+        cluster.grow(0).await.unwrap();
+    }
+    cluster.terminate(0).await.unwrap();
+    put(&cluster, 1, "key", "later").await;
+    replace(old.path(), &data);
+    // The flags name one of the others, which names the third.
+    let urls = [0, 1].map(|position| cluster.member(position).unwrap().peer_url());
+    let list = format!("--initial-cluster=m0={},m1={}", urls[0], urls[1]);
+    cluster
+        .set_flags(0, &["--force-new-cluster", &list])
+        .unwrap();
+    assert_refused(&mut cluster, 0, &["run as a quorum"]).await;
+}
+
+#[tokio::test]
+async fn a_member_that_cannot_dial_its_quorum_hears_it_call() {
+    let mut cluster = without_first(Options::new(3).wired()).await;
+    let ways = [1, 2].map(|peer| (End::Member(0), End::Member(peer)));
+    cluster.wires().unwrap().trouble(ways, Trouble::Refuse);
+    // It listens for two of its own election timeouts, and the others may be slow.
+    cluster
+        .set_flags(0, &[FORCED, "--election-timeout=4000"])
+        .unwrap();
+    assert_refused(&mut cluster, 0, &["run as a quorum"]).await;
+}
+
+#[tokio::test]
+async fn a_member_that_distrusts_its_quorum_is_told_to_correct_the_certificates() {
+    let mut cluster = without_first(Options::new(3).tls()).await;
+    let other = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/certificates/key-rsa/ca.crt");
+    let authority = format!("--peer-trusted-ca-file={}", other.display());
+    cluster.set_flags(0, &[FORCED, &authority]).unwrap();
+    assert_refused(
+        &mut cluster,
+        0,
+        &["run as a quorum", "correct the certificates"],
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_copy_is_not_forced_at_a_url_that_its_original_dials() {
+    let mut cluster = without_first(Options::new(3)).await;
+    cluster.terminate(1).await.unwrap();
+    let [to, from] = [0, 1].map(|it| cluster.member(it).unwrap().data.clone());
+    replace(&from, &to);
+    managed::start(&mut cluster, &[1]).await;
+    let alone = format!(
+        "--initial-cluster=drill={}",
+        cluster.member(0).unwrap().peer_url()
+    );
+    cluster
+        .set_flags(0, &[FORCED, "--name=drill", &alone])
+        .unwrap();
+    assert_refused(&mut cluster, 0, &["run as a quorum", "move it aside"]).await;
+    assert_eq!(get(&cluster, 2, "key").await.unwrap(), "later");
+}
+
+#[tokio::test]
+async fn a_copy_of_a_member_that_the_quorum_has_removed_is_forced() {
+    let cluster = without_first(Options::new(3)).await;
+    cluster.remove_member(1, 0).await.unwrap();
+    let mut drill = Cluster::prepare(Options::new(1).flags(QUICK).flags([FORCED])).unwrap();
+    copy(
+        &cluster.member(0).unwrap().data,
+        &drill.member(0).unwrap().data,
+    );
+    start(&mut drill, 1).await;
+    assert_eq!(get(&drill, 0, "key").await, None);
+    assert_eq!(get(&cluster, 2, "key").await.unwrap(), "later");
+}
+
+#[tokio::test]
+async fn members_that_a_forced_one_has_removed_stay_out_until_the_operator_decides() {
+    let mut cluster = without_first(Options::new(3)).await;
+    stop(&mut cluster).await;
+    cluster.set_flags(0, &[FORCED]).unwrap();
+    start(&mut cluster, 1).await;
+    stop(&mut cluster).await;
+    managed::start(&mut cluster, &[1, 2]).await;
+    // Its directory has removed them, so a start without the flag would end them too.
+    assert_refused(&mut cluster, 0, &["with or without the flag"]).await;
+
+    cluster.set_flags(0, &[]).unwrap();
+    start(&mut cluster, 1).await;
+    for position in [1, 2] {
+        wait_left(&mut cluster, position).await;
+    }
+    stop(&mut cluster).await;
+    let [one, two] = [1, 2].map(|it| cluster.member(it).unwrap().data.clone());
+    assert_eq!(plan(&[&one, &two])["missing"]["verdict"], "unproven");
+    for position in [1, 2] {
+        cluster.start_member(position).unwrap();
+        wait_left(&mut cluster, position).await;
+    }
+    wait_logged(&cluster, "member/REMOVED and start this member").await;
+    for data in [one, two] {
+        fs::remove_file(data.join("member/REMOVED")).unwrap();
+    }
+    managed::start(&mut cluster, &[1, 2]).await;
+    assert_eq!(get(&cluster, 1, "key").await.unwrap(), "later");
+}
+
+#[tokio::test]
+async fn a_forced_member_that_has_moved_reports_its_former_quorum() {
+    let mut cluster = without_first(Options::new(3)).await;
+    stop(&mut cluster).await;
+    let mut moved = Cluster::prepare(Options::new(1).flags(QUICK)).unwrap();
+    copy(
+        &cluster.member(0).unwrap().data,
+        &moved.member(0).unwrap().data,
+    );
+    let urls = [(&moved, 0), (&cluster, 1), (&cluster, 2)];
+    let urls = urls.map(|(of, at)| format!("m{at}={}", of.member(at).unwrap().peer_url()));
+    moved
+        .set_flags(
+            0,
+            &[FORCED, &format!("--initial-cluster={}", urls.join(","))],
+        )
+        .unwrap();
+    start(&mut moved, 1).await;
+    managed::start(&mut cluster, &[1, 2]).await;
+    wait_reported(&moved, &[0], true).await;
+}
+
+#[tokio::test]
+async fn a_directory_whose_data_is_set_aside_is_not_forced_to_start_empty() {
+    let mut cluster = Cluster::start(Options::new(2).flags(QUICK).flags([MANAGED]))
+        .await
+        .unwrap();
+    cluster.remove_member(0, 1).await.unwrap();
+    let data = cluster.member(1).unwrap().data.clone();
+    let is_set_aside = || data.join("member.removed").exists();
+    wait::until_true("the removal", wait::DEADLINE, is_set_aside)
+        .await
+        .unwrap();
+    cluster.kill_all().unwrap();
+    cluster
+        .set_flags(1, &["--manage-membership=false", FORCED])
+        .unwrap();
+    assert_refused(&mut cluster, 1, &["recover --apply", "member.removed"]).await;
+    assert!(!data.join("member/identity.json").exists());
+}
