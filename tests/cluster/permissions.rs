@@ -254,6 +254,7 @@ async fn every_method_refuses_nobody_a_user_without_rights_and_a_stale_token() {
         "Quoin.RevisionAt",
         "Topology.Links",
         "Move.Status",
+        "Ancestry.Check",
     ];
     let scene = scene().await;
     scene.root.add_user("idle", &[]).await;

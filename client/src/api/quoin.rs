@@ -2,14 +2,15 @@
 //!
 //! `proto/definitions/quoin.proto` documents the messages.
 
+use quoin_proto::quoinapipb::ancestry_client::AncestryClient;
 use quoin_proto::quoinapipb::quoin_client::QuoinClient;
 use quoin_proto::quoinapipb::topology_client::TopologyClient;
 use quoin_proto::quoinapipb::upgrade_client::UpgradeClient;
 use quoin_proto::quoinapipb::{
-    DiffRequest, DiffResponse, FinalizeRequest, FinalizeResponse, HistoryRequest, HistoryResponse,
-    LinksRequest, LinksResponse, ListRequest, ListResponse, RevertRequest, RevertResponse,
-    RevisionAtRequest, RevisionAtResponse, TopRequest, TopResponse, UpgradeStatusRequest,
-    UpgradeStatusResponse,
+    AncestryRequest, AncestryResponse, DiffRequest, DiffResponse, FinalizeRequest,
+    FinalizeResponse, HistoryRequest, HistoryResponse, LinksRequest, LinksResponse, ListRequest,
+    ListResponse, RevertRequest, RevertResponse, RevisionAtRequest, RevisionAtResponse, TopRequest,
+    TopResponse, UpgradeStatusRequest, UpgradeStatusResponse,
 };
 
 use super::call::{calls, send};
@@ -33,6 +34,11 @@ calls! { UpgradeClient:
     Always upgrade_status = status(UpgradeStatusRequest) -> UpgradeStatusResponse;
     /// Turns on the formats of the members' release. No member can return to an older one then.
     Always finalize_upgrade = finalize(FinalizeRequest) -> FinalizeResponse;
+}
+
+calls! { AncestryClient:
+    /// Whether a point is in the cluster's history, and the cluster's timelines in its archive.
+    Always check_ancestry = check(AncestryRequest) -> AncestryResponse;
 }
 
 impl Client {

@@ -641,6 +641,38 @@ pub struct FinalizeResponse {
     #[prost(bool, tag = "3")]
     pub was_finalized: bool,
 }
+/// A state as a copy remembers it; the head of an archive's timeline has one.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryPoint {
+    /// The epoch that had reached the state: a Raft term, and the random id of that term's leadership.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(fixed64, tag = "2")]
+    pub nonce: u64,
+    #[prost(int64, tag = "3")]
+    pub revision: i64,
+    /// The log index of the last change of a lease or user after that revision; 0 compares only the revision.
+    #[prost(uint64, tag = "4")]
+    pub index: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AncestryRequest {
+    #[prost(message, optional, tag = "1")]
+    pub point: ::core::option::Option<HistoryPoint>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AncestryResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    #[prost(enumeration = "Relation", tag = "2")]
+    pub relation: i32,
+    /// The id of the timeline that the cluster has last begun in an archive; empty if it has begun none.
+    #[prost(string, tag = "3")]
+    pub timeline: ::prost::alloc::string::String,
+    /// The id of the timeline from which the cluster was restored or recovered; empty if that is unknown.
+    #[prost(string, tag = "4")]
+    pub source_timeline: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum MovePhase {
@@ -718,6 +750,38 @@ impl SourceKind {
             "SOURCE_KIND_NONE" => Some(Self::None),
             "SOURCE_KIND_ETCD" => Some(Self::Etcd),
             "SOURCE_KIND_QUOIN" => Some(Self::Quoin),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Relation {
+    /// No point was given, the cluster has forgotten its epoch, or an upgrade from 0.7.1 is not finalized.
+    Unknown = 0,
+    /// The cluster has every change up to the point.
+    Ancestor = 1,
+    /// The point has changes that are not in the cluster's history.
+    Foreign = 2,
+}
+impl Relation {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unknown => "RELATION_UNKNOWN",
+            Self::Ancestor => "RELATION_ANCESTOR",
+            Self::Foreign => "RELATION_FOREIGN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RELATION_UNKNOWN" => Some(Self::Unknown),
+            "RELATION_ANCESTOR" => Some(Self::Ancestor),
+            "RELATION_FOREIGN" => Some(Self::Foreign),
             _ => None,
         }
     }
@@ -1333,6 +1397,114 @@ pub mod upgrade_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quoinapipb.Upgrade", "Finalize"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated client implementations.
+pub mod ancestry_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Tells copies of this cluster's data from those of another history with the same cluster id, such as a clone's.
+    #[derive(Debug, Clone)]
+    pub struct AncestryClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> AncestryClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> AncestryClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            AncestryClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Places a point in the cluster's history, and names the cluster's timelines. Linearizable. Needs a user.
+        pub async fn check(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AncestryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AncestryResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoinapipb.Ancestry/Check",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Ancestry", "Check"));
             self.inner.unary(req, path, codec).await
         }
     }

@@ -16,6 +16,8 @@ use crate::timeline::is_id;
 use crate::{Error, Head, Storage, Timeline, document};
 
 const NAME: &str = "owner.json";
+/// A field of the owner would be simpler, but 0.8.0 takes an unknown field for damage.
+const CLAIMANT_NAME: &str = "claimant.json";
 
 /// Older timelines count as copies, and need `--timeline`.
 const LINE_MAX: usize = 1000;
@@ -34,7 +36,7 @@ pub struct Owner {
     /// The line before an operator went back to a former owner, in case that was a mistake.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub undone_line: Vec<String>,
-    /// Timelines that may be production's past or a copy's. Only an operator chooses one of them.
+    /// Former owners that may have been copies. Only 0.8.0 added to it, for lack of their parents.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub disputed: BTreeSet<String>,
 }
@@ -58,6 +60,22 @@ pub struct Heir {
 }
 
 impl Heir {
+    /// Records that the restore of `member_id` has named this heir.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn write_claimant(&self, storage: &dyn Storage, member_id: u64) -> Result<(), Error> {
+        document::write(storage, CLAIMANT_NAME, &(member_id, self.origin))
+    }
+
+    /// Whether [`Self::write_claimant`] was last called for `member_id` and this heir's data.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn has_claimant(&self, storage: &dyn Storage, member_id: u64) -> Result<bool, Error> {
+        Ok(document::read(storage, CLAIMANT_NAME)? == Some((member_id, self.origin)))
+    }
+
     /// Whether a new cluster is this heir. A drill with the same token has its id too, and so has a
     /// member whose restored volume is not mounted.
     pub fn is(&self, cluster_id: u64, origin: u64) -> bool {
@@ -125,11 +143,7 @@ impl Owner {
     /// The storage failed.
     pub fn hand_to(mut self, timeline: &Timeline) -> Result<(), Error> {
         self.end_contest(timeline.id());
-        let before = self.line.clone();
         self.extend_line(timeline.id());
-        // The operator has gone back behind these, which makes them copies.
-        self.disputed
-            .retain(|id| self.line.contains(id) || !before.contains(id));
         timeline.outlive_others()?;
         let decided = Self {
             line: self.line,
@@ -143,32 +157,28 @@ impl Owner {
     /// Makes the heir the owner, if it has begun its timeline.
     pub fn inherit(&mut self) {
         if let Some(heir) = self.heir.take_if(|heir| heir.timeline.is_some()) {
-            let parent = heir.parent.timeline;
-            let has_contested = self.contested_by.as_ref() == Some(&parent);
+            let (id, parent) = (heir.timeline.unwrap_or_default(), heir.parent.timeline);
+            // Owners after an uncontested parent may have been production, so they stay.
+            let has_won = self.contested_by.as_ref() == Some(&parent);
             if !heir.is_presumed {
-                self.end_contest(&parent);
+                self.end_contest(&id);
             }
-            self.disputed.remove(&parent);
-            match self.line.iter().position(|it| *it == parent) {
-                // The later owners were production before a restore to the past, or were drills.
-                Some(place) if !has_contested => {
-                    self.disputed.extend(self.line[place + 1..].iter().cloned());
-                }
-                _ => self.extend_line(&parent),
+            if has_won || !self.line.contains(&parent) {
+                self.extend_line(&parent);
             }
-            self.extend_line(&heir.timeline.unwrap_or_default());
+            self.extend_line(&id);
             self.is_presumed = heir.is_presumed;
         }
     }
 
-    /// An operator who chooses a third timeline has not said which contestant was production.
+    /// An operator who chooses a third timeline has not said which contestant was production, so
+    /// both become former owners.
     fn end_contest(&mut self, chosen: &str) {
         if let Some(rival) = self.contested_by.take()
-            && rival != chosen
             && self.timeline() != Some(chosen)
+            && !self.line.contains(&rival)
         {
-            self.disputed.extend(self.line.last().cloned());
-            self.disputed.insert(rival);
+            self.line.push(rival);
         }
     }
 
@@ -236,13 +246,15 @@ mod tests {
 
     #[test]
     fn an_heirs_line_leads_through_its_parent() {
-        for (parent, rival, line, disputed) in [
-            ("b", None, "abh", ""),
-            ("a", None, "abh", "b"),
-            ("x", None, "abxh", ""),
-            ("a", Some("a"), "ah", ""),
-            ("b", Some("a"), "abh", ""),
-            ("x", Some("a"), "abxh", "ab"),
+        for (parent, rival, line) in [
+            ("b", None, "abh"),
+            ("a", None, "abh"),
+            ("x", None, "abxh"),
+            ("a", Some("a"), "ah"),
+            ("b", Some("a"), "abh"),
+            ("x", Some("a"), "abxh"),
+            ("b", Some("f"), "abfh"),
+            ("f", Some("f"), "abfh"),
         ] {
             let mut owner = Owner {
                 line: vec!["a".into(), "b".into()],
@@ -259,7 +271,7 @@ mod tests {
             };
             owner.inherit();
             assert_eq!(owner.line.concat(), line);
-            assert_eq!(String::from_iter(owner.disputed), disputed);
+            assert_eq!(owner.contested_by, None);
         }
     }
 

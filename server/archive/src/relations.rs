@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use quoin_store::mvcc::change_set::Position;
 use quoin_store::mvcc::lineage::{EpochId, Lineage};
+use serde::{Deserialize, Serialize};
 
 use crate::object::epoch_text;
 use crate::timeline::is_id;
@@ -14,8 +15,34 @@ use crate::{Error, Parent, Timeline, document};
 /// written, so they do not continue it. This orders two clusters without a clock.
 pub type Outlived = BTreeMap<String, Position>;
 
+/// The parent of a timeline whose cluster was restored, recovered or promoted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    /// The timeline of the cluster that had the data before.
+    pub parent: Parent,
+    /// No write of that cluster was lost, so any later object of the parent is a clone's.
+    pub is_complete: bool,
+}
+
 impl Timeline {
-    /// `None` if it was not recorded, as after a restore that did not take the archive over.
+    /// `None` if the cluster began empty, or from a file that names no timeline.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn source(&self) -> Result<Option<Source>, Error> {
+        let source: Option<Source> = document::read(self.storage(), &self.document("source"))?;
+        Ok(source.filter(|source| is_id(&source.parent.timeline)))
+    }
+
+    /// Records the source.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn write_source(&self, source: &Source) -> Result<(), Error> {
+        document::write(self.storage(), &self.document("source"), source)
+    }
+
+    /// The cluster's earlier timeline. 0.8.0 also recorded the source of an heir here.
     ///
     /// # Errors
     /// The storage failed.

@@ -7,7 +7,7 @@
 use tokio::time::Instant;
 
 /// Milliseconds by which a stamp may precede an earlier one, as the clocks of two leaders differ.
-const SKEW_MAX: i64 = 10_000;
+pub const SKEW_MAX: i64 = 10_000;
 
 /// A stamp that is out of order by more than these milliseconds is from an unset clock.
 pub const ERROR_MAX: i64 = 30 * 24 * 3_600_000;

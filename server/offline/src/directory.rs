@@ -18,6 +18,7 @@ use quoin_state::cluster::origin;
 use quoin_store::{
     backend::{self, Applied, Backend, Recovered, Snapshot, Staging},
     encryption::Keyring,
+    etcd_file::Provenance,
 };
 
 use crate::{
@@ -87,6 +88,11 @@ impl NewDirectory {
     /// the state, so founders that are given different terms still have one origin.
     pub(crate) fn resume_term(&mut self, term: u64) {
         self.term = self.term.max(term.min(TERM_MAX));
+    }
+
+    /// Records the timeline of the archive that the received state is from.
+    pub(crate) fn set_provenance(&mut self, provenance: &Provenance) {
+        provenance.store_in(&mut self.staging);
     }
 
     /// The parent for a `Scratch` on the same volume, which the caller drops before

@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use quoin_store::backend::Applied;
+use quoin_state::cluster::ArchiveMark;
+use quoin_store::{backend::Applied, etcd_file::Provenance};
 
 use crate::{
     archive::REVISION_BUMP, bump::bump, directory::NewDirectory, error::OfflineError,
@@ -89,7 +90,7 @@ impl Plan {
             return Err(OfflineError::Unproven { argument });
         }
         let was_there = self.was_made(&founder)?;
-        let amount = self.revision_bump();
+        let (amount, is_complete) = (self.revision_bump(), self.verdict().is_complete());
         let (source, mut state) = self.into_state()?;
         if amount > 0 {
             bump(&mut state, amount, &source.directory)?;
@@ -117,6 +118,13 @@ impl Plan {
             directory.write_all(snapshot, &mut |bytes| {
                 progress.advance(bytes - progress.done, told);
             })?;
+            let view = state.backend.read();
+            if let Some(mut provenance) = Provenance::of_state(&view) {
+                // A cluster that never archived passes its own source on unchanged.
+                let mark = ArchiveMark::read(&view, recovery.source.cluster_id);
+                provenance.is_complete |= is_complete && mark.timeline == provenance.timeline;
+                directory.set_provenance(&provenance);
+            }
             directory.finish(Applied {
                 term: state.last.term,
                 index: state.last.index,

@@ -8,7 +8,7 @@ use quoin_base::telemetry::metrics::{Metrics, SourceKind};
 use quoin_state::cluster::unix_milliseconds;
 use quoin_store::mvcc::Store;
 
-use super::{StartError, encryption::Encryption};
+use super::{StartError, encryption::Encryption, witness::texts};
 use crate::duties::archive::{Archive, ArchiveTarget, Figures, Member};
 use crate::service::Context;
 
@@ -125,6 +125,7 @@ pub(super) fn prepare(
         settings,
         target,
         config.force_new_cluster,
+        texts(&config.advertise_peer_urls),
     )))
 }
 
@@ -135,6 +136,7 @@ pub(super) fn member(context: &Context) -> Member {
         store: context.store.clone(),
         backend: context.backend.clone(),
         cluster: context.cluster.clone(),
+        moving: context.moving.clone(),
         quarantine: context.quarantine.clone(),
         compaction: context.compaction.clone(),
         node: context.node.clone(),

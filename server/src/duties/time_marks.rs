@@ -1,4 +1,7 @@
 //! The leader marks the revision with its clock, each second in which the revision has moved.
+//!
+//! With an archive it also marks changes of leases and users. A later leader may have applied them
+//! late, and would otherwise archive them under that time.
 
 use std::time::Duration;
 
@@ -27,22 +30,22 @@ pub(crate) async fn run(
 ) {
     let leads = |view: &LeaderView| view.leader == Some(member_id);
     while leader.wait_for(leads).await.is_ok() {
-        let mut marked = cluster.timeline().last_revision();
+        let mut marked = cluster.timeline().last_position();
         let mut clock = JumpDetector::default();
         while leads(&leader.borrow()) {
-            if marked < Some(store.revision())
+            if marked < Some(store.newest_change())
                 && let Some(mark) = current(&gate, &store).await
             {
                 // Without this mark, a jump during a pause in the writes would leave no trace.
                 let before = marked.zip(clock.observe(mark.time));
-                let before = before.map(|(revision, time)| TimeMark { revision, time });
+                let before = before.map(|(position, time)| TimeMark::new(position, time));
                 let slots = before
                     .into_iter()
                     .chain([mark])
                     .flat_map(TimeMark::attributes);
                 let proposals = slots.map(|slot| proposer.propose(Request::MemberAttributes(slot)));
                 if join_all(proposals).await.iter().all(Result::is_ok) {
-                    marked = Some(mark.revision);
+                    marked = Some(mark.position());
                 }
             }
             tokio::time::sleep(INTERVAL).await;
@@ -55,6 +58,6 @@ async fn current(gate: &ReadGate, store: &Store) -> Option<TimeMark> {
     let started = unix_milliseconds();
     gate.pass().await.ok()?;
     // In this order, so that a mark never has a revision from after its time.
-    let (revision, time) = (store.revision(), unix_milliseconds());
-    (time - started < READ_AGE_MAX).then_some(TimeMark { revision, time })
+    let (position, time) = (store.newest_change(), unix_milliseconds());
+    (time - started < READ_AGE_MAX).then_some(TimeMark::new(position, time))
 }

@@ -59,6 +59,7 @@ pub(super) enum ServiceName {
     Topology,
     Move,
     Upgrade,
+    Ancestry,
 }
 
 /// What a caller needs while authentication is enforced.
@@ -157,8 +158,8 @@ pub static METHODS: &[Method] = {
     };
     use Permission::{PerMessage, PerRequest, Public, Root, User};
     use ServiceName::{
-        Auth, Cluster, Election, Health, Kv, Lease, Lock, Maintenance, Move, Quoin, Repair,
-        Topology, Upgrade,
+        Ancestry, Auth, Cluster, Election, Health, Kv, Lease, Lock, Maintenance, Move, Quoin,
+        Repair, Topology, Upgrade,
     };
     &[
         // A learner serves only serializable ranges; the handler rejects the others.
@@ -266,5 +267,7 @@ pub static METHODS: &[Method] = {
 
         tonic("/quoinapipb.Upgrade/Status", Upgrade, Root).reading().at(&["quoin/upgrade/status"]),
         tonic("/quoinapipb.Upgrade/Finalize", Upgrade, Root).at(&["quoin/upgrade/finalize"]),
+
+        tonic("/quoinapipb.Ancestry/Check", Ancestry, User).reading().at(&["quoin/ancestry"]),
     ]
 };

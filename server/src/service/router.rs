@@ -27,7 +27,8 @@ use quoin_proto::server::{
     },
     health::health_server::HealthServer,
     quoinapipb::{
-        quoin_server::QuoinServer, topology_server::TopologyServer, upgrade_server::UpgradeServer,
+        ancestry_server::AncestryServer, quoin_server::QuoinServer,
+        topology_server::TopologyServer, upgrade_server::UpgradeServer,
     },
     quoinrepairpb::repair_server::RepairServer,
     v3electionpb::election_server::ElectionServer,
@@ -49,6 +50,7 @@ use super::{
         streaming, unary,
     },
     handlers::{
+        ancestry::AncestryService,
         auth::AuthService,
         cluster::ClusterService,
         concurrency::ConcurrencyService,
@@ -465,6 +467,11 @@ impl Router {
             ServiceName::Move => call!(MoveServer::new(MoveService(services.context.clone()))),
             ServiceName::Upgrade => {
                 call!(UpgradeServer::new(UpgradeService(services.context.clone())))
+            }
+            ServiceName::Ancestry => {
+                call!(AncestryServer::new(AncestryService(
+                    services.context.clone()
+                )))
             }
             ServiceName::Topology => call!(TopologyServer::from_arc(services.topology.clone())),
         }

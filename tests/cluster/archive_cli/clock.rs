@@ -2,11 +2,30 @@
 
 use std::fs;
 
+use quoin_client::{Client, Config};
+use quoin_proto::quoinapipb::{RevisionAtRequest, RevisionAtResponse};
 use quoin_tests::{cluster::Options, wait};
 
+use super::descent::last_time;
 use super::fixture::{Site, wait_gauge};
+use super::ownership::BUMP;
+use crate::support::put;
 
 const MINUTE_NANOSECONDS: i64 = 60_000_000_000;
+
+fn now() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
+}
+
+/// Waits until the last time mark meets `condition`, and returns its time.
+async fn wait_marked(client: &Client, condition: impl Fn(&RevisionAtResponse) -> bool) -> i64 {
+    let marked = wait::until("the time mark", wait::DEADLINE, async || {
+        let request = RevisionAtRequest { time: now() - 10 };
+        let mark = client.revision_at(request).await;
+        mark.ok().filter(&condition).ok_or("none")
+    });
+    marked.await.unwrap().marked_time
+}
 
 fn shift_clock(site: &Site, minutes: i64) {
     let control = site.cluster.control(0).unwrap();
@@ -63,19 +82,8 @@ async fn a_time_that_a_slow_clock_has_stamped_again_is_refused() {
 async fn changes_that_are_uploaded_again_keep_their_times() {
     let site = Site::start(Options::new(1)).await;
     site.write(&["put a 2"]).await;
-    let client =
-        quoin_client::Client::new(quoin_client::Config::new([site.cluster.url(0)])).unwrap();
-    let marked = wait::until("the time mark", wait::DEADLINE, async || {
-        let time = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - 10;
-        let request = quoin_proto::quoinapipb::RevisionAtRequest { time };
-        client
-            .revision_at(request)
-            .await
-            .ok()
-            .filter(|it| it.revision == 2)
-            .ok_or("none")
-    });
-    marked.await.unwrap();
+    let client = Client::new(Config::new([site.cluster.url(0)])).unwrap();
+    wait_marked(&client, |it| it.revision == 2).await;
     site.write(&["put a 3"]).await;
     let point = site.json("archive extract archive a.db");
     site.write(&["put a 4"]).await;
@@ -92,4 +100,62 @@ async fn changes_that_are_uploaded_again_keep_their_times() {
         point["time"].as_str().unwrap()
     );
     assert!((2..=3).contains(&site.json(&line)["revision"].as_i64().unwrap()));
+}
+
+#[tokio::test]
+async fn a_leader_that_applied_a_role_late_archives_it_under_its_true_time() {
+    let mut site = Site::start(Options::new(3).flags(["--unsafe-no-fsync"])).await;
+    let refused = [(
+        "QUOIN_FAILPOINTS",
+        "archive-before-object=error(denied)".to_owned(),
+    )];
+    for position in [0, 1] {
+        site.cluster.terminate(position).await.unwrap();
+        site.cluster.start_member_with(position, &refused).unwrap();
+        site.cluster.wait_member_ready(position).await.unwrap();
+    }
+    site.cluster.process(2).unwrap().pause().unwrap();
+    let client = Client::new(Config::new([site.cluster.url(0)])).unwrap();
+    put(&site.cluster, 0, "a", "2").await;
+    wait_marked(&client, |it| it.revision == 2).await;
+    site.run("role add tester", 0);
+    let added = now();
+    let time = wait_marked(&client, |it| it.marked_time >= added).await;
+
+    site.cluster.process(2).unwrap().resume().unwrap();
+    let (leader, late) = (
+        site.cluster.wait_leader().await.unwrap(),
+        site.cluster.member_id(0, 2).await.unwrap(),
+    );
+    let revision = put(&site.cluster, 2, "a", "3").await;
+    site.run_at(
+        &site.cluster.url(leader),
+        &format!("move-leader {late:x}"),
+        0,
+    );
+    wait_gauge(&site.cluster, "revision", |it| it >= revision).await;
+    let time = chrono::DateTime::from_timestamp_millis(time)
+        .unwrap()
+        .to_rfc3339();
+    let point = site.json(&format!("archive extract archive a.db --to={time}"));
+    assert_eq!(point["revision"], 2);
+    assert!(point["rows_revision"].is_null(), "{point}");
+    let file = fs::read(site.path("a.db")).unwrap();
+    assert!(file.windows(6).any(|it| it == b"tester"), "{point}");
+}
+
+#[tokio::test]
+async fn a_clock_that_is_slow_after_a_restore_gives_no_later_state_for_an_earlier_time() {
+    let mut site = Site::start(Options::new(1).interposed()).await;
+    site.write(&["put a before"]).await;
+    let time = last_time(&site);
+    shift_clock(&site, -10);
+    site.restore(&format!("{BUMP} --take-over")).await;
+    site.write(&["put a after"]).await;
+    let revert = format!("revert a --archive=archive --yes --to={time}");
+    site.says(&revert, 1, "clock went back");
+    shift_clock(&site, 0);
+    site.write(&["put a corrected"]).await;
+    site.says(&revert, 1, "clock went back");
+    site.run("revert a --archive=archive --yes --to=0s", 0);
 }

@@ -113,10 +113,13 @@ impl Site {
     /// Returns stdout and stderr of a command that must end with `status`.
     #[track_caller]
     pub(super) fn run(&self, line: &str, status: i32) -> (String, String) {
-        let mut command = command(&format!(
-            "--endpoints={} --command-timeout=60s {line}",
-            self.cluster.url(0)
-        ));
+        self.run_at(&self.cluster.url(0), line, status)
+    }
+
+    /// As [`Self::run`], against another member.
+    #[track_caller]
+    pub(super) fn run_at(&self, url: &str, line: &str, status: i32) -> (String, String) {
+        let mut command = command(&format!("--endpoints={url} --command-timeout=60s {line}"));
         let (found, output, errors) = finish(command.current_dir(&self.folder), "");
         assert_eq!(found, status, "{line}\n{output}{errors}");
         (output, errors)

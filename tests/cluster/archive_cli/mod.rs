@@ -2,6 +2,7 @@
 
 mod check;
 mod clock;
+mod descent;
 mod drill;
 mod fixture;
 mod kubernetes;

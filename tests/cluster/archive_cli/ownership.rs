@@ -4,21 +4,22 @@ use std::{fs, path::Path, process::Command};
 
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{upgrade::unpack, wait};
+use serde_json::Value;
 
 use super::fixture::{Site, wait_gauge};
 use crate::support::{get, put};
 
-const MANAGED: &str = "--manage-membership";
-const BUMP: &str = "--bump-revision=1000000000 --mark-compacted";
+pub(super) const MANAGED: &str = "--manage-membership";
+pub(super) const BUMP: &str = "--bump-revision=1000000000 --mark-compacted";
 
 impl Site {
     /// Another member with the same archive, which is not started yet.
-    fn prepare_other(&self, flags: &[&str]) -> Cluster {
+    pub(super) fn prepare_other(&self, flags: &[&str]) -> Cluster {
         Cluster::prepare(Options::new(1).flags(&self.flags).flags(flags)).unwrap()
     }
 
     /// Waits until the timelines have these roles, and returns their ids.
-    async fn wait_roles(&self, roles: &[&str]) -> Vec<String> {
+    pub(super) async fn wait_roles(&self, roles: &[&str]) -> Vec<String> {
         let listed = wait::until("the roles", wait::DEADLINE, async || {
             let listed = self.json("archive list archive");
             let all = listed["timelines"].as_array().unwrap().iter();
@@ -44,14 +45,14 @@ impl Site {
     }
 }
 
-async fn start_and_write(cluster: &mut Cluster, value: &str) {
+pub(super) async fn start_and_write(cluster: &mut Cluster, value: &str) {
     cluster.start_all().unwrap();
     cluster.wait_ready().await.unwrap();
     let revision = put(cluster, 0, "who", value).await;
     wait_gauge(cluster, "revision", |it| it >= revision).await;
 }
 
-async fn production() -> Site {
+pub(super) async fn production() -> Site {
     let site = Site::start(Options::new(1).flags([MANAGED])).await;
     site.write(&["put who production"]).await;
     wait_gauge(&site.cluster, "owner", |it| it == 1).await;
@@ -298,8 +299,10 @@ async fn a_former_owner_does_not_expire_the_past_of_the_present_one() {
 async fn a_take_over_keeps_its_source_as_its_past_also_without_the_record() {
     let mut site = production().await;
     let mut times = Vec::new();
-    for value in ["first", "second"] {
-        site.restore(BUMP).await;
+    // Both are made from the owner, so the first is not the second's past.
+    for (value, bump) in [("first", 1_000_000_000), ("second", 2_000_000_000)] {
+        let flags = format!("--to=2 --bump-revision={bump} --mark-compacted");
+        site.restore(&flags).await;
         site.write(&[&format!("put who {value}")]).await;
         times.push(site.json("archive extract archive a.db"));
     }
@@ -326,23 +329,95 @@ async fn a_discarded_take_over_passes_to_no_drill_and_can_be_repeated() {
     site.cluster.kill_all().unwrap();
     let mut heir = site.prepare_other(&[]);
     let member = heir.founding_flags(0).unwrap().join(" ");
-    for (flags, text) in [
-        (&*format!("--to=2 {BUMP} --take-over"), "owns the archive"),
-        (&format!("--to=2 {BUMP}"), "owns the archive"),
-        ("--to=2", "does not own"),
-        ("--to=2 --take-over", "owns the archive"),
+    for (flags, status, text) in [
+        (
+            &*format!("--to=2 {BUMP} --take-over"),
+            0,
+            "owns the archive",
+        ),
+        (&format!("--to=2 {BUMP}"), 1, "made this very member"),
+        ("--to=2", 0, "does not own"),
+        ("--to=2 --take-over", 0, "owns the archive"),
     ] {
         let _ = fs::remove_dir_all(&heir.member(0).unwrap().data);
-        site.says(
-            &format!("snapshot restore archive {member} {flags}"),
-            0,
-            text,
-        );
+        let line = format!("snapshot restore archive {member} {flags}");
+        site.says(&line, status, text);
     }
     let line = format!("snapshot restore archive {member} --data-dir=other");
     site.says(&line, 1, "--to=2");
     start_and_write(&mut heir, "heir").await;
     wait_gauge(&heir, "owner", |it| it == 1).await;
+}
+
+#[tokio::test]
+async fn the_other_members_of_an_heir_need_no_take_over() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    let mut heir = Cluster::prepare(Options::new(2).flags(&site.flags)).unwrap();
+    for (position, flag) in [(0, "--take-over"), (1, "")] {
+        let member = heir.founding_flags(position).unwrap().join(" ");
+        let line = format!("snapshot restore archive {member} {BUMP} {flag}");
+        site.says(&line, 0, "owns the archive as soon as");
+    }
+    // 0.8.0 takes a record with any other field for damaged, and overwrites it.
+    let record: Value =
+        serde_json::from_slice(&fs::read(site.path("archive/owner.json")).unwrap()).unwrap();
+    let names = |it: &Value| Vec::from_iter(it.as_object().unwrap().keys().cloned()).join(" ");
+    let (owner, named) = (&record["content"], &record["content"]["heir"]);
+    assert_eq!(
+        [owner, named, &named["parent"]].map(names),
+        [
+            "line is_presumed heir contested_by",
+            "cluster_id first_revision timeline parent is_presumed origin",
+            "timeline revision index"
+        ]
+    );
+    start_and_write(&mut heir, "heir").await;
+    wait_gauge(&heir, "owner", |it| it == 1).await;
+}
+
+#[tokio::test]
+async fn a_copy_of_an_older_releases_volume_does_not_shorten_the_retention() {
+    let mut site = Site::prepare(Options::new(1).flags(["--archive-retention=100ms"]));
+    let name = "testdata/upgrade/v5-archive-plain.tar.gz";
+    let recording = Path::new(env!("CARGO_MANIFEST_DIR")).join(name);
+    for folder in [&site.path(""), &site.cluster.member(0).unwrap().data] {
+        unpack(&recording, folder).unwrap();
+    }
+    site.cluster.start_all().unwrap();
+    site.wait_logged("shorter --archive-retention has no effect")
+        .await;
+}
+
+#[tokio::test]
+async fn a_clone_does_not_shorten_the_retention_while_production_is_down() {
+    let mut site = production().await;
+    site.cluster.terminate(0).await.unwrap();
+    let flags = ["--archive-retention=100ms", "--archive-base-interval=400ms"];
+    let (mut clone, oldest) = (site.prepare_other(&flags), site.objects("db").remove(0));
+    let [from, to] = [&site.cluster, &clone].map(|it| it.member(0).unwrap().data.clone());
+    crate::wrong_data::copy(&from, &to);
+    start_and_write(&mut clone, "clone").await;
+    // These bases span many retentions.
+    while wait_gauge(&clone, "bases_total", |_| true).await < 6 {
+        let revision = put(&clone, 0, "who", "clone").await;
+        wait_gauge(&clone, "revision", |it| it >= revision).await;
+    }
+    assert!(oldest.exists());
+    assert!(clone.logs()[0].1.contains("shorter --archive-retention"));
+
+    // The log's advice, for a member that has moved.
+    let (id, url) = (
+        clone.members(0).await.unwrap()[0].id,
+        clone.member(0).unwrap().peer_url(),
+    );
+    let update = format!("member update {id:x} --peer-urls={url}");
+    site.run_at(&clone.url(0), &update, 0);
+    clone.terminate(0).await.unwrap();
+    clone.start_all().unwrap();
+    wait::until_true("the expiry", wait::DEADLINE, || !oldest.exists())
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use super::Log;
 use crate::caller::{Caller, DESCRIPTORS};
 
 /// Arguments of methods that only read, and that name no key, user or role.
-const UNLISTED: [&str; 4] = ["MemberList", "HashKV", "RevisionAt", "Top"];
+const UNLISTED: [&str; 5] = ["MemberList", "HashKV", "RevisionAt", "Top", "Check"];
 
 /// For each method a request, and what its line says of it.
 fn table() -> Value {

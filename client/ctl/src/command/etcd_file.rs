@@ -181,6 +181,11 @@ impl Target {
         Founder::from_flags(&self.flags).map_err(|error| failure(&error))
     }
 
+    /// The revision that [`Self::make_from`] will return.
+    pub(super) fn first_revision(&self, source: &EtcdSource) -> i64 {
+        source.import().revision_after(self.changes(false))
+    }
+
     /// Makes the directory from an open file, and returns the newest revision.
     pub(super) fn make_from(
         &self,

@@ -61,3 +61,16 @@ fn a_file_in_place_of_a_folder_is_a_failure_and_not_an_empty_archive() {
     assert!(storage.create("a/b").unwrap().finish().is_err());
     assert_eq!(folder.path().read_dir().unwrap().count(), 1);
 }
+
+#[test]
+fn an_object_belongs_to_the_owner_of_its_folder_also_if_root_writes_it() {
+    let folder = tempfile::tempdir().unwrap();
+    // Only root can give the folder away. For other users, both owners are their own.
+    let _ = std::os::unix::fs::chown(folder.path(), Some(4321), Some(4321));
+    let storage = Directory::new(folder.path().to_owned());
+    let owner = |name| folder.path().join(name).metadata().unwrap().uid();
+    for _new_and_replaced in 0..2 {
+        storage.create("owner.json").unwrap().finish().unwrap();
+        assert_eq!(owner("owner.json"), owner("."));
+    }
+}

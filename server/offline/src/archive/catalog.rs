@@ -10,6 +10,7 @@ use quoin_failpoint::planted;
 use quoin_store::mvcc::change_set::Position;
 use quoin_store::mvcc::lineage::{Ancestry, Lineage};
 
+use super::descent::Link;
 use super::error::Fault;
 use super::role::{self, Role};
 
@@ -34,10 +35,18 @@ pub struct Catalog {
     pub role: Role,
     /// It is the owner, but a rival has an equal claim.
     pub is_contested: bool,
-    /// It is a former owner or was a rival, and may be production's past or a copy's.
+    /// The timeline whose past is read (`view_from`) is not known to descend from this one.
     pub is_disputed: bool,
     /// Its cluster left it after this position, so later ones are a clone's or were rolled back.
     pub forked_after: Option<Position>,
+    /// Its parent had reached their shared state at this time, long after this timeline began.
+    pub overtaken_time: Option<i64>,
+    /// The relation to `parent`, if there is one.
+    pub(super) link: Link,
+    /// The timeline whose past is read has this one's history up to here, by recorded parents.
+    pub(super) inherited: Option<Position>,
+    /// `Owner::disputed` names it.
+    pub(super) is_doubted: bool,
     /// The storage lists the folder but does not deliver its head, as in cold storage.
     pub(super) unreadable: Option<Fault>,
     outlived: Outlived,
@@ -132,6 +141,10 @@ impl Catalog {
             role: Role::Rival,
             is_contested: false,
             is_disputed: false,
+            overtaken_time: None,
+            link: Link::Continued,
+            inherited: None,
+            is_doubted: false,
             forked_after: None,
             unreadable: None,
         })
@@ -141,6 +154,16 @@ impl Catalog {
         // A leader writes segments, a base that they reach, and the head in this order.
         let mut catalog = Self::of_names(timeline.clone(), timeline.head()?)?;
         (catalog.parent, catalog.outlived) = (timeline.parent()?, timeline.outlived()?);
+        if catalog.parent.is_none()
+            && let Some(source) = timeline.source()?
+        {
+            catalog.parent = Some(source.parent);
+            catalog.link = if source.is_complete {
+                Link::Complete
+            } else {
+                Link::Restored
+            };
+        }
         let (lineage, count) = (catalog.lineage()?, catalog.objects().count());
         // A leader checked the objects of epochs that the list has dropped, and continued them.
         catalog.retain(|object| {
@@ -197,6 +220,16 @@ impl Catalog {
                     .as_ref()
                     .map_or(Some(other.end()), |head| head.end),
         )
+    }
+
+    /// The timeline's id.
+    pub fn id(&self) -> &str {
+        self.timeline.id()
+    }
+
+    /// Whether a restore, a recovery or a promotion is recorded as this timeline's beginning.
+    pub fn has_source(&self) -> bool {
+        self.link != Link::Continued
     }
 
     /// The cluster's revision when it began the timeline; 0 without the head.

@@ -43,6 +43,9 @@ pub fn choose(
     if catalogs.iter().any(|catalog| may_have(catalog, target)) {
         catalogs.retain(|catalog| may_have(catalog, target));
     }
+    if catalogs.iter().any(|it| has_passed_on(it, target)) {
+        catalogs.retain(|it| !it.is_disputed);
+    }
     let mut ids = Vec::from_iter(catalogs.iter().map(|it| it.timeline.id().to_owned()));
     // Up to its fork, a rival has nothing but its parent's history.
     let is_shared = |parent: &Parent| {
@@ -75,13 +78,23 @@ pub fn choose(
     };
     let interim = Vec::from_iter(copies.iter().filter(|it| has_stood_in(it, &last, target)));
     ids.extend(interim.iter().map(|it| it.timeline.id().to_owned()));
-    if last.is_disputed {
+    if last.is_disputed && target != Target::Latest {
         return Err(ArchiveError::Disputed(ids));
     }
     match interim.is_empty() && catalogs.iter().all(replaces) {
         true => Ok(last),
         false => Err(ArchiveError::Ambiguous(ids)),
     }
+}
+
+/// Whether `target` lies in the part of `ancestor` that its descendant has inherited.
+fn has_passed_on(ancestor: &Catalog, target: Target) -> bool {
+    ancestor.inherited.is_some_and(|end| match target {
+        Target::Latest => false,
+        Target::Revision(revision) => revision <= end.revision,
+        Target::Position(position) => position <= end,
+        Target::Time(time) => ancestor.objects().any(|it| it.time >= time && it.to <= end),
+    })
 }
 
 /// Whether `copy` may have been production at the time `target`: it began after the last sign of

@@ -38,10 +38,10 @@ pub enum ArchiveError {
          archive list`, and choose with --timeline: {}", .0.join(", ")
     )]
     Ambiguous(Vec<String>),
-    /// The target lies in a timeline that is not known to be the owner's past.
+    /// The target lies in a timeline that is not known to be the present cluster's past.
     #[error(
-        "the archive's owner may not descend from that point; compare the timelines with `quoinctl \
-         archive list`, and choose with --timeline: {}", .0.join(", ")
+        "the present cluster may not descend from that point, which could be a drill's; compare \
+         the timelines with `quoinctl archive list`, and choose with --timeline: {}", .0.join(", ")
     )]
     Disputed(Vec<String>),
     /// The target lies in the branch that the cluster has left.

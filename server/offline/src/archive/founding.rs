@@ -75,7 +75,11 @@ impl History {
             if catalogs.iter().all(|it| it.timeline.id() != timeline.id()) {
                 let head = match timeline.head() {
                     // A stray's folder in cold storage must not keep the owner from returning.
-                    Err(_) if catalogs.iter().any(|it| it.has_seen(timeline.id())) => None,
+                    Err(quoin_archive::Error::Storage { .. })
+                        if catalogs.iter().any(|it| it.has_seen(timeline.id())) =>
+                    {
+                        None
+                    }
                     head => head?,
                 };
                 last_start = last_start.max(head.map_or(0, |it| it.first_revision));

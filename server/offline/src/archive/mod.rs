@@ -6,6 +6,7 @@
 
 mod catalog;
 mod choice;
+mod descent;
 mod error;
 mod founding;
 mod moment;
@@ -24,6 +25,7 @@ mod versions;
 
 pub use catalog::{Catalog, Span};
 pub use choice::{Target, choose};
+pub use descent::view_from;
 pub use error::{ArchiveError, Fault};
 pub use founding::{FoundingError, History, REVISION_BUMP};
 pub use past::Past;

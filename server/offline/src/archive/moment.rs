@@ -21,6 +21,11 @@ pub(super) fn position_at(
     objects.extend(&listed.segments);
     objects.sort_by_key(|it| (it.to, it.time));
     let mut stamps = Vec::from_iter(objects.iter().map(|it| (it.to, it.time)));
+    if let Some((time, (first, _))) = listed.overtaken_time.zip(stamps.first()) {
+        // The clock went back between the parent and this timeline.
+        let shared = listed.parent.as_ref().map_or(0, |it| it.revision);
+        stamps.insert(0, (Position::of_revision(shared).min(*first), time));
+    }
     // The shortest, because one that was uploaded again has coarser stamps.
     let next_segment = |after| {
         usable

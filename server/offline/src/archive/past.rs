@@ -10,7 +10,7 @@ use std::{cell::RefCell, io, ops::ControlFlow};
 
 use bytes::Bytes;
 use quoin_base::revision::Revision;
-use quoin_store::etcd_file::{EtcdFile, Image, ImportError, VisitRecord};
+use quoin_store::etcd_file::{EtcdFile, Image, ImportError, Provenance, VisitRecord};
 use quoin_store::mvcc::change_set::{Effect, Position};
 use quoin_store::mvcc::record;
 
@@ -118,7 +118,12 @@ impl<'a> Past<'a> {
                 .copied()
                 .map_err(|_| ImportError::Receiver.into())
         };
-        let saved = self.image.save(&kept_records, out);
+        let provenance = Provenance {
+            timeline: self.reader.timeline.id().to_owned(),
+            position: self.route.end,
+            is_complete: false,
+        };
+        let saved = self.image.save(&provenance, &kept_records, out);
         passes.into_inner().2?;
         Ok(saved?)
     }

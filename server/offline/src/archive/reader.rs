@@ -31,7 +31,7 @@ const STEP_BYTES: u64 = 256 << 10;
 /// Reads objects.
 #[derive(Debug)]
 pub struct Reader {
-    timeline: Timeline,
+    pub(super) timeline: Timeline,
     key: Option<KeyFile>,
     scratch: Scratch,
     /// The objects that were fetched, and whether each is sealed in the archive.

@@ -2,17 +2,17 @@
 //!
 //! Clocks decide nothing here. They can only make a timeline a rival, so that an operator decides.
 
-use quoin_archive::{Owner, Parent};
-use quoin_store::mvcc::change_set::Position;
+use quoin_archive::Owner;
 
 use super::catalog::Catalog;
+use super::descent::{ancestors, overtaken_time, view_from};
 
 /// The standing of a timeline in its archive. Of two that are no rivals, the greater is the later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     /// The owner was alive after its last upload: a drill, a clone or a mistake.
     Copy,
-    /// It has owned the archive, at this place of the line.
+    /// It has owned the archive or is an ancestor of the owner, at this place of the line.
     Former(usize),
     /// An unattended restore takes it, unless there is a successor or a rival.
     Owner,
@@ -36,6 +36,7 @@ pub(super) fn assign(catalogs: &mut [Catalog], recorded: Option<Owner>) {
     if find(owner.heir_timeline()).is_some() {
         owner.inherit();
     }
+    add_ancestors(&mut owner.line, catalogs);
     let role_of = |catalog: &Catalog| {
         let id = Some(catalog.timeline.id());
         let place = owner.line.iter().position(|it| Some(it.as_str()) == id);
@@ -53,46 +54,49 @@ pub(super) fn assign(catalogs: &mut [Catalog], recorded: Option<Owner>) {
     let roles = Vec::from_iter(catalogs.iter().map(role_of));
     for (catalog, role) in catalogs.iter_mut().zip(roles) {
         catalog.role = role;
-        catalog.is_disputed = role < Role::Owner && owner.disputed.contains(catalog.timeline.id());
+        catalog.is_doubted = owner.disputed.contains(catalog.timeline.id());
         catalog.is_contested = role == Role::Owner && owner.contested_by.is_some();
-    }
-    for place in 0..catalogs.len() {
-        catalogs[place].forked_after = fork_in(&catalogs[place], catalogs);
     }
     let current = catalogs.iter().filter(|it| it.role >= Role::Owner);
     if line_of(current).last().map(|it| it.role) != Some(Role::Successor) {
         let successors = catalogs.iter_mut().filter(|it| it.role == Role::Successor);
         successors.for_each(|it| it.role = Role::Rival);
     }
+    for place in 0..catalogs.len() {
+        catalogs[place].overtaken_time = overtaken_time(&catalogs[place], catalogs);
+    }
+    view_from(catalogs, owner.timeline());
+    // Readers warn of a successor or a rival, which may be the next production.
+    let claimants = catalogs.iter_mut().filter(|it| it.role > Role::Owner);
+    claimants.for_each(|it| it.is_disputed = false);
 }
 
-/// The position after which a later timeline of the same cluster has left `catalog`.
-fn fork_in(catalog: &Catalog, all: &[Catalog]) -> Option<Position> {
-    let cluster_id = |it: &Catalog| it.head.as_ref().map(|head| head.cluster_id);
-    let later = all
+/// Puts each ancestor of the owner before its child, if it has not owned the archive itself.
+fn add_ancestors(line: &mut Vec<String>, catalogs: &[Catalog]) {
+    let Some(owner) = catalogs
         .iter()
-        .filter(|it| it.role > catalog.role && cluster_id(it) == cluster_id(catalog));
-    let parents = later.filter_map(|it| it.parent.as_ref());
-    let forks = parents.filter(|it| it.timeline == catalog.timeline.id());
-    forks.map(Parent::position).min()
+        .find(|it| line.last().is_some_and(|id| id == it.id()))
+    else {
+        return;
+    };
+    let mut place = line.len();
+    for ancestor in ancestors(owner, catalogs) {
+        match line.iter().position(|id| id == ancestor.id()) {
+            Some(found) => place = found,
+            None => line.insert(place, ancestor.id().to_owned()),
+        }
+    }
 }
 
 /// The owner of an archive that records none: the timeline that continues all others.
 pub(super) fn presume_owner(catalogs: &[Catalog]) -> Owner {
     let is_outlived = |it: &Catalog| catalogs.iter().any(|by| by.has_outlived(it) == Some(true));
     let current = catalogs.iter().filter(|it| !is_outlived(it));
-    let mut line = line_of(current);
+    let mut line = Vec::from_iter(line_of(current).iter().map(|it| it.id().to_owned()));
     // An owner has outlived its ancestors too.
-    while let Some(parent) = line.first().and_then(|it| it.parent.as_ref())
-        && line.iter().all(|it| it.timeline.id() != parent.timeline)
-        && let Some(parent) = catalogs
-            .iter()
-            .find(|it| it.timeline.id() == parent.timeline)
-    {
-        line.insert(0, parent);
-    }
+    add_ancestors(&mut line, catalogs);
     Owner {
-        line: line.iter().map(|it| it.timeline.id().to_owned()).collect(),
+        line,
         is_presumed: true,
         ..Owner::default()
     }

@@ -8,20 +8,58 @@ use quoin_failpoint::planted;
 use tokio::time::sleep;
 
 use super::ages::{Ages, SAMPLES_PER_RETENTION, proven_part};
-use super::{error::Error, ownership, worker::Worker};
+use super::{error::Error, notes::Retention, ownership, worker::Worker};
 
 /// The limits of the time between two commits of the ages. A change of leader loses one tick.
 const TICKS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(120));
 
+/// Releases before 0.8.1 recorded no retention. This was their default.
+const UNRECORDED: Retention = Retention(14 * 24 * 3_600_000);
+
 /// Runs until dropped.
 pub(super) async fn run(worker: &Worker, timeline: &Timeline) {
-    if let Some(retention) = worker.archive.config.retention {
+    if let Some(retention) = settle_retention(worker, timeline).await {
         let tick = (retention / SAMPLES_PER_RETENTION).clamp(TICKS.0, TICKS.1);
         tokio::join!(
             count(worker, timeline, retention, tick),
             expire(worker, timeline, retention, tick)
         );
     }
+}
+
+/// Returns the retention that this leader applies; `None` keeps every object. While production is
+/// down, its clone passes for it, and must not shorten the retention of production's past.
+async fn settle_retention(worker: &Worker, timeline: &Timeline) -> Option<Duration> {
+    let Worker {
+        member, archive, ..
+    } = worker;
+    let milliseconds = archive.config.retention.map(|it| it.as_millis().max(1));
+    let asked = Retention(
+        milliseconds
+            .and_then(|it| it.try_into().ok())
+            .unwrap_or(u64::MAX),
+    );
+    let recorded = match member.note(timeline.id()) {
+        Retention(0) if !worker.requests.lock().has_begun => UNRECORDED,
+        recorded => recorded,
+    };
+    // A copy of a member with peers never leads (`quoin_raft`, presence).
+    let is_own = |url| archive.peer_urls.contains(url);
+    let is_elsewhere =
+        matches!(&member.node.membership()[..], [only] if !only.peer_urls.iter().any(is_own));
+    if asked < recorded && is_elsewhere {
+        tracing::warn!(
+            "this member has other peer URLs than the member list, so it may be a copy, and its \
+             shorter --archive-retention has no effect. Give a copy its own --archive. If the \
+             member has moved, run `quoinctl member update ID --peer-urls=URL` with the URL of \
+             --initial-advertise-peer-urls, and restart it"
+        );
+        return (recorded.0 < u64::MAX).then(|| Duration::from_millis(recorded.0));
+    }
+    while member.publish(timeline.id(), &asked).await.is_err() {
+        sleep(archive.tick()).await;
+    }
+    archive.config.retention
 }
 
 async fn count(worker: &Worker, timeline: &Timeline, retention: Duration, tick: Duration) {

@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Waits for at most `limit`, and warns if changes are left.
 pub(crate) async fn flush(member: &Member, archive: &Archive, limit: Duration) {
-    let newest = Some(member.newest_change());
+    let newest = Some(member.store.newest_change());
     let is_pending = || member.mark().archived < newest;
     let is_failing = archive.figures.lock().lag > archive.config.interval + WAIT_MAX;
     // Without a timeline, other members may not know the command yet.

@@ -63,6 +63,7 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
     member
         .commit(worker.term, &mark.timeline, ArchiveStep::Begin(id.clone()))
         .await?;
+    worker.requests.lock().has_begun = true;
     archive.must_branch.store(false, Ordering::Relaxed);
     match mark.timeline.as_str() {
         "" => tracing::info!(timeline = id, "began a timeline in the archive"),

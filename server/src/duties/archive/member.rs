@@ -5,12 +5,9 @@ use quoin_failpoint::planted;
 use quoin_raft::Node;
 use quoin_state::cluster::{ArchiveCommand, ArchiveMark, ArchiveStep, Cluster, Feature};
 use quoin_state::proposal::{Envelope, LeaderView, ProposalError, Proposer, ReadGate};
-use quoin_state::{agreement::Quarantine, apply::CompactionWatch};
+use quoin_state::{agreement::Quarantine, apply::CompactionWatch, moving::Moving};
 use quoin_store::mvcc::lineage::{Ancestry, Lineage, Point};
-use quoin_store::{
-    backend::Backend,
-    mvcc::{Journal, Store, change_set::Position},
-};
+use quoin_store::{backend::Backend, mvcc::Store};
 use tokio::sync::watch;
 
 use super::error::Error;
@@ -22,6 +19,7 @@ pub(crate) struct Member {
     pub(crate) store: Store,
     pub(crate) backend: Backend,
     pub(crate) cluster: Cluster,
+    pub(crate) moving: Moving,
     pub(crate) quarantine: Quarantine,
     pub(crate) compaction: CompactionWatch,
     pub(crate) node: Node,
@@ -72,12 +70,6 @@ impl Member {
     pub(super) async fn ask(&self, step: ArchiveStep) -> Result<(), Error> {
         let term = self.leader.borrow().term;
         self.commit(term, &self.mark().timeline, step).await
-    }
-
-    /// The position of the last change that this member has applied.
-    pub(super) fn newest_change(&self) -> Position {
-        let journaled = self.store.journal().and_then(Journal::last);
-        Position::of_revision(self.store.revision()).max(journaled.unwrap_or_default())
     }
 
     /// Commits `step`, unless the term or the timeline has changed.

@@ -23,6 +23,7 @@ mod notes;
 mod ownership;
 mod rounds;
 mod shared;
+mod source;
 mod task;
 mod worker;
 

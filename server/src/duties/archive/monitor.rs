@@ -66,7 +66,7 @@ pub(super) fn add_time_marks(member: &Member, archive: &Archive, archived: Posit
 pub(super) fn time_marks(member: &Member, archive: &Archive, start: Position) -> Vec<Stamp> {
     let (marks, now) = (member.cluster.timeline().into_marks(), archive.now());
     let mut stamps = Vec::from_iter(marks.iter().map(|mark| Stamp {
-        position: Position::of_revision(mark.revision),
+        position: mark.position(),
         time: mark.time,
     }));
     stamps.retain(|it| it.position > start && it.time.abs_diff(now) <= ERROR_MAX.unsigned_abs());
@@ -118,7 +118,7 @@ fn publish_notes(member: &Member, archive: &Archive, mark: &ArchiveMark) {
 fn stamp(member: &Member, archive: &Archive, mark: &ArchiveMark) -> Option<Instant> {
     let journal = member.store.journal()?;
     // Read before the clock, so that a stamp never includes a change from after its time.
-    let position = member.newest_change();
+    let position = member.store.newest_change();
     if let Some(archived) = mark.archived {
         journal.trim(archived);
         if position > archived && !journal.covers(archived) {

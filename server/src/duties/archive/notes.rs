@@ -44,6 +44,11 @@ pub(super) struct Checked {
     pub(super) is_failing: bool,
 }
 
+/// The retention under which the timeline is written, in milliseconds; `u64::MAX` for ever, and 0
+/// until a leader has recorded it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Retention(pub(super) u64);
+
 impl Note for Standing {
     const SLOT: u64 = 0;
 }
@@ -54,6 +59,10 @@ impl Note for Checked {
 
 impl Note for super::ages::Ages {
     const SLOT: u64 = 2;
+}
+
+impl Note for Retention {
+    const SLOT: u64 = 3;
 }
 
 impl Standing {

@@ -5,11 +5,11 @@
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use quoin_archive::{Heir, Owner, Parent, Storage, Timeline};
+use quoin_archive::{Heir, Owner, Parent, Source, Storage, Timeline};
 use quoin_offline::archive::{Catalog, owner_of};
 use tokio::time::sleep;
 
-use super::{error::Error, notes::Standing, worker::Worker};
+use super::{error::Error, notes::Standing, source, worker::Worker};
 
 /// The leader looks at the owner and the other timelines after this many intervals.
 const INTERVALS_PER_LOOK: u32 = 6;
@@ -115,11 +115,11 @@ async fn look(
             let (storage, id) = (&worker.archive.target.storage, timeline.id());
             let recorded = Owner::read(&**storage)?;
             let mut owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
+            source::record(&worker, &timeline, &owner)?;
             settle(&mut owner, storage, id, worker.member.cluster_id)?;
             let is_owner = owner.timeline() == Some(id) && owner.contested_by.is_none();
             // Before the claim, so that the former owner's copies never count as successors.
             let moved = if is_owner {
-                owner.disputed.remove(id);
                 memory.lock().update(&mut owner, recorded.is_some());
                 timeline.outlive_others()?
             } else {
@@ -194,14 +194,18 @@ pub(super) fn announce(
     }
     let mut owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
     let id = Some(timeline.id().to_owned());
-    let parent = match beginning {
+    match beginning {
         Beginning::First => {
             let (cluster_id, origin) = (member.cluster_id, member.node.origin());
-            let heir = owner.heir.as_mut().filter(|it| it.is(cluster_id, origin));
-            heir.map(|heir| {
+            if let Some(heir) = owner.heir.as_mut().filter(|it| it.is(cluster_id, origin)) {
                 heir.timeline = id;
-                heir.parent.clone()
-            })
+                // The quoinctl of 0.8.0 leaves no source in the directory.
+                timeline.write_source(&Source {
+                    parent: heir.parent.clone(),
+                    is_complete: false,
+                })?;
+            }
+            source::record(worker, timeline, &owner)?;
         }
         Beginning::Sequel(parent) | Beginning::Fork(parent) => {
             let has_claim = owner.contested_by.is_none()
@@ -218,10 +222,9 @@ pub(super) fn announce(
                     origin: None,
                 });
             }
-            Some(parent.clone())
+            timeline.write_parent(parent)?;
         }
-    };
-    parent.map_or(Ok(()), |parent| timeline.write_parent(&parent))?;
+    }
     if recorded.as_ref() != Some(&owner) {
         owner.write(&**storage)?;
     }

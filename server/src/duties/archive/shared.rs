@@ -52,10 +52,17 @@ pub(crate) struct Archive {
     pub(super) wake: Notify,
     /// Set until this process has begun a timeline, if its history may have forked.
     pub(super) must_branch: AtomicBool,
+    /// The peer URLs of this process's flags.
+    pub(super) peer_urls: Vec<String>,
 }
 
 impl Archive {
-    pub(crate) fn new(config: ArchiveConfig, target: ArchiveTarget, must_branch: bool) -> Self {
+    pub(crate) fn new(
+        config: ArchiveConfig,
+        target: ArchiveTarget,
+        must_branch: bool,
+        peer_urls: Vec<String>,
+    ) -> Self {
         Self {
             figures: Mutex::default(),
             config,
@@ -63,6 +70,7 @@ impl Archive {
             backlog: Mutex::default(),
             wake: Notify::new(),
             must_branch: must_branch.into(),
+            peer_urls,
         }
     }
 

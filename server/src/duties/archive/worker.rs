@@ -52,6 +52,8 @@ pub(super) struct Requests {
     pub(super) repair: Option<(Rank, Repair)>,
     /// The owner cannot be read, so the last check may no longer hold.
     pub(super) is_check_due: bool,
+    /// This leader has begun its timeline, which so has no objects of another process.
+    pub(super) has_begun: bool,
     /// The epoch whose lineage this leader has stored in the chain's timeline.
     pub(super) stored_epoch: Option<EpochId>,
 }

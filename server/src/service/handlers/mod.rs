@@ -1,5 +1,6 @@
 //! The handlers: a file or folder for each service of the API, and the checks of their requests.
 
+pub(crate) mod ancestry;
 pub(crate) mod auth;
 pub(crate) mod cluster;
 pub(crate) mod concurrency;

@@ -1,9 +1,10 @@
 //! Applies the archive's commands to its mark and to the history hold.
 
 use prost::Message;
-use quoin_store::{backend::Table, mvcc::WriteTransaction};
+use quoin_store::backend::{ARCHIVE_ROW, Table};
+use quoin_store::mvcc::WriteTransaction;
 
-use crate::cluster::{ARCHIVE_ROW, ArchiveCommand, ArchiveMark, ArchiveStep};
+use crate::cluster::{ArchiveCommand, ArchiveMark, ArchiveStep};
 use crate::proposal::{ApplyError, Outcome, Reply};
 
 /// More than a cluster has voters, and a bound for one that replaces its members for years.

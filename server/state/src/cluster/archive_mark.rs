@@ -6,13 +6,11 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quoin_store::backend::{ReadTransaction, Table};
+use quoin_store::backend::{ARCHIVE_ROW, ReadTransaction, Table};
 use quoin_store::mvcc::change_set::Position;
 
-/// Row of [`Table::Meta`] with the encoded [`ArchiveMark`].
-pub(crate) const ARCHIVE_ROW: &[u8] = b"quoinArchive";
-
-/// The state of the archive on which all members agree.
+/// The state of the archive on which all members agree. A snapshot file keeps `timeline` and
+/// `intended` under their field numbers (`quoin_store::etcd_file::Provenance`).
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ArchiveMark {
     /// The cluster that wrote the mark. A recovery copies the row into another cluster.

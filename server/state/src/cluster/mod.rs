@@ -24,7 +24,6 @@ use quoin_proto::{
     quoinpb::{MemberAttributes, MemberRecord},
 };
 
-pub(crate) use archive_mark::ARCHIVE_ROW;
 pub use archive_mark::{ArchiveCommand, ArchiveMark, ArchiveStep};
 pub use features::{Feature, announcement, upgrade_mark};
 pub use reconfiguration::{Candidate, Reconfiguration, ReconfigurationError, Rules, View};

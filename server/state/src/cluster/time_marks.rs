@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use quoin_base::wall_time::{self, Ambiguous};
 use quoin_proto::quoinpb::MemberAttributes;
-use quoin_store::backend::TIME_MARK_ID;
+use quoin_store::{backend::TIME_MARK_ID, mvcc::change_set::Position};
 
 use super::Cluster;
 
@@ -21,6 +21,8 @@ const RINGS: [(i64, u64); 3] = [(1000, 3600), (60_000, 1440), (3_600_000, 2160)]
 pub struct TimeMark {
     /// The store's revision at `time`.
     pub revision: i64,
+    /// The index of its position, which dates leases and users for the archive; 0 without one.
+    pub index: u64,
     /// The leader's wall clock.
     pub time: i64,
 }
@@ -30,6 +32,23 @@ pub struct TimeMark {
 pub struct Timeline(Vec<TimeMark>);
 
 impl TimeMark {
+    /// A mark of `position`.
+    pub fn new(position: Position, time: i64) -> Self {
+        Self {
+            revision: position.revision,
+            index: position.index,
+            time,
+        }
+    }
+
+    /// The store had every change up to here.
+    pub fn position(&self) -> Position {
+        Position {
+            revision: self.revision,
+            index: self.index,
+        }
+    }
+
     /// The attributes that store this mark, one for each ring.
     pub fn attributes(self) -> [MemberAttributes; RINGS.len()] {
         let mut next_ring = TIME_MARK_ID;
@@ -39,15 +58,21 @@ impl TimeMark {
             MemberAttributes {
                 member_id,
                 name: format!("{}@{}", self.revision, self.time),
-                client_urls: Vec::new(),
+                // Releases before 0.8.1 read only the name, and would drop a longer one.
+                client_urls: Vec::from_iter((self.index > 0).then(|| self.index.to_string())),
             }
         })
     }
 
-    fn parse(name: &str) -> Option<Self> {
-        let (revision, time) = name.split_once('@')?;
+    fn parse(slot: &MemberAttributes) -> Option<Self> {
+        let (revision, time) = slot.name.split_once('@')?;
         Some(Self {
             revision: revision.parse().ok()?,
+            index: slot
+                .client_urls
+                .first()
+                .map_or(Ok(0), |it| it.parse())
+                .ok()?,
             time: time.parse().ok()?,
         })
     }
@@ -60,7 +85,7 @@ impl Cluster {
         let slots = state.attributes.range(TIME_MARK_ID..=TIME_MARK_ID | 0xffff);
         Timeline(
             slots
-                .filter_map(|(_, slot)| TimeMark::parse(&slot.name))
+                .filter_map(|(_, slot)| TimeMark::parse(slot))
                 .collect(),
         )
     }
@@ -75,7 +100,7 @@ impl Timeline {
         let mut stamps = Vec::from_iter(self.0.iter().map(|mark| (mark.revision, mark.time)));
         stamps.sort_unstable();
         let found = wall_time::last_by(&stamps, time)?;
-        Ok(found.map(|(revision, time)| TimeMark { revision, time }))
+        Ok(found.map(|(revision, time)| TimeMark::new(Position::of_revision(revision), time)))
     }
 
     /// The first mark that includes `revision`.
@@ -115,9 +140,9 @@ impl Timeline {
         self.0
     }
 
-    /// The highest revision that is marked.
-    pub fn last_revision(&self) -> Option<i64> {
-        self.0.iter().map(|mark| mark.revision).max()
+    /// The highest position that is marked.
+    pub fn last_position(&self) -> Option<Position> {
+        self.0.iter().map(TimeMark::position).max()
     }
 }
 
@@ -134,7 +159,7 @@ mod tests {
     fn timeline(marks: impl IntoIterator<Item = (i64, i64)>) -> Timeline {
         let cluster = Cluster::default();
         for (revision, time) in marks {
-            let slots = TimeMark { revision, time }.attributes();
+            let slots = TimeMark::new(Position::of_revision(revision), time).attributes();
             slots.into_iter().for_each(|slot| cluster.publish(slot));
         }
         cluster.timeline()
@@ -158,6 +183,7 @@ mod tests {
             let time = |second| start + second * 1000 + offset_at(second);
             let marks = (0..100).map(|revision| TimeMark {
                 revision,
+                index: 0,
                 time: time(revision),
             });
             let ages = Timeline(marks.collect()).ages(time(100), Duration::from_secs(10));

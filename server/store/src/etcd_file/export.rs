@@ -13,13 +13,13 @@ use quoin_proto::etcdserverpb::Member;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
-use super::ExportError;
 use super::layout::{
     ALARM, AUTH, AUTH_ROLES, AUTH_USERS, CLUSTER, CLUSTER_VERSION, CONF_STATE, CONSISTENT_INDEX,
     FINISHED_COMPACT_REVISION, KEY, LEASE, MEMBERS, MEMBERS_REMOVED, META, REMOVED,
     SCHEDULED_COMPACT_REVISION, STORAGE_VERSION, TERM, TOMBSTONE_MARK,
 };
 use super::portable::is_portable;
+use super::{ExportError, Provenance};
 use crate::backend::{AUTH_ENFORCED_ROW, Table};
 use crate::bbolt::{self, Builder, Layout, WriteError};
 use crate::mvcc::{KeptHistory, ReadTransaction, record};
@@ -206,12 +206,12 @@ impl Export {
         let conf_state = conf_state_json(&self.members);
         self.cluster_row(META, CONF_STATE, conf_state.as_bytes(), out)?;
         out.row(CONSISTENT_INDEX, &index.to_be_bytes())?;
-        if let Some(revision) = self.view.stored_compact_revision()? {
-            // What compaction removes is not in the file: it is finished.
-            let value = Revision::new(revision, 0).to_key();
-            out.row(FINISHED_COMPACT_REVISION, &value)?;
-            out.row(SCHEDULED_COMPACT_REVISION, &value)?;
-        }
+        let provenance = Provenance::of_state(self.view.backend()).filter(|_| !self.is_portable);
+        put_history(
+            self.view.stored_compact_revision()?,
+            provenance.as_ref(),
+            out,
+        )?;
         self.cluster_row(META, STORAGE_VERSION, version::STORAGE.as_bytes(), out)?;
         self.cluster_row(META, TERM, &term.to_be_bytes(), out)?;
         Ok(())
@@ -260,6 +260,19 @@ fn save_measured_image(
     let hash = hasher.finalize();
     out.write_all(&hash)?;
     Ok(layout.image_bytes() + hash.len() as u64)
+}
+
+/// The rows of the bucket `meta` that describe the history, in key order.
+pub(super) fn put_history(
+    compact_revision: Option<i64>,
+    provenance: Option<&Provenance>,
+    out: &mut Builder<'_>,
+) -> Result<(), WriteError> {
+    // What compaction removes is not in the file: it is finished.
+    let compacted = compact_revision.map(|revision| Revision::new(revision, 0).to_key());
+    compacted.map_or(Ok(()), |it| out.row(FINISHED_COMPACT_REVISION, &it))?;
+    provenance.map_or(Ok(()), |it| it.write(out))?;
+    compacted.map_or(Ok(()), |it| out.row(SCHEDULED_COMPACT_REVISION, &it))
 }
 
 pub(super) fn put_record(

@@ -7,14 +7,14 @@ use std::{collections::BTreeMap, io, ops::ControlFlow};
 use bytes::Bytes;
 use quoin_base::revision::Revision;
 
-use super::export::{put_record, save_image};
+use super::export::{put_history, put_record, save_image};
 use super::file::Walk;
 use super::layout::{
-    ALARM, AUTH, AUTH_ROLES, AUTH_USERS, CLUSTER, CONSISTENT_INDEX, FINISHED_COMPACT_REVISION, KEY,
-    LEASE, MEMBERS, MEMBERS_REMOVED, META, SCHEDULED_COMPACT_REVISION,
+    ALARM, AUTH, AUTH_ROLES, AUTH_USERS, CLUSTER, CONSISTENT_INDEX, KEY, LEASE, MEMBERS,
+    MEMBERS_REMOVED, META,
 };
 use super::record::{self, Change};
-use super::{EtcdFile, ExportError, Import, ImportError};
+use super::{EtcdFile, ExportError, Import, ImportError, Provenance};
 use crate::backend::{AUTH_ENFORCED_ROW, Table};
 use crate::bbolt::{Builder, WriteError};
 use crate::mvcc::change_set::DATA_TABLES;
@@ -60,6 +60,7 @@ impl Image {
     /// `records` failed, or the file cannot be written.
     pub fn save(
         &self,
+        provenance: &Provenance,
         records: &dyn Fn(VisitRecord<'_>) -> Result<(), ExportError>,
         out: &mut dyn io::Write,
     ) -> Result<u64, ExportError> {
@@ -73,7 +74,10 @@ impl Image {
             self.fill_table(LEASE, Table::Lease, out)?;
             out.bucket(MEMBERS)?;
             out.bucket(MEMBERS_REMOVED)?;
-            Ok(self.fill_meta(out)?)
+            out.bucket(META)?;
+            // Every restore replaces the index.
+            out.row(CONSISTENT_INDEX, &1_u64.to_be_bytes())?;
+            Ok(put_history(self.compact_revision, Some(provenance), out)?)
         };
         save_image(&fill, out)
     }
@@ -109,18 +113,6 @@ impl Image {
         // An empty row keeps revisions that an earlier restore skipped from being used again.
         if Some(self.revision) > self.compact_revision.max(Some(last)) {
             out.row(&Revision::new(self.revision, 0).to_key(), &[])?;
-        }
-        Ok(())
-    }
-
-    fn fill_meta(&self, out: &mut Builder<'_>) -> Result<(), WriteError> {
-        out.bucket(META)?;
-        // Every restore replaces the index.
-        out.row(CONSISTENT_INDEX, &1_u64.to_be_bytes())?;
-        if let Some(revision) = self.compact_revision {
-            let value = Revision::new(revision, 0).to_key();
-            out.row(FINISHED_COMPACT_REVISION, &value)?;
-            out.row(SCHEDULED_COMPACT_REVISION, &value)?;
         }
         Ok(())
     }

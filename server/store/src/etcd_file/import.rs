@@ -20,8 +20,10 @@ use super::layout::{
     SCHEDULED_COMPACT_REVISION,
 };
 use super::record::{self, Change, MAIN_MAX};
-use super::{EtcdFile, ImportError};
-use crate::backend::{AUTH_ENFORCED_ROW, Digest, RecordInfo, Recovered, StreamWriter, Table};
+use super::{EtcdFile, ImportError, Provenance};
+use crate::backend::{
+    AUTH_ENFORCED_ROW, Digest, RecordInfo, Recovered, SOURCE_ROW, StreamWriter, Table,
+};
 use crate::mvcc::compacted_row;
 
 /// What is to be different from the file.
@@ -212,6 +214,14 @@ impl Import {
                 None => Ok(()),
             }
         })?;
+        // Not in the digest: files with the same data must found one cluster, whoever wrote them.
+        if let Some(provenance) = Provenance::of_file(file)? {
+            stream.row(
+                Table::Meta,
+                SOURCE_ROW.into(),
+                provenance.encode_to_vec().into(),
+            );
+        }
         if let Some(compact_revision) = compact_revision {
             let (key, value) = compacted_row(compact_revision);
             stream.row(Table::Meta, key, value);

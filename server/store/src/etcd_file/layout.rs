@@ -25,6 +25,7 @@ pub(super) const SAME_ROWS: [(&[u8], Table); 5] = [
 pub(super) const CONF_STATE: &[u8] = b"confState";
 pub(super) const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 pub(super) const FINISHED_COMPACT_REVISION: &[u8] = b"finishedCompactRev";
+pub(super) const PROVENANCE: &[u8] = b"quoinTimeline";
 pub(super) const SCHEDULED_COMPACT_REVISION: &[u8] = b"scheduledCompactRev";
 pub(super) const STORAGE_VERSION: &[u8] = b"storageVersion";
 pub(super) const TERM: &[u8] = b"term";

@@ -9,7 +9,9 @@ use std::io;
 
 use super::export::save_image;
 use super::file::Walk;
-use super::layout::{CLUSTER, CONF_STATE, MEMBERS, MEMBERS_REMOVED, META, STORAGE_VERSION, TERM};
+use super::layout::{
+    CLUSTER, CONF_STATE, MEMBERS, MEMBERS_REMOVED, META, PROVENANCE, STORAGE_VERSION, TERM,
+};
 use super::{EtcdFile, ExportError, ImportError};
 use crate::bbolt::{Bucket, Builder};
 
@@ -47,7 +49,7 @@ impl EtcdFile {
 pub(super) fn is_portable(bucket: &[u8], key: &[u8]) -> bool {
     match bucket {
         CLUSTER | MEMBERS | MEMBERS_REMOVED => false,
-        META => ![CONF_STATE, STORAGE_VERSION, TERM].contains(&key),
+        META => ![CONF_STATE, PROVENANCE, STORAGE_VERSION, TERM].contains(&key),
         _ => true,
     }
 }

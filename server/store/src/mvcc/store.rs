@@ -212,6 +212,13 @@ impl Store {
         self.shared.journal.get()
     }
 
+    /// The position of the last change. Without a journal, only revisions count as changes.
+    #[doc(hidden)]
+    pub fn newest_change(&self) -> Position {
+        let journaled = self.journal().and_then(Journal::last);
+        Position::of_revision(self.revision()).max(journaled.unwrap_or_default())
+    }
+
     /// Keys alive at the newest revision.
     pub fn keys_count(&self) -> usize {
         self.shared.published.load().index.read().alive_count()

@@ -149,6 +149,10 @@ pub const PLANTS: &[Listed] = &[
         "an unattended restore takes the newest timeline, also a drill's",
     ),
     plant(
+        "archive-descent-ignored",
+        "every former owner counts as production's past, also a drill",
+    ),
+    plant(
         "archive-time-trusts-clock",
         "a restore to a time takes the stamps of a clock that went back",
     ),

@@ -72,6 +72,9 @@ pub(super) fn timeline_text(
             parent.timeline, parent.revision
         );
     }
+    if catalog.is_disputed && catalog.role != Role::Copy {
+        text += "\nNote: the owner is not known to descend from it, so its points need --timeline";
+    }
     if let count @ 1.. = catalog.foreign_count {
         text += &format!("\nNote: {count} objects of another history are left out");
     }

@@ -14,6 +14,7 @@ use quoin_client::{Client, Error, Get, KeyValue};
 use quoin_offline::archive::{ArchiveError, Catalog, Position, Role, Target, Versions, choose};
 use tonic::Code;
 
+use super::connected::locate;
 use super::point::{Point, is_after_end};
 use super::source::{Source, refuse_flags};
 use crate::command::{etcd_file::failure, recover::aside};
@@ -39,6 +40,8 @@ pub(crate) struct ArchivedPast {
     catalogs: Vec<Catalog>,
     /// Read after the listing, so no object of this cluster is beyond its revision.
     cluster: ResponseHeader,
+    /// The id of the timeline that the cluster writes, if the archive has that.
+    current: Option<String>,
 }
 
 impl ArchivedPast {
@@ -52,7 +55,7 @@ impl ArchivedPast {
             return refuse_flags(flags, &["timeline", "work-dir"]).map(|()| None);
         }
         let source = Source::new(flags, flags.text("archive"))?;
-        let (catalogs, source) = aside(move || Ok((source.catalogs()?, source))).await?;
+        let (mut catalogs, source) = aside(move || Ok((source.catalogs()?, source))).await?;
         let request = RangeRequest {
             key,
             count_only: true,
@@ -63,10 +66,12 @@ impl ArchivedPast {
             .await?
             .header
             .unwrap_or_default();
+        let current = locate(client, &mut catalogs, &cluster, source.timeline.as_deref()).await?;
         Ok(Some(Self {
             source,
             catalogs,
             cluster,
+            current,
         }))
     }
 
@@ -168,13 +173,12 @@ impl ArchivedPast {
         }
         let chosen =
             choose(all.clone(), self.source.timeline.as_deref(), target).or_else(|error| {
-                let ArchiveError::Ambiguous(ids) = &error else {
+                let (ArchiveError::Ambiguous(ids) | ArchiveError::Disputed(ids)) = &error else {
                     return Err(error);
                 };
-                all.retain(|it| {
-                    self.has_cluster_id(it) && ids.iter().any(|id| id == it.timeline.id())
-                });
-                choose(all, None, target).map_err(|_| error)
+                // Of several timelines that have the target, the cluster's own is meant.
+                all.retain(|it| self.is_current(it) && ids.iter().any(|id| id == it.id()));
+                all.pop().ok_or(error)
             });
         let chosen = chosen.map_err(|error| failure(&error))?;
         let listed = self
@@ -184,28 +188,12 @@ impl ArchivedPast {
         listed.ok_or_else(|| failure(&ArchiveError::Empty))
     }
 
-    /// The timeline that the cluster writes: the last with its id, unless that is ahead of it.
-    /// After a fork two clusters have that id, and only `--timeline` says which one this is.
     fn current(&self) -> Option<&Catalog> {
-        let own = self.catalogs.iter().filter(|it| self.has_cluster_id(it));
-        let mut newest = own.clone().max_by_key(|it| it.role);
-        if newest.is_some_and(|it| it.role == Role::Rival && it.parent.is_some()) {
-            let mut claimants = own.filter(|it| it.role >= Role::Owner);
-            newest = claimants.find(|it| self.source.timeline.as_deref() == Some(it.timeline.id()));
-        }
-        newest.filter(|it| it.end().revision <= self.cluster.revision)
+        self.catalogs.iter().find(|it| self.is_current(it))
     }
 
     fn is_current(&self, catalog: &Catalog) -> bool {
-        self.current()
-            .is_some_and(|it| it.timeline.id() == catalog.timeline.id())
-    }
-
-    fn has_cluster_id(&self, catalog: &Catalog) -> bool {
-        catalog
-            .head
-            .as_ref()
-            .is_some_and(|head| head.cluster_id == self.cluster.cluster_id)
+        self.current.as_deref() == Some(catalog.id())
     }
 }
 

@@ -114,7 +114,11 @@ pub(super) fn highest_revision(catalogs: &[Catalog]) -> i64 {
 pub(super) fn is_after_end(catalog: &Catalog, target: Target) -> bool {
     match target {
         Target::Revision(revision) => revision > catalog.end().revision,
-        Target::Time(time) => catalog.objects().all(|object| object.time < time),
+        // While the clock is still behind the parent's, the time may also be before the timeline.
+        Target::Time(time) => {
+            let last = catalog.objects().map(|object| object.time).max();
+            last < Some(time) && last >= catalog.overtaken_time
+        }
         Target::Latest | Target::Position(_) => false,
     }
 }

@@ -1,7 +1,7 @@
 //! snapshot restore of an archive: an extract to a temporary file, and the usual restore of that.
 
 use quoin_archive::{Heir, Owner, Parent};
-use quoin_offline::{NewDirectory, archive::bequeath};
+use quoin_offline::{Founder, NewDirectory, archive::bequeath};
 
 use super::point::{Point, highest_revision, position_text};
 use super::source::Source;
@@ -39,7 +39,7 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
         drop(claim);
         let named = match takes_over {
             true => None,
-            false => named_heir(&source, &point, founder.cluster_id())?,
+            false => named_heir(&source, &point, &founder, member.first_revision(&file))?,
         };
         let _progress = Progress::start_logged("making the member");
         let (revision, last) = (
@@ -61,11 +61,11 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
             timeline: None,
             parent: Parent::up_to(&point.timeline, point.position),
             is_presumed: false,
-            origin: founder.origin(),
+            origin: Some(founder.origin().map_err(|error| failure(&error))?),
         };
         let is_heir = takes_over || named.is_some_and(|it| it.origin == heir.origin);
         if takes_over {
-            take_over(&source, heir)?;
+            take_over(&source, heir, founder.member_id())?;
         }
         Ok((point, is_heir))
     })
@@ -93,7 +93,11 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
 
 fn tell_ownership(is_heir: bool, url: &str) {
     crate::complain(&match is_heir {
-        true => "The new cluster owns the archive as soon as it has uploaded a base.".to_owned(),
+        true => format!(
+            "The new cluster owns the archive as soon as it has uploaded a base. If you discard \
+             it, name the present owner again with `quoinctl archive take-over {url} \
+             --timeline=ID`."
+        ),
         false => format!(
             "The new cluster does not own the archive, unless its other members have taken it \
              over. If it is a copy, give it its own --archive. If it replaces the owner, start it \
@@ -102,35 +106,54 @@ fn tell_ownership(is_heir: bool, url: &str) {
     });
 }
 
-/// The next owner, if the restore of another member has named this cluster. Another point is
-/// refused, because the two members would refuse each other. Blocks.
-fn named_heir(source: &Source, point: &Point, cluster_id: u64) -> Result<Option<Heir>, Failure> {
+/// The next owner, if the restore of another member has named this cluster. Blocks.
+fn named_heir(
+    source: &Source,
+    point: &Point,
+    founder: &Founder,
+    first_revision: i64,
+) -> Result<Option<Heir>, Failure> {
     // The listing has warned of an owner that cannot be read.
-    let owner = Owner::read(&*source.storage()?).unwrap_or_default();
-    match owner
-        .and_then(|it| it.heir)
-        .filter(|it| it.cluster_id == cluster_id)
+    let storage = source.storage()?;
+    let owner = Owner::read(&*storage).unwrap_or_default();
+    let named = owner.and_then(|it| it.heir);
+    let Some(heir) = named.filter(|it| it.cluster_id == founder.cluster_id()) else {
+        return Ok(None);
+    };
+    let conflict = if heir.parent != Parent::up_to(&point.timeline, point.position) {
+        // The two members would refuse each other.
+        format!(
+            "has other data; give --timeline={} --to={} to join it, --take-over to replace it",
+            heir.parent.timeline,
+            position_text(heir.parent.position())
+        )
+    } else if heir.first_revision == first_revision
+        && heir
+            .has_claimant(&*storage, founder.member_id())
+            .map_err(|error| failure(&error))?
     {
-        Some(Heir { parent, .. }) if parent != Parent::up_to(&point.timeline, point.position) => {
-            let text = format!(
-                "an earlier restore with this token and these members is to take the archive \
-                 over, and has other data; give --timeline={} --to={} to join it, --take-over to \
-                 replace it, or another --initial-cluster-token for a copy",
-                parent.timeline,
-                position_text(parent.position())
-            );
-            Err(Failure::new(STATUS_ERROR, text))
-        }
-        named => Ok(named),
-    }
+        // That restore was discarded, and nothing in this one's data tells the two apart.
+        "made this very member; give --take-over to repeat it".to_owned()
+    } else {
+        return Ok(Some(heir));
+    };
+    let text = format!(
+        "an earlier restore with this token and these members is to take the archive over, and \
+         {conflict}, or another --initial-cluster-token for a copy"
+    );
+    Err(Failure::new(STATUS_ERROR, text))
 }
 
 /// Names the restored cluster as the next owner. Blocks.
-fn take_over(source: &Source, heir: Heir) -> Result<(), Failure> {
-    bequeath(&source.storage()?, heir).map_err(|error| Failure {
-        diagnosis: "Next: the member is restored; once it runs, use `quoinctl archive \
+fn take_over(source: &Source, heir: Heir, member_id: u64) -> Result<(), Failure> {
+    let storage = source.storage()?;
+    let claimed = heir.write_claimant(&*storage, member_id);
+    claimed
+        .and_then(|()| bequeath(&storage, heir))
+        .map_err(|error| Failure {
+            diagnosis: "Next: the member is restored; once it runs, use `quoinctl archive \
             take-over`"
-            .to_owned(),
-        ..failure(&error)
-    })
+                .to_owned(),
+            ..failure(&error)
+        })
 }

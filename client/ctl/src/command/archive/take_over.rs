@@ -29,11 +29,9 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
             return Err(Failure::new(STATUS_ERROR, text));
         }
         warn_if_distrusted(catalog);
-        let mut owner = owner_of(&source.storage()?).map_err(|error| failure(&error))?;
+        let owner = owner_of(&source.storage()?).map_err(|error| failure(&error))?;
         let (before, revision) = (owner.timeline().map(str::to_owned), catalog.end().revision);
         if catalog.role == Role::Copy {
-            // The id may be mistyped. If not, that timeline's leader removes the mark.
-            owner.disputed.insert(id.clone());
             crate::complain(
                 "Warning: the former owner was alive after this timeline's last upload; check \
                  that it is not a drill's.",
@@ -66,7 +64,8 @@ fn warn_if_behind(source: &Source, new: &Catalog, former: &Catalog) {
         former.end().revision,
         former.timeline.id(),
     );
-    if new.parent.is_none() && new.timeline.began() > former.timeline.began() && first < end {
+    let is_new_cluster = new.parent.is_none() || new.has_source();
+    if is_new_cluster && new.timeline.began() > former.timeline.began() && first < end {
         crate::complain(&format!(
             "Warning: this timeline began at revision {first}, and lacks the former owner's writes \
              up to revision {end}. If its cluster started empty by mistake, stop it, run `quoinctl \

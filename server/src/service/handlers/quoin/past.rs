@@ -165,7 +165,11 @@ impl QuoinService {
         context.linearize().await?;
         let (revision, timeline) = (context.store.revision(), context.cluster.timeline());
         let mark = match time >= asked {
-            true => Some(TimeMark { revision, time }),
+            true => Some(TimeMark {
+                revision,
+                index: 0,
+                time,
+            }),
             false => timeline.at(time).map_err(status::ambiguous_time)?,
         };
         let oldest = || timeline.first_with(0).map(|mark| mark.time);

@@ -11,6 +11,13 @@ pub const AUTH_ENFORCED_ROW: &[u8] = b"quoinEnforced";
 /// state that has it, because they would take writes in every phase.
 pub const MOVE_ROW: &[u8] = b"quoinMove";
 
+/// Row of [`Table::Meta`] with the archive's mark, which names the timeline of the state.
+pub const ARCHIVE_ROW: &[u8] = b"quoinArchive";
+
+/// Row of [`Table::Meta`] with the timeline from which the cluster was restored or recovered. It
+/// never changes, and is in no digest or hash.
+pub const SOURCE_ROW: &[u8] = b"quoinSource";
+
 /// The rows of [`Table::Members`] whose ids differ from this one in the low 16 bits alone hold time
 /// marks.
 pub const TIME_MARK_ID: u64 = u64::from_be_bytes(*b"timemk\0\0");

@@ -161,16 +161,11 @@ impl Staging {
     /// cluster with this membership. Nothing of the sender's members stays, and none of its
     /// epochs, because the new log may reuse their terms. Its level stays.
     pub fn found(&mut self, applied: Applied, membership: Bytes) {
-        let meta = self.tables.table_mut(Table::Meta);
-        meta.remove(LINEAGE_ROW);
+        self.tables.table_mut(Table::Meta).remove(LINEAGE_ROW);
         self.rows.remove(&(Table::Meta, LINEAGE_ROW.into()));
         // Only the state of a Quoin member comes with a membership.
         if self.position.membership.is_none() {
-            meta.insert(
-                IMPORTED_ROW.into(),
-                applied.index.to_be_bytes().to_vec().into(),
-            );
-            self.rows.insert((Table::Meta, IMPORTED_ROW.into()));
+            self.put_meta(IMPORTED_ROW, applied.index.to_be_bytes().to_vec().into());
         }
         self.position.applied = Some(applied);
         self.position.membership = Some(membership);
@@ -181,6 +176,12 @@ impl Staging {
             self.rows.retain(|(of, _)| *of != table);
             *self.tables.table_mut(table) = RowTable::default();
         }
+    }
+
+    /// Sets a row that the digest of a new cluster does not cover.
+    pub(crate) fn put_meta(&mut self, key: &'static [u8], value: Bytes) {
+        self.tables.table_mut(Table::Meta).insert(key.into(), value);
+        self.rows.insert((Table::Meta, key.into()));
     }
 
     /// Ends the state and reads it back.

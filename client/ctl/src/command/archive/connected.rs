@@ -1,0 +1,72 @@
+//! Finds the place of the connected cluster among an archive's timelines.
+
+use quoin_client::proto::etcdserverpb::ResponseHeader;
+use quoin_client::proto::quoinapipb::{AncestryRequest, HistoryPoint, Relation};
+use quoin_client::{Client, Error};
+use quoin_offline::archive::{Catalog, Role, view_from};
+use tonic::Code;
+
+/// Marks `catalogs` for a reader of the cluster's past, and returns the timeline that the cluster
+/// writes. `cluster` was read after the listing, and `named` is the value of `--timeline`.
+pub(super) async fn locate(
+    client: &Client,
+    catalogs: &mut [Catalog],
+    cluster: &ResponseHeader,
+    named: Option<&str>,
+) -> Result<Option<String>, Error> {
+    let (own, source) = match client.check_ancestry(AncestryRequest::default()).await {
+        Ok(reply) => (reply.timeline, reply.source_timeline),
+        Err(Error::Server(refusal)) if refusal.code == Code::Unimplemented => (
+            guess(catalogs, cluster, named).unwrap_or_default(),
+            String::new(),
+        ),
+        Err(error) => return Err(error),
+    };
+    let find = |id: &str| catalogs.iter().find(|it| it.id() == id);
+    let Some(tip) = find(&own).or(find(&source)) else {
+        return Ok(None);
+    };
+    // A clone goes on naming its original's timeline, unless it meets that in its own archive.
+    let is_current = tip.id() == own
+        && tip.end().revision <= cluster.revision
+        && !is_foreign(client, tip).await?;
+    let id = tip.id().to_owned();
+    view_from(catalogs, Some(&id));
+    let current = catalogs.iter_mut().find(|it| is_current && it.id() == id);
+    Ok(current.map(|current| {
+        // A forced clone has left this timeline, but the cluster has not.
+        current.forked_after = None;
+        id
+    }))
+}
+
+/// Whether the epochs show that the end of `catalog` is not in the cluster's history.
+async fn is_foreign(client: &Client, catalog: &Catalog) -> Result<bool, Error> {
+    let end = catalog.head.as_ref().and_then(|head| head.point());
+    let point = end.map(|end| HistoryPoint {
+        term: end.epoch.term,
+        nonce: end.epoch.nonce,
+        revision: end.position.revision,
+        index: end.position.index,
+    });
+    match client.check_ancestry(AncestryRequest { point }).await {
+        Err(Error::Server(refusal)) if refusal.code == Code::Unimplemented => Ok(false),
+        reply => Ok(reply?.relation() == Relation::Foreign),
+    }
+}
+
+/// The timeline of a cluster before 0.8.1, which does not name it: the last with its id. After a
+/// fork two clusters have that id, and only `--timeline` says which one this is.
+fn guess(all: &[Catalog], cluster: &ResponseHeader, named: Option<&str>) -> Option<String> {
+    let cluster_id = |it: &Catalog| it.head.as_ref().map(|head| head.cluster_id);
+    let own = all
+        .iter()
+        .filter(|it| cluster_id(it) == Some(cluster.cluster_id));
+    let mut newest = own.clone().max_by_key(|it| it.role);
+    if newest.is_some_and(|it| it.role == Role::Rival && it.parent.is_some()) {
+        let mut claimants = own.filter(|it| it.role >= Role::Owner);
+        newest = claimants.find(|it| named == Some(it.id()));
+    }
+    let newest = newest.filter(|it| it.end().revision <= cluster.revision);
+    newest.map(|it| it.id().to_owned())
+}

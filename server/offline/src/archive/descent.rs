@@ -1,0 +1,96 @@
+//! Follows a timeline's recorded parents, which tells its cluster's past from that of a drill.
+//!
+//! Ownership says which timeline an unattended restore takes. It does not say whose data that
+//! timeline continues: a drill may have owned the archive before production was restored.
+
+use quoin_archive::Parent;
+use quoin_base::wall_time::SKEW_MAX;
+use quoin_failpoint::planted;
+use quoin_store::mvcc::change_set::Position;
+
+use super::{catalog::Catalog, role::Role};
+
+/// How a timeline's cluster came by the data of its parent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Link {
+    /// It has left the parent, if it has the same id: the parent's later writes may be a clone's.
+    Continued,
+    /// From a backup, or from directories that may lack writes. Later writes are the parent's own.
+    Restored,
+    /// From directories that had every write, so the parent's later writes are a clone's.
+    Complete,
+}
+
+/// `tip`, and then each recorded parent that is among `all`.
+pub(super) fn ancestors<'a>(tip: &'a Catalog, all: &'a [Catalog]) -> Vec<&'a Catalog> {
+    let mut line = vec![tip];
+    while let Some(parent) = line.last().and_then(|child| parent_of(child, all))
+        && line.iter().all(|it| it.id() != parent.id())
+    {
+        line.push(parent);
+    }
+    line
+}
+
+/// Marks what a reader of the past of the timeline `tip` takes only by name: the timelines from
+/// which `tip` is not known to descend, and the branches that its ancestors have left.
+pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
+    let tip = catalogs.iter().find(|it| Some(it.id()) == tip);
+    let line = tip.map_or_else(Vec::new, |tip| ancestors(tip, catalogs));
+    let marks = Vec::from_iter(catalogs.iter().map(|it| {
+        let mut exits = line.iter().filter_map(|child| child.parent.as_ref());
+        let inherited = exits.find(|parent| parent.timeline == it.id());
+        let inherited = inherited.map(Parent::position);
+        let is_past = line.iter().any(|ancestor| ancestor.id() == it.id())
+            || line.last().is_none_or(|root| may_precede(it, root))
+            || planted!("archive-descent-ignored");
+        let fork = fork_in(it, catalogs).map(|fork| fork.max(inherited.unwrap_or_default()));
+        (!is_past, inherited, fork)
+    }));
+    for (catalog, mark) in catalogs.iter_mut().zip(marks) {
+        (catalog.is_disputed, catalog.inherited, catalog.forked_after) = mark;
+    }
+}
+
+/// The time by which `child`'s parent had reached their shared state, if `child` began before that
+/// time. One of the two clocks was wrong then.
+pub(super) fn overtaken_time(child: &Catalog, all: &[Catalog]) -> Option<i64> {
+    let shared = child.parent.as_ref()?.position();
+    let objects = parent_of(child, all)?.objects();
+    let reached = objects
+        .filter(|it| it.to <= shared)
+        .map(|it| it.time)
+        .max()?;
+    (reached.saturating_sub(SKEW_MAX) > child.timeline.began()).then_some(reached)
+}
+
+fn parent_of<'a>(child: &Catalog, all: &'a [Catalog]) -> Option<&'a Catalog> {
+    let id = &child.parent.as_ref()?.timeline;
+    all.iter().find(|it| it.id() == id)
+}
+
+/// Whether `older` counts as the past of `root` without a record. Releases before 0.8.0 recorded no
+/// parents, so there the order of the owners decides. An owner with a parent is only one of two
+/// candidates, because `root` may have been made from that parent too.
+fn may_precede(older: &Catalog, root: &Catalog) -> bool {
+    let is_earlier = older.role < root.role || root.role == Role::Copy;
+    matches!(older.role, Role::Former(_) | Role::Owner | Role::Successor)
+        && is_earlier
+        && !older.is_doubted
+        && older.parent.is_none()
+        && root.parent.is_none()
+}
+
+/// The position after which the cluster of `catalog` has gone on in a later timeline.
+fn fork_in(catalog: &Catalog, all: &[Catalog]) -> Option<Position> {
+    let cluster_id = |it: &Catalog| it.head.as_ref().map(|head| head.cluster_id);
+    let has_left = |it: &&Catalog| match it.link {
+        Link::Continued => cluster_id(it) == cluster_id(catalog),
+        Link::Restored => false,
+        Link::Complete => true,
+    };
+    let later = all.iter().filter(|it| it.role > catalog.role);
+    let forks = later.filter(has_left).filter_map(|it| it.parent.as_ref());
+    let own = forks.filter(|it| it.timeline == catalog.id());
+    own.map(Parent::position).min()
+}

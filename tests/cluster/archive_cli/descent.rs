@@ -1,0 +1,327 @@
+//! Which timelines are a cluster's past, after it was made from a file or from data directories.
+
+use std::fs;
+
+use quoin_proto::quoinapipb::{MovePhase, MoveRequest, move_request::Verb};
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::{moving, wait};
+
+use super::fixture::{Site, wait_gauge};
+use super::ownership::{BUMP, MANAGED, production, start_and_write};
+use crate::support::{get, put};
+use crate::wrong_data::copy;
+
+/// Skips the revisions of a drill that has restored itself.
+const FAR_BUMP: &str = "--bump-revision=2000000000 --mark-compacted";
+
+/// The time of the archive's last change.
+pub(super) fn last_time(site: &Site) -> String {
+    let point = site.json("archive extract archive last.db");
+    point["time"].as_str().unwrap().to_owned()
+}
+
+/// A drill owns the archive while production is down. Then `make` gives production's next member
+/// its data from the files and the directory `old` that were saved before.
+async fn after_a_drill(make: &str, flags: &[&str]) -> (Site, [String; 2]) {
+    let mut site = production().await;
+    site.run("snapshot save saved.db", 0);
+    let own = last_time(&site);
+    site.run("archive extract archive extracted.db", 0);
+    site.cluster.terminate(0).await.unwrap();
+    fs::rename(&site.cluster.member(0).unwrap().data, site.path("old")).unwrap();
+    site.run("export --data-dir=old --to-etcd=exported.db", 0);
+
+    let mut drill = site.prepare_other(&[MANAGED]);
+    start_and_write(&mut drill, "drill").await;
+    wait_gauge(&drill, "owner", |it| it == 1).await;
+    drill.kill_all().unwrap();
+    let drills = last_time(&site);
+
+    let member = site.cluster.founding_flags(0).unwrap().join(" ");
+    site.run(&format!("{make} {member} {FAR_BUMP}"), 0);
+    site.cluster.set_flags(0, flags).unwrap();
+    start_and_write(&mut site.cluster, "new").await;
+    (site, [own, drills])
+}
+
+async fn assert_past_is_productions(make: &str, has_parent: bool) {
+    let (site, [own, drills]) = after_a_drill(make, &[]).await;
+    let ids = site
+        .wait_roles(&["former owner", "owner", "successor"])
+        .await;
+    let parent = &site.json("archive list archive")["timelines"][2]["parent"];
+    assert_eq!(parent["timeline"].as_str(), has_parent.then_some(&*ids[0]));
+    let revert = |time: &str| format!("revert who --archive=archive --yes --to={time}");
+    site.says(&revert(&drills), 1, "may not descend");
+
+    site.run(
+        &format!("archive take-over archive --timeline={}", ids[2]),
+        0,
+    );
+    for line in [
+        revert(&drills),
+        format!("archive extract archive a.db --to={drills}"),
+    ] {
+        site.says(&line, 1, "may not descend");
+    }
+    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "new");
+    site.run(&revert(&own), 0);
+    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "production");
+    site.run(&format!("{} --timeline={}", revert(&drills), ids[1]), 0);
+    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "drill");
+
+    site.says("archive list archive", 0, "is not known to descend from it");
+    fs::remove_dir_all(site.path("archive").join(&ids[0])).unwrap();
+    site.says(&revert(&drills), 1, "may not descend");
+}
+
+#[tokio::test]
+async fn a_drill_is_not_the_past_of_a_cluster_from_a_saved_file() {
+    assert_past_is_productions("snapshot restore saved.db", true).await;
+}
+
+#[tokio::test]
+async fn a_drill_is_not_the_past_of_a_cluster_from_an_extracted_file() {
+    assert_past_is_productions("snapshot restore extracted.db", true).await;
+}
+
+#[tokio::test]
+async fn a_drill_is_not_the_past_of_a_recovered_cluster() {
+    assert_past_is_productions("recover --apply old", true).await;
+}
+
+#[tokio::test]
+async fn a_drill_is_not_the_past_of_a_cluster_from_a_file_that_names_no_timeline() {
+    assert_past_is_productions("snapshot restore exported.db", false).await;
+}
+
+#[tokio::test]
+async fn every_ancestor_is_the_past_although_none_took_over_and_the_record_is_lost() {
+    let mut site = production().await;
+    let mut times = vec![last_time(&site)];
+    for value in ["second", "third"] {
+        site.restore(BUMP).await;
+        site.write(&[&format!("put who {value}")]).await;
+        times.push(last_time(&site));
+    }
+    let ids = site.wait_roles(&["owner", "successor", "successor"]).await;
+    site.run(
+        &format!("archive take-over archive --timeline={}", ids[2]),
+        0,
+    );
+    site.cluster.kill_all().unwrap();
+    fs::remove_file(site.path("archive/owner.json")).unwrap();
+    site.wait_roles(&["former owner", "former owner", "owner"])
+        .await;
+    for (time, id) in times.iter().zip(ids) {
+        let point = site.json(&format!("archive extract archive a.db --to={time}"));
+        assert_eq!(point["timeline"], id);
+    }
+}
+
+#[tokio::test]
+async fn the_writes_that_a_restore_went_back_behind_stay_readable() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who production", "put who later"]).await;
+    // The same token and URL give the same cluster id, as a fork has.
+    site.restore(&format!("--to=2 {BUMP} --take-over")).await;
+    site.wait_roles(&["former owner", "owner"]).await;
+    site.run("revert who --archive=archive --yes --to=3", 0);
+    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "later");
+}
+
+#[tokio::test]
+async fn a_cluster_reads_its_own_timeline_beside_another_with_its_id() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who production"]).await;
+    site.cluster.terminate(0).await.unwrap();
+    let mut drill = Cluster::prepare(Options::new(1).flags(&site.flags)).unwrap();
+    let (member, data) = (
+        site.cluster.founding_flags(0).unwrap(),
+        &drill.member(0).unwrap().data,
+    );
+    let line = format!(
+        "snapshot restore archive {} --data-dir={}",
+        member.join(" "),
+        data.display()
+    );
+    site.run(&line, 0);
+    start_and_write(&mut site.cluster, "own").await;
+    start_and_write(&mut drill, "drill").await;
+    site.write(&["put who later"]).await;
+    for (cluster, value) in [(&site.cluster, "own"), (&drill, "drill")] {
+        put(cluster, 0, "who", "mistake").await;
+        site.run_at(
+            &cluster.url(0),
+            "revert who --archive=archive --yes --to=3",
+            0,
+        );
+        assert_eq!(get(cluster, 0, "who").await.unwrap(), value);
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_keeps_its_source_under_another_url_and_records_it_again() {
+    let other = tempfile::tempdir().unwrap();
+    let url = format!("--archive=file://{}", other.path().display());
+    let (mut site, [own, drills]) = after_a_drill("snapshot restore saved.db", &[&url]).await;
+    let revert = |time: &str| format!("revert who --archive=archive --yes --to={time}");
+    site.says(&revert(&drills), 1, "may not descend");
+    site.run(&revert(&own), 0);
+    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "production");
+
+    site.cluster.terminate(0).await.unwrap();
+    site.cluster.set_flags(0, &[]).unwrap();
+    site.cluster.start_all().unwrap();
+    let ids = site
+        .wait_roles(&["former owner", "owner", "successor"])
+        .await;
+    let has_parent =
+        || site.json("archive list archive")["timelines"][2]["parent"]["timeline"] == ids[0];
+    for _missing_and_damaged in 0..2 {
+        wait::until_true("the source", wait::DEADLINE, has_parent)
+            .await
+            .unwrap();
+        fs::write(site.path(&format!("archive/{}/source.json", ids[2])), "").unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_time_in_a_deleted_ancestor_is_not_answered_by_the_one_before() {
+    let mut site = production().await;
+    site.restore(&format!("{BUMP} --take-over")).await;
+    site.write(&["put who second"]).await;
+    let second = last_time(&site);
+    site.restore(&format!("{BUMP} --take-over")).await;
+    let ids = site
+        .wait_roles(&["former owner", "former owner", "owner"])
+        .await;
+    fs::remove_dir_all(site.path("archive").join(&ids[1])).unwrap();
+    site.says(
+        &format!("archive extract archive a.db --to={second}"),
+        1,
+        "may not descend",
+    );
+}
+
+#[tokio::test]
+async fn a_drill_that_took_over_hides_no_time_that_production_has_inherited() {
+    let mut site = production().await;
+    let mut drill = site.prepare_other(&[]);
+    let member = drill.founding_flags(0).unwrap().join(" ");
+    site.run(
+        &format!("snapshot restore archive {member} {BUMP} --take-over"),
+        0,
+    );
+    start_and_write(&mut drill, "drill").await;
+    wait_gauge(&drill, "owner", |it| it == 1).await;
+    drill.kill_all().unwrap();
+    site.write(&["put who later"]).await;
+    let first = site.json("archive list archive")["timelines"][0]["timeline"].clone();
+    let named = format!("--timeline={}", first.as_str().unwrap());
+    let time = site.json(&format!("archive extract archive a.db {named}"))["time"].clone();
+    site.restore(&format!("{named} {FAR_BUMP} --take-over"))
+        .await;
+    site.wait_roles(&["former owner", "former owner", "owner"])
+        .await;
+    let point = site.json(&format!(
+        "archive extract archive a.db --to={}",
+        time.as_str().unwrap()
+    ));
+    assert_eq!(
+        (&point["timeline"], &point["revision"]),
+        (&first, &3.into())
+    );
+}
+
+/// Production is stopped, and a prepared member has a copy of its volume.
+async fn cloned(options: impl Fn(&Site) -> Options) -> (Site, Cluster) {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who production"]).await;
+    site.cluster.terminate(0).await.unwrap();
+    let clone = Cluster::prepare(options(&site)).unwrap();
+    copy(
+        &site.cluster.member(0).unwrap().data,
+        &clone.member(0).unwrap().data,
+    );
+    (site, clone)
+}
+
+#[tokio::test]
+async fn a_clone_without_an_archive_does_not_continue_its_originals_history() {
+    let (mut site, mut clone) = cloned(|_| Options::new(1)).await;
+    start_and_write(&mut site.cluster, "original").await;
+    clone.start_all().unwrap();
+    clone.wait_ready().await.unwrap();
+    for value in ["first of the clone", "second of the clone"] {
+        put(&clone, 0, "who", value).await;
+    }
+    let (shown, notes) = site.run_at(&clone.url(0), "history who --archive=archive", 0);
+    assert!(notes.contains("this cluster does not write it"), "{notes}");
+    assert!(
+        shown.contains("original") && !shown.contains("clone"),
+        "{shown}"
+    );
+}
+
+#[tokio::test]
+async fn a_forced_clone_does_not_keep_production_from_its_own_timeline() {
+    let forced = |site: &Site| {
+        Options::new(1)
+            .flags(&site.flags)
+            .flags(["--force-new-cluster"])
+    };
+    let (mut site, mut clone) = cloned(forced).await;
+    start_and_write(&mut clone, "clone").await;
+    start_and_write(&mut site.cluster, "own").await;
+    site.write(&["put who mistake"]).await;
+    site.run("revert who --archive=archive --yes --to=3", 0);
+    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "own");
+}
+
+#[tokio::test]
+async fn a_complete_recovery_does_not_take_a_clones_later_writes_for_its_past() {
+    let (mut site, mut clone) = cloned(|site| Options::new(1).flags(&site.flags)).await;
+    start_and_write(&mut clone, "clone").await;
+    clone.kill_all().unwrap();
+    let time = last_time(&site);
+    fs::rename(&site.cluster.member(0).unwrap().data, site.path("old")).unwrap();
+    let member = site.cluster.founding_flags(0).unwrap().join(" ");
+    site.run(&format!("recover --apply old {member} {BUMP}"), 0);
+    start_and_write(&mut site.cluster, "new").await;
+    let line = format!("revert who --archive=archive --yes --to={time}");
+    site.says(&line, 1, "the writes of a clone");
+}
+
+#[tokio::test]
+async fn a_promoted_standby_descends_from_its_source() {
+    let mut site = production().await;
+    site.restore(&format!("{BUMP} --take-over")).await;
+    site.write(&["put who source"]).await;
+    let time = last_time(&site);
+    let options = Options::new(1).flags(&site.flags);
+    let standby = moving::start_follower(options, &site.cluster.urls())
+        .await
+        .unwrap();
+    site.cluster.kill_all().unwrap();
+    let promote = MoveRequest {
+        force: true,
+        ..moving::request(Verb::Promote)
+    };
+    moving::complete(&standby, 0, promote).await.unwrap();
+    moving::wait_phase(&standby, MovePhase::Open).await.unwrap();
+    put(&standby, 0, "who", "mistake").await;
+    let has_parent = || {
+        let all = &site.json("archive list archive")["timelines"];
+        all[2]["parent"]["timeline"] == all[1]["timeline"]
+    };
+    wait::until_true("the source", wait::DEADLINE, has_parent)
+        .await
+        .unwrap();
+    site.run_at(
+        &standby.url(0),
+        &format!("revert who --archive=archive --yes --to={time}"),
+        0,
+    );
+    assert_eq!(get(&standby, 0, "who").await.unwrap(), "source");
+}
