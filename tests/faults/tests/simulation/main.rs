@@ -355,6 +355,16 @@ fn a_forced_cluster_deletes_no_returning_volume() {
 }
 
 #[test]
+fn a_drill_that_has_owned_the_archive_is_not_productions_past() {
+    assert_harmless_unless(
+        Situation::LostDisks,
+        "archive-descent-ignored",
+        1,
+        "production's past",
+    );
+}
+
+#[test]
 fn a_drill_does_not_replace_production() {
     assert_harmless_unless(
         Situation::SecondCluster,

@@ -99,6 +99,38 @@ impl Estate {
         Ok(())
     }
 
+    /// All volumes are gone, and a drill is the first to restore itself, so it owns the archive.
+    /// The operator then restores production from a file, and takes the archive over.
+    pub(super) fn restore_behind_drill(&mut self) -> Checked {
+        let (all, cluster_id) = (self.enabled(self.production), self.draw_cluster_id());
+        self.disable(&all);
+        let Ok(Some(saved)) = History::find(self.bucket.access(Client::Operator)) else {
+            self.enable(&all);
+            return Ok(());
+        };
+        let drill_id = CLUSTER_ID + self.worlds.len() as u64 + 1;
+        let drill = self.retry(|it| it.restore_unattended(drill_id));
+        if let Some(site) = drill {
+            self.run_beside(site);
+        }
+        let revision = saved.first_revision() + REVISION_BUMP;
+        let Some(site) = self.retry(|it| it.found(cluster_id, Some((&saved.newest, revision))))
+        else {
+            self.enable(&all);
+            return Ok(());
+        };
+        self.production = site;
+        self.expect_service()?;
+        self.expect_green()?;
+        self.is_idle = false;
+        // Until the take-over, nothing told the drill from production.
+        if let Some(drill) = drill {
+            self.record.count("accident-restored-behind-drill");
+            self.census.lock().cluster_of((drill, 1)).is_drill = true;
+        }
+        Ok(())
+    }
+
     fn run_beside(&mut self, site: usize) {
         let most = if self.random.chance(400) { 2000 } else { 8000 };
         self.pass(most / 2, most);

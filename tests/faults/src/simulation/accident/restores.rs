@@ -4,12 +4,13 @@
 //! - If a member is green by a check, the unattended restore had its cluster's data at that check.
 //! - The unattended restore never gives a drill's data, and a short listing never makes it older.
 //! - A restore to a time gives no later write, if an earlier stamp contradicts the wrong clock.
+//! - While production owns the archive, no time or revision gives a drill's write unasked.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use quoin_archive::{Head, Object};
-use quoin_offline::archive::{Catalog, History, Past, Reader, Target};
+use quoin_offline::archive::{Catalog, History, Past, Reader, Target, choose};
 use quoin_store::mvcc::record;
 
 use super::conditions::{exposes_slow_clock, true_time};
@@ -99,6 +100,34 @@ impl Estate {
                     )
                     .into());
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks for points of every timeline without naming it. Production has the state `own`.
+    pub(super) fn check_descent(&mut self, own: WriteId) -> Checked {
+        if self.conditions.was_unmounted {
+            // The records of the parents may be lost.
+            return Ok(());
+        }
+        let all = Catalog::read_all(&self.bucket.access(Client::Oracle))?;
+        let ends = all.iter().filter_map(|it| it.objects().max());
+        for target in ends.flat_map(|it| [Target::Time(it.time), Target::Revision(it.to.revision)])
+        {
+            let Ok(chosen) = choose(all.clone(), None, target) else {
+                self.record.count("archive-past-refused");
+                continue;
+            };
+            let Ok(state) = self.restore(&chosen, target)? else {
+                continue;
+            };
+            let census = self.census.lock();
+            let is_drill = census.clusters[census.tree.get(state).cluster].is_drill;
+            if is_drill && !census.tree.has(own, state) {
+                return Err(
+                    format!("production's past at {target:?} is write {state} of a drill").into(),
+                );
             }
         }
         Ok(())

@@ -86,7 +86,10 @@ impl Estate {
             Situation::LateVolume => ("accident-late-volume", Self::mount_late),
             Situation::ForcedCluster => ("accident-forced", Self::force_cluster),
             Situation::SecondCluster => ("accident-second-cluster", Self::start_second_cluster),
-            Situation::LostDisks => ("accident-lost-disks", |it| it.lose_disks(false)),
+            Situation::LostDisks => ("accident-lost-disks", |it| match it.random.chance(300) {
+                true => it.restore_behind_drill(),
+                false => it.lose_disks(false),
+            }),
             condition => {
                 self.begin_condition(condition);
                 return Ok(());
@@ -149,7 +152,7 @@ impl Estate {
     }
 
     /// Production must get green, if need be by `archive take-over`, and then restore exactly.
-    fn expect_green(&mut self) -> Checked {
+    pub(super) fn expect_green(&mut self) -> Checked {
         self.bucket.failing.heal();
         self.bucket.listings.lock().short = (0, 0);
         self.end_conditions(u64::MAX);
@@ -182,7 +185,8 @@ impl Estate {
             )
             .into());
         }
-        self.check_past()
+        self.check_past()?;
+        self.check_descent(own)
     }
 
     /// A leader that does not own the archive logs the command that hands it over.
