@@ -65,6 +65,7 @@ mod quoinctl;
 mod quorum;
 mod readme;
 mod recover;
+mod recovery_recorded;
 mod registry;
 mod replication;
 mod scrub;
