@@ -34,13 +34,14 @@ fn open(archive: &Path) -> Arc<dyn Storage> {
 
 /// The place of the timeline that each revision means; `None` if the operator must name it.
 fn places<const N: usize>(all: &[Catalog], revisions: [i64; N]) -> [Option<usize>; N] {
-    revisions.map(
-        |revision| match choose(all.to_vec(), None, Target::Revision(revision)) {
-            Ok(chosen) => all.iter().position(|it| it.id() == chosen.id()),
-            Err(ArchiveError::Disputed(_)) => None,
-            Err(error) => panic!("revision {revision}: {error}"),
-        },
-    )
+    revisions.map(|revision| {
+        let chosen = choose(all.to_vec(), None, Target::Revision(revision));
+        if let Err(ArchiveError::Disputed(_)) = chosen {
+            return None;
+        }
+        let chosen = chosen.unwrap();
+        all.iter().position(|it| it.id() == chosen.id())
+    })
 }
 
 /// A clone of the second of two managed members has halted, and that member was then removed.
