@@ -161,6 +161,10 @@ impl Shared {
         published_name: impl Fn(u64) -> Option<String>,
     ) -> Roster {
         let mut members = members_of(&Arc::clone(&self.applied_membership.read()));
+        if self.stop.borrow().is_some() {
+            // A removed member may wait in its process, and must not pass for one that runs.
+            members.clear();
+        }
         for member in &mut members {
             member.name = published_name(member.id).unwrap_or_default();
         }

@@ -3,9 +3,10 @@
 use std::{fs, path::Path};
 
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::wait;
 use quoin_tests::wires::{End, Trouble};
+use quoin_tests::{ports, wait};
 
+use crate::client_tls::{command, succeed};
 use crate::forks::{QUICK, start, stop, wait_left, wait_reported};
 use crate::managed::{self, MANAGED, wait_logged};
 use crate::recover::plan;
@@ -24,15 +25,35 @@ async fn without_first(options: Options) -> Cluster {
 
 #[tokio::test]
 async fn a_member_is_not_forced_beside_a_running_quorum() {
-    let mut cluster = without_first(Options::new(3)).await;
+    let mut cluster = without_first(Options::new(3).flags(["--strict-reconfig-check=false"])).await;
     cluster.set_flags(0, &["--force-new-cluster"]).unwrap();
+    assert_refused(
+        &mut cluster,
+        0,
+        &["run as a quorum", "with its usual flags"],
+    )
+    .await;
+    // A member that was added and has never started has no vote.
+    let add = format!(
+        "member add m3 --peer-urls=http://127.0.0.1:{}",
+        ports::free().unwrap()
+    );
+    succeed(&mut command(&format!(
+        "--endpoints={} {add}",
+        cluster.url(1)
+    )));
     assert_refused(&mut cluster, 0, &["run as a quorum"]).await;
     // A script forces it on temporary ports, and would then start it on its own.
     let mut script = Cluster::prepare(Options::new(1).flags(QUICK)).unwrap();
     let (from, to) = (cluster.member(0).unwrap(), script.member(0).unwrap());
     copy(&from.data, &to.data);
     script.set_flags(0, &["--force-new-cluster"]).unwrap();
-    assert_refused(&mut script, 0, &["run as a quorum"]).await;
+    assert_refused(
+        &mut script,
+        0,
+        &["run as a quorum", "start its original first"],
+    )
+    .await;
     cluster.set_flags(0, &[]).unwrap();
     start(&mut cluster, 1).await;
     assert_eq!(get(&cluster, 0, "key").await.unwrap(), "later");
@@ -90,6 +111,89 @@ async fn a_member_that_distrusts_its_quorum_is_told_to_correct_the_certificates(
 }
 
 #[tokio::test]
+async fn a_member_is_not_forced_without_the_tls_flags_that_would_reach_its_quorum() {
+    let cluster = without_first(Options::new(3).tls()).await;
+    let mut script = Cluster::prepare(Options::new(1).flags(QUICK).flags([FORCED])).unwrap();
+    copy(
+        &cluster.member(0).unwrap().data,
+        &script.member(0).unwrap().data,
+    );
+    assert_refused(&mut script, 0, &["run as a quorum", "TLS with them fails"]).await;
+}
+
+#[tokio::test]
+async fn empty_members_that_wait_behind_tls_do_not_keep_the_survivor_from_being_forced() {
+    let options = Options::new(3).tls().flags(QUICK).flags([MANAGED]);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    put(&cluster, 0, "key", "value").await;
+    cluster.kill_all().unwrap();
+    for position in [1, 2] {
+        fs::remove_dir_all(&cluster.member(position).unwrap().data).unwrap();
+        cluster.start_member(position).unwrap();
+    }
+    cluster
+        .set_flags(0, &["--manage-membership=false", FORCED])
+        .unwrap();
+    start(&mut cluster, 1).await;
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "value");
+}
+
+#[tokio::test]
+async fn removed_members_that_wait_are_no_quorum() {
+    let mut cluster = Cluster::start(Options::new(3).flags(QUICK).flags([MANAGED]))
+        .await
+        .unwrap();
+    for position in [2, 1] {
+        cluster.remove_member(0, position).await.unwrap();
+        let data = cluster
+            .member(position)
+            .unwrap()
+            .data
+            .join("member.removed");
+        wait::until_true("the removal", wait::DEADLINE, || data.exists())
+            .await
+            .unwrap();
+    }
+    cluster.terminate(0).await.unwrap();
+    cluster
+        .set_flags(0, &["--manage-membership=false", FORCED])
+        .unwrap();
+    start(&mut cluster, 1).await;
+}
+
+#[tokio::test]
+async fn a_learner_that_cannot_dial_the_only_voter_hears_it_call() {
+    let mut cluster = Cluster::start(Options::new(1).wired().flags(QUICK))
+        .await
+        .unwrap();
+    let learner = cluster.add_member(0, true).await.unwrap();
+    cluster.start_member(learner).unwrap();
+    let index = cluster.status(0).await.unwrap().raft_applied_index;
+    cluster.wait_applied(learner, index).await.unwrap();
+    cluster.terminate(learner).await.unwrap();
+    let way = (End::Member(learner), End::Member(0));
+    cluster.wires().unwrap().trouble([way], Trouble::Refuse);
+    cluster
+        .set_flags(learner, &[FORCED, "--election-timeout=4000"])
+        .unwrap();
+    assert_refused(&mut cluster, learner, &["run as a quorum"]).await;
+}
+
+#[tokio::test]
+async fn a_mark_of_removal_does_not_outlast_later_elections() {
+    let mut cluster = Cluster::start(Options::new(1).flags(QUICK)).await.unwrap();
+    let term = cluster.status(0).await.unwrap().raft_term;
+    stop(&mut cluster).await;
+    let mark = cluster.member(0).unwrap().data.join("member/REMOVED");
+    fs::write(&mark, term.to_string()).unwrap();
+    cluster.start_all().unwrap();
+    wait_left(&mut cluster, 0).await;
+    fs::write(&mark, (term - 1).to_string()).unwrap();
+    start(&mut cluster, 1).await;
+    assert!(!mark.exists());
+}
+
+#[tokio::test]
 async fn a_copy_is_not_forced_at_a_url_that_its_original_dials() {
     let mut cluster = without_first(Options::new(3)).await;
     cluster.terminate(1).await.unwrap();
@@ -130,7 +234,12 @@ async fn members_that_a_forced_one_has_removed_stay_out_until_the_operator_decid
     stop(&mut cluster).await;
     managed::start(&mut cluster, &[1, 2]).await;
     // Its directory has removed them, so a start without the flag would end them too.
-    assert_refused(&mut cluster, 0, &["with or without the flag"]).await;
+    assert_refused(
+        &mut cluster,
+        0,
+        &["with or without the flag", "move it aside"],
+    )
+    .await;
 
     cluster.set_flags(0, &[]).unwrap();
     start(&mut cluster, 1).await;
@@ -189,6 +298,6 @@ async fn a_directory_whose_data_is_set_aside_is_not_forced_to_start_empty() {
     cluster
         .set_flags(1, &["--manage-membership=false", FORCED])
         .unwrap();
-    assert_refused(&mut cluster, 1, &["recover --apply", "member.removed"]).await;
+    assert_refused(&mut cluster, 1, &["recover --plan", "member.removed"]).await;
     assert!(!data.join("member/identity.json").exists());
 }

@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::core::Core;
 use crate::history::PROOF_LIFETIME;
-use crate::member::is_quorum;
 use crate::state_machine::StateMachine;
 use crate::transport::{Class, Roster, ask_roster};
 
@@ -63,7 +62,7 @@ fn rivalry<S: StateMachine>(
         let is_rival = is_at_peer && !roster.members.is_empty();
         return is_rival.then_some("another cluster runs at a member's peer URL");
     }
-    // A removed member that only waits answers too. But no history removes its last member, lets
+    // A removed member that has not learnt of its removal answers too. But no history removes its last member, lets
     // two remove each other, or has a quorum of removed members.
     let removed = BTreeSet::from_iter(
         running
@@ -78,7 +77,9 @@ fn rivalry<S: StateMachine>(
     } else if roster.is_alone() {
         Some("it runs on an empty or an old volume")
     } else {
-        is_quorum(&roster.members, &removed).then_some("removed members run as a quorum")
+        roster
+            .may_have_quorum(&removed)
+            .then_some("removed members run as a quorum")
     }
 }
 

@@ -48,12 +48,17 @@ impl LogStore {
         Ok(others.into_iter().collect())
     }
 
-    /// The newest membership. Blocks.
+    /// The newest membership. Every member without a vote counts as a learner. Blocks.
     ///
     /// # Errors
     /// As [`Self::force_alone`].
     pub fn members(&self, applied: &Applied) -> Result<Vec<Member>, Error> {
-        Ok(members_of(&self.newest_membership(applied)?))
+        let membership = self.newest_membership(applied)?;
+        let mut members = members_of(&membership);
+        for member in &mut members {
+            member.is_learner = membership.voter_ids().all(|id| id != member.id);
+        }
+        Ok(members)
     }
 
     /// Gives `own` other peer URLs, after [`Self::force_alone`]; durable when it returns. Blocks.

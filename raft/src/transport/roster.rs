@@ -5,6 +5,7 @@
 //! handshake; see docs/formats/peer_wire.md. The answer is what the asked member
 //! has applied, so one that is behind may not know a new member yet: ask another.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use super::dial::speaks_http;
 use super::frame::{Frame, FrameError, FrameReader, Kind, OutFrame};
 use super::handshake::{Identity, MAGIC, Refusal, VERSION};
 use super::vectored::FrameWriter;
-use crate::member::Member;
+use crate::member::{Member, is_quorum};
 use crate::metrics::Metrics;
 use crate::protocol::entry_codec::{CodecError, Reader, put_member, take_member};
 use crate::protocol::entry_pool::EntryPool;
@@ -31,7 +32,7 @@ pub struct Roster {
     pub member_id: u64,
     /// All members, ascending by id, those that have run under the names they
     /// published, the others without one; empty while the member that answered has
-    /// not heard of the others itself.
+    /// not heard of the others itself, and once it has stopped.
     pub members: Vec<Member>,
     /// Members that were removed, ascending by id.
     pub removed: Vec<u64>,
@@ -41,30 +42,27 @@ pub struct Roster {
 }
 
 /// Why a peer did not tell its members.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct RosterError {
     text: String,
-    is_tls: bool,
+    io: Option<Arc<io::Error>>,
 }
 
 impl RosterError {
-    /// Whether a process listens at the URL, but the TLS handshake with it failed.
-    pub fn is_tls(&self) -> bool {
-        self.is_tls
+    /// The transport's error, if that was the cause.
+    pub fn io(&self) -> Option<&io::Error> {
+        self.io.as_deref()
     }
 
     fn new(text: String) -> Self {
-        Self {
-            text,
-            is_tls: false,
-        }
+        Self { text, io: None }
     }
 
-    fn of_io(error: &io::Error) -> Self {
+    fn of_io(error: io::Error) -> Self {
         Self {
             text: error.to_string(),
-            is_tls: error.kind() == io::ErrorKind::InvalidData,
+            io: Some(error.into()),
         }
     }
 }
@@ -99,7 +97,7 @@ pub(super) async fn ask_once(
     let failed = |error: &dyn std::fmt::Display| RosterError::new(error.to_string());
     let connection = timeout_at(deadline, transport.connect(url)).await;
     let connection = connection.map_err(|_| late())?;
-    let connection = connection.map_err(|error| RosterError::of_io(&error))?;
+    let connection = connection.map_err(RosterError::of_io)?;
     let metrics = Metrics::shared();
     let pool = EntryPool::new(Arc::clone(&metrics));
     let mut reader = FrameReader::new(connection.reader, pool);
@@ -114,9 +112,9 @@ pub(super) async fn ask_once(
         Err(_) if speaks_http(&mut reader, &mut writer, limit).await => Err(FrameError::Http),
         Err(_) => return Err(late()),
     };
-    let frame = frame.map_err(|error| match &error {
+    let frame = frame.map_err(|error| match error {
         FrameError::Io(error) => RosterError::of_io(error),
-        _ => failed(&error),
+        error => failed(&error),
     })?;
     match frame.kind {
         kind if kind == expected => Ok(frame),
@@ -166,6 +164,18 @@ impl Roster {
     /// Whether the member that answered lists only itself.
     pub fn is_alone(&self) -> bool {
         matches!(&self.members[..], [only] if only.id == self.member_id)
+    }
+
+    /// Whether `ids` may be a quorum of the members. One that was added but has never started is
+    /// listed like a voter, and has no vote yet.
+    pub fn may_have_quorum(&self, ids: &BTreeSet<u64>) -> bool {
+        let started = Vec::from_iter(
+            self.members
+                .iter()
+                .filter(|it| !it.name.is_empty())
+                .cloned(),
+        );
+        is_quorum(&self.members, ids) || is_quorum(&started, ids)
     }
 
     /// Whether a member is gone for good. That it is not listed does not say so: who

@@ -8,9 +8,10 @@
 use std::sync::Arc;
 
 use quoin_base::{blocking, config::ServerConfig, error_chain::error_chain};
-use quoin_offline::{identity::Ids, set_aside_in};
-use quoin_raft::{LogStore, Member};
+use quoin_offline::identity::Ids;
+use quoin_raft::{LogStore, Origin};
 
+use super::managed::{Directory, cleanup};
 use super::running_quorum::{RunningQuorum, Survey, Survivor};
 use super::{
     halt::Halt, identity::Identity, start_error::StartError, stores::Stores, witness::texts,
@@ -19,13 +20,13 @@ use crate::peer::PeerNetwork;
 
 /// Refuses a directory whose only data is set aside. The start would bootstrap an empty member.
 pub(super) fn check_has_member(config: &ServerConfig) -> Result<(), StartError> {
-    match set_aside_in(&config.data_directory).first() {
-        Some(path) if Ids::read(&config.member_directory())?.is_none() => {
+    match Directory::of(config).all_set_aside().first() {
+        Some(source) if Ids::read(&config.member_directory())?.is_none() => {
             Err(StartError::NotForced {
                 reason: format!(
-                    "this directory has no member, only the data of a removed one; make a new \
-                     cluster of that with `quoinctl recover --apply {}`",
-                    path.display()
+                    "this directory has no member, only the data of a removed one; read that with \
+                     `{}`, and make a new cluster of it with --apply (docs/recovery.md)",
+                    cleanup::plan_command(config, source)
                 ),
             })
         }
@@ -72,6 +73,7 @@ pub(super) async fn force(
     log_store: &LogStore,
     stores: &Stores,
     network: &PeerNetwork,
+    origin: &Origin,
 ) -> Result<Vec<u64>, StartError> {
     let failed = |error: quoin_raft::Error| StartError::NotForced {
         reason: error.to_string(),
@@ -88,20 +90,25 @@ pub(super) async fn force(
         transport: &transport,
         timeout: config.election_timeout,
         cluster_id: identity.cluster_id,
+        origin,
     };
     let is_listed = own.iter().any(|url| listed.contains(url));
     // This process accepts no connection yet, so an answer is another one's.
     let is_copy = !is_listed && survey.is_answered(&listed).await;
     let survivor = Survivor {
+        id,
         members: &members,
         contacts: &identity.contacts,
         // A script that forces the member on temporary ports then starts it at its listed URLs.
         urls: &[&own[..], if is_copy { &[] } else { &listed }].concat(),
-        is_in_place: is_listed,
+        is_copy,
     };
     if let Some(quorum) = survey.find_quorum(&survivor).await {
-        let is_apart = is_copy || Halt::of(config).is_marked();
-        return Err(refusal(&quorum, &members, is_apart));
+        let can_rejoin = !is_copy
+            && !Halt::of(config).is_marked()
+            && members.iter().any(|it| quorum.ids.contains(&it.id))
+            && !quorum.ids.iter().any(|id| stores.cluster.is_removed(*id));
+        return Err(refusal(&quorum, can_rejoin, !is_listed && !is_copy));
     }
     let removed = leave_alone(identity, log_store, stores)?;
     if is_copy {
@@ -123,23 +130,30 @@ pub(super) async fn force(
     Ok(removed)
 }
 
-/// A directory that `is_apart` from the quorum, or that lists none of it, cannot just rejoin it.
-fn refusal(quorum: &RunningQuorum, members: &[Member], is_apart: bool) -> StartError {
+/// A member that `is_elsewhere` has other peer URLs in its flags than the quorum dials for it.
+fn refusal(quorum: &RunningQuorum, can_rejoin: bool, is_elsewhere: bool) -> StartError {
     let ids = Vec::from_iter(quorum.ids.iter().map(|id| format!("{id:x}")));
-    let is_known = members.iter().any(|it| quorum.ids.contains(&it.id));
-    let advice = match &quorum.tls_error {
-        Some(error) => format!("correct the certificates ({error}), and omit the flag"),
-        None if is_known && !is_apart => "start this one without the flag".to_owned(),
-        None => "do not start this directory at a URL that they dial, with or without the flag; \
-                 move it aside, and replace the member"
-            .to_owned(),
+    let tls = quorum.tls_error.as_ref();
+    let tls =
+        tls.map(|error| format!(" TLS with them fails, so correct the certificates ({error})."));
+    let advice = match can_rejoin {
+        true => "start the member with its usual flags, and without this one",
+        false => {
+            "do not start this directory at a URL that they dial, with or without the flag; move \
+             it aside, and replace the member"
+        }
+    };
+    let copy = match is_elsewhere {
+        true => "start its original first, or use",
+        false => "use",
     };
     StartError::NotForced {
         reason: format!(
-            "members {} run as a quorum, and may have later writes. To keep their data, {advice}. \
-             To go on from this data instead, stop them first. For a copy of it, use `quoinctl \
-             recover`",
-            ids.join(", ")
+            "members {} run as a quorum, and may have later writes.{} To keep their data, \
+             {advice}. To go on from this data instead, stop them first. For a copy of it, {copy} \
+             `quoinctl recover`",
+            ids.join(", "),
+            tls.unwrap_or_default()
         ),
     }
 }

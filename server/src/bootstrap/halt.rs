@@ -51,8 +51,7 @@ impl Halt {
         // A crash may have come between the two writes, or the operator has deleted the marker.
         let aligned = set_halted(&self.member_directory, is_halted);
         if !is_halted {
-            aligned?;
-            return self.check_removal();
+            return Ok(aligned?);
         }
         let mut text = String::new();
         let file = File::open(&self.path);
@@ -78,17 +77,32 @@ impl Halt {
         Ok(set_halted(&self.member_directory, false)?)
     }
 
-    /// Marks a removal that is not in the member's state. A managed member sets its data aside.
-    pub(super) async fn record_removal(self) {
+    /// Marks a removal that is not in the member's state, and of which it has learnt in `term`. A
+    /// managed member sets its data aside instead.
+    pub(super) async fn record_removal(self, term: u64) {
         if !self.is_managed {
             self.explain_removal();
-            let written = blocking::spawn(move || atomic_file::write(&self.removal_path(), b""));
-            log_unmarked(written.await.map_err(io::Error::from).flatten());
+            let write =
+                move || atomic_file::write(&self.removal_path(), term.to_string().as_bytes());
+            log_unmarked(
+                blocking::spawn(write)
+                    .await
+                    .map_err(io::Error::from)
+                    .flatten(),
+            );
         }
     }
 
-    fn check_removal(&self) -> Result<(), StartError> {
-        if !self.removal_path().exists() {
+    /// Refuses a member with that mark, unless `log_term`, that of its last entry, is a later one.
+    /// An older release, which ignores the mark, has then run or forced the member.
+    pub(super) fn check_removal(&self, log_term: u64) -> Result<(), StartError> {
+        let text = match File::open(self.removal_path()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            file => file.and_then(|file| io::read_to_string(file.take(TEXT_BYTES_MAX))),
+        };
+        if text.is_ok_and(|it| it.parse().is_ok_and(|term: u64| term < log_term)) {
+            // A mark that stays is skipped again at the next start.
+            let _ = atomic_file::remove(&self.removal_path());
             return Ok(());
         }
         self.explain_removal();

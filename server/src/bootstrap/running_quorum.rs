@@ -8,7 +8,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::future::join_all;
 use quoin_raft::transport::{Transport, callers_during};
-use quoin_raft::{Member, Roster, ask_roster};
+use quoin_raft::{Member, Origin, Roster, RosterError, ask_roster, is_quorum};
+use quoin_tls::{Cause, HandshakeError};
 
 /// The members that this one knows, and then those that they know.
 const ROUNDS_COUNT: usize = 2;
@@ -22,18 +23,21 @@ pub(super) struct Survey<'a> {
     /// The election timeout.
     pub(super) timeout: Duration,
     pub(super) cluster_id: u64,
+    /// Members of another origin obey no removal.
+    pub(super) origin: &'a Origin,
 }
 
 /// The member that is to be forced.
 pub(super) struct Survivor<'a> {
+    pub(super) id: u64,
     /// Its newest membership, which may be from before the cluster grew.
     pub(super) members: &'a [Member],
     /// The other peer URLs of `--initial-cluster`.
     pub(super) contacts: &'a [String],
     /// The peer URLs at which it will answer.
     pub(super) urls: &'a [String],
-    /// Its flags have a URL that `members` has for it.
-    pub(super) is_in_place: bool,
+    /// Its original runs, so it answers only at the URLs of its flags.
+    pub(super) is_copy: bool,
 }
 
 /// A quorum that would exit.
@@ -53,20 +57,25 @@ struct Answers {
 }
 
 impl Survey<'_> {
-    /// Whether a member of this cluster answers at one of `urls`.
+    /// Whether a member of this cluster, or a process with other certificates, is at one of `urls`.
     pub(super) async fn is_answered(&self, urls: &[String]) -> bool {
         let mut answers = Answers::default();
         self.ask(urls.iter(), &mut answers).await;
-        !answers.rosters.is_empty()
+        !answers.rosters.is_empty() || !answers.untrusted.is_empty()
     }
 
     /// `None` if no membership that has the survivor's URLs is known to have a quorum without it.
     pub(super) async fn find_quorum(&self, survivor: &Survivor<'_>) -> Option<RunningQuorum> {
-        // Fewer than three members have no quorum without the survivor.
-        let may_be_called = survivor.members.len() > 2;
+        let others = survivor
+            .members
+            .iter()
+            .map(|it| it.id)
+            .filter(|id| *id != survivor.id);
+        let may_be_called = is_quorum(survivor.members, &others.collect());
         let listening = self.timeout * LISTENING_TIMEOUTS * u32::from(may_be_called);
         let asked = async { tokio::join!(self.ask_all(survivor), tokio::time::sleep(listening)).0 };
-        let (answers, mut ids) = callers_during(self.transport, self.cluster_id, asked).await;
+        let (answers, mut ids) =
+            callers_during(self.transport, self.cluster_id, self.origin.clone(), asked).await;
 
         // A lone member dials nobody, and a forced copy's flags may name its original's peers.
         let dials_survivor = |roster: &&Roster| {
@@ -76,8 +85,8 @@ impl Survey<'_> {
         let affected = Vec::from_iter(answers.rosters.iter().filter(dials_survivor));
         ids.extend(affected.iter().map(|it| it.member_id));
         let mut tls_error = None;
-        // A copy elsewhere may have certificates of its own.
-        for (url, error) in answers.untrusted.iter().filter(|_| survivor.is_in_place) {
+        // A copy may have certificates of its own.
+        for (url, error) in answers.untrusted.iter().filter(|_| !survivor.is_copy) {
             if let Some(member) = survivor
                 .members
                 .iter()
@@ -87,11 +96,8 @@ impl Survey<'_> {
                 tls_error = Some(format!("{url}: {error}"));
             }
         }
-        let mut memberships = affected
-            .iter()
-            .map(|it| &it.members[..])
-            .chain([survivor.members]);
-        let is_running = memberships.any(|members| quoin_raft::is_quorum(members, &ids));
+        let is_running =
+            is_quorum(survivor.members, &ids) || affected.iter().any(|it| it.may_have_quorum(&ids));
         is_running.then_some(RunningQuorum { ids, tls_error })
     }
 
@@ -113,10 +119,23 @@ impl Survey<'_> {
         let ask = async |url: String| (ask_roster(self.transport, &url, self.timeout).await, url);
         for (answer, url) in join_all(urls.cloned().map(ask)).await {
             match answer {
-                Ok(roster) if roster.cluster_id == self.cluster_id => answers.rosters.push(roster),
-                Err(error) if error.is_tls() => answers.untrusted.push((url, error.to_string())),
+                Ok(roster)
+                    if roster.cluster_id == self.cluster_id
+                        && !self.origin.conflicts_with(roster.origin) =>
+                {
+                    answers.rosters.push(roster)
+                }
+                Err(error) if is_distrust(&error) => {
+                    answers.untrusted.push((url, error.to_string()))
+                }
                 _ => {}
             }
         }
     }
+}
+
+/// Whether one side has rejected the other's TLS. A waiting member and a proxy only close.
+fn is_distrust(error: &RosterError) -> bool {
+    let failure = error.io().and_then(|error| HandshakeError::find(error));
+    failure.is_some_and(|it| !matches!(it.cause, Cause::Closed | Cause::Timeout))
 }

@@ -182,12 +182,22 @@ async fn open_and_start(
     if stores.cluster.is_removed(identity.member_id) {
         return Err(StartError::Removed);
     }
+    if !config.force_new_cluster {
+        Halt::of(&config).check_removal(log_store.last().map_or(0, |last| last.term))?;
+    }
     raft_config.stands = !stores.quarantine.is_active();
     mixed_up::check(&config, &identity, &stores)?;
     raft_config.origin = open_origin(&config, &stores.backend.recovered(), log_store.last())?;
     if config.force_new_cluster && !log_store.is_new() {
-        raft_config.refused_members =
-            forced::force(&config, &identity, &log_store, &stores, &network).await?;
+        raft_config.refused_members = forced::force(
+            &config,
+            &identity,
+            &log_store,
+            &stores,
+            &network,
+            &raft_config.origin,
+        )
+        .await?;
         if forced::should_bump(&config, &stores) {
             forced::bump(&config, log_store, stores).await?;
             (log_store, stores) =
@@ -489,8 +499,10 @@ impl Server {
             };
             match reason {
                 quoin_raft::StopReason::Removed => {
-                    if !cluster.is_removed(member_id) {
-                        halt.record_removal().await;
+                    // A member that has never served has no history to keep out. It may be new,
+                    // and have the id of an old one.
+                    if cluster.published_name(member_id).is_some() {
+                        halt.record_removal(node.status().term).await;
                     }
                     MemberEnd::Removed
                 }

@@ -86,18 +86,25 @@ pub(crate) async fn run(
     }
 }
 
-/// Logs where the data is, and the command that reads it.
-pub(crate) fn warn_of(config: &ServerConfig, source: &Source) {
-    let path = source.data_directory.display();
-    let mut command = format!("quoinctl recover --plan {path}");
-    command.extend(
-        source
-            .wal_directory
-            .iter()
-            .map(|it| format!("={}", it.display())),
+/// The command that reads `source`.
+pub(crate) fn plan_command(config: &ServerConfig, source: &Source) -> String {
+    let mut command = format!(
+        "quoinctl recover --plan {}",
+        source.data_directory.display()
     );
+    let log = source.wal_directory.iter();
+    command.extend(log.map(|it| format!("={}", it.display())));
     let key_file = config.encryption_key_file.iter();
     command.extend(key_file.map(|it| format!(" --encryption-key-file={}", it.display())));
+    command
+}
+
+/// Logs where the data is, and the command that reads it.
+pub(crate) fn warn_of(config: &ServerConfig, source: &Source) {
+    let (path, command) = (
+        source.data_directory.display(),
+        plan_command(config, source),
+    );
     tracing::warn!(
         %path,
         command,
