@@ -669,9 +669,9 @@ pub struct AncestryResponse {
     /// The id of the timeline that the cluster has last begun in an archive; empty if it has begun none.
     #[prost(string, tag = "3")]
     pub timeline: ::prost::alloc::string::String,
-    /// The id of the timeline from which the cluster was restored or recovered; empty if that is unknown.
-    #[prost(string, tag = "4")]
-    pub source_timeline: ::prost::alloc::string::String,
+    /// The id of the timeline from which the cluster was restored or recovered, and then those of earlier sources, as far as they are known.
+    #[prost(string, repeated, tag = "4")]
+    pub source_timelines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -145,13 +145,49 @@ async fn a_leader_that_applied_a_role_late_archives_it_under_its_true_time() {
 }
 
 #[tokio::test]
-async fn a_clock_that_is_slow_after_a_restore_gives_no_later_state_for_an_earlier_time() {
+async fn a_clock_that_is_slow_after_a_restore_to_the_past_gives_no_later_state() {
+    let mut site = Site::prepare(Options::new(1).interposed());
+    shift_clock(&site, -60);
+    site.cluster.start_all().unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    site.write(&["put a old"]).await;
+    shift_clock(&site, 0);
+    site.write(&["put a before"]).await;
+    let time = last_time(&site);
+    site.write(&["put a mistake"]).await;
+    shift_clock(&site, -10);
+    site.restore(&format!("--to=2 {BUMP} --take-over")).await;
+    site.write(&["put a after"]).await;
+    let revert = format!("revert a --archive=archive --yes --to={time}");
+    site.says(&revert, 1, "choose with --timeline");
+}
+
+#[tokio::test]
+async fn a_clock_that_was_once_a_year_ahead_does_not_hide_the_end_of_the_archive() {
+    let mut site = Site::start(Options::new(1).interposed()).await;
+    shift_clock(&site, 365 * 24 * 60);
+    site.write(&["put a ahead"]).await;
+    shift_clock(&site, 0);
+    site.write(&["put a corrected"]).await;
+    for _parent_and_child in 0..2 {
+        assert_eq!(
+            site.json("archive extract archive a.db --to=0s")["after_end"],
+            true
+        );
+        site.restore(&format!("{BUMP} --take-over")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_clock_that_is_slow_after_restores_gives_no_later_state_for_an_earlier_time() {
     let mut site = Site::start(Options::new(1).interposed()).await;
     site.write(&["put a before"]).await;
     let time = last_time(&site);
     shift_clock(&site, -10);
-    site.restore(&format!("{BUMP} --take-over")).await;
-    site.write(&["put a after"]).await;
+    for _ in 0..2 {
+        site.restore(&format!("{BUMP} --take-over")).await;
+        site.write(&["put a after"]).await;
+    }
     let revert = format!("revert a --archive=archive --yes --to={time}");
     site.says(&revert, 1, "clock went back");
     shift_clock(&site, 0);

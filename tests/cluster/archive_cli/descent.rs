@@ -8,7 +8,7 @@ use quoin_tests::{moving, wait};
 
 use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, MANAGED, production, start_and_write};
-use crate::support::{get, put};
+use crate::support::{get, put, revision};
 use crate::wrong_data::copy;
 
 /// Skips the revisions of a drill that has restored itself.
@@ -297,12 +297,28 @@ async fn a_complete_recovery_does_not_take_a_clones_later_writes_for_its_past() 
 async fn a_promoted_standby_descends_from_its_source() {
     let mut site = production().await;
     site.restore(&format!("{BUMP} --take-over")).await;
-    site.write(&["put who source"]).await;
-    let time = last_time(&site);
-    let options = Options::new(1).flags(&site.flags);
-    let standby = moving::start_follower(options, &site.cluster.urls())
+    // The standby begins its timeline under another URL, before the write that is asked for.
+    let other = tempfile::tempdir().unwrap();
+    let mut standby = Cluster::prepare(moving::following(
+        Options::new(1).flags(&site.flags),
+        &site.cluster.urls(),
+    ))
+    .unwrap();
+    standby
+        .set_flags(
+            0,
+            &[&format!("--archive=file://{}", other.path().display())],
+        )
+        .unwrap();
+    standby.start_all().unwrap();
+    moving::wait_phase(&standby, MovePhase::Following)
         .await
         .unwrap();
+    wait_gauge(&standby, "bases_total", |it| it > 0).await;
+    site.write(&["put who source"]).await;
+    let time = last_time(&site);
+    let revision = revision(&site.cluster, 0).await;
+    wait_gauge(&standby, "revision", |it| it >= revision).await;
     site.cluster.kill_all().unwrap();
     let promote = MoveRequest {
         force: true,
@@ -310,7 +326,9 @@ async fn a_promoted_standby_descends_from_its_source() {
     };
     moving::complete(&standby, 0, promote).await.unwrap();
     moving::wait_phase(&standby, MovePhase::Open).await.unwrap();
-    put(&standby, 0, "who", "mistake").await;
+    standby.terminate(0).await.unwrap();
+    standby.set_flags(0, &[]).unwrap();
+    start_and_write(&mut standby, "mistake").await;
     let has_parent = || {
         let all = &site.json("archive list archive")["timelines"];
         all[2]["parent"]["timeline"] == all[1]["timeline"]
@@ -324,4 +342,50 @@ async fn a_promoted_standby_descends_from_its_source() {
         0,
     );
     assert_eq!(get(&standby, 0, "who").await.unwrap(), "source");
+}
+
+#[tokio::test]
+async fn the_past_survives_a_restore_through_a_cluster_with_another_archive() {
+    let mut site = production().await;
+    site.restore(&format!("{BUMP} --take-over")).await;
+    site.write(&["put who second"]).await;
+    let time = last_time(&site);
+    let other = tempfile::tempdir().unwrap();
+    let url = format!("--archive=file://{}", other.path().display());
+    site.cluster.set_flags(0, &[&url]).unwrap();
+    site.restore(BUMP).await;
+    site.run("snapshot save scratch.db", 0);
+
+    site.cluster.kill_all().unwrap();
+    fs::remove_dir_all(&site.cluster.member(0).unwrap().data).unwrap();
+    site.cluster.set_flags(0, &[]).unwrap();
+    let member = site.cluster.founding_flags(0).unwrap().join(" ");
+    site.run(&format!("snapshot restore scratch.db {member} {BUMP}"), 0);
+    start_and_write(&mut site.cluster, "new").await;
+    site.run(
+        &format!("revert who --archive=archive --yes --to={time}"),
+        0,
+    );
+    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "second");
+}
+
+#[tokio::test]
+async fn a_forced_cluster_records_its_parent_again_and_not_its_older_source() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.restore(&format!("{BUMP} --take-over")).await;
+    site.cluster.terminate(0).await.unwrap();
+    site.cluster.set_flags(0, &["--force-new-cluster"]).unwrap();
+    start_and_write(&mut site.cluster, "forced").await;
+    let ids = site
+        .wait_roles(&["former owner", "former owner", "owner"])
+        .await;
+    let record = site.path(&format!("archive/{}/parent.json", ids[2]));
+    fs::remove_file(&record).unwrap();
+    wait::until_true("the parent", wait::DEADLINE, || record.exists())
+        .await
+        .unwrap();
+    assert_eq!(
+        site.json("archive list archive")["timelines"][2]["parent"]["timeline"],
+        ids[1]
+    );
 }

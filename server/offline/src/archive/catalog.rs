@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use quoin_archive::{
     Cause, Error, Head, Object, Outlived, Owner, Parent, Storage, Timeline, Unusable, chain,
 };
-use quoin_base::error_chain::error_chain;
+use quoin_base::{error_chain::error_chain, wall_time::ERROR_MAX};
 use quoin_failpoint::planted;
 use quoin_store::mvcc::change_set::Position;
 use quoin_store::mvcc::lineage::{Ancestry, Lineage};
@@ -39,7 +39,7 @@ pub struct Catalog {
     pub is_disputed: bool,
     /// Its cluster left it after this position, so later ones are a clone's or were rolled back.
     pub forked_after: Option<Position>,
-    /// Its parent had reached their shared state at this time, long after this timeline began.
+    /// An ancestor stamped data that this timeline began with at this time, long after it began.
     pub overtaken_time: Option<i64>,
     /// The relation to `parent`, if there is one.
     pub(super) link: Link,
@@ -205,7 +205,7 @@ impl Catalog {
     }
 
     /// Whether this timeline's cluster was the owner, and alive, after the timeline `id` began.
-    pub(super) fn has_seen(&self, id: &str) -> bool {
+    pub fn has_seen(&self, id: &str) -> bool {
         self.outlived.contains_key(id)
     }
 
@@ -230,6 +230,12 @@ impl Catalog {
     /// Whether a restore, a recovery or a promotion is recorded as this timeline's beginning.
     pub fn has_source(&self) -> bool {
         self.link != Link::Continued
+    }
+
+    /// The objects without those of a clock that was unset, compared with `time`.
+    pub fn objects_near(&self, time: i64) -> impl Iterator<Item = &Object> {
+        self.objects()
+            .filter(move |it| it.time <= time.saturating_add(ERROR_MAX))
     }
 
     /// The cluster's revision when it began the timeline; 0 without the head.

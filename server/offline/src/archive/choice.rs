@@ -44,7 +44,9 @@ pub fn choose(
         catalogs.retain(|catalog| may_have(catalog, target));
     }
     if catalogs.iter().any(|it| has_passed_on(it, target)) {
-        catalogs.retain(|it| !it.is_disputed);
+        // A standby's timeline may have begun early, but under another URL.
+        let is_usable = |it: &Catalog| reaches_back_to(it, target) || has_passed_on(it, target);
+        catalogs.retain(|it| !it.is_disputed && is_usable(it));
     }
     let mut ids = Vec::from_iter(catalogs.iter().map(|it| it.timeline.id().to_owned()));
     // Up to its fork, a rival has nothing but its parent's history.
@@ -72,7 +74,11 @@ pub fn choose(
         // The operator has preferred `last` to the other branch.
         _ if older.forked_after.is_some() && may_have(&last, target) => true,
         Target::Time(time) => {
-            older.objects().max().is_none_or(|it| it.time <= time) || !may_have(older, target)
+            older
+                .objects_near(time)
+                .max()
+                .is_none_or(|it| it.time <= time)
+                || !may_have(older, target)
         }
         Target::Revision(_) | Target::Position(_) => last.first_revision() >= older.end().revision,
     };
@@ -95,6 +101,17 @@ fn has_passed_on(ancestor: &Catalog, target: Target) -> bool {
         Target::Position(position) => position <= end,
         Target::Time(time) => ancestor.objects().any(|it| it.time >= time && it.to <= end),
     })
+}
+
+/// Whether `catalog` has a base at or before `target`.
+pub fn reaches_back_to(catalog: &Catalog, target: Target) -> bool {
+    match target {
+        Target::Latest => true,
+        Target::Revision(revision) | Target::Position(Position { revision, .. }) => {
+            catalog.bases.iter().any(|it| it.to.revision <= revision)
+        }
+        Target::Time(time) => catalog.objects().any(|it| it.time <= time),
+    }
 }
 
 /// Whether `copy` may have been production at the time `target`: it began after the last sign of

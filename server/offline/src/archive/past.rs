@@ -10,7 +10,7 @@ use std::{cell::RefCell, io, ops::ControlFlow};
 
 use bytes::Bytes;
 use quoin_base::revision::Revision;
-use quoin_store::etcd_file::{EtcdFile, Image, ImportError, Provenance, VisitRecord};
+use quoin_store::etcd_file::{EtcdFile, ExportError, Image, ImportError, Provenance, VisitRecord};
 use quoin_store::mvcc::change_set::{Effect, Position};
 use quoin_store::mvcc::record;
 
@@ -121,8 +121,10 @@ impl<'a> Past<'a> {
         let provenance = Provenance {
             timeline: self.reader.timeline.id().to_owned(),
             position: self.route.end,
-            is_complete: false,
+            ..Provenance::default()
         };
+        let source = Provenance::of_file(&self.base).map_err(ExportError::from)?;
+        let provenance = source.iter().fold(provenance, Provenance::after);
         let saved = self.image.save(&provenance, &kept_records, out);
         passes.into_inner().2?;
         Ok(saved?)

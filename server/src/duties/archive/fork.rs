@@ -57,6 +57,10 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
     member.check_releases()?;
     let id = Timeline::new_id(archive.now());
     let timeline = open(&id);
+    let parent = match &beginning {
+        Beginning::First => None,
+        Beginning::Sequel(parent) | Beginning::Fork(parent) => Some(parent.clone()),
+    };
     worker
         .run(move |worker| ownership::announce(&worker, &timeline, &beginning))
         .await?;
@@ -65,6 +69,8 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
         .await?;
     worker.requests.lock().has_begun = true;
     archive.must_branch.store(false, Ordering::Relaxed);
+    // Without this note the parent is still in the archive, but could not be written again.
+    let _ = member.publish(&id, &parent).await;
     match mark.timeline.as_str() {
         "" => tracing::info!(timeline = id, "began a timeline in the archive"),
         old => tracing::warn!(

@@ -65,6 +65,11 @@ impl Note for Retention {
     const SLOT: u64 = 3;
 }
 
+/// The cluster's timeline before this one.
+impl Note for Option<quoin_archive::Parent> {
+    const SLOT: u64 = 4;
+}
+
 impl Standing {
     pub(super) fn is_owner(self) -> bool {
         matches!(self, Self::Owner | Self::Shared)

@@ -7,6 +7,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use quoin_archive::{Heir, Owner, Parent, Source, Storage, Timeline};
 use quoin_offline::archive::{Catalog, owner_of};
+use quoin_store::etcd_file::Provenance;
 use tokio::time::sleep;
 
 use super::{error::Error, notes::Standing, source, worker::Worker};
@@ -115,7 +116,7 @@ async fn look(
             let (storage, id) = (&worker.archive.target.storage, timeline.id());
             let recorded = Owner::read(&**storage)?;
             let mut owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
-            source::record(&worker, &timeline, &owner)?;
+            source::restore(&worker, &timeline, &owner)?;
             settle(&mut owner, storage, id, worker.member.cluster_id)?;
             let is_owner = owner.timeline() == Some(id) && owner.contested_by.is_none();
             // Before the claim, so that the former owner's copies never count as successors.
@@ -204,8 +205,9 @@ pub(super) fn announce(
                     parent: heir.parent.clone(),
                     is_complete: false,
                 })?;
+            } else if let Some(made_from) = Provenance::of_state(&member.backend.read()) {
+                source::record(worker, timeline, &made_from)?;
             }
-            source::record(worker, timeline, &owner)?;
         }
         Beginning::Sequel(parent) | Beginning::Fork(parent) => {
             let has_claim = owner.contested_by.is_none()

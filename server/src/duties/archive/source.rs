@@ -1,4 +1,4 @@
-//! The leader records the timeline from which its cluster has its data (`quoin_archive::Source`).
+//! The leader records the timeline from which its cluster has its data.
 //!
 //! The cluster keeps that knowledge, so the leader writes it again whenever the record is missing:
 //! after a change of the URL, a late mount, or damage.
@@ -10,37 +10,55 @@ use quoin_store::mvcc::change_set::Position;
 use super::{error::Error, worker::Worker};
 
 /// Does nothing if `timeline` has a parent, or if the cluster knows none. Blocks.
-pub(super) fn record(worker: &Worker, timeline: &Timeline, owner: &Owner) -> Result<(), Error> {
+pub(super) fn restore(worker: &Worker, timeline: &Timeline, owner: &Owner) -> Result<(), Error> {
     let member = &worker.member;
-    let (made_from, moving) = (
-        Provenance::source_of(&member.backend.read()),
-        member.moving.mark(),
-    );
+    let earlier: Option<Parent> = member.note(timeline.id());
+    let made_from = Provenance::source_of(&member.backend.read());
+    let moving = member.moving.mark();
     let was_standby = moving.cuts_count > 0 && !moving.is_of_etcd();
-    if made_from.is_none() && !was_standby
+    if earlier.is_none() && made_from.is_none() && !was_standby
         || timeline.source()?.is_some()
         || timeline.parent()?.is_some()
     {
         return Ok(());
     }
-    let source = match made_from {
-        Some(made_from) => Some(Source {
-            parent: Parent::up_to(&made_from.timeline, made_from.position),
-            is_complete: made_from.is_complete,
-        }),
-        None => followed(worker, owner, moving.source.cluster_id, moving.cut_revision)?,
-    };
-    Ok(source.map_or(Ok(()), |it| timeline.write_source(&it))?)
+    match (earlier, made_from) {
+        (Some(parent), _) => Ok(timeline.write_parent(&parent)?),
+        (None, Some(made_from)) => record(worker, timeline, &made_from),
+        (None, None) => {
+            // After a switch and back, a later owner has its data from this timeline.
+            let before = owner.line.split(|id| id == timeline.id()).next();
+            let (cluster_id, revision) = (moving.source.cluster_id, moving.cut_revision);
+            let source = followed(worker, before.unwrap_or_default(), cluster_id, revision)?;
+            Ok(source.map_or(Ok(()), |it| timeline.write_source(&it))?)
+        }
+    }
 }
 
-/// The last owner in which the cluster `cluster_id` can have reached `revision`. Blocks.
+/// Records the nearest ancestor that this archive has, or else the nearest. The data may have
+/// passed through a cluster with another URL. Blocks.
+pub(super) fn record(
+    worker: &Worker,
+    timeline: &Timeline,
+    made_from: &Provenance,
+) -> Result<(), Error> {
+    let listed = Timeline::all(&worker.archive.target.storage)?;
+    let is_here = |it: &&Provenance| listed.iter().any(|other| other.id() == it.timeline);
+    let nearest = made_from.line().find(is_here).unwrap_or(made_from);
+    Ok(timeline.write_source(&Source {
+        parent: Parent::up_to(&nearest.timeline, nearest.position),
+        is_complete: nearest.is_complete,
+    })?)
+}
+
+/// The last of `owners` in which the cluster `cluster_id` can have reached `revision`. Blocks.
 fn followed(
     worker: &Worker,
-    owner: &Owner,
+    owners: &[String],
     cluster_id: u64,
     revision: i64,
 ) -> Result<Option<Source>, Error> {
-    for id in owner.line.iter().rev() {
+    for id in owners.iter().rev() {
         let head = Timeline::new(worker.archive.target.storage.clone(), id).head()?;
         if head.is_some_and(|it| it.cluster_id == cluster_id && it.first_revision <= revision) {
             return Ok(Some(Source {

@@ -37,7 +37,11 @@ impl ancestry_server::Ancestry for AncestryService {
             header: Some(context.header.with_revision(view.revision())),
             relation: relation.into(),
             timeline: ArchiveMark::read(view.backend(), context.header.cluster_id).timeline,
-            source_timeline: source.map(|it| it.timeline).unwrap_or_default(),
+            source_timelines: source
+                .iter()
+                .flat_map(Provenance::line)
+                .map(|it| it.timeline.clone())
+                .collect(),
         }))
     }
 }

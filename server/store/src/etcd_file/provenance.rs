@@ -12,8 +12,10 @@ use crate::backend::{self, ARCHIVE_ROW, SOURCE_ROW, Staging, Table};
 use crate::bbolt::{Builder, WriteError};
 use crate::mvcc::change_set::Position;
 
+/// The timelines that a provenance names before its own.
+const EARLIER_MAX: usize = 8;
 /// A timeline's id has 29 bytes, and a position at most 24.
-const BYTES_MAX: usize = 128;
+const BYTES_MAX: usize = 1024;
 
 /// A state has the history of `timeline` at least up to `position`. Those two fields have the
 /// numbers of the archive's mark, so a mark decodes as the provenance of its state.
@@ -28,6 +30,9 @@ pub struct Provenance {
     /// The state had all writes of its history, so any later object of the timeline is a clone's.
     #[prost(bool, tag = "100")]
     pub is_complete: bool,
+    /// The timelines that `timeline`'s cluster was made from, nearest first. Their lists are empty.
+    #[prost(message, repeated, tag = "101")]
+    pub earlier: Vec<Self>,
 }
 
 impl Provenance {
@@ -36,7 +41,30 @@ impl Provenance {
         let own = view
             .row(Table::Meta, ARCHIVE_ROW)
             .and_then(|it| Self::of_row(&it));
-        own.or_else(|| Self::source_of(view))
+        match (own, Self::source_of(view)) {
+            // A recovery has copied the mark of its source.
+            (Some(own), Some(source)) if own.timeline != source.timeline => {
+                Some(own.after(&source))
+            }
+            (own, source) => source.or(own),
+        }
+    }
+
+    /// This timeline, as one whose cluster was made from `source`.
+    #[must_use]
+    pub fn after(mut self, source: &Self) -> Self {
+        let others = source.line().filter(|it| it.timeline != self.timeline);
+        let flat = others.take(EARLIER_MAX).map(|it| Self {
+            earlier: Vec::new(),
+            ..it.clone()
+        });
+        self.earlier = flat.collect();
+        self
+    }
+
+    /// This timeline, and then the earlier ones.
+    pub fn line(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(&self.earlier)
     }
 
     /// The timeline from which the state's cluster was restored or recovered.
@@ -50,7 +78,10 @@ impl Provenance {
     }
 
     /// `None` for the files of etcd, of releases before 0.8.1, and of a cluster without an archive.
-    pub(super) fn of_file(file: &EtcdFile) -> Result<Option<Self>, ImportError> {
+    ///
+    /// # Errors
+    /// The file is damaged.
+    pub fn of_file(file: &EtcdFile) -> Result<Option<Self>, ImportError> {
         let mut found = None;
         file.for_each(file.needed("meta")?, &mut |key, value| {
             if key == PROVENANCE && value.len() <= BYTES_MAX {

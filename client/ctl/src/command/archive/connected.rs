@@ -14,16 +14,16 @@ pub(super) async fn locate(
     cluster: &ResponseHeader,
     named: Option<&str>,
 ) -> Result<Option<String>, Error> {
-    let (own, source) = match client.check_ancestry(AncestryRequest::default()).await {
-        Ok(reply) => (reply.timeline, reply.source_timeline),
+    let (own, sources) = match client.check_ancestry(AncestryRequest::default()).await {
+        Ok(reply) => (reply.timeline, reply.source_timelines),
         Err(Error::Server(refusal)) if refusal.code == Code::Unimplemented => (
             guess(catalogs, cluster, named).unwrap_or_default(),
-            String::new(),
+            Vec::new(),
         ),
         Err(error) => return Err(error),
     };
-    let find = |id: &str| catalogs.iter().find(|it| it.id() == id);
-    let Some(tip) = find(&own).or(find(&source)) else {
+    let find = |id: &String| catalogs.iter().find(|it| it.id() == id);
+    let Some(tip) = [&own].into_iter().chain(&sources).find_map(find) else {
         return Ok(None);
     };
     // A clone goes on naming its original's timeline, unless it meets that in its own archive.

@@ -11,7 +11,9 @@ use quoin_base::key_range::KeyRange;
 use quoin_client::proto::etcdserverpb::{RangeRequest, ResponseHeader};
 use quoin_client::proto::quoinapipb::RevisionAtRequest;
 use quoin_client::{Client, Error, Get, KeyValue};
-use quoin_offline::archive::{ArchiveError, Catalog, Position, Role, Target, Versions, choose};
+use quoin_offline::archive::{
+    ArchiveError, Catalog, Position, Role, Target, Versions, choose, reaches_back_to,
+};
 use tonic::Code;
 
 use super::connected::locate;
@@ -148,11 +150,7 @@ impl ArchivedPast {
 
     fn choose(&self, target: Target) -> Result<&Catalog, Failure> {
         if let Some(current) = self.current().filter(|it| self.source.includes(it))
-            && matches!(target, Target::Time(time) if time >= current.timeline.began())
-            && self
-                .catalogs
-                .iter()
-                .all(|it| !matches!(it.role, Role::Former(_)) || is_after_end(it, target))
+            && matches!(target, Target::Time(time) if self.was_running_at(current, time))
         {
             return Ok(current);
         }
@@ -176,8 +174,10 @@ impl ArchivedPast {
                 let (ArchiveError::Ambiguous(ids) | ArchiveError::Disputed(ids)) = &error else {
                     return Err(error);
                 };
-                // Of several timelines that have the target, the cluster's own is meant.
-                all.retain(|it| self.is_current(it) && ids.iter().any(|id| id == it.id()));
+                // Of several timelines that have a revision, the cluster's own is meant.
+                let is_meant =
+                    |it: &Catalog| self.is_current(it) && !matches!(target, Target::Time(_));
+                all.retain(|it| is_meant(it) && ids.iter().any(|id| id == it.id()));
                 all.pop().ok_or(error)
             });
         let chosen = chosen.map_err(|error| failure(&error))?;
@@ -186,6 +186,18 @@ impl ArchivedPast {
             .iter()
             .find(|it| it.timeline.id() == chosen.timeline.id());
         listed.ok_or_else(|| failure(&ArchiveError::Empty))
+    }
+
+    /// Whether the timeline `current` had begun by `time`. An ancestor that has later stamps ran
+    /// beside it only if it has seen it; otherwise this cluster's clock may have been slow.
+    fn was_running_at(&self, current: &Catalog, time: i64) -> bool {
+        let contradicts = |it: &Catalog| {
+            !it.is_disputed
+                && it.id() != current.id()
+                && !it.has_seen(current.id())
+                && it.objects_near(time).any(|object| object.time > time)
+        };
+        reaches_back_to(current, Target::Time(time)) && !self.catalogs.iter().any(contradicts)
     }
 
     fn current(&self) -> Option<&Catalog> {

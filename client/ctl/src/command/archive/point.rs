@@ -1,5 +1,6 @@
 //! Reads the state at a target, and describes the point that was reached.
 
+use quoin_base::wall_time::ERROR_MAX;
 use quoin_offline::archive::{ArchiveError, Catalog, Past, Position, REVISION_BUMP, Target};
 use serde_json::{Value, json};
 
@@ -116,8 +117,10 @@ pub(super) fn is_after_end(catalog: &Catalog, target: Target) -> bool {
         Target::Revision(revision) => revision > catalog.end().revision,
         // While the clock is still behind the parent's, the time may also be before the timeline.
         Target::Time(time) => {
-            let last = catalog.objects().map(|object| object.time).max();
-            last < Some(time) && last >= catalog.overtaken_time
+            let last = catalog.objects_near(time).map(|it| it.time).max();
+            let overtaken = catalog.overtaken_time;
+            last < Some(time)
+                && last >= overtaken.filter(|it| *it <= time.saturating_add(ERROR_MAX))
         }
         Target::Latest | Target::Position(_) => false,
     }

@@ -64,7 +64,9 @@ fn warn_if_behind(source: &Source, new: &Catalog, former: &Catalog) {
         former.end().revision,
         former.timeline.id(),
     );
-    let is_new_cluster = new.parent.is_none() || new.has_source();
+    // A standby's timeline begins before it has received its source's writes.
+    let is_new_cluster =
+        (new.parent.as_ref()).is_none_or(|it| new.has_source() && it.revision <= first);
     if is_new_cluster && new.timeline.began() > former.timeline.began() && first < end {
         crate::complain(&format!(
             "Warning: this timeline began at revision {first}, and lacks the former owner's writes \
