@@ -62,8 +62,8 @@ fn rivalry<S: StateMachine>(
         let is_rival = is_at_peer && !roster.members.is_empty();
         return is_rival.then_some("another cluster runs at a member's peer URL");
     }
-    // A removed member that has not learnt of its removal answers too. But no history removes its last member, lets
-    // two remove each other, or has a quorum of removed members.
+    // A member that has not learnt of its removal answers too. But no history removes its last
+    // member, lets two remove each other, or has a quorum of removed members.
     let removed = BTreeSet::from_iter(
         running
             .iter()

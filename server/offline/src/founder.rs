@@ -113,11 +113,13 @@ impl Founder {
     }
 
     /// The fingerprint of the data in the member's directory, once that is made. Blocks.
-    ///
-    /// # Errors
-    /// The directory's identity cannot be read.
-    pub fn origin(&self) -> Result<u64, OfflineError> {
-        Ok(Ids::read_origin(&self.data_directory.join("member"))?.fingerprint)
+    pub fn origin(&self) -> Option<u64> {
+        let path = self
+            .data_directory
+            .join("member")
+            .join(crate::identity::FILE_NAME);
+        let (_, origin) = crate::identity::read(&path).ok()??;
+        Some(origin.fingerprint)
     }
 
     /// The owner that its backend records.

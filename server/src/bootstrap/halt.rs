@@ -84,12 +84,7 @@ impl Halt {
             self.explain_removal();
             let write =
                 move || atomic_file::write(&self.removal_path(), term.to_string().as_bytes());
-            log_unmarked(
-                blocking::spawn(write)
-                    .await
-                    .map_err(io::Error::from)
-                    .flatten(),
-            );
+            mark(write).await;
         }
     }
 
@@ -131,11 +126,11 @@ impl Halt {
         };
         let text = format!("{reason}. {advice}. See docs/corruption.md");
         let line = format!("{text}\n");
-        let written = blocking::spawn(move || {
+        mark(move || {
             atomic_file::write(&self.path, line.as_bytes())?;
             set_halted(&self.member_directory, true).map_err(io::Error::other)
-        });
-        log_unmarked(written.await.map_err(io::Error::from).flatten());
+        })
+        .await;
         text
     }
 
@@ -178,8 +173,13 @@ impl Halt {
     }
 }
 
-fn log_unmarked(written: io::Result<()>) {
-    if let Err(error) = written {
+/// Runs `write` off the runtime. The member stops in any case, so a failure is only logged.
+async fn mark(write: impl FnOnce() -> io::Result<()> + Send + 'static) {
+    if let Err(error) = blocking::spawn(write)
+        .await
+        .map_err(io::Error::from)
+        .flatten()
+    {
         tracing::error!(%error, "cannot mark the data directory; do not restart this member");
     }
 }

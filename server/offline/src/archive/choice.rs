@@ -103,7 +103,7 @@ fn has_passed_on(ancestor: &Catalog, target: Target) -> bool {
     })
 }
 
-/// Whether `catalog` has a base at or before `target`.
+/// Whether `catalog` has an object at or before `target`.
 pub fn reaches_back_to(catalog: &Catalog, target: Target) -> bool {
     match target {
         Target::Latest => true,

@@ -214,7 +214,7 @@ impl Import {
                 None => Ok(()),
             }
         })?;
-        // Not in the digest: files with the same data must found one cluster, whoever wrote them.
+        // Not in the digest: files of two releases with the same data must found one cluster.
         if let Some(provenance) = Provenance::of_file(file)? {
             stream.row(
                 Table::Meta,

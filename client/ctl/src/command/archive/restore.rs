@@ -55,13 +55,18 @@ pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
                 point.bump(&catalogs)
             ));
         }
+        // An heir without an origin would match every cluster with its id.
+        let origin = founder.origin().ok_or_else(|| {
+            let text = "the new member's identity.json cannot be read back; check its volume";
+            Failure::new(STATUS_ERROR, text)
+        })?;
         let heir = Heir {
             cluster_id: founder.cluster_id(),
             first_revision: revision,
             timeline: None,
             parent: Parent::up_to(&point.timeline, point.position),
             is_presumed: false,
-            origin: Some(founder.origin().map_err(|error| failure(&error))?),
+            origin: Some(origin),
         };
         let is_heir = takes_over || named.is_some_and(|it| it.origin == heir.origin);
         if takes_over {
