@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path};
 
+use quoin_tests::certificates::{Authority, Profile};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::wires::{End, Trouble};
 use quoin_tests::{ports, wait};
@@ -300,4 +301,62 @@ async fn a_directory_whose_data_is_set_aside_is_not_forced_to_start_empty() {
         .unwrap();
     assert_refused(&mut cluster, 1, &["recover --plan", "member.removed"]).await;
     assert!(!data.join("member/identity.json").exists());
+    // It has been admitted again, and no leader has reached it.
+    fs::create_dir_all(data.join("member")).unwrap();
+    fs::copy(
+        data.join("member.removed/identity.json"),
+        data.join("member/identity.json"),
+    )
+    .unwrap();
+    assert_refused(&mut cluster, 1, &["recover --plan", "member.removed"]).await;
+}
+
+#[tokio::test]
+async fn a_volume_from_before_a_restore_is_not_forced_beside_the_restored_members() {
+    let mut cluster = Cluster::start(Options::new(3).flags(QUICK)).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let run = |line: String| succeed(command(&line).current_dir(&folder));
+    run(format!("--endpoints={} snapshot save a.db", cluster.url(0)));
+    stop(&mut cluster).await;
+    for position in [1, 2] {
+        fs::remove_dir_all(&cluster.member(position).unwrap().data).unwrap();
+        let member = cluster.founding_flags(position).unwrap().join(" ");
+        run(format!("snapshot restore a.db {member}"));
+    }
+    managed::start(&mut cluster, &[1, 2]).await;
+    cluster.set_flags(0, &[FORCED]).unwrap();
+    assert_refused(&mut cluster, 0, &["run as a quorum", "move it aside"]).await;
+}
+
+#[tokio::test]
+async fn emptied_members_that_a_forced_one_has_removed_found_no_cluster_later() {
+    let mut cluster = Cluster::start(Options::new(3).flags(QUICK)).await.unwrap();
+    stop(&mut cluster).await;
+    cluster.set_flags(0, &[FORCED]).unwrap();
+    start(&mut cluster, 1).await;
+    for position in [1, 2] {
+        let data = cluster.member(position).unwrap().data.clone();
+        fs::remove_dir_all(&data).unwrap();
+        cluster.start_member(position).unwrap();
+        wait_left(&mut cluster, position).await;
+        assert!(data.join("member/REMOVED").exists());
+    }
+}
+
+#[tokio::test]
+async fn a_member_with_another_hosts_certificate_is_not_forced_beside_its_quorum() {
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new(folder.path(), "peers").unwrap();
+    let right = authority.member("right").unwrap().flags("peer-");
+    let mut cluster = without_first(Options::new(3).tls().flags(right)).await;
+    let profile = Profile::member("wrong").hosts(&["192.0.2.1"]);
+    let wrong = authority.issue("wrong", &profile).unwrap().flags("peer-");
+    let flags = Vec::from_iter(wrong.iter().map(String::as_str).chain([FORCED]));
+    cluster.set_flags(0, &flags).unwrap();
+    assert_refused(
+        &mut cluster,
+        0,
+        &["run as a quorum", "correct the certificates"],
+    )
+    .await;
 }

@@ -33,7 +33,9 @@ pub(crate) async fn run<S: StateMachine>(core: Arc<Core<S>>) {
                 .into_iter()
                 .flatten(),
         );
-        let running = BTreeSet::from_iter(answers.iter().map(|(_, it)| it.member_id));
+        let rosters = answers.iter().map(|(_, roster)| roster.clone()).collect();
+        let running = Roster::without_retired(rosters, |id| shared.is_removed(id));
+        let running = BTreeSet::from_iter(running.iter().map(|it| it.member_id));
         let rivals = BTreeMap::from_iter(answers.iter().filter_map(|(url, roster)| {
             let cause = rivalry(&core, roster, &running, silent.contains(url))?;
             Some((roster.member_id, (cause, roster.has_removed(peers.own))))

@@ -22,7 +22,6 @@ use super::roster::{Roster, check_question};
 use super::vectored::FrameWriter;
 use super::{Connection, Transport};
 use crate::metrics::Metrics;
-use crate::origin::Origin;
 use crate::protocol::entry_pool::EntryPool;
 use crate::protocol::types::TypeConfig;
 
@@ -45,11 +44,10 @@ pub async fn answer_during<T>(
     answer_first_frames(transport, answer, work).await
 }
 
-/// Turns callers away until `work` is done, and returns those of this cluster and origin.
+/// Turns callers away until `work` is done, and returns the members of `cluster_id` among them.
 pub async fn callers_during<T>(
     transport: &dyn Transport,
     cluster_id: u64,
-    origin: Origin,
     work: impl Future<Output = T>,
 ) -> (T, BTreeSet<u64>) {
     let callers = Arc::new(Mutex::new(BTreeSet::new()));
@@ -57,8 +55,7 @@ pub async fn callers_during<T>(
     let note = move |frame: Frame| {
         let hello = (frame.kind == Kind::Hello).then(|| Hello::decode(frame.payload).ok());
         let (from, mut noted) = (hello.flatten()?.from, noted.lock());
-        let is_own = from.cluster_id == cluster_id && !origin.conflicts_with(frame.id);
-        if is_own && noted.len() < CALLERS_MAX {
+        if from.cluster_id == cluster_id && noted.len() < CALLERS_MAX {
             noted.insert(from.member_id);
         }
         None

@@ -18,20 +18,27 @@ use super::{
 };
 use crate::peer::PeerNetwork;
 
-/// Refuses a directory whose only data is set aside. The start would bootstrap an empty member.
+/// Refuses a directory without a member, if it has data that is set aside. The start would
+/// bootstrap an empty member.
 pub(super) fn check_has_member(config: &ServerConfig) -> Result<(), StartError> {
-    match Directory::of(config).all_set_aside().first() {
-        Some(source) if Ids::read(&config.member_directory())?.is_none() => {
-            Err(StartError::NotForced {
-                reason: format!(
-                    "this directory has no member, only the data of a removed one; read that with \
-                     `{}`, and make a new cluster of it with --apply (docs/recovery.md)",
-                    cleanup::plan_command(config, source)
-                ),
-            })
-        }
-        _ => Ok(()),
+    match Ids::read(&config.member_directory())? {
+        Some(_) => Ok(()),
+        None => check_nothing_is_set_aside(config),
     }
+}
+
+/// For a member without a log, on which the flag does nothing.
+pub(super) fn check_nothing_is_set_aside(config: &ServerConfig) -> Result<(), StartError> {
+    let all = Directory::of(config).all_set_aside();
+    all.first().map_or(Ok(()), |source| {
+        Err(StartError::NotForced {
+            reason: format!(
+                "this directory has only the data of a removed member; read that with `{}`, and \
+                 make a new cluster of it with --apply (docs/recovery.md)",
+                cleanup::plan_command(config, source)
+            ),
+        })
+    })
 }
 
 /// Makes this member the only one; returns the others.
@@ -90,7 +97,6 @@ pub(super) async fn force(
         transport: &transport,
         timeout: config.election_timeout,
         cluster_id: identity.cluster_id,
-        origin,
     };
     let is_listed = own.iter().any(|url| listed.contains(url));
     // This process accepts no connection yet, so an answer is another one's.
@@ -98,6 +104,7 @@ pub(super) async fn force(
     let survivor = Survivor {
         id,
         members: &members,
+        removed: &stores.cluster.removed(),
         contacts: &identity.contacts,
         // A script that forces the member on temporary ports then starts it at its listed URLs.
         urls: &[&own[..], if is_copy { &[] } else { &listed }].concat(),
@@ -106,6 +113,7 @@ pub(super) async fn force(
     if let Some(quorum) = survey.find_quorum(&survivor).await {
         let can_rejoin = !is_copy
             && !Halt::of(config).is_marked()
+            && !quorum.origins.iter().any(|it| origin.conflicts_with(*it))
             && members.iter().any(|it| quorum.ids.contains(&it.id))
             && !quorum.ids.iter().any(|id| stores.cluster.is_removed(*id));
         return Err(refusal(&quorum, can_rejoin, !is_listed && !is_copy));

@@ -2,13 +2,14 @@
 //!
 //! Such a quorum dials the forced member's URL, is told that it was removed, and exits with all its
 //! later writes. A member that cannot reach its peers looks like the last survivor, so every sign
-//! of life counts: an answer, a call, and a failed TLS handshake.
+//! of life counts: an answer, a call, and a rejected certificate.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, io, time::Duration};
 
+use bytes::Bytes;
 use futures_util::future::join_all;
-use quoin_raft::transport::{Transport, callers_during};
-use quoin_raft::{Member, Origin, Roster, RosterError, ask_roster, is_quorum};
+use quoin_raft::transport::{Transport, callers_during, enrolment};
+use quoin_raft::{Member, Roster, RosterError, ask_roster, is_quorum};
 use quoin_tls::{Cause, HandshakeError};
 
 /// The members that this one knows, and then those that they know.
@@ -23,15 +24,15 @@ pub(super) struct Survey<'a> {
     /// The election timeout.
     pub(super) timeout: Duration,
     pub(super) cluster_id: u64,
-    /// Members of another origin obey no removal.
-    pub(super) origin: &'a Origin,
 }
 
 /// The member that is to be forced.
 pub(super) struct Survivor<'a> {
     pub(super) id: u64,
-    /// Its newest membership, which may be from before the cluster grew.
+    /// Its newest membership, which may be from before the cluster changed.
     pub(super) members: &'a [Member],
+    /// The members that its state has removed.
+    pub(super) removed: &'a [u64],
     /// The other peer URLs of `--initial-cluster`.
     pub(super) contacts: &'a [String],
     /// The peer URLs at which it will answer.
@@ -40,10 +41,13 @@ pub(super) struct Survivor<'a> {
     pub(super) is_copy: bool,
 }
 
-/// A quorum that would exit.
+/// A quorum that the forced member would end, or serve beside.
 #[derive(Debug)]
 pub(super) struct RunningQuorum {
+    /// Its members, as far as their ids are known.
     pub(super) ids: BTreeSet<u64>,
+    /// The origins of those that have answered.
+    pub(super) origins: Vec<u64>,
     /// The error of a member that runs but could not be asked.
     pub(super) tls_error: Option<String>,
 }
@@ -52,7 +56,7 @@ pub(super) struct RunningQuorum {
 #[derive(Default)]
 struct Answers {
     rosters: Vec<Roster>,
-    /// Each URL at which a process failed the TLS handshake, with the error.
+    /// Each URL at which one side has rejected the other's TLS, with the error.
     untrusted: Vec<(String, String)>,
 }
 
@@ -66,39 +70,12 @@ impl Survey<'_> {
 
     /// `None` if no membership that has the survivor's URLs is known to have a quorum without it.
     pub(super) async fn find_quorum(&self, survivor: &Survivor<'_>) -> Option<RunningQuorum> {
-        let others = survivor
-            .members
-            .iter()
-            .map(|it| it.id)
-            .filter(|id| *id != survivor.id);
-        let may_be_called = is_quorum(survivor.members, &others.collect());
+        let others = survivor.members.iter().filter(|it| it.id != survivor.id);
+        let may_be_called = is_quorum(survivor.members, &others.map(|it| it.id).collect());
         let listening = self.timeout * LISTENING_TIMEOUTS * u32::from(may_be_called);
         let asked = async { tokio::join!(self.ask_all(survivor), tokio::time::sleep(listening)).0 };
-        let (answers, mut ids) =
-            callers_during(self.transport, self.cluster_id, self.origin.clone(), asked).await;
-
-        // A lone member dials nobody, and a forced copy's flags may name its original's peers.
-        let dials_survivor = |roster: &&Roster| {
-            let mut dialled = roster.members.iter().flat_map(|it| &it.peer_urls);
-            !roster.is_alone() && dialled.any(|url| survivor.urls.contains(url))
-        };
-        let affected = Vec::from_iter(answers.rosters.iter().filter(dials_survivor));
-        ids.extend(affected.iter().map(|it| it.member_id));
-        let mut tls_error = None;
-        // A copy may have certificates of its own.
-        for (url, error) in answers.untrusted.iter().filter(|_| !survivor.is_copy) {
-            if let Some(member) = survivor
-                .members
-                .iter()
-                .find(|it| it.peer_urls.contains(url))
-            {
-                ids.insert(member.id);
-                tls_error = Some(format!("{url}: {error}"));
-            }
-        }
-        let is_running =
-            is_quorum(survivor.members, &ids) || affected.iter().any(|it| it.may_have_quorum(&ids));
-        is_running.then_some(RunningQuorum { ids, tls_error })
+        let (answers, callers) = callers_during(self.transport, self.cluster_id, asked).await;
+        survivor.judge(answers, callers)
     }
 
     async fn ask_all(&self, survivor: &Survivor<'_>) -> Answers {
@@ -116,26 +93,143 @@ impl Survey<'_> {
     }
 
     async fn ask(&self, urls: impl Iterator<Item = &String>, answers: &mut Answers) {
-        let ask = async |url: String| (ask_roster(self.transport, &url, self.timeout).await, url);
-        for (answer, url) in join_all(urls.cloned().map(ask)).await {
+        let ask = async |url: String| match ask_roster(self.transport, &url, self.timeout).await {
+            Ok(roster) => Some(Ok(roster)),
+            Err(error) if self.is_distrust(&url, &error).await => {
+                Some(Err((url, error.to_string())))
+            }
+            Err(_) => None,
+        };
+        for answer in join_all(urls.cloned().map(ask)).await.into_iter().flatten() {
             match answer {
-                Ok(roster)
-                    if roster.cluster_id == self.cluster_id
-                        && !self.origin.conflicts_with(roster.origin) =>
-                {
-                    answers.rosters.push(roster)
-                }
-                Err(error) if is_distrust(&error) => {
-                    answers.untrusted.push((url, error.to_string()))
-                }
-                _ => {}
+                Ok(roster) if roster.cluster_id == self.cluster_id => answers.rosters.push(roster),
+                Ok(_other_cluster) => {}
+                Err(untrusted) => answers.untrusted.push(untrusted),
             }
         }
     }
+
+    /// Whether one side has rejected the other's TLS.
+    async fn is_distrust(&self, url: &str, error: &RosterError) -> bool {
+        let Some(error) = error.io() else {
+            return false;
+        };
+        if let Some(failure) = HandshakeError::find(error) {
+            return !matches!(failure.cause, Cause::Closed | Cause::Timeout);
+        }
+        // The peer has closed the connection after the handshake. So does one that finds a wrong
+        // address in the certificate, and an empty managed member, which answers this instead.
+        let enrols = enrolment::ask(self.transport, url, Bytes::new(), self.timeout);
+        error.kind() == io::ErrorKind::InvalidData && enrols.await.is_err()
+    }
 }
 
-/// Whether one side has rejected the other's TLS. A waiting member and a proxy only close.
-fn is_distrust(error: &RosterError) -> bool {
-    let failure = error.io().and_then(|error| HandshakeError::find(error));
-    failure.is_some_and(|it| !matches!(it.cause, Cause::Closed | Cause::Timeout))
+impl Survivor<'_> {
+    fn judge(&self, answers: Answers, callers: BTreeSet<u64>) -> Option<RunningQuorum> {
+        let running = Roster::without_retired(answers.rosters, |id| self.removed.contains(&id));
+        // A lone member dials nobody, and a forced copy's flags may name its original's peers.
+        let affected = Vec::from_iter(running.iter().filter(|roster| {
+            let mut dialled = roster.members.iter().flat_map(|it| &it.peer_urls);
+            !roster.is_alone() && dialled.any(|url| self.urls.contains(url))
+        }));
+        let mut ids = BTreeSet::from_iter(affected.iter().map(|it| it.member_id));
+        // Members that could not be asked and are not listed may have replaced listed voters.
+        let is_listed = |id: u64| self.members.iter().any(|it| it.id == id);
+        let is_stranger = |id: &&u64| !is_listed(**id) && !ids.contains(id);
+        let mut strangers_count = callers.iter().filter(is_stranger).count();
+        ids.extend(callers);
+        // A copy may have certificates of its own.
+        let untrusted = if self.is_copy {
+            &[]
+        } else {
+            &answers.untrusted[..]
+        };
+        for (url, _) in untrusted {
+            let member = self.members.iter().find(|it| it.peer_urls.contains(url));
+            ids.extend(member.map(|it| it.id));
+            strangers_count += usize::from(member.is_none());
+        }
+        let voters = Vec::from_iter(self.members.iter().filter(|it| !it.is_learner));
+        let most_count = voters.iter().filter(|it| ids.contains(&it.id)).count() + strangers_count;
+        let is_running = is_quorum(self.members, &ids)
+            || most_count > 1 && 2 * most_count > voters.len()
+            || affected.iter().any(|it| it.may_have_quorum(&ids));
+        is_running.then(|| RunningQuorum {
+            ids,
+            origins: affected.iter().map(|it| it.origin).collect(),
+            tls_error: untrusted
+                .first()
+                .map(|(url, error)| format!("{url}: {error}")),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn members(ids: &[u64]) -> Vec<Member> {
+        let member = |id: &u64| Member {
+            id: *id,
+            name: format!("m{id}"),
+            peer_urls: vec![format!("url{id}")],
+            is_learner: false,
+        };
+        ids.iter().map(member).collect()
+    }
+
+    fn roster(member_id: u64, ids: &[u64], removed: &[u64]) -> Roster {
+        Roster {
+            member_id,
+            members: members(ids),
+            removed: removed.to_vec(),
+            ..Roster::default()
+        }
+    }
+
+    /// Whether member 1, with the members `ids`, is refused.
+    fn is_refused(ids: &[u64], rosters: Vec<Roster>, untrusted: &[u64], callers: &[u64]) -> bool {
+        let removed = Vec::from_iter((2..=5).filter(|id| ids.len() < 3 && !ids.contains(id)));
+        let survivor = Survivor {
+            id: 1,
+            members: &members(ids),
+            removed: &removed,
+            contacts: &[],
+            urls: &["url1".to_owned()],
+            is_copy: false,
+        };
+        let untrusted = untrusted
+            .iter()
+            .map(|id| (format!("url{id}"), String::new()));
+        let answers = Answers {
+            rosters,
+            untrusted: untrusted.collect(),
+        };
+        survivor
+            .judge(answers, callers.iter().copied().collect())
+            .is_some()
+    }
+
+    #[test]
+    fn members_that_the_survivor_does_not_list_may_have_replaced_those_that_it_does() {
+        for (untrusted, callers, expected) in [
+            (&[2][..], &[][..], false),
+            (&[], &[4], false),
+            (&[2], &[2], false),
+            (&[2, 4], &[], true),
+            (&[], &[2, 4], true),
+        ] {
+            let refused = is_refused(&[1, 2, 3], Vec::new(), untrusted, callers);
+            assert_eq!(refused, expected, "{untrusted:?} {callers:?}");
+        }
+    }
+
+    #[test]
+    fn members_that_left_one_by_one_are_no_quorum_but_those_that_a_forced_start_removed_are() {
+        let all = [1, 2, 3, 4, 5];
+        let retired = (3..=5).map(|id| roster(id, &all[..id as usize], &all[id as usize..]));
+        assert!(!is_refused(&[1, 2], retired.collect(), &[], &[]));
+        let returned = (3..=5).map(|id| roster(id, &all, &[]));
+        assert!(is_refused(&[1], returned.collect(), &[], &[]));
+    }
 }

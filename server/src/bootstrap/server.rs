@@ -172,6 +172,9 @@ async fn open_and_start(
     super::follow::remove_download(&config);
     let (directory, unmanageable) = (Directory::of(&config), StartError::managed(&config));
     if log_store.is_new() {
+        if config.force_new_cluster {
+            forced::check_nothing_is_set_aside(&config)?;
+        }
         identity.find_founders(&config).await?;
         identity
             .members
@@ -499,9 +502,7 @@ impl Server {
             };
             match reason {
                 quoin_raft::StopReason::Removed => {
-                    // A member that has never served has no history to keep out. It may be new,
-                    // and have the id of an old one.
-                    if cluster.published_name(member_id).is_some() {
+                    if !cluster.is_removed(member_id) {
                         halt.record_removal(node.status().term).await;
                     }
                     MemberEnd::Removed
