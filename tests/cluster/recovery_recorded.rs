@@ -82,6 +82,19 @@ async fn a_member_that_was_told_of_its_removal_stays_out() {
     wait_logged(&cluster, "a peer has told this member that it was removed").await;
 }
 
+/// A member restored itself with a clock that was ten minutes slow.
+#[test]
+fn a_recorded_timeline_knows_that_its_clock_was_slow() {
+    let folder = recording("v8-descent");
+    let all = Catalog::read_all(&open(&folder.path().join("slow"))).unwrap();
+    let latest = all[1].dated().map(|it| it.time).max();
+    assert!(latest.is_some());
+    assert_eq!(
+        [all[0].overtaken_time, all[1].overtaken_time],
+        [latest, None]
+    );
+}
+
 /// The second and the third timeline were restored from the first, and the fourth from the third.
 /// The operator then named the third again, and restored it once more without starting that.
 #[test]

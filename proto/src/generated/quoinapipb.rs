@@ -669,7 +669,7 @@ pub struct AncestryResponse {
     /// The id of the timeline that the cluster has last begun in an archive; empty if it has begun none.
     #[prost(string, tag = "3")]
     pub timeline: ::prost::alloc::string::String,
-    /// The id of the timeline from which the cluster was restored or recovered, and then those of earlier sources, as far as they are known.
+    /// The ids of earlier timelines from which the cluster has its data, nearest first, as far as it knows them.
     #[prost(string, repeated, tag = "4")]
     pub source_timelines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }

@@ -59,6 +59,23 @@ impl Timeline {
         document::write(self.storage(), &self.document("parent"), parent)
     }
 
+    /// The latest stamp in the archive when this timeline began, if its leader's clock was behind
+    /// that stamp. One of the two clocks was wrong then.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn overtaken_time(&self) -> Result<Option<i64>, Error> {
+        document::read(self.storage(), &self.document("overtaken"))
+    }
+
+    /// Records that stamp.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn write_overtaken_time(&self, time: i64) -> Result<(), Error> {
+        document::write(self.storage(), &self.document("overtaken"), &time)
+    }
+
     /// The lineage of the leader that wrote the objects of `epoch`.
     ///
     /// # Errors

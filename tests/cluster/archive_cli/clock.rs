@@ -8,8 +8,9 @@ use quoin_tests::{cluster::Options, wait};
 
 use super::descent::last_time;
 use super::fixture::{Site, wait_gauge};
-use super::ownership::BUMP;
+use super::ownership::{BUMP, start_and_write};
 use crate::support::put;
+use crate::wrong_data::{copy, replace};
 
 const MINUTE_NANOSECONDS: i64 = 60_000_000_000;
 
@@ -159,7 +160,7 @@ async fn a_clock_that_is_slow_after_a_restore_to_the_past_gives_no_later_state()
     site.restore(&format!("--to=2 {BUMP} --take-over")).await;
     site.write(&["put a after"]).await;
     let revert = format!("revert a --archive=archive --yes --to={time}");
-    site.says(&revert, 1, "choose with --timeline");
+    site.says(&revert, 1, "clock went back when this timeline began");
 }
 
 #[tokio::test]
@@ -194,4 +195,45 @@ async fn a_clock_that_is_slow_after_restores_gives_no_later_state_for_an_earlier
     site.write(&["put a corrected"]).await;
     site.says(&revert, 1, "clock went back");
     site.run("revert a --archive=archive --yes --to=0s", 0);
+}
+
+#[tokio::test]
+async fn a_volume_that_is_rolled_back_with_its_clock_gives_no_later_state() {
+    let mut site = Site::start(Options::new(1).interposed()).await;
+    site.cluster.terminate(0).await.unwrap();
+    let data = site.cluster.member(0).unwrap().data.clone();
+    copy(&data, &site.path("old"));
+    start_and_write(&mut site.cluster, "lost").await;
+    let time = last_time(&site);
+    site.cluster.terminate(0).await.unwrap();
+    replace(&site.path("old"), &data);
+    shift_clock(&site, -10);
+    site.cluster.start_all().unwrap();
+    let ids = site.wait_roles(&["rival", "rival"]).await;
+    // The slow clock has given the new timeline the earlier id.
+    wait_gauge(&site.cluster, "bases_total", |it| it > 0).await;
+    site.run(
+        &format!("archive take-over archive --timeline={}", ids[0]),
+        0,
+    );
+    site.write(&["put who later"]).await;
+    site.says(
+        &format!("archive extract archive a.db --to={time}"),
+        1,
+        "clock went back",
+    );
+}
+
+#[tokio::test]
+async fn a_time_before_a_quiet_month_is_not_after_the_end() {
+    let mut site = Site::prepare(Options::new(1).interposed());
+    shift_clock(&site, -40 * 24 * 60);
+    start_and_write(&mut site.cluster, "old").await;
+    shift_clock(&site, 0);
+    site.write(&["put who new"]).await;
+    let point = site.json("archive extract archive a.db --to=39d");
+    assert_eq!(
+        (&point["revision"], &point["after_end"]),
+        (&2.into(), &false.into())
+    );
 }

@@ -295,28 +295,38 @@ async fn a_complete_recovery_does_not_take_a_clones_later_writes_for_its_past() 
 
 #[tokio::test]
 async fn a_promoted_standby_descends_from_its_source() {
+    assert_standby_has_its_sources_past(true).await;
+}
+
+#[tokio::test]
+async fn a_standby_that_was_behind_does_not_date_its_sources_writes() {
+    assert_standby_has_its_sources_past(false).await;
+}
+
+async fn assert_standby_has_its_sources_past(has_own_url: bool) {
     let mut site = production().await;
     site.restore(&format!("{BUMP} --take-over")).await;
-    // The standby begins its timeline under another URL, before the write that is asked for.
+    // The standby begins its timeline before the write that is asked for.
     let other = tempfile::tempdir().unwrap();
     let mut standby = Cluster::prepare(moving::following(
         Options::new(1).flags(&site.flags),
         &site.cluster.urls(),
     ))
     .unwrap();
-    standby
-        .set_flags(
-            0,
-            &[&format!("--archive=file://{}", other.path().display())],
-        )
-        .unwrap();
+    if has_own_url {
+        let url = format!("--archive=file://{}", other.path().display());
+        standby.set_flags(0, &[&url]).unwrap();
+    }
     standby.start_all().unwrap();
     moving::wait_phase(&standby, MovePhase::Following)
         .await
         .unwrap();
     wait_gauge(&standby, "bases_total", |it| it > 0).await;
+    standby.kill_all().unwrap();
     site.write(&["put who source"]).await;
-    let time = last_time(&site);
+    let source = site.json("archive list archive")["timelines"][1].clone();
+    let time = source["spans"][0]["to_time"].as_str().unwrap();
+    standby.start_all().unwrap();
     let revision = revision(&site.cluster, 0).await;
     wait_gauge(&standby, "revision", |it| it >= revision).await;
     site.cluster.kill_all().unwrap();
@@ -388,4 +398,70 @@ async fn a_forced_cluster_records_its_parent_again_and_not_its_older_source() {
         site.json("archive list archive")["timelines"][2]["parent"]["timeline"],
         ids[1]
     );
+}
+
+#[tokio::test]
+async fn an_old_cluster_that_wakes_up_blocks_no_time_of_the_new_one() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who old"]).await;
+    site.cluster.terminate(0).await.unwrap();
+    let mut new = site.prepare_other(&[]);
+    let member = new.founding_flags(0).unwrap().join(" ");
+    site.run(
+        &format!("snapshot restore archive {member} {BUMP} --take-over"),
+        0,
+    );
+    start_and_write(&mut new, "new").await;
+    let time = last_time(&site);
+    start_and_write(&mut site.cluster, "forgotten").await;
+    put(&new, 0, "who", "mistake").await;
+    site.run_at(
+        &new.url(0),
+        &format!("revert who --archive=archive --yes --to={time}"),
+        0,
+    );
+    assert_eq!(get(&new, 0, "who").await.unwrap(), "new");
+}
+
+#[tokio::test]
+async fn a_cluster_that_was_forced_under_another_url_keeps_its_past_in_the_old_archive() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.restore(&format!("{BUMP} --take-over")).await;
+    site.write(&["put who restored"]).await;
+    let (time, other) = (last_time(&site), tempfile::tempdir().unwrap());
+    site.cluster.terminate(0).await.unwrap();
+    let url = format!("--archive=file://{}", other.path().display());
+    site.cluster
+        .set_flags(0, &[&url, "--force-new-cluster"])
+        .unwrap();
+    start_and_write(&mut site.cluster, "forced").await;
+    wait_gauge(&site.cluster, "bases_total", |it| it > 0).await;
+    site.run(
+        &format!("revert who --archive=archive --yes --to={time}"),
+        0,
+    );
+    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "restored");
+}
+
+#[tokio::test]
+async fn a_cluster_that_returns_from_another_archive_keeps_the_first_owners_past() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who home"]).await;
+    let time = last_time(&site);
+    // As a standby's archive does, this one names no timeline of the first.
+    let away = Site::start(Options::new(1)).await;
+    away.run(
+        &format!("archive extract archive {}", site.path("away.db").display()),
+        0,
+    );
+    site.cluster.kill_all().unwrap();
+    fs::remove_dir_all(&site.cluster.member(0).unwrap().data).unwrap();
+    let member = site.cluster.founding_flags(0).unwrap().join(" ");
+    site.run(&format!("snapshot restore away.db {member} {BUMP}"), 0);
+    start_and_write(&mut site.cluster, "returned").await;
+    site.run(
+        &format!("revert who --archive=archive --yes --to={time}"),
+        0,
+    );
+    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "home");
 }

@@ -39,7 +39,7 @@ pub struct Catalog {
     pub is_disputed: bool,
     /// Its cluster left it after this position, so later ones are a clone's or were rolled back.
     pub forked_after: Option<Position>,
-    /// An ancestor stamped data that this timeline began with at this time, long after it began.
+    /// See [`Timeline::overtaken_time`].
     pub overtaken_time: Option<i64>,
     /// The relation to `parent`, if there is one.
     pub(super) link: Link,
@@ -154,6 +154,7 @@ impl Catalog {
         // A leader writes segments, a base that they reach, and the head in this order.
         let mut catalog = Self::of_names(timeline.clone(), timeline.head()?)?;
         (catalog.parent, catalog.outlived) = (timeline.parent()?, timeline.outlived()?);
+        catalog.overtaken_time = timeline.overtaken_time()?;
         if catalog.parent.is_none()
             && let Some(source) = timeline.source()?
         {
@@ -205,7 +206,7 @@ impl Catalog {
     }
 
     /// Whether this timeline's cluster was the owner, and alive, after the timeline `id` began.
-    pub fn has_seen(&self, id: &str) -> bool {
+    pub(super) fn has_seen(&self, id: &str) -> bool {
         self.outlived.contains_key(id)
     }
 
@@ -230,6 +231,23 @@ impl Catalog {
     /// Whether a restore, a recovery or a promotion is recorded as this timeline's beginning.
     pub fn has_source(&self) -> bool {
         self.link != Link::Continued
+    }
+
+    /// Whether this timeline's cluster was a standby of its parent's, and so began before it had all
+    /// that the two share.
+    pub fn has_followed(&self) -> bool {
+        self.has_source()
+            && self
+                .parent
+                .as_ref()
+                .is_some_and(|it| it.revision > self.first_revision())
+    }
+
+    /// The objects whose times date changes. A base that segments lead to may have been taken long
+    /// after its last change.
+    pub fn dated(&self) -> impl Iterator<Item = Object> {
+        let firsts = self.spans().into_iter().map(|span| span.first);
+        firsts.chain(self.segments.iter().copied())
     }
 
     /// The objects without those of a clock that was unset, compared with `time`.

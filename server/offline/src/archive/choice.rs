@@ -43,10 +43,14 @@ pub fn choose(
     if catalogs.iter().any(|catalog| may_have(catalog, target)) {
         catalogs.retain(|catalog| may_have(catalog, target));
     }
-    if catalogs.iter().any(|it| has_passed_on(it, target)) {
-        // A standby's timeline may have begun early, but under another URL.
-        let is_usable = |it: &Catalog| reaches_back_to(it, target) || has_passed_on(it, target);
-        catalogs.retain(|it| !it.is_disputed && is_usable(it));
+    let sources = Vec::from_iter(
+        catalogs
+            .iter()
+            .filter(|it| has_passed_on(it, target))
+            .cloned(),
+    );
+    if !sources.is_empty() {
+        catalogs.retain(|it| !it.is_disputed && !sources.iter().any(|source| is_echo(it, source)));
     }
     let mut ids = Vec::from_iter(catalogs.iter().map(|it| it.timeline.id().to_owned()));
     // Up to its fork, a rival has nothing but its parent's history.
@@ -93,25 +97,32 @@ pub fn choose(
     }
 }
 
-/// Whether `target` lies in the part of `ancestor` that its descendant has inherited.
+/// Whether `ancestor` has `target`, in the part that its descendant has inherited.
 fn has_passed_on(ancestor: &Catalog, target: Target) -> bool {
-    ancestor.inherited.is_some_and(|end| match target {
-        Target::Latest => false,
-        Target::Revision(revision) => revision <= end.revision,
-        Target::Position(position) => position <= end,
-        Target::Time(time) => ancestor.objects().any(|it| it.time >= time && it.to <= end),
-    })
+    let first = ancestor.bases.first();
+    ancestor
+        .inherited
+        .zip(first)
+        .is_some_and(|(end, first)| match target {
+            Target::Latest => false,
+            Target::Revision(revision) => (first.to.revision..=end.revision).contains(&revision),
+            Target::Position(position) => (first.to..=end).contains(&position),
+            Target::Time(time) => {
+                first.time <= time && ancestor.dated().any(|it| it.time >= time && it.to <= end)
+            }
+        })
 }
 
-/// Whether `catalog` has an object at or before `target`.
-pub fn reaches_back_to(catalog: &Catalog, target: Target) -> bool {
-    match target {
-        Target::Latest => true,
-        Target::Revision(revision) | Target::Position(Position { revision, .. }) => {
-            catalog.bases.iter().any(|it| it.to.revision <= revision)
-        }
-        Target::Time(time) => catalog.objects().any(|it| it.time <= time),
-    }
+/// A standby has its source's changes under the times of their arrival, or under another URL.
+fn is_echo(standby: &Catalog, source: &Catalog) -> bool {
+    standby.has_followed() && (standby.parent.as_ref()).is_some_and(|it| it.timeline == source.id())
+}
+
+/// Whether `time` is in the history that the cluster of `own` has made itself, whatever other
+/// clusters did meanwhile.
+pub fn is_own_time(own: &Catalog, all: &[Catalog], time: i64) -> bool {
+    let is_source = |it: &Catalog| is_echo(own, it) && has_passed_on(it, Target::Time(time));
+    own.objects().any(|it| it.time <= time) && !all.iter().any(is_source)
 }
 
 /// Whether `copy` may have been production at the time `target`: it began after the last sign of

@@ -3,8 +3,7 @@
 //! Ownership says which timeline an unattended restore takes. It does not say whose data that
 //! timeline continues: a drill may have owned the archive before production was restored.
 
-use quoin_archive::{Object, Parent};
-use quoin_base::wall_time::SKEW_MAX;
+use quoin_archive::Parent;
 use quoin_failpoint::planted;
 use quoin_store::mvcc::change_set::Position;
 
@@ -50,22 +49,6 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
     for (catalog, mark) in catalogs.iter_mut().zip(marks) {
         (catalog.is_disputed, catalog.inherited, catalog.forked_after) = mark;
     }
-}
-
-/// The time by which an ancestor had data that `child` began with, if `child` began before that
-/// time. One of the two clocks was wrong then.
-pub(super) fn overtaken_time(child: &Catalog, all: &[Catalog]) -> Option<i64> {
-    let line = ancestors(child, all);
-    let times = line.iter().zip(&line[1..]).flat_map(|(younger, older)| {
-        let shared = younger.parent.as_ref().map(Parent::position);
-        // A standby's timeline begins before it has received all that it shares.
-        let is_inherited =
-            move |it: &&Object| Some(it.to) <= shared && it.to.revision <= child.first_revision();
-        older.objects().filter(is_inherited).map(|it| it.time)
-    });
-    times
-        .max()
-        .filter(|time| time.saturating_sub(SKEW_MAX) > child.timeline.began())
 }
 
 fn parent_of<'a>(child: &Catalog, all: &'a [Catalog]) -> Option<&'a Catalog> {

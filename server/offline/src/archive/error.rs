@@ -59,6 +59,12 @@ pub enum ArchiveError {
     /// A time could mean either of two revisions.
     #[error("{0}")]
     Clock(quoin_base::wall_time::Ambiguous<i64>),
+    /// A time could also mean a state of an earlier timeline.
+    #[error(
+        "a leader's clock went back when this timeline began, so that time may be in an earlier \
+         one; give a revision, or the earlier one's id from `quoinctl archive list` as --timeline"
+    )]
+    Overtaken,
     /// The objects do not lead to the target.
     #[error("{}; {}", join(faults), advice(*reachable))]
     Unreachable {

@@ -24,7 +24,7 @@ mod verify;
 mod versions;
 
 pub use catalog::{Catalog, Span};
-pub use choice::{Target, choose, reaches_back_to};
+pub use choice::{Target, choose, is_own_time};
 pub use descent::view_from;
 pub use error::{ArchiveError, Fault};
 pub use founding::{FoundingError, History, REVISION_BUMP};

@@ -16,16 +16,16 @@ pub(super) fn position_at(
     reader: &Reader,
     time: i64,
 ) -> Result<(Position, Option<Fault>), ArchiveError> {
-    // A base that segments lead to may have been taken long after its last change.
-    let mut objects = Vec::from_iter(listed.spans().iter().map(|span| span.first));
-    objects.extend(&listed.segments);
+    let mut objects = Vec::from_iter(listed.dated());
     objects.sort_by_key(|it| (it.to, it.time));
     let mut stamps = Vec::from_iter(objects.iter().map(|it| (it.to, it.time)));
-    if let Some((time, (first, _))) = listed.overtaken_time.zip(stamps.first()) {
-        // The clock went back between the parent and this timeline.
-        let shared = listed.parent.as_ref().map_or(0, |it| it.revision);
-        stamps.insert(0, (Position::of_revision(shared).min(*first), time));
-    }
+    // The clock went back between an earlier timeline and this one.
+    stamps.splice(
+        ..0,
+        listed
+            .overtaken_time
+            .map(|time| (Position::default(), time)),
+    );
     // The shortest, because one that was uploaded again has coarser stamps.
     let next_segment = |after| {
         usable
@@ -58,6 +58,7 @@ pub(super) fn position_at(
             listed.fault_after(position).or(listed.missing_head()),
         )),
         Err(both) if planted!("archive-time-trusts-clock") => Ok((both.later, None)),
+        Err(both) if both.earlier == Position::default() => Err(ArchiveError::Overtaken),
         Err(both) => Err(ArchiveError::Clock(Ambiguous {
             earlier: both.earlier.revision,
             later: both.later.revision,

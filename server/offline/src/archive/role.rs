@@ -5,7 +5,7 @@
 use quoin_archive::Owner;
 
 use super::catalog::Catalog;
-use super::descent::{ancestors, overtaken_time, view_from};
+use super::descent::{ancestors, view_from};
 
 /// The standing of a timeline in its archive. Of two that are no rivals, the greater is the later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,9 +61,6 @@ pub(super) fn assign(catalogs: &mut [Catalog], recorded: Option<Owner>) {
     if line_of(current).last().map(|it| it.role) != Some(Role::Successor) {
         let successors = catalogs.iter_mut().filter(|it| it.role == Role::Successor);
         successors.for_each(|it| it.role = Role::Rival);
-    }
-    for place in 0..catalogs.len() {
-        catalogs[place].overtaken_time = overtaken_time(&catalogs[place], catalogs);
     }
     view_from(catalogs, owner.timeline());
     // Readers warn of a successor or a rival, which may be the next production.

@@ -4,7 +4,9 @@
 //! They travel like time marks, as attributes under ids that no member has. Every release stores
 //! those alike, so they need no finalized upgrade. A note about another timeline counts as absent.
 
+use quoin_archive::Parent;
 use quoin_proto::quoinpb::{MemberAttributes, command::Request};
+use quoin_state::cluster::Cluster;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{error::Error, member::Member};
@@ -66,7 +68,7 @@ impl Note for Retention {
 }
 
 /// The cluster's timeline before this one.
-impl Note for Option<quoin_archive::Parent> {
+impl Note for Option<Parent> {
     const SLOT: u64 = 4;
 }
 
@@ -76,12 +78,21 @@ impl Standing {
     }
 }
 
+/// The id of the cluster's timeline before `timeline`, if it has had one.
+pub(crate) fn earlier_timeline(cluster: &Cluster, timeline: &str) -> Option<String> {
+    read::<Option<Parent>>(cluster, timeline).map(|it| it.timeline)
+}
+
+fn read<N: Note>(cluster: &Cluster, timeline: &str) -> N {
+    let stored = cluster.published_name(FIRST_ID + N::SLOT);
+    let parse = |text: String| serde_json::from_str(text.strip_prefix(timeline)?).ok();
+    stored.and_then(parse).unwrap_or_default()
+}
+
 impl Member {
     /// The note as this member has applied it.
     pub(super) fn note<N: Note>(&self, timeline: &str) -> N {
-        let stored = self.cluster.published_name(FIRST_ID + N::SLOT);
-        let parse = |text: String| serde_json::from_str(text.strip_prefix(timeline)?).ok();
-        stored.and_then(parse).unwrap_or_default()
+        read(&self.cluster, timeline)
     }
 
     /// Commits `note`, unless it is there already.

@@ -6,7 +6,8 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quoin_archive::{Heir, Owner, Parent, Source, Storage, Timeline};
-use quoin_offline::archive::{Catalog, owner_of};
+use quoin_base::wall_time::{ERROR_MAX, SKEW_MAX};
+use quoin_offline::archive::{Catalog, Role, owner_of};
 use quoin_store::etcd_file::Provenance;
 use tokio::time::sleep;
 
@@ -190,8 +191,16 @@ pub(super) fn announce(
 ) -> Result<(), Error> {
     let (storage, member) = (&worker.archive.target.storage, &worker.member);
     let recorded = Owner::read(&**storage)?;
-    if recorded.is_none() && Catalog::read_all(storage)?.is_empty() {
+    let others = match Catalog::read_all(storage) {
+        // An unreadable timeline must not keep this cluster from being backed up.
+        Err(_) if recorded.is_some() => Vec::new(),
+        others => others?,
+    };
+    if recorded.is_none() && others.is_empty() {
         return Ok(());
+    }
+    if let Some(time) = overtaken_time(&others, worker.archive.now()) {
+        timeline.write_overtaken_time(time)?;
     }
     let mut owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
     let id = Some(timeline.id().to_owned());
@@ -231,6 +240,15 @@ pub(super) fn announce(
         owner.write(&**storage)?;
     }
     Ok(())
+}
+
+/// The latest stamp of `others`, if it proves a wrong clock: all were made before `now`. The stamps
+/// of an unset clock count only if there are no others, because readers ignore them.
+fn overtaken_time(others: &[Catalog], now: i64) -> Option<i64> {
+    let histories = others.iter().filter(|it| it.role != Role::Copy);
+    let times = histories.flat_map(Catalog::dated).map(|it| it.time);
+    let later = times.filter(|time| *time > now.saturating_add(SKEW_MAX));
+    later.max_by_key(|time| (*time <= now.saturating_add(ERROR_MAX), *time))
 }
 
 fn log(standing: Standing, timeline: &Timeline, other: &str) {

@@ -35,8 +35,8 @@ pub(super) fn restore(worker: &Worker, timeline: &Timeline, owner: &Owner) -> Re
     }
 }
 
-/// Records the nearest ancestor that this archive has, or else the nearest. The data may have
-/// passed through a cluster with another URL. Blocks.
+/// Records the nearest ancestor that this archive has, if any. The data may have passed through a
+/// cluster with another URL. Blocks.
 pub(super) fn record(
     worker: &Worker,
     timeline: &Timeline,
@@ -44,7 +44,9 @@ pub(super) fn record(
 ) -> Result<(), Error> {
     let listed = Timeline::all(&worker.archive.target.storage)?;
     let is_here = |it: &&Provenance| listed.iter().any(|other| other.id() == it.timeline);
-    let nearest = made_from.line().find(is_here).unwrap_or(made_from);
+    let Some(nearest) = made_from.line().find(is_here) else {
+        return Ok(());
+    };
     Ok(timeline.write_source(&Source {
         parent: Parent::up_to(&nearest.timeline, nearest.position),
         is_complete: nearest.is_complete,

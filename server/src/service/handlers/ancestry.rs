@@ -8,7 +8,7 @@ use quoin_store::mvcc::change_set::Position;
 use quoin_store::mvcc::lineage::{Ancestry, EpochId, Point};
 use tonic::{Request, Response, Status};
 
-use crate::service::Context;
+use crate::{duties::archive::earlier_timeline, service::Context};
 
 #[derive(Debug)]
 pub(crate) struct AncestryService(pub(crate) Context);
@@ -32,16 +32,18 @@ impl ancestry_server::Ancestry for AncestryService {
             // The view is current, so this history has not reached a point that is ahead of it.
             Some(Ancestry::Ahead | Ancestry::Forked { .. }) => Relation::Foreign,
         };
+        let timeline = ArchiveMark::read(view.backend(), context.header.cluster_id).timeline;
         let source = Provenance::source_of(view.backend());
+        let sources = source
+            .iter()
+            .flat_map(Provenance::line)
+            .map(|it| it.timeline.clone());
+        let earlier = earlier_timeline(&context.cluster, &timeline);
         Ok(Response::new(AncestryResponse {
             header: Some(context.header.with_revision(view.revision())),
             relation: relation.into(),
-            timeline: ArchiveMark::read(view.backend(), context.header.cluster_id).timeline,
-            source_timelines: source
-                .iter()
-                .flat_map(Provenance::line)
-                .map(|it| it.timeline.clone())
-                .collect(),
+            source_timelines: earlier.into_iter().chain(sources).collect(),
+            timeline,
         }))
     }
 }

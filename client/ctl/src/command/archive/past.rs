@@ -12,7 +12,7 @@ use quoin_client::proto::etcdserverpb::{RangeRequest, ResponseHeader};
 use quoin_client::proto::quoinapipb::RevisionAtRequest;
 use quoin_client::{Client, Error, Get, KeyValue};
 use quoin_offline::archive::{
-    ArchiveError, Catalog, Position, Role, Target, Versions, choose, reaches_back_to,
+    ArchiveError, Catalog, Position, Role, Target, Versions, choose, is_own_time,
 };
 use tonic::Code;
 
@@ -150,7 +150,7 @@ impl ArchivedPast {
 
     fn choose(&self, target: Target) -> Result<&Catalog, Failure> {
         if let Some(current) = self.current().filter(|it| self.source.includes(it))
-            && matches!(target, Target::Time(time) if self.was_running_at(current, time))
+            && matches!(target, Target::Time(time) if is_own_time(current, &self.catalogs, time))
         {
             return Ok(current);
         }
@@ -186,18 +186,6 @@ impl ArchivedPast {
             .iter()
             .find(|it| it.timeline.id() == chosen.timeline.id());
         listed.ok_or_else(|| failure(&ArchiveError::Empty))
-    }
-
-    /// Whether the timeline `current` had begun by `time`. An ancestor that has later stamps ran
-    /// beside it only if it has seen it; otherwise this cluster's clock may have been slow.
-    fn was_running_at(&self, current: &Catalog, time: i64) -> bool {
-        let contradicts = |it: &Catalog| {
-            !it.is_disputed
-                && it.id() != current.id()
-                && !it.has_seen(current.id())
-                && it.objects_near(time).any(|object| object.time > time)
-        };
-        reaches_back_to(current, Target::Time(time)) && !self.catalogs.iter().any(contradicts)
     }
 
     fn current(&self) -> Option<&Catalog> {

@@ -117,10 +117,10 @@ pub(super) fn is_after_end(catalog: &Catalog, target: Target) -> bool {
         Target::Revision(revision) => revision > catalog.end().revision,
         // While the clock is still behind the parent's, the time may also be before the timeline.
         Target::Time(time) => {
-            let last = catalog.objects_near(time).map(|it| it.time).max();
-            let overtaken = catalog.overtaken_time;
-            last < Some(time)
-                && last >= overtaken.filter(|it| *it <= time.saturating_add(ERROR_MAX))
+            let now = chrono::Utc::now().timestamp_millis();
+            let last = catalog.objects_near(now).map(|it| it.time).max();
+            let overtaken = catalog.overtaken_time.filter(|it| *it <= now + ERROR_MAX);
+            last < Some(time) && last >= overtaken
         }
         Target::Latest | Target::Position(_) => false,
     }

@@ -64,14 +64,12 @@ fn warn_if_behind(source: &Source, new: &Catalog, former: &Catalog) {
         former.end().revision,
         former.timeline.id(),
     );
-    // A standby's timeline begins before it has received its source's writes.
-    let is_new_cluster =
-        (new.parent.as_ref()).is_none_or(|it| new.has_source() && it.revision <= first);
+    let is_new_cluster = new.parent.is_none() || new.has_source() && !new.has_followed();
     if is_new_cluster && new.timeline.began() > former.timeline.began() && first < end {
         crate::complain(&format!(
-            "Warning: this timeline began at revision {first}, and lacks the former owner's writes \
-             up to revision {end}. If its cluster started empty by mistake, stop it, run `quoinctl \
-             archive take-over {} --timeline={id}`, and restore.",
+            "Warning: this timeline began at revision {first}. Unless its cluster was a standby, it \
+             lacks the former owner's writes up to revision {end}. If it started empty by mistake, \
+             stop it, run `quoinctl archive take-over {} --timeline={id}`, and restore.",
             source.word()
         ));
     }
