@@ -27,15 +27,9 @@ pub(crate) async fn run<S: StateMachine>(core: Arc<Core<S>>) {
         sleep((core.config.election_timeout * 4).min(PROOF_LIFETIME / 3)).await;
         let silent = silent_urls(&core);
         let urls = BTreeSet::from_iter(silent.iter().cloned().chain(former_urls(&core)));
-        let answers = Vec::from_iter(
-            join_all(urls.into_iter().map(&ask))
-                .await
-                .into_iter()
-                .flatten(),
-        );
-        let rosters = answers.iter().map(|(_, roster)| roster.clone()).collect();
-        let running = Roster::without_retired(rosters, |id| shared.is_removed(id));
-        let running = BTreeSet::from_iter(running.iter().map(|it| it.member_id));
+        let answers = join_all(urls.into_iter().map(&ask)).await;
+        let answers = Vec::from_iter(answers.into_iter().flatten());
+        let running = running_removed(&core, answers.iter().map(|(_, roster)| roster));
         let rivals = BTreeMap::from_iter(answers.iter().filter_map(|(url, roster)| {
             let cause = rivalry(&core, roster, &running, silent.contains(url))?;
             Some((roster.member_id, (cause, roster.has_removed(peers.own))))
@@ -50,8 +44,20 @@ pub(crate) async fn run<S: StateMachine>(core: Arc<Core<S>>) {
     }
 }
 
-/// The cause, if the process that gave `roster` serves another history. `running` has all that
-/// answered, and `is_at_peer` says that it answered at the URL of a present member.
+/// The removed members among `rosters` that still run. Before 0.8.1, one that only waits lists its
+/// last members too; but members leave one by one, so those that left later know of its removal.
+fn running_removed<'a, S: StateMachine>(
+    core: &Core<S>,
+    rosters: impl Iterator<Item = &'a Roster>,
+) -> BTreeSet<u64> {
+    let removed = Vec::from_iter(rosters.filter(|it| core.shared.is_removed(it.member_id)));
+    let has_left = |id: &u64| removed.iter().any(|it| it.removed.contains(id));
+    let ids = removed.iter().map(|it| it.member_id);
+    ids.filter(|id| !has_left(id)).collect()
+}
+
+/// The cause, if the process that gave `roster` serves another history. `running` is the result
+/// of [`running_removed`], and `is_at_peer` says that it answered at the URL of a present member.
 fn rivalry<S: StateMachine>(
     core: &Core<S>,
     roster: &Roster,
@@ -66,22 +72,15 @@ fn rivalry<S: StateMachine>(
     }
     // A member that has not learnt of its removal answers too. But no history removes its last
     // member, lets two remove each other, or has a quorum of removed members.
-    let removed = BTreeSet::from_iter(
-        running
-            .iter()
-            .copied()
-            .filter(|id| core.shared.is_removed(*id)),
-    );
-    if !removed.contains(&roster.member_id) {
+    if !core.shared.is_removed(roster.member_id) {
         None
     } else if roster.has_removed(own) {
         Some("it was started with --force-new-cluster")
     } else if roster.is_alone() {
         Some("it runs on an empty or an old volume")
     } else {
-        roster
-            .may_have_quorum(&removed)
-            .then_some("removed members run as a quorum")
+        let is_quorum = core.membership().nodes().count() == 1 && roster.may_have_quorum(running);
+        is_quorum.then_some("removed members run as a quorum")
     }
 }
 

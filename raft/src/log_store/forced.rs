@@ -19,8 +19,9 @@ use quoin_failpoint::failpoint;
 use super::LogStore;
 use crate::error::Error;
 use crate::member::Member;
+use crate::protocol::conversions::{members_of, removed_between};
+use crate::protocol::entry_codec;
 use crate::protocol::types::{Entry, EntryBody, Membership, PeerNode, Tag, Vote, hidden, log_id};
-use crate::protocol::{conversions::members_of, entry_codec};
 use crate::state_machine::Applied;
 
 impl LogStore {
@@ -76,29 +77,38 @@ impl LogStore {
         self.append_alone(own, node)
     }
 
-    fn newest_membership(&self, applied: &Applied) -> Result<Membership, Error> {
-        let position = applied.log_id.as_ref().and_then(hidden);
-        match self.written_membership(position.map(|at| at.index))? {
-            Some(written) => Ok(written),
-            None => applied_membership(applied),
-        }
+    /// The members that the log has removed since `applied`. Blocks.
+    ///
+    /// # Errors
+    /// As [`Self::force_alone`].
+    pub fn removed_since(&self, applied: &Applied) -> Result<Vec<u64>, Error> {
+        let all = self.memberships(applied)?;
+        let changes = all.iter().zip(&all[1..]);
+        Ok(changes
+            .flat_map(|(before, after)| removed_between(before, after))
+            .collect())
     }
 
-    /// The last membership in the log behind the applied entry `position`.
-    fn written_membership(&self, position: Option<u64>) -> Result<Option<Membership>, Error> {
+    fn newest_membership(&self, applied: &Applied) -> Result<Membership, Error> {
+        Ok(self.memberships(applied)?.pop().unwrap_or_default())
+    }
+
+    /// The applied membership, and then those in the log behind it.
+    fn memberships(&self, applied: &Applied) -> Result<Vec<Membership>, Error> {
+        let position = applied.log_id.as_ref().and_then(hidden).map(|at| at.index);
         let (first, last) = {
             let state = self.shared.state.lock();
             (state.first, state.last.map_or(0, |last| last.index + 1))
         };
         let mut next = position.map_or(first, |index| index.saturating_add(1).max(first));
-        let mut found = None;
+        let mut found = vec![applied_membership(applied)?];
         while next < last {
             let entries = self.shared.wal.read(next..last, READ_BYTES_MAX)?;
             next += entries.len() as u64;
             let is_membership =
                 |entry: &quoin_wal::Entry| Tag::from_byte(entry.kind) == Some(Tag::Membership);
-            if let Some(entry) = entries.into_iter().rev().find(is_membership) {
-                found = Some(entry_codec::decode_membership(&entry.payload).map_err(corrupt)?);
+            for entry in entries.into_iter().filter(is_membership) {
+                found.push(entry_codec::decode_membership(&entry.payload).map_err(corrupt)?);
             }
         }
         Ok(found)
@@ -196,6 +206,7 @@ mod tests {
             assert!(stranger.to_string().contains("not in the last membership"));
             let removed = log.force_alone(&applied, 2).unwrap();
             assert_eq!(removed, [1, 3]);
+            assert_eq!(log.removed_since(&applied).unwrap(), [1, 3]);
             log.close().unwrap();
             let log = LogExamination::open(&config.wal.directory).unwrap();
             assert_eq!(

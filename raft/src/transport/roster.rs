@@ -178,15 +178,6 @@ impl Roster {
         is_quorum(&self.members, ids) || is_quorum(&started, ids)
     }
 
-    /// Leaves out the members that another `is_removed` member knows to be removed. Before 0.8.1, a
-    /// removed member that waits in its process still lists its last members.
-    pub fn without_retired(mut rosters: Vec<Self>, is_removed: impl Fn(u64) -> bool) -> Vec<Self> {
-        let removed = rosters.iter().filter(|it| is_removed(it.member_id));
-        let retired = BTreeSet::from_iter(removed.flat_map(|it| it.removed.iter().copied()));
-        rosters.retain(|it| !retired.contains(&it.member_id));
-        rosters
-    }
-
     /// Whether a member is gone for good. That it is not listed does not say so: who
     /// answered may be behind.
     pub(crate) fn has_removed(&self, member: Identity) -> bool {

@@ -90,6 +90,8 @@ pub(super) async fn force(
         identity.member_id,
     );
     let members = log_store.members(&applied).map_err(failed)?;
+    let mut removed = log_store.removed_since(&applied).map_err(failed)?;
+    removed.extend(stores.cluster.removed());
     let own_entry = members.iter().find(|it| it.id == id);
     let listed = own_entry.map(|it| it.peer_urls.clone()).unwrap_or_default();
     let (own, transport) = (texts(&config.advertise_peer_urls), network.transport());
@@ -104,7 +106,7 @@ pub(super) async fn force(
     let survivor = Survivor {
         id,
         members: &members,
-        removed: &stores.cluster.removed(),
+        removed: &removed,
         contacts: &identity.contacts,
         // A script that forces the member on temporary ports then starts it at its listed URLs.
         urls: &[&own[..], if is_copy { &[] } else { &listed }].concat(),
@@ -115,7 +117,7 @@ pub(super) async fn force(
             && !Halt::of(config).is_marked()
             && !quorum.origins.iter().any(|it| origin.conflicts_with(*it))
             && members.iter().any(|it| quorum.ids.contains(&it.id))
-            && !quorum.ids.iter().any(|id| stores.cluster.is_removed(*id));
+            && !quorum.ids.iter().any(|id| removed.contains(id));
         return Err(refusal(&quorum, can_rejoin, !is_listed && !is_copy));
     }
     let removed = leave_alone(identity, log_store, stores)?;

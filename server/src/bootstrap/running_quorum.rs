@@ -31,7 +31,7 @@ pub(super) struct Survivor<'a> {
     pub(super) id: u64,
     /// Its newest membership, which may be from before the cluster changed.
     pub(super) members: &'a [Member],
-    /// The members that its state has removed.
+    /// The members that its state or its log has removed.
     pub(super) removed: &'a [u64],
     /// The other peer URLs of `--initial-cluster`.
     pub(super) contacts: &'a [String],
@@ -71,7 +71,8 @@ impl Survey<'_> {
     /// `None` if no membership that has the survivor's URLs is known to have a quorum without it.
     pub(super) async fn find_quorum(&self, survivor: &Survivor<'_>) -> Option<RunningQuorum> {
         let others = survivor.members.iter().filter(|it| it.id != survivor.id);
-        let may_be_called = is_quorum(survivor.members, &others.map(|it| it.id).collect());
+        let may_be_called = is_quorum(survivor.members, &others.map(|it| it.id).collect())
+            || !survivor.removed.is_empty();
         let listening = self.timeout * LISTENING_TIMEOUTS * u32::from(may_be_called);
         let asked = async { tokio::join!(self.ask_all(survivor), tokio::time::sleep(listening)).0 };
         let (answers, callers) = callers_during(self.transport, self.cluster_id, asked).await;
@@ -126,9 +127,14 @@ impl Survey<'_> {
 
 impl Survivor<'_> {
     fn judge(&self, answers: Answers, callers: BTreeSet<u64>) -> Option<RunningQuorum> {
-        let running = Roster::without_retired(answers.rosters, |id| self.removed.contains(&id));
+        // Before 0.8.1, a removed member that only waits still lists its members. It dials nobody.
+        let is_waiting = |id| self.removed.contains(&id) && !callers.contains(&id);
+        let running = answers
+            .rosters
+            .iter()
+            .filter(|it| !is_waiting(it.member_id));
         // A lone member dials nobody, and a forced copy's flags may name its original's peers.
-        let affected = Vec::from_iter(running.iter().filter(|roster| {
+        let affected = Vec::from_iter(running.filter(|roster| {
             let mut dialled = roster.members.iter().flat_map(|it| &it.peer_urls);
             !roster.is_alone() && dialled.any(|url| self.urls.contains(url))
         }));
@@ -178,11 +184,10 @@ mod tests {
         ids.iter().map(member).collect()
     }
 
-    fn roster(member_id: u64, ids: &[u64], removed: &[u64]) -> Roster {
+    fn roster(member_id: u64, ids: &[u64]) -> Roster {
         Roster {
             member_id,
             members: members(ids),
-            removed: removed.to_vec(),
             ..Roster::default()
         }
     }
@@ -225,11 +230,9 @@ mod tests {
     }
 
     #[test]
-    fn members_that_left_one_by_one_are_no_quorum_but_those_that_a_forced_start_removed_are() {
-        let all = [1, 2, 3, 4, 5];
-        let retired = (3..=5).map(|id| roster(id, &all[..id as usize], &all[id as usize..]));
-        assert!(!is_refused(&[1, 2], retired.collect(), &[], &[]));
-        let returned = (3..=5).map(|id| roster(id, &all, &[]));
-        assert!(is_refused(&[1], returned.collect(), &[], &[]));
+    fn removed_members_are_a_quorum_only_if_they_call() {
+        let rosters = || Vec::from_iter((3..=5).map(|id| roster(id, &[1, 2, 3, 4, 5])));
+        assert!(!is_refused(&[1, 2], rosters(), &[], &[]));
+        assert!(is_refused(&[1, 2], rosters(), &[], &[3, 4, 5]));
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use chrono::{DateTime, TimeDelta};
 use quoin_proto::quoinapipb::{MovePhase, MoveRequest, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{moving, wait};
@@ -352,6 +353,14 @@ async fn assert_standby_has_its_sources_past(has_own_url: bool) {
         0,
     );
     assert_eq!(get(&standby, 0, "who").await.unwrap(), "source");
+    if has_own_url {
+        let after = DateTime::parse_from_rfc3339(time).unwrap() + TimeDelta::milliseconds(1);
+        let point = site.json(&format!(
+            "archive extract archive a.db --to={}",
+            after.to_rfc3339()
+        ));
+        assert_eq!(point["timeline"], source["timeline"]);
+    }
 }
 
 #[tokio::test]

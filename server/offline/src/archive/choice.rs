@@ -141,9 +141,10 @@ fn may_have(catalog: &Catalog, target: Target) -> bool {
             (catalog.first_revision()..=catalog.end().revision).contains(&revision)
         }
         Target::Time(time) => {
-            // An owner may have begun under a clock that was ahead.
-            catalog.timeline.began() <= time
-                || catalog.role <= Role::Owner && catalog.objects().any(|it| it.time <= time)
+            let has_object = catalog.objects().any(|it| it.time <= time);
+            // A standby may have begun under another URL, and an owner under a fast clock.
+            catalog.timeline.began() <= time && (has_object || !catalog.has_followed())
+                || catalog.role <= Role::Owner && has_object
         }
     }
 }
