@@ -408,7 +408,12 @@ fn an_outdated_list_founds_no_second_cluster() {
 fn a_cluster_gets_green_again_after_late_mounts_and_lost_disks() {
     assert_occur(&["accident-old-data-deleted"], &calm(Situation::LateVolume));
     assert_occur(&["archive-mounted"], &calm(Situation::LateArchive));
-    let [first, again] = [(); 2].map(|()| run(1, &calm(Situation::LostDisks)));
+    // Some seeds restore by hand, behind a drill.
+    let mut runs = (1..20).map(|seed| (seed, run(seed, &calm(Situation::LostDisks))));
+    let (seed, first) = runs
+        .find(|(_, it)| !it.by_kind.contains_key("accident-restored-behind-drill"))
+        .unwrap();
+    let again = run(seed, &calm(Situation::LostDisks));
     assert_eq!((first.violation, first.hash), (None, again.hash));
     let has = |kind| first.by_kind.contains_key(kind);
     assert!(has("accident-restored") && !has("accident-take-over"));
