@@ -98,6 +98,28 @@ async fn a_member_that_cannot_dial_its_quorum_hears_it_call() {
 }
 
 #[tokio::test]
+async fn a_member_that_can_neither_dial_nor_verify_its_quorum_is_not_forced() {
+    let mut cluster = without_first(Options::new(3).wired().tls()).await;
+    let ways = [1, 2].map(|peer| (End::Member(0), End::Member(peer)));
+    cluster.wires().unwrap().trouble(ways, Trouble::Refuse);
+    let flags = [
+        FORCED,
+        "--election-timeout=4000",
+        "--peer-cert-allowed-cn=nobody",
+    ];
+    cluster.set_flags(0, &flags).unwrap();
+    assert_refused(&mut cluster, 0, &["run as a quorum", "TLS with them fails"]).await;
+}
+
+#[tokio::test]
+async fn a_replaced_member_is_not_forced_at_the_address_that_clients_know() {
+    let mut cluster = without_first(Options::new(3)).await;
+    cluster.remove_member(1, 0).await.unwrap();
+    cluster.set_flags(0, &[FORCED]).unwrap();
+    assert_refused(&mut cluster, 0, &["run as a quorum", "move it aside"]).await;
+}
+
+#[tokio::test]
 async fn a_member_that_distrusts_its_quorum_is_told_to_correct_the_certificates() {
     let mut cluster = without_first(Options::new(3).tls()).await;
     let other = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/certificates/key-rsa/ca.crt");

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::future::Future;
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,13 +42,15 @@ pub async fn answer_during<T>(
         let nothing = Roster::new(own, Vec::new(), Vec::new());
         is_question.then(|| OutFrame::new(Kind::Roster, 0, nothing.encode()))
     };
-    answer_first_frames(transport, answer, work).await
+    answer_first_frames(transport, answer, drop, work).await
 }
 
 /// Turns callers away until `work` is done, and returns the members of `cluster_id` among them.
+/// `on_failure` gets the error of each failed handshake.
 pub async fn callers_during<T>(
     transport: &dyn Transport,
     cluster_id: u64,
+    on_failure: impl Fn(io::Error) + Clone + Send + 'static,
     work: impl Future<Output = T>,
 ) -> (T, BTreeSet<u64>) {
     let callers = Arc::new(Mutex::new(BTreeSet::new()));
@@ -60,7 +63,7 @@ pub async fn callers_during<T>(
         }
         None
     };
-    let done = answer_first_frames(transport, note, work).await;
+    let done = answer_first_frames(transport, note, on_failure, work).await;
     (done, std::mem::take(&mut callers.lock()))
 }
 
@@ -68,12 +71,13 @@ pub async fn callers_during<T>(
 pub(super) async fn answer_first_frames<T>(
     transport: &dyn Transport,
     answer: impl Fn(Frame) -> Option<OutFrame> + Clone + Send + 'static,
+    on_failure: impl Fn(io::Error) + Clone + Send + 'static,
     work: impl Future<Output = T>,
 ) -> T {
     let answer_all = accept_each(transport, move |accepted, slot| {
-        let answer = answer.clone();
+        let (answer, on_failure) = (answer.clone(), on_failure.clone());
         let answered = async {
-            let connection = accepted.handshake.await.map_err(drop)?;
+            let connection = accepted.handshake.await.map_err(on_failure)?;
             let answer = TypeConfig::timeout(ANSWER_MAX, answer_one(connection, answer));
             answer.await.map_err(drop)
         };

@@ -45,7 +45,7 @@ pub async fn answer_during<T>(
         }
         _ => None,
     };
-    answer_first_frames(transport, answer, work).await
+    answer_first_frames(transport, answer, drop, work).await
 }
 
 pub(super) async fn reply<W: AsyncWrite + Unpin>(writer: &mut FrameWriter<W>, reply: Bytes) {

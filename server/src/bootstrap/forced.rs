@@ -111,11 +111,13 @@ pub(super) async fn force(
         // A script that forces the member on temporary ports then starts it at its listed URLs.
         urls: &[&own[..], if is_copy { &[] } else { &listed }].concat(),
         is_copy,
+        is_in_place: is_listed,
     };
     if let Some(quorum) = survey.find_quorum(&survivor).await {
         let can_rejoin = !is_copy
             && !Halt::of(config).is_marked()
             && !quorum.origins.iter().any(|it| origin.conflicts_with(*it))
+            && !quorum.has_removed_survivor
             && members.iter().any(|it| quorum.ids.contains(&it.id))
             && !quorum.ids.iter().any(|id| removed.contains(id));
         return Err(refusal(&quorum, can_rejoin, !is_listed && !is_copy));
@@ -143,9 +145,16 @@ pub(super) async fn force(
 /// A member that `is_elsewhere` has other peer URLs in its flags than the quorum dials for it.
 fn refusal(quorum: &RunningQuorum, can_rejoin: bool, is_elsewhere: bool) -> StartError {
     let ids = Vec::from_iter(quorum.ids.iter().map(|id| format!("{id:x}")));
+    let members = match ids.is_empty() {
+        true => "other members".to_owned(),
+        false => format!("members {}", ids.join(", ")),
+    };
     let tls = quorum.tls_error.as_ref();
-    let tls =
-        tls.map(|error| format!(" TLS with them fails, so correct the certificates ({error})."));
+    let tls = tls.map(|error| {
+        format!(
+            " TLS with them fails, so correct the certificates, or the names and URLs ({error})."
+        )
+    });
     let advice = match can_rejoin {
         true => "start the member with its usual flags, and without this one",
         false => {
@@ -159,10 +168,9 @@ fn refusal(quorum: &RunningQuorum, can_rejoin: bool, is_elsewhere: bool) -> Star
     };
     StartError::NotForced {
         reason: format!(
-            "members {} run as a quorum, and may have later writes.{} To keep their data, \
+            "{members} run as a quorum, and may have later writes.{} To keep their data, \
              {advice}. To go on from this data instead, stop them first. For a copy of it, {copy} \
              `quoinctl recover`",
-            ids.join(", "),
             tls.unwrap_or_default()
         ),
     }

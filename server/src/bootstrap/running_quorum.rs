@@ -4,6 +4,7 @@
 //! later writes. A member that cannot reach its peers looks like the last survivor, so every sign
 //! of life counts: an answer, a call, and a rejected certificate.
 
+use std::sync::{Arc, OnceLock};
 use std::{collections::BTreeSet, io, time::Duration};
 
 use bytes::Bytes;
@@ -39,6 +40,8 @@ pub(super) struct Survivor<'a> {
     pub(super) urls: &'a [String],
     /// Its original runs, so it answers only at the URLs of its flags.
     pub(super) is_copy: bool,
+    /// Its flags have a URL of its membership.
+    pub(super) is_in_place: bool,
 }
 
 /// A quorum that the forced member would end, or serve beside.
@@ -48,6 +51,8 @@ pub(super) struct RunningQuorum {
     pub(super) ids: BTreeSet<u64>,
     /// The origins of those that have answered.
     pub(super) origins: Vec<u64>,
+    /// The survivor cannot rejoin it.
+    pub(super) has_removed_survivor: bool,
     /// The error of a member that runs but could not be asked.
     pub(super) tls_error: Option<String>,
 }
@@ -58,6 +63,8 @@ struct Answers {
     rosters: Vec<Roster>,
     /// Each URL at which one side has rejected the other's TLS, with the error.
     untrusted: Vec<(String, String)>,
+    /// The error with which this member has rejected a caller's TLS.
+    rejection: Option<String>,
 }
 
 impl Survey<'_> {
@@ -70,12 +77,21 @@ impl Survey<'_> {
 
     /// `None` if no membership that has the survivor's URLs is known to have a quorum without it.
     pub(super) async fn find_quorum(&self, survivor: &Survivor<'_>) -> Option<RunningQuorum> {
-        let others = survivor.members.iter().filter(|it| it.id != survivor.id);
-        let may_be_called = is_quorum(survivor.members, &others.map(|it| it.id).collect())
-            || !survivor.removed.is_empty();
-        let listening = self.timeout * LISTENING_TIMEOUTS * u32::from(may_be_called);
-        let asked = async { tokio::join!(self.ask_all(survivor), tokio::time::sleep(listening)).0 };
-        let (answers, callers) = callers_during(self.transport, self.cluster_id, asked).await;
+        let listening = tokio::time::sleep(self.timeout * LISTENING_TIMEOUTS);
+        let asked = async { tokio::join!(self.ask_all(survivor), listening).0 };
+        let rejection = Arc::new(OnceLock::new());
+        let first = Arc::clone(&rejection);
+        let note = move |error: io::Error| {
+            // Scanners and probes present no certificate.
+            if let Some(failure) = HandshakeError::find(&error)
+                && (failure.certificate.is_some() || failure.cause == Cause::PlainText)
+            {
+                first.get_or_init(|| failure.to_string());
+            }
+        };
+        let (mut answers, callers) =
+            callers_during(self.transport, self.cluster_id, note, asked).await;
+        answers.rejection = rejection.get().cloned();
         survivor.judge(answers, callers)
     }
 
@@ -136,7 +152,9 @@ impl Survivor<'_> {
         // A lone member dials nobody, and a forced copy's flags may name its original's peers.
         let affected = Vec::from_iter(running.filter(|roster| {
             let mut dialled = roster.members.iter().flat_map(|it| &it.peer_urls);
-            !roster.is_alone() && dialled.any(|url| self.urls.contains(url))
+            // Clients may still have the address of a member that the quorum has replaced.
+            let is_replaced = self.is_in_place && roster.removed.contains(&self.id);
+            !roster.is_alone() && (is_replaced || dialled.any(|url| self.urls.contains(url)))
         }));
         let mut ids = BTreeSet::from_iter(affected.iter().map(|it| it.member_id));
         // Members that could not be asked and are not listed may have replaced listed voters.
@@ -144,8 +162,9 @@ impl Survivor<'_> {
         let is_stranger = |id: &&u64| !is_listed(**id) && !ids.contains(id);
         let mut strangers_count = callers.iter().filter(is_stranger).count();
         ids.extend(callers);
-        // A copy may have certificates of its own.
-        let untrusted = if self.is_copy {
+        // A copy may have certificates of its own, and is alone when it is forced a second time.
+        let was_forced = self.members.len() == 1 && !self.removed.is_empty();
+        let untrusted = if self.is_copy || was_forced {
             &[]
         } else {
             &answers.untrusted[..]
@@ -155,6 +174,13 @@ impl Survivor<'_> {
             ids.extend(member.map(|it| it.id));
             strangers_count += usize::from(member.is_none());
         }
+        // A rejected caller has no name, and stands for all members that this one cannot reach.
+        let rejection = answers.rejection.filter(|_| untrusted.is_empty());
+        if rejection.is_some() {
+            let is_silent = |id| answers.rosters.iter().all(|it| it.member_id != id);
+            let others = self.members.iter().filter(|it| it.id != self.id);
+            ids.extend(others.map(|it| it.id).filter(|id| is_silent(*id)));
+        }
         let voters = Vec::from_iter(self.members.iter().filter(|it| !it.is_learner));
         let most_count = voters.iter().filter(|it| ids.contains(&it.id)).count() + strangers_count;
         let is_running = is_quorum(self.members, &ids)
@@ -163,9 +189,11 @@ impl Survivor<'_> {
         is_running.then(|| RunningQuorum {
             ids,
             origins: affected.iter().map(|it| it.origin).collect(),
+            has_removed_survivor: affected.iter().any(|it| it.removed.contains(&self.id)),
             tls_error: untrusted
                 .first()
-                .map(|(url, error)| format!("{url}: {error}")),
+                .map(|(url, error)| format!("{url}: {error}"))
+                .or(rejection),
         })
     }
 }
@@ -202,6 +230,7 @@ mod tests {
             contacts: &[],
             urls: &["url1".to_owned()],
             is_copy: false,
+            is_in_place: false,
         };
         let untrusted = untrusted
             .iter()
@@ -209,6 +238,7 @@ mod tests {
         let answers = Answers {
             rosters,
             untrusted: untrusted.collect(),
+            rejection: None,
         };
         survivor
             .judge(answers, callers.iter().copied().collect())
@@ -227,6 +257,17 @@ mod tests {
             let refused = is_refused(&[1, 2, 3], Vec::new(), untrusted, callers);
             assert_eq!(refused, expected, "{untrusted:?} {callers:?}");
         }
+    }
+
+    #[test]
+    fn a_volume_from_a_cluster_of_two_hears_the_later_quorum() {
+        assert!(is_refused(&[1, 2], Vec::new(), &[], &[2, 6]));
+        assert!(!is_refused(&[1, 2], Vec::new(), &[], &[2]));
+    }
+
+    #[test]
+    fn a_forced_copy_need_not_trust_its_originals_peers() {
+        assert!(!is_refused(&[1], Vec::new(), &[2, 3], &[]));
     }
 
     #[test]
