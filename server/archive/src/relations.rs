@@ -22,6 +22,9 @@ pub struct Source {
     pub parent: Parent,
     /// No write of that cluster was lost, so any later object of the parent is a clone's.
     pub is_complete: bool,
+    /// A standby may as well have followed another timeline with the parent's cluster id.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_presumed: bool,
 }
 
 impl Timeline {

@@ -9,7 +9,7 @@ use quoin_tests::{cluster::Options, wait};
 use super::descent::last_time;
 use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, start_and_write};
-use crate::support::put;
+use crate::support::{get, put};
 use crate::wrong_data::{copy, replace};
 
 const MINUTE_NANOSECONDS: i64 = 60_000_000_000;
@@ -19,7 +19,10 @@ fn now() -> i64 {
 }
 
 /// Waits until the last time mark meets `condition`, and returns its time.
-async fn wait_marked(client: &Client, condition: impl Fn(&RevisionAtResponse) -> bool) -> i64 {
+pub(super) async fn wait_marked(
+    client: &Client,
+    condition: impl Fn(&RevisionAtResponse) -> bool,
+) -> i64 {
     let marked = wait::until("the time mark", wait::DEADLINE, async || {
         let request = RevisionAtRequest { time: now() - 10 };
         let mark = client.revision_at(request).await;
@@ -28,7 +31,7 @@ async fn wait_marked(client: &Client, condition: impl Fn(&RevisionAtResponse) ->
     marked.await.unwrap().marked_time
 }
 
-fn shift_clock(site: &Site, minutes: i64) {
+pub(super) fn shift_clock(site: &Site, minutes: i64) {
     let control = site.cluster.control(0).unwrap();
     control.shift_clock(minutes * MINUTE_NANOSECONDS).unwrap();
 }
@@ -236,4 +239,45 @@ async fn a_time_before_a_quiet_month_is_not_after_the_end() {
         (&point["revision"], &point["after_end"]),
         (&2.into(), &false.into())
     );
+}
+
+#[tokio::test]
+async fn a_named_timeline_answers_although_an_earlier_clock_was_ahead() {
+    let mut site = Site::start(Options::new(1).interposed()).await;
+    shift_clock(&site, 7 * 24 * 60);
+    site.write(&["put a ahead"]).await;
+    shift_clock(&site, 0);
+    site.restore(&format!("{BUMP} --take-over")).await;
+    site.write(&["put a good"]).await;
+    let ids = site.wait_roles(&["former owner", "owner"]).await;
+    let revert = format!("revert a --archive=archive --yes --to={}", last_time(&site));
+    site.write(&["put a mistake"]).await;
+    site.says(&revert, 1, "clock went back");
+    let named = format!("{revert} --timeline={}", ids[1]);
+    site.says(&named, 0, "may also be in an earlier one");
+    assert_eq!(get(&site.cluster, 0, "a").await.unwrap(), "good");
+}
+
+#[tokio::test]
+async fn a_slow_clock_is_noticed_when_a_restored_cluster_returns_to_its_parents_archive() {
+    let mut site = Site::start(Options::new(1).interposed()).await;
+    site.write(&["put a before"]).await;
+    let (time, other) = (last_time(&site), tempfile::tempdir().unwrap());
+    let url = format!("--archive=file://{}", other.path().display());
+    site.cluster.set_flags(0, &[&url]).unwrap();
+    shift_clock(&site, -10);
+    site.restore(BUMP).await;
+    site.cluster.terminate(0).await.unwrap();
+    site.cluster.set_flags(0, &[]).unwrap();
+    start_and_write(&mut site.cluster, "after").await;
+    let is_noted = || {
+        site.objects("json")
+            .iter()
+            .any(|it| it.ends_with("overtaken.json"))
+    };
+    wait::until_true("the record", wait::DEADLINE, is_noted)
+        .await
+        .unwrap();
+    let revert = format!("revert a --archive=archive --yes --to={time}");
+    site.says(&revert, 1, "clock went back");
 }

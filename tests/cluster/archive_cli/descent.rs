@@ -2,14 +2,15 @@
 
 use std::fs;
 
-use chrono::{DateTime, TimeDelta};
-use quoin_proto::quoinapipb::{MovePhase, MoveRequest, move_request::Verb};
+use chrono::DateTime;
+use quoin_client::{Client, Config};
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::{moving, wait};
+use quoin_tests::wait;
 
+use super::clock::wait_marked;
 use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, MANAGED, production, start_and_write};
-use crate::support::{get, put, revision};
+use crate::support::{get, put};
 use crate::wrong_data::copy;
 
 /// Skips the revisions of a drill that has restored itself.
@@ -295,75 +296,6 @@ async fn a_complete_recovery_does_not_take_a_clones_later_writes_for_its_past() 
 }
 
 #[tokio::test]
-async fn a_promoted_standby_descends_from_its_source() {
-    assert_standby_has_its_sources_past(true).await;
-}
-
-#[tokio::test]
-async fn a_standby_that_was_behind_does_not_date_its_sources_writes() {
-    assert_standby_has_its_sources_past(false).await;
-}
-
-async fn assert_standby_has_its_sources_past(has_own_url: bool) {
-    let mut site = production().await;
-    site.restore(&format!("{BUMP} --take-over")).await;
-    // The standby begins its timeline before the write that is asked for.
-    let other = tempfile::tempdir().unwrap();
-    let mut standby = Cluster::prepare(moving::following(
-        Options::new(1).flags(&site.flags),
-        &site.cluster.urls(),
-    ))
-    .unwrap();
-    if has_own_url {
-        let url = format!("--archive=file://{}", other.path().display());
-        standby.set_flags(0, &[&url]).unwrap();
-    }
-    standby.start_all().unwrap();
-    moving::wait_phase(&standby, MovePhase::Following)
-        .await
-        .unwrap();
-    wait_gauge(&standby, "bases_total", |it| it > 0).await;
-    standby.kill_all().unwrap();
-    site.write(&["put who source"]).await;
-    let source = site.json("archive list archive")["timelines"][1].clone();
-    let time = source["spans"][0]["to_time"].as_str().unwrap();
-    standby.start_all().unwrap();
-    let revision = revision(&site.cluster, 0).await;
-    wait_gauge(&standby, "revision", |it| it >= revision).await;
-    site.cluster.kill_all().unwrap();
-    let promote = MoveRequest {
-        force: true,
-        ..moving::request(Verb::Promote)
-    };
-    moving::complete(&standby, 0, promote).await.unwrap();
-    moving::wait_phase(&standby, MovePhase::Open).await.unwrap();
-    standby.terminate(0).await.unwrap();
-    standby.set_flags(0, &[]).unwrap();
-    start_and_write(&mut standby, "mistake").await;
-    let has_parent = || {
-        let all = &site.json("archive list archive")["timelines"];
-        all[2]["parent"]["timeline"] == all[1]["timeline"]
-    };
-    wait::until_true("the source", wait::DEADLINE, has_parent)
-        .await
-        .unwrap();
-    site.run_at(
-        &standby.url(0),
-        &format!("revert who --archive=archive --yes --to={time}"),
-        0,
-    );
-    assert_eq!(get(&standby, 0, "who").await.unwrap(), "source");
-    if has_own_url {
-        let after = DateTime::parse_from_rfc3339(time).unwrap() + TimeDelta::milliseconds(1);
-        let point = site.json(&format!(
-            "archive extract archive a.db --to={}",
-            after.to_rfc3339()
-        ));
-        assert_eq!(point["timeline"], source["timeline"]);
-    }
-}
-
-#[tokio::test]
 async fn the_past_survives_a_restore_through_a_cluster_with_another_archive() {
     let mut site = production().await;
     site.restore(&format!("{BUMP} --take-over")).await;
@@ -473,4 +405,26 @@ async fn a_cluster_that_returns_from_another_archive_keeps_the_first_owners_past
         0,
     );
     assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "home");
+}
+
+#[tokio::test]
+async fn a_time_before_a_cluster_had_an_archive_is_not_answered_by_its_parents_end() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who parent"]).await;
+    site.cluster.kill_all().unwrap();
+    let mut new = Cluster::prepare(Options::new(1)).unwrap();
+    let member = new.founding_flags(0).unwrap().join(" ");
+    site.run(&format!("snapshot restore archive {member} {BUMP}"), 0);
+    new.start_all().unwrap();
+    new.wait_ready().await.unwrap();
+    let revision = put(&new, 0, "who", "own").await;
+    let client = Client::new(Config::new(new.urls())).unwrap();
+    let time = wait_marked(&client, |it| it.revision == revision).await;
+    new.terminate(0).await.unwrap();
+    new.set_flags(0, &[&site.flags[0], &site.flags[1]]).unwrap();
+    start_and_write(&mut new, "mistake").await;
+    let time = DateTime::from_timestamp_millis(time).unwrap().to_rfc3339();
+    let line = format!("revert who --archive=archive --yes --to={time}");
+    site.run_at(&new.url(0), &line, 0);
+    assert_eq!(get(&new, 0, "who").await.unwrap(), "own");
 }

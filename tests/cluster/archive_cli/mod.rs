@@ -9,3 +9,4 @@ mod kubernetes;
 mod ownership;
 mod past;
 mod restore;
+mod standby;

@@ -158,12 +158,12 @@ impl Catalog {
         if catalog.parent.is_none()
             && let Some(source) = timeline.source()?
         {
-            catalog.parent = Some(source.parent);
-            catalog.link = if source.is_complete {
-                Link::Complete
-            } else {
-                Link::Restored
+            catalog.link = match (source.is_presumed, source.is_complete) {
+                (true, _) => Link::Presumed,
+                (false, true) => Link::Complete,
+                (false, false) => Link::Restored,
             };
+            catalog.parent = Some(source.parent);
         }
         let (lineage, count) = (catalog.lineage()?, catalog.objects().count());
         // A leader checked the objects of epochs that the list has dropped, and continued them.
@@ -233,8 +233,13 @@ impl Catalog {
         self.link != Link::Continued
     }
 
-    /// Whether this timeline's cluster was a standby of its parent's, and so began before it had all
-    /// that the two share.
+    /// Whether `parent` is only one of several timelines that this cluster can have followed.
+    pub fn is_parent_presumed(&self) -> bool {
+        self.link == Link::Presumed
+    }
+
+    /// Whether this timeline's cluster was a standby of its parent's, and so began before it had
+    /// all that the two share.
     pub fn has_followed(&self) -> bool {
         self.has_source()
             && self

@@ -7,7 +7,7 @@ use quoin_archive::Parent;
 use quoin_store::mvcc::change_set::Position;
 
 use super::role::{Role, line_of};
-use super::{catalog::Catalog, error::ArchiveError};
+use super::{catalog::Catalog, error::ArchiveError, standby};
 
 /// A point to restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,18 +39,17 @@ pub fn choose(
     }
     let has_owner = catalogs.iter().any(|it| it.role == Role::Owner);
     let copies = Vec::from_iter(catalogs.extract_if(.., |it| it.role == Role::Copy));
+    let outdone = standby::outdone(&catalogs, target);
     // If no timeline has the target, all stay, so that the read reports the available range.
     if catalogs.iter().any(|catalog| may_have(catalog, target)) {
         catalogs.retain(|catalog| may_have(catalog, target));
     }
-    let sources = Vec::from_iter(
-        catalogs
-            .iter()
-            .filter(|it| has_passed_on(it, target))
-            .cloned(),
-    );
-    if !sources.is_empty() {
-        catalogs.retain(|it| !it.is_disputed && !sources.iter().any(|source| is_echo(it, source)));
+    if catalogs.iter().any(|it| has_passed_on(it, target)) {
+        catalogs.retain(|it| !it.is_disputed);
+    }
+    let is_outdone = |it: &Catalog| outdone.iter().any(|id| id == it.id());
+    if !catalogs.iter().all(is_outdone) {
+        catalogs.retain(|it| !is_outdone(it));
     }
     let mut ids = Vec::from_iter(catalogs.iter().map(|it| it.timeline.id().to_owned()));
     // Up to its fork, a rival has nothing but its parent's history.
@@ -113,16 +112,10 @@ fn has_passed_on(ancestor: &Catalog, target: Target) -> bool {
         })
 }
 
-/// A standby has its source's changes under the times of their arrival, or under another URL.
-fn is_echo(standby: &Catalog, source: &Catalog) -> bool {
-    standby.has_followed() && (standby.parent.as_ref()).is_some_and(|it| it.timeline == source.id())
-}
-
 /// Whether `time` is in the history that the cluster of `own` has made itself, whatever other
 /// clusters did meanwhile.
 pub fn is_own_time(own: &Catalog, all: &[Catalog], time: i64) -> bool {
-    let is_source = |it: &Catalog| is_echo(own, it) && has_passed_on(it, Target::Time(time));
-    own.objects().any(|it| it.time <= time) && !all.iter().any(is_source)
+    own.objects().any(|it| it.time <= time) && standby::can_date(own, all, time)
 }
 
 /// Whether `copy` may have been production at the time `target`: it began after the last sign of
@@ -141,10 +134,9 @@ fn may_have(catalog: &Catalog, target: Target) -> bool {
             (catalog.first_revision()..=catalog.end().revision).contains(&revision)
         }
         Target::Time(time) => {
-            let has_object = catalog.objects().any(|it| it.time <= time);
-            // A standby may have begun under another URL, and an owner under a fast clock.
-            catalog.timeline.began() <= time && (has_object || !catalog.has_followed())
-                || catalog.role <= Role::Owner && has_object
+            // An owner may have begun under a fast clock.
+            catalog.timeline.began() <= time
+                || catalog.role <= Role::Owner && catalog.objects().any(|it| it.time <= time)
         }
     }
 }

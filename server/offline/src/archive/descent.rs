@@ -18,6 +18,8 @@ pub(super) enum Link {
     Restored,
     /// From directories that had every write, so the parent's later writes are a clone's.
     Complete,
+    /// As a standby of the parent's cluster, or of another with that cluster's id.
+    Presumed,
 }
 
 /// `tip`, and then each recorded parent that is among `all`.
@@ -35,9 +37,13 @@ pub(super) fn ancestors<'a>(tip: &'a Catalog, all: &'a [Catalog]) -> Vec<&'a Cat
 /// which `tip` is not known to descend, and the branches that its ancestors have left.
 pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
     let tip = catalogs.iter().find(|it| Some(it.id()) == tip);
-    let line = tip.map_or_else(Vec::new, |tip| ancestors(tip, catalogs));
+    let mut line = tip.map_or_else(Vec::new, |tip| ancestors(tip, catalogs));
+    if let Some(last) = line.iter().position(|it| it.is_parent_presumed()) {
+        line.truncate(last + 1);
+    }
     let marks = Vec::from_iter(catalogs.iter().map(|it| {
-        let mut exits = line.iter().filter_map(|child| child.parent.as_ref());
+        let children = line.iter().filter(|it| !it.is_parent_presumed());
+        let mut exits = children.filter_map(|child| child.parent.as_ref());
         let inherited = exits.find(|parent| parent.timeline == it.id());
         let inherited = inherited.map(Parent::position);
         let is_past = line.iter().any(|ancestor| ancestor.id() == it.id())
@@ -73,7 +79,7 @@ fn fork_in(catalog: &Catalog, all: &[Catalog]) -> Option<Position> {
     let cluster_id = |it: &Catalog| it.head.as_ref().map(|head| head.cluster_id);
     let has_left = |it: &&Catalog| match it.link {
         Link::Continued => cluster_id(it) == cluster_id(catalog),
-        Link::Restored => false,
+        Link::Restored | Link::Presumed => false,
         Link::Complete => true,
     };
     let later = all.iter().filter(|it| it.role > catalog.role);

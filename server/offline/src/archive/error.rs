@@ -62,7 +62,7 @@ pub enum ArchiveError {
     /// A time could also mean a state of an earlier timeline.
     #[error(
         "a leader's clock went back when this timeline began, so that time may be in an earlier \
-         one; give a revision, or the earlier one's id from `quoinctl archive list` as --timeline"
+         one; give a revision, or the right one's id from `quoinctl archive list` as --timeline"
     )]
     Overtaken,
     /// The objects do not lead to the target.

@@ -19,6 +19,7 @@ mod role;
 mod route;
 mod rows;
 mod source;
+mod standby;
 mod succession;
 mod verify;
 mod versions;

@@ -30,7 +30,6 @@ mod worker;
 pub(crate) use figures::Figures;
 pub(crate) use flush::flush;
 pub(crate) use member::Member;
-pub(crate) use notes::earlier_timeline;
 pub(crate) use shared::Archive;
 pub use shared::{ArchiveKeys, ArchiveTarget};
 pub(crate) use task::run;

@@ -1,17 +1,12 @@
 //! The leader's findings about the archive, replicated so that every member reports them and the
 //! next leader continues from them.
-//!
-//! They travel like time marks, as attributes under ids that no member has. Every release stores
-//! those alike, so they need no finalized upgrade. A note about another timeline counts as absent.
 
 use quoin_archive::Parent;
-use quoin_proto::quoinpb::{MemberAttributes, command::Request};
-use quoin_state::cluster::Cluster;
+use quoin_proto::quoinpb::command::Request;
+use quoin_state::cluster::archive_note;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{error::Error, member::Member};
-
-const FIRST_ID: u64 = u64::from_be_bytes(*b"archiv\0\0");
 
 /// A value with a slot of its own, which one task of the leader writes.
 pub(super) trait Note: Default + PartialEq + Serialize + DeserializeOwned {
@@ -69,7 +64,7 @@ impl Note for Retention {
 
 /// The cluster's timeline before this one.
 impl Note for Option<Parent> {
-    const SLOT: u64 = 4;
+    const SLOT: u64 = archive_note::PARENT_SLOT;
 }
 
 impl Standing {
@@ -78,31 +73,19 @@ impl Standing {
     }
 }
 
-/// The id of the cluster's timeline before `timeline`, if it has had one.
-pub(crate) fn earlier_timeline(cluster: &Cluster, timeline: &str) -> Option<String> {
-    read::<Option<Parent>>(cluster, timeline).map(|it| it.timeline)
-}
-
-fn read<N: Note>(cluster: &Cluster, timeline: &str) -> N {
-    let stored = cluster.published_name(FIRST_ID + N::SLOT);
-    let parse = |text: String| serde_json::from_str(text.strip_prefix(timeline)?).ok();
-    stored.and_then(parse).unwrap_or_default()
-}
-
 impl Member {
     /// The note as this member has applied it.
     pub(super) fn note<N: Note>(&self, timeline: &str) -> N {
-        read(&self.cluster, timeline)
+        let json = archive_note::read(&self.cluster, N::SLOT, timeline);
+        json.and_then(|it| serde_json::from_str(&it).ok())
+            .unwrap_or_default()
     }
 
     /// Commits `note`, unless it is there already.
     pub(super) async fn publish<N: Note>(&self, timeline: &str, note: &N) -> Result<(), Error> {
         if self.note::<N>(timeline) != *note {
-            let attributes = MemberAttributes {
-                member_id: FIRST_ID + N::SLOT,
-                name: format!("{timeline} {}", serde_json::json!(note)),
-                client_urls: Vec::new(),
-            };
+            let json = serde_json::json!(note).to_string();
+            let attributes = archive_note::attributes(N::SLOT, timeline, &json);
             self.proposer
                 .propose(Request::MemberAttributes(attributes))
                 .await?;

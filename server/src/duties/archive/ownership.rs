@@ -6,8 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quoin_archive::{Heir, Owner, Parent, Source, Storage, Timeline};
-use quoin_base::wall_time::{ERROR_MAX, SKEW_MAX};
-use quoin_offline::archive::{Catalog, Role, owner_of};
+use quoin_offline::archive::{Catalog, owner_of};
 use quoin_store::etcd_file::Provenance;
 use tokio::time::sleep;
 
@@ -199,9 +198,7 @@ pub(super) fn announce(
     if recorded.is_none() && others.is_empty() {
         return Ok(());
     }
-    if let Some(time) = overtaken_time(&others, worker.archive.now()) {
-        timeline.write_overtaken_time(time)?;
-    }
+    source::note_clock(worker, timeline, &others)?;
     let mut owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
     let id = Some(timeline.id().to_owned());
     match beginning {
@@ -213,9 +210,12 @@ pub(super) fn announce(
                 timeline.write_source(&Source {
                     parent: heir.parent.clone(),
                     is_complete: false,
+                    is_presumed: false,
                 })?;
-            } else if let Some(made_from) = Provenance::of_state(&member.backend.read()) {
-                source::record(worker, timeline, &made_from)?;
+            } else if let Some(made_from) = Provenance::of_state(&member.backend.read())
+                && let Some(source) = source::nearest(storage, &made_from)?
+            {
+                timeline.write_source(&source)?;
             }
         }
         Beginning::Sequel(parent) | Beginning::Fork(parent) => {
@@ -240,15 +240,6 @@ pub(super) fn announce(
         owner.write(&**storage)?;
     }
     Ok(())
-}
-
-/// The latest stamp of `others`, if it proves a wrong clock: all were made before `now`. The stamps
-/// of an unset clock count only if there are no others, because readers ignore them.
-fn overtaken_time(others: &[Catalog], now: i64) -> Option<i64> {
-    let histories = others.iter().filter(|it| it.role != Role::Copy);
-    let times = histories.flat_map(Catalog::dated).map(|it| it.time);
-    let later = times.filter(|time| *time > now.saturating_add(SKEW_MAX));
-    later.max_by_key(|time| (*time <= now.saturating_add(ERROR_MAX), *time))
 }
 
 fn log(standing: Standing, timeline: &Timeline, other: &str) {

@@ -3,7 +3,12 @@
 //! The cluster keeps that knowledge, so the leader writes it again whenever the record is missing:
 //! after a change of the URL, a late mount, or damage.
 
-use quoin_archive::{Owner, Parent, Source, Timeline};
+use std::sync::Arc;
+
+use quoin_archive::{Owner, Parent, Source, Storage, Timeline};
+use quoin_base::wall_time::{ERROR_MAX, SKEW_MAX};
+use quoin_offline::archive::{Catalog, REVISION_BUMP, Role};
+use quoin_state::moving::MoveMark;
 use quoin_store::etcd_file::Provenance;
 use quoin_store::mvcc::change_set::Position;
 
@@ -22,52 +27,81 @@ pub(super) fn restore(worker: &Worker, timeline: &Timeline, owner: &Owner) -> Re
     {
         return Ok(());
     }
-    match (earlier, made_from) {
-        (Some(parent), _) => Ok(timeline.write_parent(&parent)?),
-        (None, Some(made_from)) => record(worker, timeline, &made_from),
-        (None, None) => {
+    if let Some(parent) = earlier {
+        return Ok(timeline.write_parent(&parent)?);
+    }
+    let storage = &worker.archive.target.storage;
+    let source = match made_from {
+        Some(made_from) => nearest(storage, &made_from)?,
+        None => {
             // After a switch and back, a later owner has its data from this timeline.
             let before = owner.line.split(|id| id == timeline.id()).next();
-            let (cluster_id, revision) = (moving.source.cluster_id, moving.cut_revision);
-            let source = followed(worker, before.unwrap_or_default(), cluster_id, revision)?;
-            Ok(source.map_or(Ok(()), |it| timeline.write_source(&it))?)
+            followed(storage, before.unwrap_or_default(), &moving)?
         }
+    };
+    if let Some(source) = source {
+        // An unreadable timeline must not keep the leader from its record.
+        let all = Catalog::read_all(storage).unwrap_or_default();
+        note_clock(worker, timeline, &all)?;
+        timeline.write_source(&source)?;
     }
+    Ok(())
 }
 
-/// Records the nearest ancestor that this archive has, if any. The data may have passed through a
-/// cluster with another URL. Blocks.
-pub(super) fn record(
-    worker: &Worker,
-    timeline: &Timeline,
+/// The nearest ancestor that this archive has, if any. The data may have passed through a cluster
+/// with another URL. Blocks.
+pub(super) fn nearest(
+    storage: &Arc<dyn Storage>,
     made_from: &Provenance,
-) -> Result<(), Error> {
-    let listed = Timeline::all(&worker.archive.target.storage)?;
+) -> Result<Option<Source>, Error> {
+    let listed = Timeline::all(storage)?;
     let is_here = |it: &&Provenance| listed.iter().any(|other| other.id() == it.timeline);
-    let Some(nearest) = made_from.line().find(is_here) else {
-        return Ok(());
-    };
-    Ok(timeline.write_source(&Source {
+    Ok(made_from.line().find(is_here).map(|nearest| Source {
         parent: Parent::up_to(&nearest.timeline, nearest.position),
         is_complete: nearest.is_complete,
-    })?)
+        is_presumed: false,
+    }))
 }
 
-/// The last of `owners` in which the cluster `cluster_id` can have reached `revision`. Blocks.
-fn followed(
+/// Records the latest stamp of the other timelines, if it proves a wrong clock: all were made
+/// before now. The stamps of an unset clock count only if there are no others, because readers
+/// ignore them. Blocks.
+pub(super) fn note_clock(
     worker: &Worker,
+    timeline: &Timeline,
+    all: &[Catalog],
+) -> Result<(), Error> {
+    let now = worker.archive.now();
+    let others = all
+        .iter()
+        .filter(|it| it.role != Role::Copy && it.id() != timeline.id());
+    let times = others.flat_map(Catalog::dated).map(|it| it.time);
+    let later = times.filter(|time| *time > now.saturating_add(SKEW_MAX));
+    let latest = later.max_by_key(|time| (*time <= now.saturating_add(ERROR_MAX), *time));
+    Ok(latest.map_or(Ok(()), |time| timeline.write_overtaken_time(time))?)
+}
+
+/// The last of `owners` that a standby can have followed. It knows only its source's cluster id,
+/// which a restore or a forced start may keep. Blocks.
+fn followed(
+    storage: &Arc<dyn Storage>,
     owners: &[String],
-    cluster_id: u64,
-    revision: i64,
+    moving: &MoveMark,
 ) -> Result<Option<Source>, Error> {
-    for id in owners.iter().rev() {
-        let head = Timeline::new(worker.archive.target.storage.clone(), id).head()?;
-        if head.is_some_and(|it| it.cluster_id == cluster_id && it.first_revision <= revision) {
-            return Ok(Some(Source {
-                parent: Parent::up_to(id, Position::of_revision(revision)),
-                is_complete: false,
-            }));
+    let (revision, mut candidates) = (moving.cut_revision, Vec::new());
+    for id in owners {
+        let head = Timeline::new(Arc::clone(storage), id).head()?;
+        let head = head.filter(|it| it.cluster_id == moving.source.cluster_id);
+        if let Some(head) = head.filter(|it| it.first_revision <= revision) {
+            // The standby may be ahead of its source's uploads, but not by a restore's bump.
+            let beyond = head.first_revision - REVISION_BUMP / 2;
+            candidates.retain(|(_, end)| *end > beyond);
+            candidates.push((id, head.end.map_or(head.first_revision, |it| it.revision)));
         }
     }
-    Ok(None)
+    Ok(candidates.last().map(|(id, _)| Source {
+        parent: Parent::up_to(id, Position::of_revision(revision)),
+        is_complete: false,
+        is_presumed: candidates.len() > 1,
+    }))
 }

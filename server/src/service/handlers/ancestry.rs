@@ -1,14 +1,15 @@
 //! `quoinapipb.Ancestry`: whether a copy of the data belongs to this cluster's history.
 
+use quoin_archive::Parent;
 use quoin_proto::quoinapipb::{AncestryRequest, AncestryResponse, HistoryPoint, Relation};
 use quoin_proto::server::quoinapipb::ancestry_server;
-use quoin_state::cluster::ArchiveMark;
+use quoin_state::cluster::{ArchiveMark, archive_note};
 use quoin_store::etcd_file::Provenance;
 use quoin_store::mvcc::change_set::Position;
 use quoin_store::mvcc::lineage::{Ancestry, EpochId, Point};
 use tonic::{Request, Response, Status};
 
-use crate::{duties::archive::earlier_timeline, service::Context};
+use crate::service::Context;
 
 #[derive(Debug)]
 pub(crate) struct AncestryService(pub(crate) Context);
@@ -38,7 +39,9 @@ impl ancestry_server::Ancestry for AncestryService {
             .iter()
             .flat_map(Provenance::line)
             .map(|it| it.timeline.clone());
-        let earlier = earlier_timeline(&context.cluster, &timeline);
+        let earlier = archive_note::read(&context.cluster, archive_note::PARENT_SLOT, &timeline)
+            .and_then(|json| serde_json::from_str::<Parent>(&json).ok())
+            .map(|parent| parent.timeline);
         Ok(Response::new(AncestryResponse {
             header: Some(context.header.with_revision(view.revision())),
             relation: relation.into(),

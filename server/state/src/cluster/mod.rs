@@ -6,6 +6,7 @@
 //! apply only.
 
 mod archive_mark;
+pub mod archive_note;
 mod features;
 pub mod origin;
 mod reconfiguration;

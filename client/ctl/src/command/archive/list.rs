@@ -67,8 +67,12 @@ pub(super) fn timeline_text(
     }
     text += &format!("Role: {}", role_text(catalog));
     if let Some(parent) = &catalog.parent {
+        let verb = match catalog.is_parent_presumed() {
+            true => "may continue",
+            false => "continues",
+        };
         text += &format!(
-            "; continues timeline {} from revision {}",
+            "; {verb} timeline {} from revision {}",
             parent.timeline, parent.revision
         );
     }
@@ -114,6 +118,7 @@ pub(super) fn timeline_json(catalog: &Catalog, spans: &[Span], faults: &[Fault])
         "distrusted": catalog.is_distrusted,
         "role": role_text(catalog),
         "parent": catalog.parent,
+        "parent_presumed": catalog.is_parent_presumed(),
         "foreign_objects": catalog.foreign_count,
         "bases": catalog.bases.len(),
         "bases_bytes": bytes_of(&catalog.bases),

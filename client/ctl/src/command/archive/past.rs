@@ -87,10 +87,14 @@ impl ArchivedPast {
         is_later_end: bool,
     ) -> Result<State, Failure> {
         let catalog = self.choose(target)?;
+        // The cluster may have served for a while before it began its timeline.
+        let is_ancestor = matches!(target, Target::Time(_))
+            && self.current.is_some()
+            && self.source.timeline.is_none();
         if is_after_end(catalog, target)
-            && (is_later_end || self.is_current(catalog))
+            && (is_later_end || is_ancestor || self.is_current(catalog))
             && let Some(revision) = revision_in_cluster(client, target).await?
-            && (revision > catalog.end().revision || !self.is_current(catalog))
+            && (revision > catalog.end().revision || is_later_end && !self.is_current(catalog))
         {
             crate::complain(&format!(
                 "Using revision {revision} of the cluster, because the archive ends before it."

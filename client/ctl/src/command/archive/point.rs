@@ -30,7 +30,18 @@ impl Point {
         work: impl FnOnce(&Past<'_>, Told<'_>) -> Result<T, ArchiveError>,
     ) -> Result<(Self, T), Failure> {
         source.read(catalog, |reader, told| {
-            let past = Past::read(catalog, reader, target, told)?;
+            let past = match Past::read(catalog, reader, target, told) {
+                Err(ArchiveError::Overtaken) if source.timeline.is_some() => {
+                    crate::complain(
+                        "Warning: a leader's clock went back when this timeline began, so that \
+                         time may also be in an earlier one.",
+                    );
+                    let mut named = catalog.clone();
+                    named.overtaken_time = None;
+                    Past::read(&named, reader, target, told)?
+                }
+                read => read?,
+            };
             if let (None, Some(fork)) = (&source.timeline, catalog.forked_after)
                 && past.position() > fork
             {

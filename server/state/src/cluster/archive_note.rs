@@ -1,0 +1,28 @@
+//! Where the leader's notes about the archive are replicated.
+//!
+//! They travel like time marks, as attributes under ids that no member has. Every release stores
+//! those alike, so they need no finalized upgrade. A note about another timeline counts as absent.
+
+use quoin_proto::quoinpb::MemberAttributes;
+
+use super::Cluster;
+
+const FIRST_ID: u64 = u64::from_be_bytes(*b"archiv\0\0");
+
+/// The slot of the cluster's timeline before the present one.
+pub const PARENT_SLOT: u64 = 4;
+
+/// The JSON in `slot`, if it is about `timeline`.
+pub fn read(cluster: &Cluster, slot: u64, timeline: &str) -> Option<String> {
+    let stored = cluster.published_name(FIRST_ID + slot)?;
+    stored.strip_prefix(timeline).map(str::to_owned)
+}
+
+/// The command that puts `json` into `slot`.
+pub fn attributes(slot: u64, timeline: &str, json: &str) -> MemberAttributes {
+    MemberAttributes {
+        member_id: FIRST_ID + slot,
+        name: format!("{timeline} {json}"),
+        client_urls: Vec::new(),
+    }
+}

@@ -1,0 +1,188 @@
+//! The past of a promoted standby, whose timeline overlaps its source's.
+
+use chrono::{DateTime, TimeDelta};
+use quoin_proto::quoinapipb::{MovePhase, MoveRequest, move_request::Verb};
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::{moving, wait};
+use serde_json::Value;
+
+use super::clock::shift_clock;
+use super::fixture::{Site, wait_gauge};
+use super::ownership::{BUMP, start_and_write};
+use crate::support::{get, revision};
+
+/// A standby of `site` with its archive, unless `flags` name another.
+async fn follow(site: &Site, flags: &[&str]) -> Cluster {
+    let options = moving::following(Options::new(1).flags(&site.flags), &site.cluster.urls());
+    let mut standby = Cluster::prepare(options).unwrap();
+    standby.set_flags(0, flags).unwrap();
+    standby.start_all().unwrap();
+    moving::wait_phase(&standby, MovePhase::Following)
+        .await
+        .unwrap();
+    wait_gauge(&standby, "bases_total", |it| it > 0).await;
+    standby
+}
+
+/// Loses the source once the standby has all its writes.
+async fn promote(site: &mut Site, standby: &Cluster) {
+    let revision = revision(&site.cluster, 0).await;
+    wait_gauge(standby, "revision", |it| it >= revision).await;
+    site.cluster.kill_all().unwrap();
+    let promote = MoveRequest {
+        force: true,
+        ..moving::request(Verb::Promote)
+    };
+    moving::complete(standby, 0, promote).await.unwrap();
+    moving::wait_phase(standby, MovePhase::Open).await.unwrap();
+}
+
+/// Restarts the standby on the site's archive, writes, and makes it the owner. Returns its listing.
+async fn take_over(site: &Site, standby: &mut Cluster) -> Value {
+    standby.terminate(0).await.unwrap();
+    standby.set_flags(0, &[]).unwrap();
+    start_and_write(standby, "mistake").await;
+    let listed = wait::until("the standby's timeline", wait::DEADLINE, async || {
+        let all = site.json("archive list archive")["timelines"].clone();
+        let mut others = all.as_array().unwrap().iter();
+        let own = others.find(|it| it["cluster_id"] != all[0]["cluster_id"]);
+        own.cloned().ok_or(all.to_string())
+    });
+    let id = listed.await.unwrap()["timeline"].clone();
+    let line = format!(
+        "archive take-over archive --timeline={}",
+        id.as_str().unwrap()
+    );
+    site.run(&line, 0);
+    // The leader records its source before it confirms that it is the owner.
+    wait_gauge(standby, "owner", |it| it == 1).await;
+    let all = site.json("archive list archive")["timelines"].clone();
+    let own = all
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|it| it["timeline"] == id);
+    own.unwrap().clone()
+}
+
+/// A millisecond after the last change in the `place`th timeline of `archive`.
+fn after_last_change(site: &Site, archive: &str, place: usize) -> String {
+    let listed = site.json(&format!("archive list {archive}"));
+    let last = listed["timelines"][place]["spans"]
+        .as_array()
+        .unwrap()
+        .last();
+    let time = DateTime::parse_from_rfc3339(last.unwrap()["to_time"].as_str().unwrap());
+    (time.unwrap() + TimeDelta::milliseconds(1)).to_rfc3339()
+}
+
+#[track_caller]
+fn revert(site: &Site, standby: &Cluster, to: &str, status: i32) -> String {
+    let line = format!("revert who --archive=archive --yes --to={to}");
+    site.run_at(&standby.url(0), &line, status).1
+}
+
+#[tokio::test]
+async fn a_standby_that_was_behind_does_not_date_its_sources_writes() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.restore(&format!("{BUMP} --take-over")).await;
+    let ids = site.wait_roles(&["former owner", "owner"]).await;
+    let mut standby = follow(&site, &[]).await;
+    standby.kill_all().unwrap();
+    let mut times = Vec::new();
+    for value in ["first", "last"] {
+        site.write(&[&format!("put who {value}")]).await;
+        times.push((after_last_change(&site, "archive", 1), value));
+    }
+    standby.start_all().unwrap();
+    promote(&mut site, &standby).await;
+    let own = take_over(&site, &mut standby).await;
+    assert_eq!(own["parent"]["timeline"], ids[1]);
+    for (time, value) in times {
+        revert(&site, &standby, &time, 0);
+        assert_eq!(get(&standby, 0, "who").await.unwrap(), value);
+    }
+}
+
+#[tokio::test]
+async fn a_time_that_a_standby_has_archived_elsewhere_is_not_answered_by_its_sources_end() {
+    let mut site = Site::start(Options::new(1)).await;
+    let other = tempfile::tempdir().unwrap();
+    let other = other.path().display();
+    let mut standby = follow(&site, &[&format!("--archive=file://{other}")]).await;
+    site.write(&["put who source"]).await;
+    let sources = after_last_change(&site, "archive", 0);
+    site.write(&["put who last"]).await;
+    promote(&mut site, &standby).await;
+    standby.terminate(0).await.unwrap();
+    start_and_write(&mut standby, "promoted").await;
+    let promoted = after_last_change(&site, &other.to_string(), 0);
+    take_over(&site, &mut standby).await;
+
+    assert!(revert(&site, &standby, &promoted, 1).contains("the archive begins"));
+    let extract = format!("archive extract archive a.db --to={promoted}");
+    site.says(&extract, 1, "the archive begins");
+    revert(&site, &standby, &sources, 0);
+    assert_eq!(get(&standby, 0, "who").await.unwrap(), "source");
+}
+
+#[tokio::test]
+async fn a_source_whose_clock_was_ahead_does_not_answer_for_the_promoted_standby() {
+    for (minutes, status, value) in [(10, 1, "later"), (365 * 24 * 60, 0, "mistake")] {
+        let mut site = Site::start(Options::new(1).interposed()).await;
+        let mut standby = follow(&site, &[]).await;
+        site.write(&["put who source"]).await;
+        shift_clock(&site, minutes);
+        site.write(&["put who ahead"]).await;
+        promote(&mut site, &standby).await;
+        take_over(&site, &mut standby).await;
+        let time = after_last_change(&site, "archive", 1);
+        standby.terminate(0).await.unwrap();
+        start_and_write(&mut standby, "later").await;
+        revert(&site, &standby, &time, status);
+        assert_eq!(get(&standby, 0, "who").await.unwrap(), value);
+    }
+}
+
+#[tokio::test]
+async fn a_standby_reads_a_followed_revision_from_its_own_timeline() {
+    let mut site = Site::start(Options::new(1)).await;
+    let mut standby = follow(&site, &[]).await;
+    site.write(&["put who followed"]).await;
+    promote(&mut site, &standby).await;
+    let own = take_over(&site, &mut standby).await;
+    let point = site.json("archive extract archive a.db --to=2");
+    assert_eq!(point["timeline"], own["timeline"]);
+}
+
+#[tokio::test]
+async fn a_standby_has_no_ancestors_if_two_timelines_can_have_been_its_source() {
+    let mut site = Site::start(Options::new(1)).await;
+    let mut standby = follow(&site, &[]).await;
+    site.write(&["put who first"]).await;
+    let sources = after_last_change(&site, "archive", 0);
+    site.write(&["put who followed"]).await;
+    promote(&mut site, &standby).await;
+    standby.terminate(0).await.unwrap();
+    // The same token and URL give the restored cluster the source's id.
+    let all = site.json("archive list archive")["timelines"].clone();
+    let (source, own) = (all[0]["timeline"].as_str(), all[1]["timeline"].as_str());
+    // As if the operator had promoted the standby only after the restore.
+    let _ = std::fs::remove_file(site.path(&format!("archive/{}/source.json", own.unwrap())));
+    let flags = format!("--to=2 --timeline={} --take-over", source.unwrap());
+    site.restore(&flags).await;
+    site.write(&["put who discarded"]).await;
+    let discarded = after_last_change(&site, "archive", 2);
+    site.write(&["put who last"]).await;
+    site.cluster.kill_all().unwrap();
+    standby.start_all().unwrap();
+    standby.wait_ready().await.unwrap();
+    take_over(&site, &mut standby).await;
+    site.says("archive list archive", 0, "may continue timeline");
+    // The standby was promoted by then, and had not taken a write.
+    revert(&site, &standby, &discarded, 0);
+    assert_eq!(get(&standby, 0, "who").await.unwrap(), "followed");
+    assert!(revert(&site, &standby, &sources, 1).contains("may not descend"));
+    revert(&site, &standby, "3", 0);
+    assert_eq!(get(&standby, 0, "who").await.unwrap(), "followed");
+}
