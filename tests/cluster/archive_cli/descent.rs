@@ -198,6 +198,7 @@ async fn a_time_in_a_deleted_ancestor_is_not_answered_by_the_one_before() {
     let ids = site
         .wait_roles(&["former owner", "former owner", "owner"])
         .await;
+    wait_gauge(&site.cluster, "owner", |it| it == 1).await;
     fs::remove_dir_all(site.path("archive").join(&ids[1])).unwrap();
     site.says(
         &format!("archive extract archive a.db --to={second}"),
@@ -427,4 +428,14 @@ async fn a_time_before_a_cluster_had_an_archive_is_not_answered_by_its_parents_e
     let line = format!("revert who --archive=archive --yes --to={time}");
     site.run_at(&new.url(0), &line, 0);
     assert_eq!(get(&new, 0, "who").await.unwrap(), "own");
+}
+
+#[tokio::test]
+async fn a_time_in_the_owners_deleted_folder_is_refused_with_the_cause() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    let time = last_time(&site);
+    fs::remove_dir_all(site.head().parent().unwrap()).unwrap();
+    let line = format!("archive extract archive a.db --to={time}");
+    site.says(&line, 1, "timeline.json is missing or damaged");
 }

@@ -46,7 +46,13 @@ impl Route {
                 revision: base.to.revision,
                 time: base.time,
             });
-            let faults = listed.missing_start().into_iter().chain(begins).collect();
+            let known = listed.missing_start().into_iter().chain(begins);
+            let mut faults = Vec::from_iter(known);
+            if faults.is_empty() {
+                // An operator has deleted the folder, or its first base has not arrived.
+                let base = Fault::MissingBase(listed.first_revision());
+                faults.push(listed.missing_head().unwrap_or(base));
+            }
             ArchiveError::Unreachable {
                 faults,
                 reachable: None,
