@@ -79,6 +79,23 @@ impl Timeline {
         document::write(self.storage(), &self.document("overtaken"), &time)
     }
 
+    /// If the cluster has been a standby: the revision at which it last opened, or `i64::MAX` while
+    /// it follows.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn followed_until(&self) -> Result<Option<i64>, Error> {
+        document::read(self.storage(), &self.document("followed"))
+    }
+
+    /// Records that revision.
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub fn write_followed_until(&self, revision: i64) -> Result<(), Error> {
+        document::write(self.storage(), &self.document("followed"), &revision)
+    }
+
     /// The lineage of the leader that wrote the objects of `epoch`.
     ///
     /// # Errors

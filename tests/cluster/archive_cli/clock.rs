@@ -2,14 +2,16 @@
 
 use std::fs;
 
+use chrono::DateTime;
 use quoin_client::{Client, Config};
 use quoin_proto::quoinapipb::{RevisionAtRequest, RevisionAtResponse};
-use quoin_tests::{cluster::Options, wait};
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::wait;
 
 use super::descent::last_time;
 use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, start_and_write};
-use crate::support::{get, put};
+use crate::support::{get, put, revision};
 use crate::wrong_data::{copy, replace};
 
 const MINUTE_NANOSECONDS: i64 = 60_000_000_000;
@@ -19,16 +21,21 @@ fn now() -> i64 {
 }
 
 /// Waits until the last time mark meets `condition`, and returns its time.
-pub(super) async fn wait_marked(
-    client: &Client,
-    condition: impl Fn(&RevisionAtResponse) -> bool,
-) -> i64 {
+async fn wait_marked(client: &Client, condition: impl Fn(&RevisionAtResponse) -> bool) -> i64 {
     let marked = wait::until("the time mark", wait::DEADLINE, async || {
         let request = RevisionAtRequest { time: now() - 10 };
         let mark = client.revision_at(request).await;
         mark.ok().filter(&condition).ok_or("none")
     });
     marked.await.unwrap().marked_time
+}
+
+/// The time at which the cluster has marked its present revision.
+pub(super) async fn marked_time(cluster: &Cluster) -> String {
+    let client = Client::new(Config::new(cluster.urls())).unwrap();
+    let revision = revision(cluster, 0).await;
+    let time = wait_marked(&client, |it| it.revision == revision).await;
+    DateTime::from_timestamp_millis(time).unwrap().to_rfc3339()
 }
 
 pub(super) fn shift_clock(site: &Site, minutes: i64) {
@@ -138,7 +145,7 @@ async fn a_leader_that_applied_a_role_late_archives_it_under_its_true_time() {
         0,
     );
     wait_gauge(&site.cluster, "revision", |it| it >= revision).await;
-    let time = chrono::DateTime::from_timestamp_millis(time)
+    let time = DateTime::from_timestamp_millis(time)
         .unwrap()
         .to_rfc3339();
     let point = site.json(&format!("archive extract archive a.db --to={time}"));

@@ -2,12 +2,10 @@
 
 use std::fs;
 
-use chrono::DateTime;
-use quoin_client::{Client, Config};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::wait;
 
-use super::clock::wait_marked;
+use super::clock::marked_time;
 use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, MANAGED, production, start_and_write};
 use crate::support::{get, put};
@@ -418,13 +416,11 @@ async fn a_time_before_a_cluster_had_an_archive_is_not_answered_by_its_parents_e
     site.run(&format!("snapshot restore archive {member} {BUMP}"), 0);
     new.start_all().unwrap();
     new.wait_ready().await.unwrap();
-    let revision = put(&new, 0, "who", "own").await;
-    let client = Client::new(Config::new(new.urls())).unwrap();
-    let time = wait_marked(&client, |it| it.revision == revision).await;
+    put(&new, 0, "who", "own").await;
+    let time = marked_time(&new).await;
     new.terminate(0).await.unwrap();
     new.set_flags(0, &[&site.flags[0], &site.flags[1]]).unwrap();
     start_and_write(&mut new, "mistake").await;
-    let time = DateTime::from_timestamp_millis(time).unwrap().to_rfc3339();
     let line = format!("revert who --archive=archive --yes --to={time}");
     site.run_at(&new.url(0), &line, 0);
     assert_eq!(get(&new, 0, "who").await.unwrap(), "own");
@@ -438,4 +434,30 @@ async fn a_time_in_the_owners_deleted_folder_is_refused_with_the_cause() {
     fs::remove_dir_all(site.head().parent().unwrap()).unwrap();
     let line = format!("archive extract archive a.db --to={time}");
     site.says(&line, 1, "timeline.json is missing or damaged");
+}
+
+#[tokio::test]
+async fn a_time_in_the_outage_before_a_forced_start_is_the_end_of_the_archive() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who archived"]).await;
+    site.cluster.terminate(0).await.unwrap();
+    site.cluster
+        .set_flags(0, &["--archive-interval=1h"])
+        .unwrap();
+    site.cluster.start_all().unwrap();
+    site.cluster.wait_ready().await.unwrap();
+    put(&site.cluster, 0, "other", "not uploaded").await;
+    let time = marked_time(&site.cluster).await;
+    site.cluster.kill_all().unwrap();
+    let forced = [
+        "--force-new-cluster",
+        "--force-new-cluster-bump-amount=1000000000",
+    ];
+    site.cluster.set_flags(0, &forced).unwrap();
+    start_and_write(&mut site.cluster, "mistake").await;
+    site.run(
+        &format!("revert who --archive=archive --yes --to={time}"),
+        0,
+    );
+    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "archived");
 }

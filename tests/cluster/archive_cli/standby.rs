@@ -6,7 +6,7 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{moving, wait};
 use serde_json::Value;
 
-use super::clock::shift_clock;
+use super::clock::{marked_time, shift_clock};
 use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, start_and_write};
 use crate::support::{get, revision};
@@ -117,13 +117,22 @@ async fn a_time_that_a_standby_has_archived_elsewhere_is_not_answered_by_its_sou
     standby.terminate(0).await.unwrap();
     start_and_write(&mut standby, "promoted").await;
     let promoted = after_last_change(&site, &other.to_string(), 0);
+    let marked = marked_time(&standby).await;
     take_over(&site, &mut standby).await;
 
-    assert!(revert(&site, &standby, &promoted, 1).contains("the archive begins"));
-    let extract = format!("archive extract archive a.db --to={promoted}");
-    site.says(&extract, 1, "the archive begins");
-    revert(&site, &standby, &sources, 0);
+    for time in [&sources, &promoted] {
+        let extract = format!("archive extract archive a.db --to={time}");
+        site.says(&extract, 1, "a standby may have been promoted");
+    }
+    let source = site.json("archive list archive")["timelines"][0]["timeline"].clone();
+    let named = format!("{sources} --timeline={}", source.as_str().unwrap());
+    revert(&site, &standby, &named, 0);
     assert_eq!(get(&standby, 0, "who").await.unwrap(), "source");
+    revert(&site, &standby, &marked, 0);
+    assert_eq!(get(&standby, 0, "who").await.unwrap(), "promoted");
+    let compact = format!("compact {}", revision(&standby, 0).await);
+    site.run_at(&standby.url(0), &compact, 0);
+    assert!(revert(&site, &standby, &marked, 1).contains("the archive that it had then"));
 }
 
 #[tokio::test]
@@ -145,14 +154,43 @@ async fn a_source_whose_clock_was_ahead_does_not_answer_for_the_promoted_standby
 }
 
 #[tokio::test]
-async fn a_standby_reads_a_followed_revision_from_its_own_timeline() {
+async fn a_followed_revision_is_restored_from_the_source_or_with_a_warning() {
     let mut site = Site::start(Options::new(1)).await;
     let mut standby = follow(&site, &[]).await;
     site.write(&["put who followed"]).await;
+    let time = after_last_change(&site, "archive", 0);
+    site.write(&["put who last"]).await;
     promote(&mut site, &standby).await;
     let own = take_over(&site, &mut standby).await;
-    let point = site.json("archive extract archive a.db --to=2");
-    assert_eq!(point["timeline"], own["timeline"]);
+    let (own, source) = (own["timeline"].as_str(), own["parent"]["timeline"].as_str());
+    let extract = "archive extract archive a.db --to=2";
+    assert_eq!(site.json(extract)["timeline"].as_str(), source);
+    let named = format!("--timeline={}", own.unwrap());
+    site.says(
+        &format!("{extract} {named}"),
+        0,
+        "whether authentication is on",
+    );
+    let notes = revert(&site, &standby, &format!("{time} {named}"), 0);
+    assert!(notes.contains("dates changes by their arrival"), "{notes}");
+    assert!(revert(&site, &standby, "2", 0).contains(own.unwrap()));
+    assert_eq!(get(&standby, 0, "who").await.unwrap(), "followed");
+}
+
+#[tokio::test]
+async fn a_standby_that_was_promoted_for_a_drill_does_not_answer_for_production() {
+    let mut site = Site::start(Options::new(1)).await;
+    let mut standby = follow(&site, &[]).await;
+    site.write(&["put who production"]).await;
+    promote(&mut site, &standby).await;
+    standby.terminate(0).await.unwrap();
+    start_and_write(&mut standby, "drill").await;
+    site.wait_roles(&["owner", "rival"]).await;
+    site.says(
+        "archive extract archive a.db --to=0s",
+        1,
+        "choose with --timeline",
+    );
 }
 
 #[tokio::test]

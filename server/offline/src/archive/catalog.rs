@@ -41,6 +41,8 @@ pub struct Catalog {
     pub forked_after: Option<Position>,
     /// See [`Timeline::overtaken_time`].
     pub overtaken_time: Option<i64>,
+    /// See [`Timeline::followed_until`].
+    pub followed_until: Option<i64>,
     /// The relation to `parent`, if there is one.
     pub(super) link: Link,
     /// The timeline whose past is read has this one's history up to here, by recorded parents.
@@ -142,6 +144,7 @@ impl Catalog {
             is_contested: false,
             is_disputed: false,
             overtaken_time: None,
+            followed_until: None,
             link: Link::Continued,
             inherited: None,
             is_doubted: false,
@@ -155,6 +158,7 @@ impl Catalog {
         let mut catalog = Self::of_names(timeline.clone(), timeline.head()?)?;
         (catalog.parent, catalog.outlived) = (timeline.parent()?, timeline.outlived()?);
         catalog.overtaken_time = timeline.overtaken_time()?;
+        catalog.followed_until = timeline.followed_until()?;
         if catalog.parent.is_none()
             && let Some(source) = timeline.source()?
         {

@@ -7,7 +7,8 @@ use quoin_archive::Parent;
 use quoin_store::mvcc::change_set::Position;
 
 use super::role::{Role, line_of};
-use super::{catalog::Catalog, error::ArchiveError, standby};
+use super::standby::{Witness, witness};
+use super::{catalog::Catalog, descent::ancestors, error::ArchiveError};
 
 /// A point to restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +40,7 @@ pub fn choose(
     }
     let has_owner = catalogs.iter().any(|it| it.role == Role::Owner);
     let copies = Vec::from_iter(catalogs.extract_if(.., |it| it.role == Role::Copy));
-    let outdone = standby::outdone(&catalogs, target);
+    let outdone = outdone_standbys(&catalogs, target)?;
     // If no timeline has the target, all stay, so that the read reports the available range.
     if catalogs.iter().any(|catalog| may_have(catalog, target)) {
         catalogs.retain(|catalog| may_have(catalog, target));
@@ -96,6 +97,28 @@ pub fn choose(
     }
 }
 
+/// The ids of the standbys that leave `target` to their sources.
+fn outdone_standbys(all: &[Catalog], target: Target) -> Result<Vec<String>, ArchiveError> {
+    let mut outdone = Vec::new();
+    for standby in all.iter().filter(|it| it.has_followed() && !it.is_disputed) {
+        let line = ancestors(standby, all);
+        let witness = match target {
+            Target::Time(time) => witness(standby, all, time),
+            _ if line[1..].iter().any(|it| has_passed_on(it, target)) => Witness::Source,
+            _ => Witness::Own,
+        };
+        match witness {
+            Witness::Own => {}
+            Witness::Source => outdone.push(standby.id().to_owned()),
+            Witness::Unknown => {
+                let ids = line[1..].iter().map(|it| it.id().to_owned());
+                return Err(ArchiveError::Undated(ids.collect()));
+            }
+        }
+    }
+    Ok(outdone)
+}
+
 /// Whether `ancestor` has `target`, in the part that its descendant has inherited.
 fn has_passed_on(ancestor: &Catalog, target: Target) -> bool {
     let first = ancestor.bases.first();
@@ -115,7 +138,7 @@ fn has_passed_on(ancestor: &Catalog, target: Target) -> bool {
 /// Whether `time` is in the history that the cluster of `own` has made itself, whatever other
 /// clusters did meanwhile.
 pub fn is_own_time(own: &Catalog, all: &[Catalog], time: i64) -> bool {
-    own.objects().any(|it| it.time <= time) && standby::can_date(own, all, time)
+    own.objects().any(|it| it.time <= time) && witness(own, all, time) == Witness::Own
 }
 
 /// Whether `copy` may have been production at the time `target`: it began after the last sign of

@@ -44,6 +44,13 @@ pub enum ArchiveError {
          the timelines with `quoinctl archive list`, and choose with --timeline: {}", .0.join(", ")
     )]
     Disputed(Vec<String>),
+    /// The target is a time that a standby's timeline lacks. These are its sources.
+    #[error(
+        "a standby may have been promoted by that time, but its timeline lacks it, because that \
+         part has expired or is under another URL; if its source still served then, choose that \
+         with --timeline: {}", .0.join(", ")
+    )]
+    Undated(Vec<String>),
     /// The target lies in the branch that the cluster has left.
     #[error(
         "the history forks after revision {revision}, so timeline {timeline} may go on with the \

@@ -1,69 +1,44 @@
-//! Decides between a promoted standby's timeline and those of its source, which overlap.
+//! Decides whether a promoted standby's timeline can answer for the period in which it followed.
 //!
-//! The standby has the source's revisions exactly, but under the times of their arrival.
+//! It has its source's keys exactly. But it has them under the times of their arrival, and with the
+//! users and leases that it had last polled.
 
 use quoin_base::wall_time::ERROR_MAX;
-use quoin_store::mvcc::change_set::Position;
 
-use super::{catalog::Catalog, choice::Target, descent::ancestors};
+use super::{catalog::Catalog, descent::ancestors};
 
-/// The ids of the timelines that must leave `target` to a standby, or to a standby's source.
-pub(super) fn outdone(all: &[Catalog], target: Target) -> Vec<String> {
-    let mut ids = Vec::new();
-    for standby in all.iter().filter(|it| it.has_followed() && !it.is_disputed) {
-        let mut sources = ancestors(standby, all).split_off(1);
-        let is_standbys = match target {
-            Target::Latest => continue,
-            Target::Revision(revision) | Target::Position(Position { revision, .. })
-                if revision > last_followed(standby) =>
-            {
-                continue;
-            }
-            // The indexes of the two clusters differ.
-            Target::Position(position) if position.index > 0 => false,
-            Target::Revision(revision) | Target::Position(Position { revision, .. }) => {
-                let spans = standby.spans().into_iter();
-                spans
-                    .map(|it| it.first.to.revision..=it.last.to.revision)
-                    .any(|revisions| revisions.contains(&revision))
-            }
-            Target::Time(time) => {
-                // A source that was written after the promotion may still have served clients.
-                sources.retain(|it| !goes_on_after(it, time));
-                can_date(standby, all, time)
-            }
-        };
-        match is_standbys {
-            true => ids.extend(sources.iter().map(|it| it.id().to_owned())),
-            false => ids.push(standby.id().to_owned()),
-        }
-    }
-    ids
+/// The timeline that knows the state at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Witness {
+    /// The given one, which may be no standby's at all.
+    Own,
+    /// One of its sources.
+    Source,
+    /// The standby's objects of that time have expired, or are under another URL. So it is unknown
+    /// whether it was promoted by then.
+    Unknown,
 }
 
-/// False if `catalog` is a standby's, and one of its sources knows the state at `time` better.
-pub(super) fn can_date(catalog: &Catalog, all: &[Catalog], time: i64) -> bool {
+/// Compares `catalog` with its ancestors among `all`.
+pub(super) fn witness(catalog: &Catalog, all: &[Catalog], time: i64) -> Witness {
     let sources = ancestors(catalog, all).split_off(1);
-    let Some(source) = sources.first().filter(|_| catalog.has_followed()) else {
-        return true;
+    let (Some(source), Some(parent)) = (sources.first(), &catalog.parent) else {
+        return Witness::Own;
     };
-    let is_before_their_end = sources.iter().any(|it| goes_on_after(it, time));
+    if !catalog.has_followed() {
+        return Witness::Own;
+    }
+    // Stamps far ahead are those of a clock that was unset.
+    let later = time..=time.saturating_add(ERROR_MAX);
+    let goes_on = |it: &&Catalog| it.dated().any(|object| later.contains(&object.time));
     let known = catalog.dated().filter(|it| it.time <= time);
     match known.map(|it| it.to.revision).max() {
-        Some(reached) if reached > last_followed(catalog) => true,
-        Some(reached) => !is_before_their_end && reached >= source.end().revision,
-        // The objects have expired, or are under another URL. The standby may have been promoted
-        // by then, so the source's last state is no answer.
-        None => !is_before_their_end && catalog.timeline.began() <= time,
+        Some(reached) if reached > parent.revision => Witness::Own,
+        // The standby has writes that its source did not upload before it was lost.
+        Some(reached) if reached > source.end().revision && !sources.iter().any(goes_on) => {
+            Witness::Own
+        }
+        None if catalog.timeline.began() <= time => Witness::Unknown,
+        Some(_) | None => Witness::Source,
     }
-}
-
-fn last_followed(standby: &Catalog) -> i64 {
-    standby.parent.as_ref().map_or(0, |it| it.revision)
-}
-
-/// Whether `source` has a change at or after `time`, by a clock that was set.
-fn goes_on_after(source: &Catalog, time: i64) -> bool {
-    let later = time..=time.saturating_add(ERROR_MAX);
-    source.dated().any(|it| later.contains(&it.time))
 }

@@ -48,6 +48,21 @@ pub(super) fn restore(worker: &Worker, timeline: &Timeline, owner: &Owner) -> Re
     Ok(())
 }
 
+/// Records which revisions the cluster may have from a source. It dates those by their arrival, of
+/// which readers warn. Blocks.
+pub(super) fn note_following(worker: &Worker, timeline: &Timeline) -> Result<(), Error> {
+    let moving = worker.member.moving.mark();
+    let until = match (moving.follows(), moving.cuts_count) {
+        (true, _) => i64::MAX,
+        (false, 0) => return Ok(()),
+        (false, _) => moving.cut_revision,
+    };
+    if timeline.followed_until()? != Some(until) {
+        timeline.write_followed_until(until)?;
+    }
+    Ok(())
+}
+
 /// The nearest ancestor that this archive has, if any. The data may have passed through a cluster
 /// with another URL. Blocks.
 pub(super) fn nearest(

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quoin_base::key_range::KeyRange;
 use quoin_client::proto::etcdserverpb::{RangeRequest, ResponseHeader};
 use quoin_client::proto::quoinapipb::RevisionAtRequest;
-use quoin_client::{Client, Error, Get, KeyValue};
+use quoin_client::{Client, Error, Get, KeyValue, ServerErrorKind};
 use quoin_offline::archive::{
     ArchiveError, Catalog, Position, Role, Target, Versions, choose, is_own_time,
 };
@@ -20,7 +20,7 @@ use super::connected::locate;
 use super::point::{Point, is_after_end};
 use super::source::{Source, refuse_flags};
 use crate::command::{etcd_file::failure, recover::aside};
-use crate::failure::Failure;
+use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 
 /// The pairs of a range, by key.
@@ -44,6 +44,8 @@ pub(crate) struct ArchivedPast {
     cluster: ResponseHeader,
     /// The id of the timeline that the cluster writes, if the archive has that.
     current: Option<String>,
+    /// A key that the user may read.
+    key: Bytes,
 }
 
 impl ArchivedPast {
@@ -59,7 +61,7 @@ impl ArchivedPast {
         let source = Source::new(flags, flags.text("archive"))?;
         let (mut catalogs, source) = aside(move || Ok((source.catalogs()?, source))).await?;
         let request = RangeRequest {
-            key,
+            key: key.clone(),
             count_only: true,
             ..RangeRequest::default()
         };
@@ -74,6 +76,7 @@ impl ArchivedPast {
             catalogs,
             cluster,
             current,
+            key,
         }))
     }
 
@@ -86,15 +89,17 @@ impl ArchivedPast {
         range: KeyRange,
         is_later_end: bool,
     ) -> Result<State, Failure> {
+        if let Some(revision) = self.served_unarchived(client, target).await? {
+            crate::complain(&format!(
+                "Using revision {revision} of the cluster, because its timeline lacks that time."
+            ));
+            return Ok(State::Cluster(revision));
+        }
         let catalog = self.choose(target)?;
-        // The cluster may have served for a while before it began its timeline.
-        let is_ancestor = matches!(target, Target::Time(_))
-            && self.current.is_some()
-            && self.source.timeline.is_none();
         if is_after_end(catalog, target)
-            && (is_later_end || is_ancestor || self.is_current(catalog))
+            && (is_later_end || self.is_current(catalog))
             && let Some(revision) = revision_in_cluster(client, target).await?
-            && (revision > catalog.end().revision || is_later_end && !self.is_current(catalog))
+            && (revision > catalog.end().revision || !self.is_current(catalog))
         {
             crate::complain(&format!(
                 "Using revision {revision} of the cluster, because the archive ends before it."
@@ -113,6 +118,47 @@ impl ArchivedPast {
             crate::complain("That timeline is of another cluster, or from before a restore.");
         }
         Ok(State::Saved(pairs, point.position.revision))
+    }
+
+    /// The cluster's revision, if it had writes of its own at a time before its oldest object. Its
+    /// parent's timeline must not answer for that time.
+    async fn served_unarchived(
+        &self,
+        client: &Client,
+        target: Target,
+    ) -> Result<Option<i64>, Failure> {
+        let (Target::Time(time), None, Some(current)) =
+            (target, &self.source.timeline, self.current())
+        else {
+            return Ok(None);
+        };
+        let Some(parent) = &current.parent else {
+            return Ok(None);
+        };
+        if current.objects().any(|it| it.time <= time) {
+            return Ok(None);
+        }
+        let revision = revision_in_cluster(client, target).await?;
+        let Some(revision) = revision.filter(|it| *it > parent.revision) else {
+            return Ok(None);
+        };
+        let probe = RangeRequest {
+            key: self.key.clone(),
+            revision,
+            count_only: true,
+            ..RangeRequest::default()
+        };
+        match client.get(Get::from(probe)).await {
+            Err(error) if error.server_kind() == Some(ServerErrorKind::Compacted) => {
+                let text = format!(
+                    "the cluster was at revision {revision} then, which it has compacted, and \
+                     which its timeline in this archive lacks; give the archive that it had then, \
+                     or an earlier timeline from `quoinctl archive list` as --timeline"
+                );
+                Err(Failure::new(STATUS_ERROR, text))
+            }
+            _ => Ok(Some(revision)),
+        }
     }
 
     /// Whether the cluster's history continues the timeline that [`Self::versions`] searches.
@@ -153,8 +199,18 @@ impl ArchivedPast {
     }
 
     fn choose(&self, target: Target) -> Result<&Catalog, Failure> {
+        // These verbs read only keys, which a standby's timeline has exactly too.
+        let has_target = |own: &Catalog| match target {
+            Target::Time(time) => is_own_time(own, &self.catalogs, time),
+            Target::Revision(revision) => {
+                own.has_followed()
+                    && (own.spans().iter())
+                        .any(|it| (it.first.to.revision..=it.last.to.revision).contains(&revision))
+            }
+            Target::Latest | Target::Position(_) => false,
+        };
         if let Some(current) = self.current().filter(|it| self.source.includes(it))
-            && matches!(target, Target::Time(time) if is_own_time(current, &self.catalogs, time))
+            && has_target(current)
         {
             return Ok(current);
         }

@@ -17,6 +17,8 @@ pub(super) struct Point {
     /// The target was a time after the timeline's last object.
     is_after_end: bool,
     is_distrusted: bool,
+    /// The timeline's cluster may have been a standby then.
+    is_followed: bool,
     rows_revision: Option<i64>,
     bypassed: Vec<String>,
 }
@@ -54,11 +56,20 @@ impl Point {
                 time: past.time,
                 is_after_end: is_after_end(catalog, target),
                 is_distrusted: catalog.is_distrusted,
+                is_followed: target != Target::Latest
+                    && Some(past.position().revision) < catalog.followed_until,
                 rows_revision: past.rows_revision,
                 bypassed: past.bypassed.iter().map(ToString::to_string).collect(),
             };
             for fault in &point.bypassed {
                 crate::complain(&format!("Warning: {fault}. Other objects made up for it."));
+            }
+            if point.is_followed && matches!(target, Target::Time(_)) {
+                crate::complain(
+                    "Warning: this timeline's cluster may have been a standby then, which dates \
+                     changes by their arrival. If it was behind, this state is older than the \
+                     time. Prefer its source's timeline or archive.",
+                );
             }
             if point.is_after_end {
                 crate::complain(&format!(
@@ -73,6 +84,13 @@ impl Point {
 
     /// Warns if only the keys are exact.
     pub(super) fn warn_of_rows(&self) {
+        if self.is_followed {
+            crate::complain(
+                "Warning: the keys are those of this revision, but a standby has the users, roles \
+                 and leases that it last saw at its source. Check them, and whether \
+                 authentication is on.",
+            );
+        }
         if let Some(revision) = self.rows_revision {
             crate::complain(&format!(
                 "Warning: the keys are exact, but users, roles and leases are those of revision \
@@ -98,6 +116,7 @@ impl Point {
             "time": time_text(self.time),
             "to": position_text(self.position),
             "after_end": self.is_after_end,
+            "followed": self.is_followed,
             "distrusted": self.is_distrusted,
             "rows_revision": self.rows_revision,
             "bypassed": self.bypassed,
