@@ -1,11 +1,12 @@
 //! `--force-new-cluster` beside members that still run, and those members afterwards.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, time::Duration};
 
 use quoin_tests::certificates::{Authority, Profile};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::wires::{End, Trouble};
 use quoin_tests::{ports, wait};
+use tokio::{io::AsyncWriteExt, net::TcpStream};
 
 use crate::client_tls::{command, succeed};
 use crate::forks::{QUICK, start, stop, wait_left, wait_reported};
@@ -98,17 +99,38 @@ async fn a_member_that_cannot_dial_its_quorum_hears_it_call() {
 }
 
 #[tokio::test]
-async fn a_member_that_can_neither_dial_nor_verify_its_quorum_is_not_forced() {
+async fn a_member_that_distrusts_one_peer_and_cannot_dial_the_other_is_not_forced() {
     let mut cluster = without_first(Options::new(3).wired().tls()).await;
-    let ways = [1, 2].map(|peer| (End::Member(0), End::Member(peer)));
+    let ways = [(End::Member(0), End::Member(2))];
     cluster.wires().unwrap().trouble(ways, Trouble::Refuse);
-    let flags = [
-        FORCED,
-        "--election-timeout=4000",
-        "--peer-cert-allowed-cn=nobody",
-    ];
-    cluster.set_flags(0, &flags).unwrap();
+    let other = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/certificates/key-rsa/ca.crt");
+    let authority = format!("--peer-trusted-ca-file={}", other.display());
+    cluster
+        .set_flags(0, &[FORCED, "--election-timeout=4000", &authority])
+        .unwrap();
     assert_refused(&mut cluster, 0, &["run as a quorum", "TLS with them fails"]).await;
+}
+
+#[tokio::test]
+async fn a_probe_of_the_peer_port_does_not_keep_the_survivor_from_being_forced() {
+    let mut cluster = Cluster::start(Options::new(3).tls().flags(QUICK))
+        .await
+        .unwrap();
+    cluster.kill_all().unwrap();
+    cluster.set_flags(0, &[FORCED]).unwrap();
+    let url = cluster.member(0).unwrap().peer_url();
+    let address = url.trim_start_matches("https://").to_owned();
+    let probes = tokio::spawn(async move {
+        loop {
+            if let Ok(mut stream) = TcpStream::connect(&address).await {
+                let _ = stream.write_all(b"GET /version HTTP/1.1\r\n\r\n").await;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    });
+    start(&mut cluster, 1).await;
+    put(&cluster, 0, "key", "value").await;
+    probes.abort();
 }
 
 #[tokio::test]

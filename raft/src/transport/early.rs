@@ -37,27 +37,28 @@ pub async fn answer_during<T>(
         cluster_id,
         member_id,
     };
-    let answer = move |frame: Frame| {
-        let is_question = frame.kind == Kind::AskRoster && check_question(frame.payload).is_ok();
-        let nothing = Roster::new(own, Vec::new(), Vec::new());
-        is_question.then(|| OutFrame::new(Kind::Roster, 0, nothing.encode()))
-    };
-    answer_first_frames(transport, answer, drop, work).await
+    answer_first_frames(transport, move |frame| empty_roster(own, frame), drop, work).await
 }
 
-/// Turns callers away until `work` is done, and returns the members of `cluster_id` among them.
+/// As [`answer_during`], and returns the members of the cluster that have dialled meanwhile.
 /// `on_failure` gets the error of each failed handshake.
 pub async fn callers_during<T>(
     transport: &dyn Transport,
-    cluster_id: u64,
+    (cluster_id, member_id): (u64, u64),
     on_failure: impl Fn(io::Error) + Clone + Send + 'static,
     work: impl Future<Output = T>,
 ) -> (T, BTreeSet<u64>) {
+    let own = Identity {
+        cluster_id,
+        member_id,
+    };
     let callers = Arc::new(Mutex::new(BTreeSet::new()));
     let noted = Arc::clone(&callers);
     let note = move |frame: Frame| {
-        let hello = (frame.kind == Kind::Hello).then(|| Hello::decode(frame.payload).ok());
-        let (from, mut noted) = (hello.flatten()?.from, noted.lock());
+        if frame.kind != Kind::Hello {
+            return empty_roster(own, frame);
+        }
+        let (from, mut noted) = (Hello::decode(frame.payload).ok()?.from, noted.lock());
         if from.cluster_id == cluster_id && noted.len() < CALLERS_MAX {
             noted.insert(from.member_id);
         }
@@ -65,6 +66,12 @@ pub async fn callers_during<T>(
     };
     let done = answer_first_frames(transport, note, on_failure, work).await;
     (done, std::mem::take(&mut callers.lock()))
+}
+
+fn empty_roster(own: Identity, frame: Frame) -> Option<OutFrame> {
+    let is_question = frame.kind == Kind::AskRoster && check_question(frame.payload).is_ok();
+    let nothing = Roster::new(own, Vec::new(), Vec::new());
+    is_question.then(|| OutFrame::new(Kind::Roster, 0, nothing.encode()))
 }
 
 /// Gives the first frame of each connection to `answer` until `work` is done.

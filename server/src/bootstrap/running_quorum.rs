@@ -4,20 +4,26 @@
 //! later writes. A member that cannot reach its peers looks like the last survivor, so every sign
 //! of life counts: an answer, a call, and a rejected certificate.
 
-use std::sync::{Arc, OnceLock};
-use std::{collections::BTreeSet, io, time::Duration};
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
+use quoin_base::config::Url;
 use quoin_raft::transport::{Transport, callers_during, enrolment};
 use quoin_raft::{Member, Roster, RosterError, ask_roster, is_quorum};
 use quoin_tls::{Cause, HandshakeError};
+
+use crate::peer::wants_tls;
 
 /// The members that this one knows, and then those that they know.
 const ROUNDS_COUNT: usize = 2;
 
 /// Election timeouts for which the member listens. A peer dials at least once in each.
 const LISTENING_TIMEOUTS: u32 = 2;
+
+/// The least time that a peer gets to answer. One that is only busy must not pass for dead.
+const ANSWER_WAIT_MIN: Duration = Duration::from_secs(3);
 
 /// Asks which members of the cluster still run.
 pub(super) struct Survey<'a> {
@@ -63,8 +69,46 @@ struct Answers {
     rosters: Vec<Roster>,
     /// Each URL at which one side has rejected the other's TLS, with the error.
     untrusted: Vec<(String, String)>,
-    /// The error with which this member has rejected a caller's TLS.
-    rejection: Option<String>,
+    rejected: Rejected,
+}
+
+/// The calls whose TLS has failed. Most may be those of probes, or of another cluster.
+#[derive(Default)]
+struct Rejected {
+    /// The error of the last.
+    error: Option<String>,
+    /// The members for whose host name a caller had a certificate.
+    ids: BTreeSet<u64>,
+}
+
+impl Rejected {
+    fn note(&mut self, error: &io::Error, members: &[Member]) {
+        let Some(failure) = HandshakeError::find(error).filter(|it| is_rejection(it)) else {
+            return;
+        };
+        let names = failure.certificate.iter().flat_map(|it| &it.dns_names);
+        let is_named = |url: &String| {
+            Url::parse(url).is_ok_and(|url| names.clone().any(|name| covers(name, url.host())))
+        };
+        let named = members
+            .iter()
+            .filter(|it| it.peer_urls.iter().any(is_named));
+        self.ids.extend(named.map(|it| it.id));
+        self.error = Some(failure.to_string());
+    }
+}
+
+fn is_rejection(failure: &HandshakeError) -> bool {
+    !matches!(failure.cause, Cause::Closed | Cause::Timeout)
+}
+
+/// Whether a certificate's DNS `name` stands for `host`. Every machine has `localhost`.
+fn covers(name: &str, host: &str) -> bool {
+    let domain = host.split_once('.').map(|(_, domain)| domain);
+    match name.strip_prefix("*.") {
+        Some(parent) => domain.is_some_and(|it| it.eq_ignore_ascii_case(parent)),
+        None => domain.is_some() && name.eq_ignore_ascii_case(host),
+    }
 }
 
 impl Survey<'_> {
@@ -79,19 +123,12 @@ impl Survey<'_> {
     pub(super) async fn find_quorum(&self, survivor: &Survivor<'_>) -> Option<RunningQuorum> {
         let listening = tokio::time::sleep(self.timeout * LISTENING_TIMEOUTS);
         let asked = async { tokio::join!(self.ask_all(survivor), listening).0 };
-        let rejection = Arc::new(OnceLock::new());
-        let first = Arc::clone(&rejection);
-        let note = move |error: io::Error| {
-            // Scanners and probes present no certificate.
-            if let Some(failure) = HandshakeError::find(&error)
-                && (failure.certificate.is_some() || failure.cause == Cause::PlainText)
-            {
-                first.get_or_init(|| failure.to_string());
-            }
-        };
-        let (mut answers, callers) =
-            callers_during(self.transport, self.cluster_id, note, asked).await;
-        answers.rejection = rejection.get().cloned();
+        let rejected = Arc::new(Mutex::new(Rejected::default()));
+        let (noted, members) = (Arc::clone(&rejected), Arc::<[_]>::from(survivor.members));
+        let note = move |error: io::Error| noted.lock().note(&error, &members);
+        let own = (self.cluster_id, survivor.id);
+        let (mut answers, callers) = callers_during(self.transport, own, note, asked).await;
+        answers.rejected = std::mem::take(&mut rejected.lock());
         survivor.judge(answers, callers)
     }
 
@@ -110,7 +147,8 @@ impl Survey<'_> {
     }
 
     async fn ask(&self, urls: impl Iterator<Item = &String>, answers: &mut Answers) {
-        let ask = async |url: String| match ask_roster(self.transport, &url, self.timeout).await {
+        let limit = self.timeout.max(ANSWER_WAIT_MIN);
+        let ask = async |url: String| match ask_roster(self.transport, &url, limit).await {
             Ok(roster) => Some(Ok(roster)),
             Err(error) if self.is_distrust(&url, &error).await => {
                 Some(Err((url, error.to_string())))
@@ -129,20 +167,23 @@ impl Survey<'_> {
     /// Whether one side has rejected the other's TLS.
     async fn is_distrust(&self, url: &str, error: &RosterError) -> bool {
         let Some(error) = error.io() else {
-            return false;
+            return wants_tls(error);
         };
         if let Some(failure) = HandshakeError::find(error) {
-            return !matches!(failure.cause, Cause::Closed | Cause::Timeout);
+            return is_rejection(failure);
         }
         // The peer has closed the connection after the handshake. So does one that finds a wrong
         // address in the certificate, and an empty managed member, which answers this instead.
-        let enrols = enrolment::ask(self.transport, url, Bytes::new(), self.timeout);
+        let limit = self.timeout.max(ANSWER_WAIT_MIN);
+        let enrols = enrolment::ask(self.transport, url, Bytes::new(), limit);
         error.kind() == io::ErrorKind::InvalidData && enrols.await.is_err()
     }
 }
 
 impl Survivor<'_> {
     fn judge(&self, answers: Answers, callers: BTreeSet<u64>) -> Option<RunningQuorum> {
+        // A copy is alone, and at its listed URL, when it is forced a second time.
+        let was_forced = self.members.len() == 1 && !self.removed.is_empty();
         // Before 0.8.1, a removed member that only waits still lists its members. It dials nobody.
         let is_waiting = |id| self.removed.contains(&id) && !callers.contains(&id);
         let running = answers
@@ -153,7 +194,7 @@ impl Survivor<'_> {
         let affected = Vec::from_iter(running.filter(|roster| {
             let mut dialled = roster.members.iter().flat_map(|it| &it.peer_urls);
             // Clients may still have the address of a member that the quorum has replaced.
-            let is_replaced = self.is_in_place && roster.removed.contains(&self.id);
+            let is_replaced = self.is_in_place && !was_forced && roster.removed.contains(&self.id);
             !roster.is_alone() && (is_replaced || dialled.any(|url| self.urls.contains(url)))
         }));
         let mut ids = BTreeSet::from_iter(affected.iter().map(|it| it.member_id));
@@ -162,8 +203,7 @@ impl Survivor<'_> {
         let is_stranger = |id: &&u64| !is_listed(**id) && !ids.contains(id);
         let mut strangers_count = callers.iter().filter(is_stranger).count();
         ids.extend(callers);
-        // A copy may have certificates of its own, and is alone when it is forced a second time.
-        let was_forced = self.members.len() == 1 && !self.removed.is_empty();
+        // A copy may have certificates of its own.
         let untrusted = if self.is_copy || was_forced {
             &[]
         } else {
@@ -174,13 +214,12 @@ impl Survivor<'_> {
             ids.extend(member.map(|it| it.id));
             strangers_count += usize::from(member.is_none());
         }
-        // A rejected caller has no name, and stands for all members that this one cannot reach.
-        let rejection = answers.rejection.filter(|_| untrusted.is_empty());
-        if rejection.is_some() {
-            let is_silent = |id| answers.rosters.iter().all(|it| it.member_id != id);
-            let others = self.members.iter().filter(|it| it.id != self.id);
-            ids.extend(others.map(|it| it.id).filter(|id| is_silent(*id)));
-        }
+        // A member that could not be asked may know the new URLs of the silent ones.
+        let Rejected { error, ids: named } = answers.rejected;
+        let may_call = |id| named.contains(&id) || error.is_some() && !untrusted.is_empty();
+        let is_silent = |id| id != self.id && answers.rosters.iter().all(|it| it.member_id != id);
+        let listed = self.members.iter().map(|it| it.id);
+        ids.extend(listed.filter(|id| is_silent(*id) && may_call(*id)));
         let voters = Vec::from_iter(self.members.iter().filter(|it| !it.is_learner));
         let most_count = voters.iter().filter(|it| ids.contains(&it.id)).count() + strangers_count;
         let is_running = is_quorum(self.members, &ids)
@@ -193,7 +232,7 @@ impl Survivor<'_> {
             tls_error: untrusted
                 .first()
                 .map(|(url, error)| format!("{url}: {error}"))
-                .or(rejection),
+                .or(error.filter(|_| !named.is_empty())),
         })
     }
 }
@@ -238,7 +277,7 @@ mod tests {
         let answers = Answers {
             rosters,
             untrusted: untrusted.collect(),
-            rejection: None,
+            rejected: Rejected::default(),
         };
         survivor
             .judge(answers, callers.iter().copied().collect())
@@ -256,6 +295,28 @@ mod tests {
         ] {
             let refused = is_refused(&[1, 2, 3], Vec::new(), untrusted, callers);
             assert_eq!(refused, expected, "{untrusted:?} {callers:?}");
+        }
+    }
+
+    #[test]
+    fn a_rejected_caller_counts_only_for_the_members_that_its_certificate_names() {
+        let mut members = members(&[1, 2, 3]);
+        for (member, host) in members.iter_mut().zip(["localhost", "b.prod", "c.prod"]) {
+            member.peer_urls = vec![format!("https://{host}:2380")];
+        }
+        for (name, expected) in [
+            ("localhost", &[][..]),
+            ("b.staging", &[]),
+            ("B.prod", &[2]),
+            ("*.prod", &[2, 3]),
+        ] {
+            let mut failure = HandshakeError::new(Cause::Certificate, "no such host");
+            let mut certificate = quoin_tls::PeerCertificate::default();
+            certificate.dns_names.push(name.to_owned());
+            failure.certificate = Some(certificate.into());
+            let mut rejected = Rejected::default();
+            rejected.note(&failure.into(), &members);
+            assert_eq!(Vec::from_iter(rejected.ids), expected, "{name}");
         }
     }
 

@@ -5,6 +5,7 @@
 use std::io;
 use std::net::SocketAddr;
 
+use quoin_raft::RosterError;
 use quoin_raft::transport::{Connection, refuse};
 use quoin_tls::{
     Acceptor, Cause, HANDSHAKE_TIMEOUT, HandshakeError, RefusalLog, is_handshake_start,
@@ -59,6 +60,11 @@ impl Policy {
         timeout(HANDSHAKE_TIMEOUT, refuse(connection, PLAIN_ON_TLS_TEXT)).await?;
         Err(error)
     }
+}
+
+/// Whether a member's TLS port has refused a question that was sent in plain text.
+pub(crate) fn wants_tls(error: &RosterError) -> bool {
+    error.to_string().contains(PLAIN_ON_TLS_TEXT)
 }
 
 const TLS_ON_PLAIN_TEXT: &str =

@@ -13,6 +13,7 @@ mod schemes;
 mod source;
 mod stream;
 
+pub(crate) use accept::wants_tls;
 pub(crate) use etcd::{EtcdDetector, is_etcd};
 pub(crate) use grpc::GrpcConnector;
 pub(crate) use network::PeerNetwork;
