@@ -95,6 +95,20 @@ fn a_recorded_timeline_knows_that_its_clock_was_slow() {
     );
 }
 
+/// Production was forced while a standby followed it. The standby was promoted at revision 3.
+#[test]
+fn a_recorded_standby_knows_how_far_it_followed_and_doubts_its_source() {
+    let folder = recording("v8-standby");
+    let all = Catalog::read_all(&open(folder.path())).unwrap();
+    let facts = all
+        .iter()
+        .map(|it| (it.followed_until, it.is_parent_presumed()));
+    assert_eq!(
+        Vec::from_iter(facts),
+        [(None, false), (Some(3), true), (None, false)]
+    );
+}
+
 /// The second and the third timeline were restored from the first, and the fourth from the third.
 /// The operator then named the third again, and restored it once more without starting that.
 #[test]

@@ -224,3 +224,35 @@ async fn a_standby_has_no_ancestors_if_two_timelines_can_have_been_its_source() 
     revert(&site, &standby, "3", 0);
     assert_eq!(get(&standby, 0, "who").await.unwrap(), "followed");
 }
+
+#[tokio::test]
+async fn a_time_between_a_switch_and_the_switch_back_is_not_dated_by_the_site_that_followed() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who before"]).await;
+    let mut standby = follow(&site, &[]).await;
+    moving::complete(&standby, 0, moving::request(Verb::Cut))
+        .await
+        .unwrap();
+    site.cluster.terminate(0).await.unwrap();
+    let own = take_over(&site, &mut standby).await;
+    let time = after_last_change(&site, "archive", 1);
+    let follows = format!("--follow={}", standby.url(0));
+    site.cluster.set_flags(0, &[&follows]).unwrap();
+    site.cluster.start_all().unwrap();
+    moving::wait_phase(&site.cluster, MovePhase::Following)
+        .await
+        .unwrap();
+    moving::complete(&site.cluster, 0, moving::request(Verb::Cut))
+        .await
+        .unwrap();
+    standby.kill_all().unwrap();
+    site.write(&["put who after"]).await;
+    let first = own["parent"]["timeline"].as_str().unwrap();
+    site.run(&format!("archive take-over archive --timeline={first}"), 0);
+    wait_gauge(&site.cluster, "owner", |it| it == 1).await;
+
+    assert!(revert(&site, &site.cluster, &time, 1).contains("choose with --timeline"));
+    let named = format!("{time} --timeline={}", own["timeline"].as_str().unwrap());
+    revert(&site, &site.cluster, &named, 0);
+    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "mistake");
+}

@@ -7,7 +7,7 @@ use quoin_archive::Parent;
 use quoin_store::mvcc::change_set::Position;
 
 use super::role::{Role, line_of};
-use super::standby::{Witness, witness};
+use super::standby::{Witness, has_relieved, witness};
 use super::{catalog::Catalog, descent::ancestors, error::ArchiveError};
 
 /// A point to restore.
@@ -86,7 +86,11 @@ pub fn choose(
         }
         Target::Revision(_) | Target::Position(_) => last.first_revision() >= older.end().revision,
     };
-    let interim = Vec::from_iter(copies.iter().filter(|it| has_stood_in(it, &last, target)));
+    let has_served = |it: &&Catalog| {
+        has_stood_in(it, &last, target)
+            || matches!(target, Target::Time(time) if has_relieved(it, &last, time))
+    };
+    let interim = Vec::from_iter(copies.iter().filter(has_served));
     ids.extend(interim.iter().map(|it| it.timeline.id().to_owned()));
     if last.is_disputed && target != Target::Latest {
         return Err(ArchiveError::Disputed(ids));
@@ -138,7 +142,9 @@ fn has_passed_on(ancestor: &Catalog, target: Target) -> bool {
 /// Whether `time` is in the history that the cluster of `own` has made itself, whatever other
 /// clusters did meanwhile.
 pub fn is_own_time(own: &Catalog, all: &[Catalog], time: i64) -> bool {
-    own.objects().any(|it| it.time <= time) && witness(own, all, time) == Witness::Own
+    own.objects().any(|it| it.time <= time)
+        && witness(own, all, time) == Witness::Own
+        && !all.iter().any(|it| has_relieved(it, own, time))
 }
 
 /// Whether `copy` may have been production at the time `target`: it began after the last sign of

@@ -31,8 +31,7 @@ pub(super) fn witness(catalog: &Catalog, all: &[Catalog], time: i64) -> Witness 
     // Stamps far ahead are those of a clock that was unset.
     let later = time..=time.saturating_add(ERROR_MAX);
     let goes_on = |it: &&Catalog| it.dated().any(|object| later.contains(&object.time));
-    let known = catalog.dated().filter(|it| it.time <= time);
-    match known.map(|it| it.to.revision).max() {
+    match reached(catalog, time) {
         Some(reached) if reached > parent.revision => Witness::Own,
         // The standby has writes that its source did not upload before it was lost.
         Some(reached) if reached > source.end().revision && !sources.iter().any(goes_on) => {
@@ -41,4 +40,21 @@ pub(super) fn witness(catalog: &Catalog, all: &[Catalog], time: i64) -> Witness 
         None if catalog.timeline.began() <= time => Witness::Unknown,
         Some(_) | None => Witness::Source,
     }
+}
+
+/// Whether `standby` had been switched to by `time`, and `source` may then have followed it in turn.
+pub(super) fn has_relieved(standby: &Catalog, source: &Catalog, time: i64) -> bool {
+    let parent = standby
+        .parent
+        .as_ref()
+        .filter(|it| it.timeline == source.id());
+    parent.is_some_and(|it| reached(standby, time) > Some(it.revision))
+        && reached(source, time) < source.followed_until
+        && standby.has_source()
+}
+
+/// The revision at `time`, as far as the names tell.
+fn reached(catalog: &Catalog, time: i64) -> Option<i64> {
+    let known = catalog.dated().filter(|it| it.time <= time);
+    known.map(|it| it.to.revision).max()
 }
