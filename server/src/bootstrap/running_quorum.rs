@@ -4,7 +4,7 @@
 //! later writes. A member that cannot reach its peers looks like the last survivor, so every sign
 //! of life counts: an answer, a call, and a rejected certificate.
 
-use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use quoin_base::config::Url;
 use quoin_raft::transport::{Transport, callers_during, enrolment};
 use quoin_raft::{Member, Roster, RosterError, ask_roster, is_quorum};
-use quoin_tls::{Cause, HandshakeError};
+use quoin_tls::{Cause, HandshakeError, LOOKUP_TIMEOUT};
 
 use crate::peer::wants_tls;
 
@@ -77,16 +77,22 @@ struct Answers {
 struct Rejected {
     /// The error of the last.
     error: Option<String>,
-    /// The members for whose host name a caller had a certificate.
+    /// The calls in which one side has rejected a certificate.
+    count: usize,
+    /// The members for whose host name a caller had a valid certificate.
     ids: BTreeSet<u64>,
 }
 
 impl Rejected {
     fn note(&mut self, error: &io::Error, members: &[Member]) {
-        let Some(failure) = HandshakeError::find(error).filter(|it| is_rejection(it)) else {
+        // A probe has no certificate, and speaks another protocol.
+        let is_peers = |it: &&HandshakeError| it.certificate.is_some() || it.cause == Cause::Alert;
+        let Some(failure) = HandshakeError::find(error).filter(is_peers) else {
             return;
         };
-        let names = failure.certificate.iter().flat_map(|it| &it.dns_names);
+        self.count += 1;
+        let valid = failure.certificate.iter().filter(|_| failure.is_of_address);
+        let names = valid.flat_map(|it| &it.dns_names);
         let is_named = |url: &String| {
             Url::parse(url).is_ok_and(|url| names.clone().any(|name| covers(name, url.host())))
         };
@@ -98,16 +104,12 @@ impl Rejected {
     }
 }
 
-fn is_rejection(failure: &HandshakeError) -> bool {
-    !matches!(failure.cause, Cause::Closed | Cause::Timeout)
-}
-
 /// Whether a certificate's DNS `name` stands for `host`. Every machine has `localhost`.
 fn covers(name: &str, host: &str) -> bool {
     let domain = host.split_once('.').map(|(_, domain)| domain);
     match name.strip_prefix("*.") {
         Some(parent) => domain.is_some_and(|it| it.eq_ignore_ascii_case(parent)),
-        None => domain.is_some() && name.eq_ignore_ascii_case(host),
+        None => host != "localhost" && name.eq_ignore_ascii_case(host),
     }
 }
 
@@ -121,7 +123,13 @@ impl Survey<'_> {
 
     /// `None` if no membership that has the survivor's URLs is known to have a quorum without it.
     pub(super) async fn find_quorum(&self, survivor: &Survivor<'_>) -> Option<RunningQuorum> {
-        let listening = tokio::time::sleep(self.timeout * LISTENING_TIMEOUTS);
+        // A caller's certificate is compared with its address, and the resolver may hang.
+        let is_looked_up = |url: &String| {
+            Url::parse(url).is_ok_and(|it| it.is_tls() && it.host().parse::<IpAddr>().is_err())
+        };
+        let mut urls = survivor.members.iter().flat_map(|it| &it.peer_urls);
+        let lookup = LOOKUP_TIMEOUT * u32::from(urls.any(is_looked_up));
+        let listening = tokio::time::sleep(self.timeout * LISTENING_TIMEOUTS + lookup);
         let asked = async { tokio::join!(self.ask_all(survivor), listening).0 };
         let rejected = Arc::new(Mutex::new(Rejected::default()));
         let (noted, members) = (Arc::clone(&rejected), Arc::<[_]>::from(survivor.members));
@@ -170,7 +178,7 @@ impl Survey<'_> {
             return wants_tls(error);
         };
         if let Some(failure) = HandshakeError::find(error) {
-            return is_rejection(failure);
+            return !matches!(failure.cause, Cause::Closed | Cause::Timeout);
         }
         // The peer has closed the connection after the handshake. So does one that finds a wrong
         // address in the certificate, and an empty managed member, which answers this instead.
@@ -215,8 +223,13 @@ impl Survivor<'_> {
             strangers_count += usize::from(member.is_none());
         }
         // A member that could not be asked may know the new URLs of the silent ones.
-        let Rejected { error, ids: named } = answers.rejected;
-        let may_call = |id| named.contains(&id) || error.is_some() && !untrusted.is_empty();
+        let Rejected {
+            error,
+            count,
+            ids: named,
+        } = answers.rejected;
+        // An untrusted URL that leads to this member accounts for one rejected call.
+        let may_call = |id| named.contains(&id) || (1..count).contains(&untrusted.len());
         let is_silent = |id| id != self.id && answers.rosters.iter().all(|it| it.member_id != id);
         let listed = self.members.iter().map(|it| it.id);
         ids.extend(listed.filter(|id| is_silent(*id) && may_call(*id)));
@@ -301,20 +314,24 @@ mod tests {
     #[test]
     fn a_rejected_caller_counts_only_for_the_members_that_its_certificate_names() {
         let mut members = members(&[1, 2, 3]);
-        for (member, host) in members.iter_mut().zip(["localhost", "b.prod", "c.prod"]) {
+        for (member, host) in members.iter_mut().zip(["localhost", "b.prod", "c"]) {
             member.peer_urls = vec![format!("https://{host}:2380")];
         }
         for (name, expected) in [
             ("localhost", &[][..]),
             ("b.staging", &[]),
             ("B.prod", &[2]),
-            ("*.prod", &[2, 3]),
+            ("*.prod", &[2]),
+            ("c", &[3]),
         ] {
             let mut failure = HandshakeError::new(Cause::Certificate, "no such host");
             let mut certificate = quoin_tls::PeerCertificate::default();
             certificate.dns_names.push(name.to_owned());
             failure.certificate = Some(certificate.into());
             let mut rejected = Rejected::default();
+            rejected.note(&failure.clone().into(), &members);
+            assert!(rejected.ids.is_empty());
+            failure.is_of_address = true;
             rejected.note(&failure.into(), &members);
             assert_eq!(Vec::from_iter(rejected.ids), expected, "{name}");
         }

@@ -96,6 +96,7 @@ impl Acceptor {
         {
             let mut error = HandshakeError::new(Cause::Certificate, text);
             error.certificate = Some(Box::new(peer.clone()));
+            error.is_of_address = true;
             return Err(error);
         }
         Ok(TlsStream::new(stream.into(), peer, verifier.track()))

@@ -14,6 +14,9 @@ use std::{
 
 use crate::PeerCertificate;
 
+/// A lookup that takes longer counts as a mismatch, and goes on for the next dial.
+pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
+
 const MATCH_LIFETIME: Duration = Duration::from_secs(60);
 const MATCHES_MAX: usize = 256;
 
@@ -33,7 +36,8 @@ pub(crate) async fn check(peer: &PeerCertificate, remote: IpAddr) -> Result<(), 
         let ask = || resolves_to(&names, remote) || is_named(&names, remote);
         matches(&names, remote, Instant::now, ask)
     };
-    if tokio::task::spawn_blocking(lookup).await.unwrap_or(false) {
+    let matched = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::task::spawn_blocking(lookup)).await;
+    if matches!(matched, Ok(Ok(true))) {
         return Ok(());
     }
     let names: Vec<_> = peer

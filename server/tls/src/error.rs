@@ -42,6 +42,8 @@ pub struct HandshakeError {
     pub server_name: String,
     /// The certificate that the other side presented. Not verified.
     pub certificate: Option<Box<PeerCertificate>>,
+    /// That certificate was verified after all, and only the address did not match it.
+    pub is_of_address: bool,
     text: String,
 }
 
@@ -52,6 +54,7 @@ impl HandshakeError {
             cause,
             server_name: String::new(),
             certificate: None,
+            is_of_address: false,
             text: text.into(),
         }
     }

@@ -37,6 +37,7 @@ mod trust;
 mod verifier;
 
 pub use acceptor::{Acceptor, HANDSHAKE_TIMEOUT, is_handshake_start};
+pub use address::LOOKUP_TIMEOUT;
 pub use authority::{ANONYMOUS, trial_authority};
 pub use auto::self_signed;
 pub use certificate::PeerCertificate;
