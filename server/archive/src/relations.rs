@@ -79,8 +79,8 @@ impl Timeline {
         document::write(self.storage(), &self.document("overtaken"), &time)
     }
 
-    /// If the cluster has been a standby: the revision at which it last opened, or `i64::MAX` while
-    /// it follows.
+    /// If the cluster has been a standby: a revision from which on its times and rows are its own,
+    /// or `i64::MAX` while it follows.
     ///
     /// # Errors
     /// The storage failed.

@@ -145,9 +145,7 @@ async fn a_leader_that_applied_a_role_late_archives_it_under_its_true_time() {
         0,
     );
     wait_gauge(&site.cluster, "revision", |it| it >= revision).await;
-    let time = DateTime::from_timestamp_millis(time)
-        .unwrap()
-        .to_rfc3339();
+    let time = DateTime::from_timestamp_millis(time).unwrap().to_rfc3339();
     let point = site.json(&format!("archive extract archive a.db --to={time}"));
     assert_eq!(point["revision"], 2);
     assert!(point["rows_revision"].is_null(), "{point}");
@@ -287,4 +285,37 @@ async fn a_slow_clock_is_noticed_when_a_restored_cluster_returns_to_its_parents_
         .unwrap();
     let revert = format!("revert a --archive=archive --yes --to={time}");
     site.says(&revert, 1, "clock went back");
+}
+
+#[tokio::test]
+async fn the_marks_of_a_slow_clock_do_not_answer_for_a_time_before_the_restore() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who before"]).await;
+    let time = last_time(&site);
+    site.cluster.kill_all().unwrap();
+    let mut new = Cluster::prepare(Options::new(1).interposed()).unwrap();
+    let member = new.founding_flags(0).unwrap().join(" ");
+    site.run(&format!("snapshot restore archive {member} {BUMP}"), 0);
+    new.control(0)
+        .unwrap()
+        .shift_clock(-20 * MINUTE_NANOSECONDS)
+        .unwrap();
+    new.start_all().unwrap();
+    new.wait_ready().await.unwrap();
+    put(&new, 0, "who", "after").await;
+    let revision = revision(&new, 0).await;
+    let client = Client::new(Config::new(new.urls())).unwrap();
+    let marked = wait::until("the slow mark", wait::DEADLINE, async || {
+        let time = now() - 20 * 60_000 - 10;
+        let mark = client.revision_at(RevisionAtRequest { time }).await;
+        mark.ok().filter(|it| it.revision == revision).ok_or("none")
+    });
+    marked.await.unwrap();
+    new.terminate(0).await.unwrap();
+    new.control(0).unwrap().shift_clock(0).unwrap();
+    new.set_flags(0, &[&site.flags[0], &site.flags[1]]).unwrap();
+    start_and_write(&mut new, "corrected").await;
+    let line = format!("revert who --archive=archive --yes --to={time}");
+    site.run_at(&new.url(0), &line, 0);
+    assert_eq!(get(&new, 0, "who").await.unwrap(), "before");
 }

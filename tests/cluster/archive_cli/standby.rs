@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::clock::{marked_time, shift_clock};
 use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, start_and_write};
-use crate::support::{get, revision};
+use crate::support::{get, put, revision};
 
 /// A standby of `site` with its archive, unless `flags` name another.
 async fn follow(site: &Site, flags: &[&str]) -> Cluster {
@@ -28,6 +28,10 @@ async fn follow(site: &Site, flags: &[&str]) -> Cluster {
 async fn promote(site: &mut Site, standby: &Cluster) {
     let revision = revision(&site.cluster, 0).await;
     wait_gauge(standby, "revision", |it| it >= revision).await;
+    force_promotion(site, standby).await;
+}
+
+async fn force_promotion(site: &mut Site, standby: &Cluster) {
     site.cluster.kill_all().unwrap();
     let promote = MoveRequest {
         force: true,
@@ -175,6 +179,13 @@ async fn a_followed_revision_is_restored_from_the_source_or_with_a_warning() {
     assert!(notes.contains("dates changes by their arrival"), "{notes}");
     assert!(revert(&site, &standby, "2", 0).contains(own.unwrap()));
     assert_eq!(get(&standby, 0, "who").await.unwrap(), "followed");
+    let last = site.json(&format!("archive extract archive a.db --to=3 {named}"));
+    assert_eq!(last["followed"], true);
+
+    let mut segments = site.objects("seg").into_iter();
+    let of_source = segments.find(|it| it.to_string_lossy().contains(source.unwrap()));
+    std::fs::remove_file(of_source.unwrap()).unwrap();
+    site.says(extract, 1, own.unwrap());
 }
 
 #[tokio::test]
@@ -255,4 +266,56 @@ async fn a_time_between_a_switch_and_the_switch_back_is_not_dated_by_the_site_th
     let named = format!("{time} --timeline={}", own["timeline"].as_str().unwrap());
     revert(&site, &site.cluster, &named, 0);
     assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "mistake");
+}
+
+#[tokio::test]
+async fn a_source_that_ran_again_does_not_answer_for_a_standby_that_had_no_archive() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who source"]).await;
+    let options = moving::following(Options::new(1), &site.cluster.urls());
+    let mut standby = Cluster::prepare(options).unwrap();
+    standby.start_all().unwrap();
+    moving::wait_phase(&standby, MovePhase::Following)
+        .await
+        .unwrap();
+    force_promotion(&mut site, &standby).await;
+    put(&standby, 0, "who", "promoted").await;
+    let time = marked_time(&standby).await;
+    standby.terminate(0).await.unwrap();
+    start_and_write(&mut site.cluster, "stray").await;
+    site.cluster.kill_all().unwrap();
+    standby
+        .set_flags(0, &[&site.flags[0], &site.flags[1]])
+        .unwrap();
+    start_and_write(&mut standby, "mistake").await;
+    let is_recorded = || {
+        site.objects("json")
+            .iter()
+            .any(|it| it.ends_with("source.json"))
+    };
+    wait::until_true("the source", wait::DEADLINE, is_recorded)
+        .await
+        .unwrap();
+    let extract = format!("archive extract archive a.db --to={time}");
+    site.says(&extract, 1, "a standby may have been promoted");
+    revert(&site, &standby, &time, 0);
+    assert_eq!(get(&standby, 0, "who").await.unwrap(), "promoted");
+}
+
+#[tokio::test]
+async fn a_source_that_ran_again_does_not_answer_for_the_gap_of_a_promotion() {
+    let mut site = Site::start(Options::new(1)).await;
+    let mut standby = follow(&site, &[]).await;
+    site.write(&["put who source"]).await;
+    wait_gauge(&standby, "revision", |it| it >= 2).await;
+    let time = after_last_change(&site, "archive", 1);
+    promote(&mut site, &standby).await;
+    standby.terminate(0).await.unwrap();
+    start_and_write(&mut site.cluster, "stray").await;
+    site.cluster.kill_all().unwrap();
+    standby.start_all().unwrap();
+    standby.wait_ready().await.unwrap();
+    take_over(&site, &mut standby).await;
+    let extract = format!("archive extract archive a.db --to={time}");
+    site.says(&extract, 1, "a standby may have been promoted");
 }

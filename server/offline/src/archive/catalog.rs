@@ -297,6 +297,12 @@ impl Catalog {
         spans
     }
 
+    /// Whether a span has `revision`.
+    pub fn reaches(&self, revision: i64) -> bool {
+        let has_it = |it: &Span| (it.first.to.revision..=it.last.to.revision).contains(&revision);
+        self.spans().iter().any(has_it)
+    }
+
     /// The gaps and missing objects, oldest first.
     pub fn faults(&self) -> Vec<Fault> {
         let holes = self

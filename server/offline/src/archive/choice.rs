@@ -104,11 +104,17 @@ pub fn choose(
 /// The ids of the standbys that leave `target` to their sources.
 fn outdone_standbys(all: &[Catalog], target: Target) -> Result<Vec<String>, ArchiveError> {
     let mut outdone = Vec::new();
-    for standby in all.iter().filter(|it| it.has_followed() && !it.is_disputed) {
+    for standby in all.iter().filter(|it| !it.is_disputed) {
         let line = ancestors(standby, all);
         let witness = match target {
             Target::Time(time) => witness(standby, all, time),
-            _ if line[1..].iter().any(|it| has_passed_on(it, target)) => Witness::Source,
+            Target::Revision(revision) | Target::Position(Position { revision, .. })
+                if standby.has_followed()
+                    && (line[1..].iter())
+                        .any(|it| has_passed_on(it, target) && it.reaches(revision)) =>
+            {
+                Witness::Source
+            }
             _ => Witness::Own,
         };
         match witness {

@@ -47,8 +47,8 @@ pub enum ArchiveError {
     /// The target is a time that a standby's timeline lacks. These are its sources.
     #[error(
         "a standby may have been promoted by that time, but its timeline lacks it, because that \
-         part has expired or is under another URL; if its source still served then, choose that \
-         with --timeline: {}", .0.join(", ")
+         part has expired, is a gap or is under another URL; if its source still served then, \
+         choose that with --timeline: {}", .0.join(", ")
     )]
     Undated(Vec<String>),
     /// The target lies in the branch that the cluster has left.

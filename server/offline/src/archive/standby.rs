@@ -14,8 +14,8 @@ pub(super) enum Witness {
     Own,
     /// One of its sources.
     Source,
-    /// The standby's objects of that time have expired, or are under another URL. So it is unknown
-    /// whether it was promoted by then.
+    /// The standby has no object of that time: it has expired, is under another URL, or was never
+    /// uploaded. So it is unknown whether the standby was promoted by then.
     Unknown,
 }
 
@@ -25,21 +25,44 @@ pub(super) fn witness(catalog: &Catalog, all: &[Catalog], time: i64) -> Witness 
     let (Some(source), Some(parent)) = (sources.first(), &catalog.parent) else {
         return Witness::Own;
     };
-    if !catalog.has_followed() {
-        return Witness::Own;
-    }
+    let cut = parent.revision;
     // Stamps far ahead are those of a clock that was unset.
     let later = time..=time.saturating_add(ERROR_MAX);
-    let goes_on = |it: &&Catalog| it.dated().any(|object| later.contains(&object.time));
-    match reached(catalog, time) {
-        Some(reached) if reached > parent.revision => Witness::Own,
+    let next_of = |it: &Catalog| {
+        let objects = it.dated().filter(|object| later.contains(&object.time));
+        objects.map(|object| object.to.revision).min()
+    };
+    // A source that boots again after the promotion stamps its backlog, and expires leases.
+    let sources_next = sources.iter().filter_map(|it| next_of(it)).min();
+    let reached = reached(catalog, time);
+    if !catalog.has_followed() {
+        let began_promoted = catalog.has_source() && catalog.followed_until.is_some();
+        return match began_promoted && reached.is_none() && sources_next >= Some(cut) {
+            true => Witness::Unknown,
+            false => Witness::Own,
+        };
+    }
+    let Some(reached) = reached else {
+        return match catalog.timeline.began() <= time {
+            true => Witness::Unknown,
+            false => Witness::Source,
+        };
+    };
+    let still_followed = next_of(catalog).is_some_and(|next| next <= cut);
+    match sources_next {
+        _ if reached > cut => Witness::Own,
         // The standby has writes that its source did not upload before it was lost.
-        Some(reached) if reached > source.end().revision && !sources.iter().any(goes_on) => {
-            Witness::Own
-        }
-        None if catalog.timeline.began() <= time => Witness::Unknown,
+        None if reached > source.end().revision => Witness::Own,
+        Some(_) if !still_followed => Witness::Unknown,
+        Some(_) if has_hole_at(source, time) => Witness::Own,
         Some(_) | None => Witness::Source,
     }
+}
+
+fn has_hole_at(catalog: &Catalog, time: i64) -> bool {
+    let spans = catalog.spans();
+    let last = spans.iter().rfind(|it| it.first.time <= time);
+    last.is_some_and(|it| it.last.time < time && catalog.fault_after(it.last.to).is_some())
 }
 
 /// Whether `standby` had been switched to by `time`, and `source` may then have followed it in turn.

@@ -55,7 +55,8 @@ pub(super) fn note_following(worker: &Worker, timeline: &Timeline) -> Result<(),
     let until = match (moving.follows(), moving.cuts_count) {
         (true, _) => i64::MAX,
         (false, 0) => return Ok(()),
-        (false, _) => moving.cut_revision,
+        // A promoted standby may have stood at that revision while its source went on.
+        (false, _) => moving.cut_revision + i64::from(moving.is_promoted),
     };
     if timeline.followed_until()? != Some(until) {
         timeline.write_followed_until(until)?;

@@ -120,7 +120,7 @@ impl ArchivedPast {
         Ok(State::Saved(pairs, point.position.revision))
     }
 
-    /// The cluster's revision, if it had writes of its own at a time before its oldest object. Its
+    /// The cluster's revision, if it had writes of its own at a time that its timeline lacks. Its
     /// parent's timeline must not answer for that time.
     async fn served_unarchived(
         &self,
@@ -135,13 +135,24 @@ impl ArchivedPast {
         let Some(parent) = &current.parent else {
             return Ok(None);
         };
-        if current.objects().any(|it| it.time <= time) {
+        if is_own_time(current, &self.catalogs, time) {
             return Ok(None);
         }
         let revision = revision_in_cluster(client, target).await?;
         let Some(revision) = revision.filter(|it| *it > parent.revision) else {
             return Ok(None);
         };
+        // Marks with writes of its own before the last inherited one are those of a slow clock.
+        let parents = self.catalogs.iter().filter(|it| it.id() == parent.timeline);
+        let inherited = parents
+            .flat_map(Catalog::dated)
+            .filter(|it| it.to <= parent.position());
+        if let Some(last) = inherited.map(|it| it.time).max()
+            && (last >= time
+                || revision_in_cluster(client, Target::Time(last)).await? > Some(parent.revision))
+        {
+            return Ok(None);
+        }
         let probe = RangeRequest {
             key: self.key.clone(),
             revision,
@@ -202,11 +213,7 @@ impl ArchivedPast {
         // These verbs read only keys, which a standby's timeline has exactly too.
         let has_target = |own: &Catalog| match target {
             Target::Time(time) => is_own_time(own, &self.catalogs, time),
-            Target::Revision(revision) => {
-                own.has_followed()
-                    && (own.spans().iter())
-                        .any(|it| (it.first.to.revision..=it.last.to.revision).contains(&revision))
-            }
+            Target::Revision(revision) => own.has_followed() && own.reaches(revision),
             Target::Latest | Target::Position(_) => false,
         };
         if let Some(current) = self.current().filter(|it| self.source.includes(it))
