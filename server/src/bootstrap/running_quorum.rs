@@ -104,6 +104,12 @@ impl Rejected {
     }
 }
 
+/// `url`, if it needs DNS.
+fn named_url(url: &str) -> Option<Url> {
+    let url = Url::parse(url).ok().filter(|it| it.socket_path().is_none());
+    url.filter(|it| it.host() != "localhost" && it.host().parse::<IpAddr>().is_err())
+}
+
 /// Whether a certificate's DNS `name` stands for `host`. Every machine has `localhost`.
 fn covers(name: &str, host: &str) -> bool {
     let domain = host.split_once('.').map(|(_, domain)| domain);
@@ -124,9 +130,7 @@ impl Survey<'_> {
     /// `None` if no membership that has the survivor's URLs is known to have a quorum without it.
     pub(super) async fn find_quorum(&self, survivor: &Survivor<'_>) -> Option<RunningQuorum> {
         // A caller's certificate is compared with its address, and the resolver may hang.
-        let is_looked_up = |url: &String| {
-            Url::parse(url).is_ok_and(|it| it.is_tls() && it.host().parse::<IpAddr>().is_err())
-        };
+        let is_looked_up = |url: &String| named_url(url).is_some_and(|it| it.is_tls());
         let mut urls = survivor.members.iter().flat_map(|it| &it.peer_urls);
         let lookup = LOOKUP_TIMEOUT * u32::from(urls.any(is_looked_up));
         let listening = tokio::time::sleep(self.timeout * LISTENING_TIMEOUTS + lookup);
@@ -155,8 +159,8 @@ impl Survey<'_> {
     }
 
     async fn ask(&self, urls: impl Iterator<Item = &String>, answers: &mut Answers) {
-        let limit = self.timeout.max(ANSWER_WAIT_MIN);
-        let ask = async |url: String| match ask_roster(self.transport, &url, limit).await {
+        let ask = async |url: String| match ask_roster(self.transport, &url, self.limit(&url)).await
+        {
             Ok(roster) => Some(Ok(roster)),
             Err(error) if self.is_distrust(&url, &error).await => {
                 Some(Err((url, error.to_string())))
@@ -172,6 +176,12 @@ impl Survey<'_> {
         }
     }
 
+    /// The wait for an answer. It outlasts a slow lookup of the name, or of this member's address.
+    fn limit(&self, url: &str) -> Duration {
+        self.timeout.max(ANSWER_WAIT_MIN)
+            + named_url(url).map_or(Duration::ZERO, |_| LOOKUP_TIMEOUT)
+    }
+
     /// Whether one side has rejected the other's TLS.
     async fn is_distrust(&self, url: &str, error: &RosterError) -> bool {
         let Some(error) = error.io() else {
@@ -182,8 +192,7 @@ impl Survey<'_> {
         }
         // The peer has closed the connection after the handshake. So does one that finds a wrong
         // address in the certificate, and an empty managed member, which answers this instead.
-        let limit = self.timeout.max(ANSWER_WAIT_MIN);
-        let enrols = enrolment::ask(self.transport, url, Bytes::new(), limit);
+        let enrols = enrolment::ask(self.transport, url, Bytes::new(), self.limit(url));
         error.kind() == io::ErrorKind::InvalidData && enrols.await.is_err()
     }
 }
@@ -335,6 +344,20 @@ mod tests {
             rejected.note(&failure.into(), &members);
             assert_eq!(Vec::from_iter(rejected.ids), expected, "{name}");
         }
+    }
+
+    #[test]
+    fn only_a_host_name_prolongs_the_wait() {
+        let urls = [
+            "http://m1:1",
+            "https://10.0.0.1:1",
+            "http://[::1]:1",
+            "http://localhost:1",
+        ];
+        assert_eq!(
+            urls.map(|it| named_url(it).is_some()),
+            [true, false, false, false]
+        );
     }
 
     #[test]

@@ -14,8 +14,9 @@ use std::{
 
 use crate::PeerCertificate;
 
-/// A lookup that takes longer counts as a mismatch, and goes on for the next dial.
-pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
+/// Just within the handshake's limit, so that the error still has the certificate. The lookup goes
+/// on for the next dial.
+pub const LOOKUP_TIMEOUT: Duration = Duration::from_millis(9500);
 
 const MATCH_LIFETIME: Duration = Duration::from_secs(60);
 const MATCHES_MAX: usize = 256;
@@ -37,8 +38,14 @@ pub(crate) async fn check(peer: &PeerCertificate, remote: IpAddr) -> Result<(), 
         matches(&names, remote, Instant::now, ask)
     };
     let matched = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::task::spawn_blocking(lookup)).await;
-    if matches!(matched, Ok(Ok(true))) {
-        return Ok(());
+    match matched {
+        Ok(Ok(true)) => return Ok(()),
+        Err(_) => {
+            return Err(format!(
+                "tls: no answer from DNS to the lookup of \"{remote}\""
+            ));
+        }
+        Ok(_) => {}
     }
     let names: Vec<_> = peer
         .dns_names

@@ -65,7 +65,7 @@ fn has_hole_at(catalog: &Catalog, time: i64) -> bool {
     last.is_some_and(|it| it.last.time < time && catalog.fault_after(it.last.to).is_some())
 }
 
-/// Whether `standby` had been switched to by `time`, and `source` may then have followed it in turn.
+/// Whether `standby` took the writes at `time`, and `source` may then have followed it in turn.
 pub(super) fn has_relieved(standby: &Catalog, source: &Catalog, time: i64) -> bool {
     let parent = standby
         .parent

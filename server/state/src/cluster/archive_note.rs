@@ -1,4 +1,4 @@
-//! Where the leader's notes about the archive are replicated.
+//! Stores the leader's notes about the archive in the replicated state.
 //!
 //! They travel like time marks, as attributes under ids that no member has. Every release stores
 //! those alike, so they need no finalized upgrade. A note about another timeline counts as absent.
