@@ -461,3 +461,24 @@ async fn a_time_in_the_outage_before_a_forced_start_is_the_end_of_the_archive() 
     );
     assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "archived");
 }
+
+#[tokio::test]
+async fn a_cluster_that_was_restored_without_a_bump_knows_the_time_before_its_first_write() {
+    let site = Site::start(Options::new(1)).await;
+    site.write(&["put who saved"]).await;
+    site.run("snapshot save saved.db", 0);
+    site.write(&["put who old"]).await;
+    let mut new = Cluster::prepare(Options::new(1)).unwrap();
+    let member = new.founding_flags(0).unwrap().join(" ");
+    site.run(&format!("snapshot restore saved.db {member}"), 0);
+    new.start_all().unwrap();
+    new.wait_ready().await.unwrap();
+    let time = marked_time(&new).await;
+    site.write(&["put who straggler"]).await;
+    new.terminate(0).await.unwrap();
+    new.set_flags(0, &[&site.flags[0], &site.flags[1]]).unwrap();
+    start_and_write(&mut new, "mistake").await;
+    let line = format!("revert who --archive=archive --yes --to={time}");
+    site.run_at(&new.url(0), &line, 0);
+    assert_eq!(get(&new, 0, "who").await.unwrap(), "saved");
+}

@@ -239,14 +239,16 @@ async fn a_standby_has_no_ancestors_if_two_timelines_can_have_been_its_source() 
 #[tokio::test]
 async fn a_time_between_a_switch_and_the_switch_back_is_not_dated_by_the_site_that_followed() {
     let mut site = Site::start(Options::new(1)).await;
+    site.restore(&format!("{BUMP} --take-over")).await;
     site.write(&["put who before"]).await;
+    marked_time(&site.cluster).await;
     let mut standby = follow(&site, &[]).await;
     moving::complete(&standby, 0, moving::request(Verb::Cut))
         .await
         .unwrap();
     site.cluster.terminate(0).await.unwrap();
     let own = take_over(&site, &mut standby).await;
-    let time = after_last_change(&site, "archive", 1);
+    let time = after_last_change(&site, "archive", 2);
     let follows = format!("--follow={}", standby.url(0));
     site.cluster.set_flags(0, &[&follows]).unwrap();
     site.cluster.start_all().unwrap();
@@ -318,4 +320,42 @@ async fn a_source_that_ran_again_does_not_answer_for_the_gap_of_a_promotion() {
     take_over(&site, &mut standby).await;
     let extract = format!("archive extract archive a.db --to={time}");
     site.says(&extract, 1, "a standby may have been promoted");
+}
+
+#[tokio::test]
+async fn a_time_in_the_first_segment_after_a_switch_is_the_standbys() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who source"]).await;
+    let mut standby = follow(&site, &["--archive-interval=1h"]).await;
+    moving::complete(&standby, 0, moving::request(Verb::Cut))
+        .await
+        .unwrap();
+    site.cluster.kill_all().unwrap();
+    let revision = put(&standby, 0, "who", "switched").await;
+    let time = marked_time(&standby).await;
+    put(&standby, 0, "who", "later").await;
+    marked_time(&standby).await;
+    take_over(&site, &mut standby).await;
+    let point = site.json(&format!("archive extract archive a.db --to={time}"));
+    assert_eq!(point["revision"], revision);
+}
+
+#[tokio::test]
+async fn a_deposed_source_does_not_make_the_promoted_cluster_a_copy() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who source"]).await;
+    let standby = follow(&site, &[]).await;
+    promote(&mut site, &standby).await;
+    site.cluster.start_all().unwrap();
+    moving::wait_phase(&site.cluster, MovePhase::Deposed)
+        .await
+        .unwrap();
+    // Each write takes an interval, and the owner looks at the others after six.
+    for count in 0..20 {
+        let revision = put(&standby, 0, "who", "promoted").await;
+        wait_gauge(&standby, "revision", |it| it >= revision).await;
+        if count > 1 {
+            site.says("archive extract archive a.db", 1, "choose with --timeline");
+        }
+    }
 }

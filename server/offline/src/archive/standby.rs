@@ -49,8 +49,14 @@ pub(super) fn witness(catalog: &Catalog, all: &[Catalog], time: i64) -> Witness 
         };
     };
     let still_followed = next_of(catalog).is_some_and(|next| next <= cut);
+    // After a planned switch no gap follows, and the segment's own stamps tell the two sides apart.
+    let has_opened_next = || {
+        let next = catalog.segments.iter().find(|it| it.time > time);
+        next.is_some_and(|it| it.from.revision <= cut && cut < it.to.revision)
+    };
     match sources_next {
         _ if reached > cut => Witness::Own,
+        _ if (reached == cut || sources_next.is_none()) && has_opened_next() => Witness::Own,
         // The standby has writes that its source did not upload before it was lost.
         None if reached > source.end().revision => Witness::Own,
         Some(_) if !still_followed => Witness::Unknown,

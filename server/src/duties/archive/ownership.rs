@@ -7,6 +7,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use quoin_archive::{Heir, Owner, Parent, Source, Storage, Timeline};
 use quoin_offline::archive::{Catalog, owner_of};
+use quoin_proto::quoinapipb::MovePhase;
 use quoin_store::etcd_file::Provenance;
 use tokio::time::sleep;
 
@@ -121,7 +122,8 @@ async fn look(
             settle(&mut owner, storage, id, worker.member.cluster_id)?;
             let is_owner = owner.timeline() == Some(id) && owner.contested_by.is_none();
             // Before the claim, so that the former owner's copies never count as successors.
-            let moved = if is_owner {
+            // A deposed cluster lacks the writes of its promoted standby, so that is no copy.
+            let moved = if is_owner && worker.member.moving.mark().phase() != MovePhase::Deposed {
                 memory.lock().update(&mut owner, recorded.is_some());
                 timeline.outlive_others()?
             } else {
@@ -199,7 +201,7 @@ pub(super) fn announce(
     if recorded.is_none() && others.is_empty() {
         return Ok(());
     }
-    source::note_clock(worker, timeline, &others)?;
+    let mut noted = source::note_clock(worker, timeline, &others);
     let mut owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
     let id = Some(timeline.id().to_owned());
     match beginning {
@@ -216,7 +218,12 @@ pub(super) fn announce(
             } else if let Some(made_from) = Provenance::of_state(&member.backend.read())
                 && let Some(source) = source::nearest(storage, &made_from)?
             {
-                timeline.write_source(&source)?;
+                // The id says since when the cluster serves, so a storage that takes no writes must
+                // not delay it. A later look writes both records.
+                if noted.is_ok() {
+                    let _ = timeline.write_source(&source);
+                }
+                noted = Ok(());
             }
         }
         Beginning::Sequel(parent) | Beginning::Fork(parent) => {
@@ -237,6 +244,7 @@ pub(super) fn announce(
             timeline.write_parent(parent)?;
         }
     }
+    noted?;
     if recorded.as_ref() != Some(&owner) {
         owner.write(&**storage)?;
     }

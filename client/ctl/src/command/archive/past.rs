@@ -120,7 +120,7 @@ impl ArchivedPast {
         Ok(State::Saved(pairs, point.position.revision))
     }
 
-    /// The cluster's revision, if it had writes of its own at a time that its timeline lacks. Its
+    /// The cluster's revision, if it served by itself at a time that its timeline lacks. Its
     /// parent's timeline must not answer for that time.
     async fn served_unarchived(
         &self,
@@ -138,18 +138,24 @@ impl ArchivedPast {
         if is_own_time(current, &self.catalogs, time) {
             return Ok(None);
         }
+        // A restore drops all marks. A forced cluster keeps its parent's, and a standby's are times
+        // of arrival.
+        let first_own = match current.followed_until {
+            Some(until) => until.max(parent.revision + 1),
+            None => parent.revision + i64::from(!current.has_source()),
+        };
         let revision = revision_in_cluster(client, target).await?;
-        let Some(revision) = revision.filter(|it| *it > parent.revision) else {
+        let Some(revision) = revision.filter(|it| *it >= first_own) else {
             return Ok(None);
         };
-        // Marks with writes of its own before the last inherited one are those of a slow clock.
+        // Marks of its own from before the last inherited write are those of a slow clock.
         let parents = self.catalogs.iter().filter(|it| it.id() == parent.timeline);
         let inherited = parents
             .flat_map(Catalog::dated)
             .filter(|it| it.to <= parent.position());
         if let Some(last) = inherited.map(|it| it.time).max()
             && (last >= time
-                || revision_in_cluster(client, Target::Time(last)).await? > Some(parent.revision))
+                || revision_in_cluster(client, Target::Time(last)).await? >= Some(first_own))
         {
             return Ok(None);
         }
