@@ -21,8 +21,13 @@ import sys
 import time
 import urllib.error
 import urllib.request
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
+
+# A Kubernetes object, or a part of one.
+Json = dict[str, Any]
 
 CHECK = Path(__file__).parent.parent / "check"
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -33,25 +38,25 @@ class MissingObject(Exception):
     """A Pod needs a Secret or ConfigMap that does not exist yet."""
 
 
-def api(path, method="GET", body=None, group="api/v1"):
-    """Calls `kubectl proxy`. Returns None if the object is gone or was replaced."""
+def api(path: str, method: str = "GET", body: Json | None = None, group: str = "api/v1") -> Json:
+    """Calls `kubectl proxy`. The result is empty if the object is gone or was replaced."""
     kind = "strategic-merge-patch+json" if method == "PATCH" else "json"
     request = urllib.request.Request(
         f"http://127.0.0.1:8001/{group}/namespaces/store/{path}",
-        body and json.dumps(body).encode(),
+        json.dumps(body).encode() if body else None,
         {"Content-Type": f"application/{kind}"},
         method=method,
     )
     try:
         with HTTP.open(request) as reply:
-            return json.load(reply)
+            return dict(json.load(reply))
     except urllib.error.HTTPError as error:
         if error.code in (404, 409):
-            return None
+            return {}
         raise
 
 
-def referenced(source):
+def referenced(source: Json) -> dict[str, str]:
     """The data of the Secret or ConfigMap that a volume, envFrom or valueFrom names."""
     ((kind, reference),) = (item for item in source.items() if item[0] != "name")
     is_secret = kind.startswith("secret")
@@ -61,7 +66,7 @@ def referenced(source):
         if reference.get("optional"):
             return {}
         raise MissingObject(name)
-    data = found["data"]
+    data: dict[str, str] = found["data"]
     if is_secret:
         data = {key: base64.b64decode(value).decode() for key, value in data.items()}
     if "items" in reference:
@@ -69,11 +74,11 @@ def referenced(source):
     return data
 
 
-def expand(text, variables):
+def expand(text: str, variables: dict[str, str]) -> str:
     return re.sub(r"\$\((\w+)\)", lambda match: variables.get(match[1], match[0]), text)
 
 
-def send(unshare, name):
+def send(unshare: subprocess.Popen[bytes], name: str) -> None:
     """Signals a container's process 1, which is the only child of its `unshare`."""
     subprocess.run(["pkill", f"--signal={name}", f"--parent={unshare.pid}"], check=False)
 
@@ -81,15 +86,15 @@ def send(unshare, name):
 class Pod:
     """One Pod, from its scheduling to its deletion."""
 
-    def __init__(self, pod, host):
+    def __init__(self, pod: Json, host: int) -> None:
         self.metadata, self.spec = pod["metadata"], pod["spec"]
         self.name = self.metadata["name"]
         self.host = host
         # The main thread sets this.
         self.is_deleted = False
-        self.reported = None
+        self.reported: Json = {}
 
-    def run(self):
+    def run(self) -> None:
         subprocess.run([CHECK, "--inside", "add_host", str(self.host)], check=True)
         containers = self.spec.get("initContainers", []) + self.spec["containers"]
         succeeded = all(self.run_with_restarts(container) for container in containers)
@@ -100,7 +105,7 @@ class Pod:
         options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self.metadata["uid"]}}
         api(f"pods/{self.name}", "DELETE", options)
 
-    def run_with_restarts(self, container):
+    def run_with_restarts(self, container: Json) -> bool:
         policy = self.spec["restartPolicy"]
         while not self.is_deleted:
             try:
@@ -115,7 +120,7 @@ class Pod:
             time.sleep(PERIOD_SECONDS)
         return False
 
-    def start(self, container):
+    def start(self, container: Json) -> subprocess.Popen[bytes]:
         variables = self.variables(container)
         volumes = {volume["name"]: volume for volume in self.spec.get("volumes", [])}
         mounts = " ".join(
@@ -124,7 +129,7 @@ class Pod:
         )
         image = "images/" + container["image"].replace(":", "-")
         user = str(self.spec["securityContext"]["runAsUser"])
-        command = ["nsenter", f"--net=/run/netns/host{self.host}", CHECK, "--inside"]
+        command = ["nsenter", f"--net=/run/netns/host{self.host}", str(CHECK), "--inside"]
         command += ["container", image, user, mounts]
         command += [expand(word, variables) for word in container["command"]]
         words = " ".join(f"{name}={value}" for name, value in variables.items())
@@ -135,7 +140,7 @@ class Pod:
         Path(f"{self.name}.pid").write_text(f"{process.pid}\n")
         return process
 
-    def supervise(self, container, process):
+    def supervise(self, container: Json, process: subprocess.Popen[bytes]) -> int:
         """Probes the container until it ends, and returns its exit status."""
         pending = [kind for kind in ("startupProbe", "livenessProbe") if kind in container]
         while process.poll() is None:
@@ -150,7 +155,7 @@ class Pod:
                 time.sleep(PERIOD_SECONDS)
         return process.returncode
 
-    def terminate(self, process):
+    def terminate(self, process: subprocess.Popen[bytes]) -> None:
         send(process, "TERM")
         try:
             process.wait(self.spec["terminationGracePeriodSeconds"])
@@ -158,8 +163,8 @@ class Pod:
             print(f"{self.name} ignored SIGTERM")
             send(process, "KILL")
 
-    def variables(self, container):
-        variables = {}
+    def variables(self, container: Json) -> dict[str, str]:
+        variables: dict[str, str] = {}
         for source in container.get("envFrom", []):
             variables |= referenced(source)
         for variable in container.get("env", []):
@@ -173,7 +178,7 @@ class Pod:
                 variables[name] = data[source["secretKeyRef"]["key"]]
         return variables
 
-    def folder(self, volume):
+    def folder(self, volume: Json) -> Path:
         """Prepares a volume, with the Pod's fsGroup."""
         if claim := volume.get("persistentVolumeClaim"):
             bound = api(f"persistentvolumeclaims/{claim['claimName']}")["spec"]["volumeName"]
@@ -189,7 +194,7 @@ class Pod:
             (folder / name).chmod((volume.get("secret") or volume["configMap"])["defaultMode"])
         return folder
 
-    def probe(self, container, kind):
+    def probe(self, container: Json, kind: str) -> bool:
         if kind not in container:
             return True
         get, timeout = container[kind]["httpGet"], container[kind]["timeoutSeconds"]
@@ -201,18 +206,18 @@ class Pod:
         except OSError:
             return False
 
-    def report(self, phase, is_ready=False):
+    def report(self, phase: str, is_ready: bool = False) -> None:
         conditions = [{"type": "Ready", "status": str(is_ready)}]
         status = {"phase": phase, "podIP": f"10.0.0.{self.host}", "conditions": conditions}
         if status != self.reported:
             api(f"pods/{self.name}/status", "PATCH", {"status": status})
             self.reported = status
 
-    def is_down(self):
+    def is_down(self) -> bool:
         return Path(f"{self.name}.down").exists()
 
 
-def dns_records():
+def dns_records() -> Iterator[str]:
     for endpoints in api("endpointslices", group="apis/discovery.k8s.io/v1")["items"]:
         service = endpoints["metadata"]["labels"]["kubernetes.io/service-name"]
         for endpoint in endpoints["endpoints"] or []:
@@ -221,8 +226,10 @@ def dns_records():
                 yield f"{endpoint['addresses'][0]} {name}.store.svc.cluster.local\n"
 
 
-def main(dnsmasq_pid):
-    pods, runs, hosts = {}, [], itertools.count(1)
+def main(dnsmasq_pid: int) -> None:
+    pods: dict[str, Pod] = {}
+    runs: list[Future[None]] = []
+    hosts = itertools.count(1)
     threads = ThreadPoolExecutor(max_workers=64)
     while True:
         listed = {pod["metadata"]["uid"]: pod for pod in api("pods")["items"]}

@@ -23,6 +23,7 @@ start() {
     servers="$servers $!"
 }
 ready() { until ctl endpoint health 2>/dev/null; do sleep 0.1; done; }
+# shellcheck disable=SC2086 # $servers is a list of process ids.
 stop() {
     kill "-$1" $servers
     wait $servers || true
@@ -112,7 +113,7 @@ for i in 1 2 3; do keep "m$i" "m$i"; done
 # restored: a cluster of one. restored1, restored2: two members of a cluster of three.
 restore() {
     etcdutl snapshot restore "$1" --data-dir "$data/$2" --name "m$3" --initial-cluster "$4" \
-        --initial-cluster-token restored ${5:-} \
+        --initial-cluster-token restored ${5:+"$5"} \
         --initial-advertise-peer-urls "http://127.0.0.1:2481$3" >/dev/null 2>&1
     keep "$2" "$2"
 }

@@ -4,8 +4,21 @@
 Usage: record.py DIRECTORY_WITH_BINARIES. Needs the ports 24801 to 24805 and 24811 to 24819.
 README.md describes the situations.
 """
-import base64, gzip, io, json, pathlib, shutil, signal, subprocess, sys, tarfile, tempfile, time
-import urllib.parse, urllib.request
+
+import base64
+import gzip
+import io
+import json
+import pathlib
+import shutil
+import signal
+import subprocess
+import sys
+import tarfile
+import tempfile
+import time
+import urllib.parse
+import urllib.request
 
 BIN = pathlib.Path(sys.argv[1])
 VERSION = subprocess.check_output([BIN / "etcd", "--version"], text=True).split()[2]
@@ -15,20 +28,42 @@ HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 work, running, files = pathlib.Path(tempfile.mkdtemp()), {}, {}
 
 
-def client(n): return f"http://127.0.0.1:2480{n}"
-def peer(n): return f"http://127.0.0.1:2481{n}"
-def cluster(*members): return ",".join(f"m{n}={peer(n)}" for n in members)
-def b64(text): return base64.b64encode(text.encode()).decode()
+def client(n):
+    return f"http://127.0.0.1:2480{n}"
+
+
+def peer(n):
+    return f"http://127.0.0.1:2481{n}"
+
+
+def cluster(*members):
+    return ",".join(f"m{n}={peer(n)}" for n in members)
+
+
+def b64(text):
+    return base64.b64encode(text.encode()).decode()
 
 
 def start(n, members, *flags):
     running[n] = subprocess.Popen(
-        [BIN / "etcd", f"--name=m{n}", f"--data-dir=m{n}", "--bcrypt-cost=4",
-         f"--initial-cluster={cluster(*members)}", "--strict-reconfig-check=false",
-         f"--listen-client-urls={client(n)}", f"--advertise-client-urls={client(n)}",
-         f"--listen-peer-urls={peer(n)}", f"--initial-advertise-peer-urls={peer(n)}",
-         *(["--enable-v2"] if HAS_V2 else []), *flags],
-        cwd=work, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        [
+            BIN / "etcd",
+            f"--name=m{n}",
+            f"--data-dir=m{n}",
+            "--bcrypt-cost=4",
+            f"--initial-cluster={cluster(*members)}",
+            "--strict-reconfig-check=false",
+            f"--listen-client-urls={client(n)}",
+            f"--advertise-client-urls={client(n)}",
+            f"--listen-peer-urls={peer(n)}",
+            f"--initial-advertise-peer-urls={peer(n)}",
+            *(["--enable-v2"] if HAS_V2 else []),
+            *flags,
+        ],
+        cwd=work,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+    )
 
 
 def stop(how, *members):
@@ -40,8 +75,14 @@ def stop(how, *members):
 
 def run(n, line, user=None, stdin=""):
     login = [f"--user={user}"] if user else []
-    return subprocess.run([BIN / "etcdctl", f"--endpoints={client(n)}", *login, *line.split()],
-                          cwd=work, input=stdin, text=True, capture_output=True)
+    return subprocess.run(
+        [BIN / "etcdctl", f"--endpoints={client(n)}", *login, *line.split()],
+        cwd=work,
+        input=stdin,
+        text=True,
+        capture_output=True,
+        check=False,
+    )
 
 
 def ctl(n, line, user=None, stdin=""):
@@ -61,8 +102,12 @@ def until(condition, seconds=60):
         time.sleep(0.3)
 
 
-def ready(n, user=None): until(lambda: run(n, "get x", user).returncode == 0)
-def grant(n, user=None): return ctl(n, "lease grant 3600", user).split()[1]
+def ready(n, user=None):
+    until(lambda: run(n, "get x", user).returncode == 0)
+
+
+def grant(n, user=None):
+    return ctl(n, "lease grant 3600", user).split()[1]
 
 
 def post(n, path, body, token=None):
@@ -83,7 +128,9 @@ def ask(n, situation, user=None):
     calls = []
 
     def call(path, **body):
-        calls.append({"path": path, "body": body, "reply": post(n, path, body, token and token["token"])})
+        calls.append(
+            {"path": path, "body": body, "reply": post(n, path, body, token and token["token"])}
+        )
         return calls[-1]["reply"]
 
     call("kv/range", key=b64("\0"), range_end=b64("\0"))
@@ -96,7 +143,8 @@ def ask(n, situation, user=None):
     call("maintenance/alarm")
     hashed = json.loads(ctl(n, "endpoint hashkv -w json", user))[0]["HashKV"]
     files[f"{situation}/answers.json"] = json.dumps(
-        {"user": user, "calls": calls, "hash": hashed["hash"]}, indent=1).encode()
+        {"user": user, "calls": calls, "hash": hashed["hash"]}, indent=1
+    ).encode()
 
 
 def keep(situation, *members):
@@ -106,10 +154,10 @@ def keep(situation, *members):
             if path.suffix != ".tmp":
                 content = path.read_bytes()
                 if path.suffix == ".wal":
-                    content = content[:1 << 20].rstrip(b"\0") + bytes(1024)
+                    content = content[: 1 << 20].rstrip(b"\0") + bytes(1024)
                 if path.name == "db":  # Each of the two meta pages counts the pages in use.
-                    pages = max(int.from_bytes(content[at:at + 8], "little") for at in (56, 4152))
-                    content = content[:pages * 4096]
+                    pages = max(int.from_bytes(content[at : at + 8], "little") for at in (56, 4152))
+                    content = content[: pages * 4096]
                 files[f"{situation}/{path.relative_to(work)}"] = content
 
 
@@ -122,7 +170,7 @@ def fill():
     """Every kind of request, refused ones too. Leaves authentication on."""
     v2("PUT", "network/config", value="10.1.0.0/16")
     v2("PUT", "gone/early", value="v")
-    for key in "a b c d/1 d/2 a".split():
+    for key in ["a", "b", "c", "d/1", "d/2", "a"]:
         ctl(1, f"put {key} {key}-value")
     ctl(1, "del d/ --prefix")
     ctl(1, "compaction 5")
@@ -174,9 +222,21 @@ def stopped_and_restored():
     stop(signal.SIGTERM, 1)
     keep("stopped", 1)
     tool = BIN / ("etcdctl" if RELEASE == "3.4" else "etcdutl")
-    subprocess.run([tool, "snapshot", "restore", "saved.db", "--data-dir=m2", "--name=m2",
-                    f"--initial-cluster={cluster(2)}", f"--initial-advertise-peer-urls={peer(2)}"],
-                   cwd=work, check=True, capture_output=True)
+    subprocess.run(
+        [
+            tool,
+            "snapshot",
+            "restore",
+            "saved.db",
+            "--data-dir=m2",
+            "--name=m2",
+            f"--initial-cluster={cluster(2)}",
+            f"--initial-advertise-peer-urls={peer(2)}",
+        ],
+        cwd=work,
+        check=True,
+        capture_output=True,
+    )
     keep("unserved", 2)
     start(2, [2])
     ready(2, ROOT)
@@ -246,7 +306,7 @@ def void():
 
 def late(n, prefix):
     for i in range(5):
-        until(lambda: run(n, f"put {prefix}/{i} v").returncode == 0)
+        until(lambda i=i: run(n, f"put {prefix}/{i} v").returncode == 0)
 
 
 def learners():
@@ -260,7 +320,7 @@ def learners():
         refused(1, f"member add m9 --learner --peer-urls={peer(n + 1)}")
         refused(1, f"member add m9 --peer-urls={peer(1)}")
         start(n, range(1, n + 1), "--initial-cluster-state=existing")
-        until(lambda: run(1, f"member promote {added}").returncode == 0)
+        until(lambda added=added: run(1, f"member promote {added}").returncode == 0)
         ready(n)
     stop(signal.SIGTERM, 1)
     late(2, "late")
