@@ -33,10 +33,7 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/rust
       - run: rustup component add clippy rustfmt
-      - uses: actions/setup-node@v6
-        with:
-          node-version: 24
-          package-manager-cache: false
+      - uses: ./.github/actions/outside
       # Only 14 GB are promised, for the build and for the preallocated logs of many members.
       - name: Free disk space
         if: runner.environment == 'github-hosted'

@@ -31,6 +31,10 @@ jobs:
     needs: version
     uses: ./.github/workflows/ci.yml
 
+  outside:
+    needs: version
+    uses: ./.github/workflows/outside.yml
+
   advisories:
     needs: version
     uses: ./.github/workflows/advisories.yml
@@ -109,7 +113,7 @@ jobs:
 
   # The only job that may write. It runs none of the code that was built.
   draft:
-    needs: [ci, advisories, packages, image]
+    needs: [ci, outside, advisories, packages, image]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

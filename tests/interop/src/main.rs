@@ -13,6 +13,7 @@ use std::{
 };
 
 use clap::{Parser, ValueEnum};
+use quoin_interop::etcd_files::releases::{RELEASES, Releases};
 use quoin_interop::{
     care, ctl, etcd_files, grpc_proxy, kubeadm, languages::Language, live_move, objects, patroni,
     prometheus, s3,
@@ -41,6 +42,12 @@ struct Arguments {
     /// `live-move`. Give it once for each of 3.4 to 3.7 that is not in PATH.
     #[arg(long)]
     etcd_release: Vec<PathBuf>,
+    /// Limits `etcd-releases` and `live-move` to this release. May be repeated.
+    #[arg(long, value_parser = RELEASES, default_values = RELEASES)]
+    only_release: Vec<String>,
+    /// Prints the names of all cases.
+    #[arg(long, exclusive = true)]
+    list: bool,
     /// Runs the kubeadm case on this server, inside the namespace that the case has created.
     #[arg(long = kubeadm::INSIDE_FLAG, hide = true)]
     kubeadm_inside: Option<PathBuf>,
@@ -175,6 +182,10 @@ impl Session {
 #[tokio::main]
 async fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
+    if arguments.list {
+        case_names().into_iter().for_each(tell);
+        return Ok(ExitCode::SUCCESS);
+    }
     if let Some(server) = &arguments.kubeadm_inside {
         let run = run_inside(&arguments, server).await;
         let failed = run.inspect_err(|error| tell(&error.to_string())).is_err();
@@ -266,6 +277,10 @@ async fn run_inside(arguments: &Arguments, server: &Path) -> Result<()> {
 /// The cases that carry data between etcd and Quoin, whatever the target is.
 async fn moves(arguments: &Arguments, wanted: impl Fn(&str) -> bool) -> Vec<Row> {
     let (etcd, etcdctl) = (&arguments.etcd, &arguments.etcdctl);
+    let releases = Releases {
+        minors: &arguments.only_release,
+        folders: &arguments.etcd_release,
+    };
     let mut rows = Vec::new();
     if wanted("etcd-files") {
         let mut tell = tell;
@@ -273,7 +288,7 @@ async fn moves(arguments: &Arguments, wanted: impl Fn(&str) -> bool) -> Vec<Row>
         rows.push(Row::of("etcd-files", case).await);
     }
     if wanted("etcd-releases") {
-        let case = etcd_files::releases::run(&arguments.etcd_release, &tell);
+        let case = etcd_files::releases::run(releases, &tell);
         rows.push(Row::of("etcd-releases", case).await);
     }
     if wanted("kubeadm-move") {
@@ -281,7 +296,7 @@ async fn moves(arguments: &Arguments, wanted: impl Fn(&str) -> bool) -> Vec<Row>
         rows.push(Row::of("kubeadm-move", case).await);
     }
     if wanted("live-move") {
-        let case = live_move::releases::run(&arguments.etcd_release, &tell);
+        let case = live_move::releases::run(releases, &tell);
         rows.push(Row::of("live-move", case).await);
     }
     if wanted("kubeadm-live") {

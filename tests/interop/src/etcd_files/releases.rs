@@ -28,20 +28,29 @@ use crate::{
     programs::{Tell, output, same},
 };
 
-/// The minor releases that the case needs.
-const RELEASES: [&str; 4] = ["3.4", "3.5", "3.6", "3.7"];
+/// The minor releases that Quoin supports as a source.
+pub const RELEASES: [&str; 4] = ["3.4", "3.5", "3.6", "3.7"];
 
-/// Runs the case on the programs in `folders`, or else in the folders of `PATH`.
+/// The releases on which a case runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Releases<'a> {
+    /// Some of [`RELEASES`].
+    pub minors: &'a [String],
+    /// These are searched for their programs, and then the folders of `PATH`.
+    pub folders: &'a [PathBuf],
+}
+
+/// Runs the case.
 ///
 /// # Errors
 /// A release is not found, a tool fails, or something differs.
-pub async fn run(folders: &[PathBuf], tell: Tell<'_>) -> Result<()> {
-    for_each(folders, tell, Release::there_and_back).await
+pub async fn run(releases: Releases<'_>, tell: Tell<'_>) -> Result<()> {
+    for_each(releases, tell, Release::there_and_back).await
 }
 
 /// Runs `case` on each release, and prints the summary that it returns.
 pub(crate) async fn for_each(
-    folders: &[PathBuf],
+    Releases { minors, folders }: Releases<'_>,
     tell: Tell<'_>,
     case: impl AsyncFn(&Release) -> Result<String>,
 ) -> Result<()> {
@@ -49,7 +58,7 @@ pub(crate) async fn for_each(
     let folders = folders.iter().cloned().chain(env::split_paths(&path));
     let found: Vec<_> = folders.filter_map(Release::in_folder).collect();
     let mut problems = Vec::new();
-    for minor in RELEASES {
+    for minor in minors {
         let prefix = format!("{minor}.");
         let Some(release) = found.iter().find(|it| it.version.starts_with(&prefix)) else {
             problems.push(format!(

@@ -5,7 +5,7 @@
 //! the TTL of the locks. Quoin logs in to 3.4 and 3.6 with a password, and to the others with the
 //! name in its certificate.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use quoin_proto::{
     etcdserverpb::{CompactionRequest, RangeRequest},
@@ -32,7 +32,7 @@ use crate::{
     etcd_files::{
         facts::{self, Access, Facts},
         fill,
-        releases::{self, Release, as_root},
+        releases::{self, Release, Releases, as_root},
         tools::Tools,
     },
     programs::{STEP_DEADLINE, Tell, same},
@@ -45,12 +45,12 @@ const REVISIONS_COMPARED: i64 = 8;
 ///
 /// # Errors
 /// A release is not found, a step fails, or a history breaks a guarantee.
-pub async fn run(folders: &[PathBuf], tell: Tell<'_>) -> Result<()> {
+pub async fn run(wanted: Releases<'_>, tell: Tell<'_>) -> Result<()> {
     let case = async |release: &Release| {
         let tell = |line: &str| tell(&format!("etcd {}: {line}", release.version));
         in_folder(async |folder| Case::start(release, folder, &tell).await?.run().await).await
     };
-    releases::for_each(folders, tell, case).await
+    releases::for_each(wanted, tell, case).await
 }
 
 struct Case<'a> {
