@@ -86,20 +86,32 @@ impl Disaster {
     /// Compares HashKV at revisions that the cluster has mostly compacted since.
     async fn check_extracts(&self, cluster: &Cluster, owed: &[Step]) -> Result<()> {
         let folder = tempfile::tempdir().map_err(Error::io("temporary folder"))?;
+        let mut compared_count = 0;
         for step in random(owed)? {
             let file = format!("{}/{}.db", folder.path().display(), step.name);
             let to = format!("--to={}", step.hash.hash_revision);
-            self.quoinctl(cluster, &["archive", "extract", &self.url, &file, &to])
-                .await?;
+            let extract = ["archive", "extract", &self.url, &file, &to, "-w=json"];
+            let point = self.quoinctl(cluster, &extract).await?;
+            let point: Value = serde_json::from_str(&point).unwrap_or_default();
             let output = self
                 .quoinctl(cluster, &["hashkv", &file, "-w=json"])
                 .await?;
             let found: Value = serde_json::from_str(&output).unwrap_or_default();
-            if found["hash"] != step.hash.hash {
-                return Err(differs(format!("the extract has {output}, not {step:?}")));
+            // A leader that was elected during an outage of the storage does not know when earlier
+            // compactions were made, and the extract says so. The hash depends on them.
+            let compacted = found["compactRevision"].as_i64();
+            if point["rows_revision"].is_i64() && compacted < Some(step.hash.compact_revision) {
+                continue;
             }
+            if found["hash"] != step.hash.hash {
+                return Err(differs(format!("{point} has {output}, not {step:?}")));
+            }
+            compared_count += 1;
         }
-        Ok(())
+        match compared_count {
+            0 => Err(differs("no extract has the cluster's compactions")),
+            _ => Ok(()),
+        }
     }
 
     async fn quoinctl(&self, cluster: &Cluster, arguments: &[&str]) -> Result<String> {
