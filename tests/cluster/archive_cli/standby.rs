@@ -341,21 +341,37 @@ async fn a_time_in_the_first_segment_after_a_switch_is_the_standbys() {
 }
 
 #[tokio::test]
-async fn a_deposed_source_does_not_make_the_promoted_cluster_a_copy() {
+async fn a_source_that_boots_again_does_not_make_the_promoted_cluster_a_copy() {
     let mut site = Site::start(Options::new(1)).await;
     site.write(&["put who source"]).await;
-    let standby = follow(&site, &[]).await;
+    let mut standby = follow(&site, &[]).await;
     promote(&mut site, &standby).await;
-    site.cluster.start_all().unwrap();
-    moving::wait_phase(&site.cluster, MovePhase::Deposed)
+    standby.terminate(0).await.unwrap();
+    start_and_write(&mut standby, "promoted").await;
+    let is_recorded = || {
+        site.objects("json")
+            .iter()
+            .any(|it| it.ends_with("source.json"))
+    };
+    wait::until_true("the source", wait::DEADLINE, is_recorded)
         .await
         .unwrap();
-    // Each write takes an interval, and the owner looks at the others after six.
-    for count in 0..20 {
-        let revision = put(&standby, 0, "who", "promoted").await;
-        wait_gauge(&standby, "revision", |it| it >= revision).await;
-        if count > 1 {
-            site.says("archive extract archive a.db", 1, "choose with --timeline");
-        }
-    }
+    standby.kill_all().unwrap();
+    let ids = site.wait_roles(&["owner", "rival"]).await;
+    let outlived = site.path(&format!("archive/{}/outlived.json", ids[0]));
+    let _ = std::fs::remove_file(&outlived);
+    site.cluster.start_all().unwrap();
+    wait::until_true("a sign of life", wait::DEADLINE, || outlived.exists())
+        .await
+        .unwrap();
+    site.says("archive extract archive a.db", 1, "choose with --timeline");
+
+    site.run(
+        &format!("archive take-over archive --timeline={}", ids[0]),
+        0,
+    );
+    assert_eq!(
+        site.json("archive extract archive a.db")["timeline"],
+        ids[0]
+    );
 }

@@ -7,7 +7,6 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use quoin_archive::{Heir, Owner, Parent, Source, Storage, Timeline};
 use quoin_offline::archive::{Catalog, owner_of};
-use quoin_proto::quoinapipb::MovePhase;
 use quoin_store::etcd_file::Provenance;
 use tokio::time::sleep;
 
@@ -122,8 +121,7 @@ async fn look(
             settle(&mut owner, storage, id, worker.member.cluster_id)?;
             let is_owner = owner.timeline() == Some(id) && owner.contested_by.is_none();
             // Before the claim, so that the former owner's copies never count as successors.
-            // A deposed cluster lacks the writes of its promoted standby, so that is no copy.
-            let moved = if is_owner && worker.member.moving.mark().phase() != MovePhase::Deposed {
+            let moved = if is_owner {
                 memory.lock().update(&mut owner, recorded.is_some());
                 timeline.outlive_others()?
             } else {

@@ -57,7 +57,7 @@ impl Point {
                 is_after_end: is_after_end(catalog, target),
                 is_distrusted: catalog.is_distrusted,
                 is_followed: target != Target::Latest
-                    && Some(past.position().revision) < catalog.followed_until,
+                    && Some(past.position().revision) <= catalog.followed_until,
                 rows_revision: past.rows_revision,
                 bypassed: past.bypassed.iter().map(ToString::to_string).collect(),
             };
