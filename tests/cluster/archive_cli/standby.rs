@@ -21,6 +21,16 @@ async fn follow(site: &Site, flags: &[&str]) -> Cluster {
         .await
         .unwrap();
     wait_gauge(&standby, "bases_total", |it| it > 0).await;
+    if flags.is_empty() {
+        let is_noted = || {
+            site.objects("json")
+                .iter()
+                .any(|it| it.ends_with("followed.json"))
+        };
+        wait::until_true("the first look", wait::DEADLINE, is_noted)
+            .await
+            .unwrap();
+    }
     standby
 }
 
@@ -189,14 +199,14 @@ async fn a_followed_revision_is_restored_from_the_source_or_with_a_warning() {
 }
 
 #[tokio::test]
-async fn a_standby_that_was_promoted_for_a_drill_does_not_answer_for_production() {
+async fn a_promoted_standby_is_not_chosen_until_it_owns_the_archive() {
     let mut site = Site::start(Options::new(1)).await;
     let mut standby = follow(&site, &[]).await;
     site.write(&["put who production"]).await;
     promote(&mut site, &standby).await;
     standby.terminate(0).await.unwrap();
     start_and_write(&mut standby, "drill").await;
-    site.wait_roles(&["owner", "rival"]).await;
+    site.wait_roles(&["rival", "rival"]).await;
     site.says(
         "archive extract archive a.db --to=0s",
         1,
@@ -346,24 +356,18 @@ async fn a_source_that_boots_again_does_not_make_the_promoted_cluster_a_copy() {
     site.write(&["put who source"]).await;
     let mut standby = follow(&site, &[]).await;
     promote(&mut site, &standby).await;
-    standby.terminate(0).await.unwrap();
-    start_and_write(&mut standby, "promoted").await;
-    let is_recorded = || {
-        site.objects("json")
-            .iter()
-            .any(|it| it.ends_with("source.json"))
+    let is_contested = || {
+        let owner = std::fs::read(site.path("archive/owner.json")).unwrap_or_default();
+        serde_json::from_slice::<Value>(&owner)
+            .is_ok_and(|it| it["content"]["contested_by"].is_string())
     };
-    wait::until_true("the source", wait::DEADLINE, is_recorded)
+    wait::until_true("the contest", wait::DEADLINE, is_contested)
         .await
         .unwrap();
     standby.kill_all().unwrap();
-    let ids = site.wait_roles(&["owner", "rival"]).await;
-    let outlived = site.path(&format!("archive/{}/outlived.json", ids[0]));
-    let _ = std::fs::remove_file(&outlived);
+    let ids = site.wait_roles(&["rival", "rival"]).await;
     site.cluster.start_all().unwrap();
-    wait::until_true("a sign of life", wait::DEADLINE, || outlived.exists())
-        .await
-        .unwrap();
+    site.wait_logged("does not own the archive").await;
     site.says("archive extract archive a.db", 1, "choose with --timeline");
 
     site.run(

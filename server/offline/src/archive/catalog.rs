@@ -252,15 +252,6 @@ impl Catalog {
                 .is_some_and(|it| it.revision > self.first_revision())
     }
 
-    /// Whether this is the timeline of a standby of `source` that has opened, and gone beyond it.
-    /// A sign of life of `source` does not tell a drill from a source that has booted again.
-    pub fn may_replace(&self, source: &Self) -> bool {
-        self.has_source()
-            && self.followed_until.is_some_and(|it| it < i64::MAX)
-            && (self.parent.as_ref()).is_some_and(|it| it.timeline == source.id())
-            && self.end().revision > source.end().revision
-    }
-
     /// The objects whose times date changes. A base that segments lead to may have been taken long
     /// after its last change.
     pub fn dated(&self) -> impl Iterator<Item = Object> {

@@ -47,7 +47,6 @@ pub(super) fn assign(catalogs: &mut [Catalog], recorded: Option<Owner>) {
             (_, Some(false)) => Role::Rival,
             (Some(place), _) => Role::Former(place),
             _ if owner.disputed.contains(catalog.timeline.id()) => Role::Former(0),
-            (None, Some(true)) if witness.is_some_and(|it| catalog.may_replace(it)) => Role::Rival,
             (None, Some(true)) => Role::Copy,
             (None, None) => Role::Successor,
         }

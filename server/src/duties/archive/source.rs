@@ -50,7 +50,14 @@ pub(super) fn restore(worker: &Worker, timeline: &Timeline, owner: &Owner) -> Re
 
 /// Records which revisions the cluster may have from a source. It dates those by their arrival, of
 /// which readers warn. Blocks.
-pub(super) fn note_following(worker: &Worker, timeline: &Timeline) -> Result<(), Error> {
+///
+/// A standby that has opened contests another owner, whose signs of life would otherwise make it a
+/// copy although it has the newer writes. For a drill it is promoted without `--follow`.
+pub(super) fn note_following(
+    worker: &Worker,
+    timeline: &Timeline,
+    owner: &mut Owner,
+) -> Result<(), Error> {
     let moving = worker.member.moving.mark();
     let until = match (moving.follows(), moving.cuts_count) {
         (true, _) => i64::MAX,
@@ -58,10 +65,19 @@ pub(super) fn note_following(worker: &Worker, timeline: &Timeline) -> Result<(),
         // A promoted standby may have stood at that revision while its source went on.
         (false, _) => moving.cut_revision + i64::from(moving.is_promoted),
     };
-    if timeline.followed_until()? != Some(until) {
-        timeline.write_followed_until(until)?;
+    let recorded = timeline.followed_until()?;
+    if recorded == Some(until) {
+        return Ok(());
     }
-    Ok(())
+    let is_guest = owner.timeline().is_some_and(|id| id != timeline.id());
+    if recorded == Some(i64::MAX) && worker.member.has_source && is_guest {
+        // First, so that a leader that dies in between contests again.
+        owner
+            .contested_by
+            .get_or_insert_with(|| timeline.id().to_owned());
+        owner.write(&*worker.archive.target.storage)?;
+    }
+    Ok(timeline.write_followed_until(until)?)
 }
 
 /// The nearest ancestor that this archive has, if any. The data may have passed through a cluster

@@ -29,7 +29,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
             return Err(Failure::new(STATUS_ERROR, text));
         }
         warn_if_distrusted(catalog);
-        let mut owner = owner_of(&source.storage()?).map_err(|error| failure(&error))?;
+        let owner = owner_of(&source.storage()?).map_err(|error| failure(&error))?;
         let (before, revision) = (owner.timeline().map(str::to_owned), catalog.end().revision);
         if catalog.role == Role::Copy {
             crate::complain(
@@ -37,8 +37,6 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
                  that it is not a drill's.",
             );
         }
-        let drills = catalogs.iter().filter(|it| it.may_replace(catalog));
-        owner.disputed.extend(drills.map(|it| it.id().to_owned()));
         owner
             .hand_to(&catalog.timeline)
             .map_err(|error| failure(&error))?;
