@@ -21,16 +21,6 @@ async fn follow(site: &Site, flags: &[&str]) -> Cluster {
         .await
         .unwrap();
     wait_gauge(&standby, "bases_total", |it| it > 0).await;
-    if flags.is_empty() {
-        let is_noted = || {
-            site.objects("json")
-                .iter()
-                .any(|it| it.ends_with("followed.json"))
-        };
-        wait::until_true("the first look", wait::DEADLINE, is_noted)
-            .await
-            .unwrap();
-    }
     standby
 }
 

@@ -65,12 +65,12 @@ pub(super) fn note_following(
         // A promoted standby may have stood at that revision while its source went on.
         (false, _) => moving.cut_revision + i64::from(moving.is_promoted),
     };
-    let recorded = timeline.followed_until()?;
-    if recorded == Some(until) {
+    if timeline.followed_until()? == Some(until) {
         return Ok(());
     }
     let is_guest = owner.timeline().is_some_and(|id| id != timeline.id());
-    if recorded == Some(i64::MAX) && worker.member.has_source && is_guest {
+    let has_opened = moving.takes_writes() && !moving.is_of_etcd();
+    if has_opened && worker.member.has_source && is_guest {
         // First, so that a leader that dies in between contests again.
         owner
             .contested_by
