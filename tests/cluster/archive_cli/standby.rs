@@ -53,6 +53,7 @@ async fn take_over(site: &Site, standby: &mut Cluster) -> Value {
         own.cloned().ok_or(all.to_string())
     });
     let id = listed.await.unwrap()["timeline"].clone();
+    wait_opened(site, id.as_str().unwrap()).await;
     let line = format!(
         "archive take-over archive --timeline={}",
         id.as_str().unwrap()
@@ -67,6 +68,18 @@ async fn take_over(site: &Site, standby: &mut Cluster) -> Value {
         .iter()
         .find(|it| it["timeline"] == id);
     own.unwrap().clone()
+}
+
+/// Waits until the leader has recorded that it has opened, and so has written `owner.json`.
+async fn wait_opened(site: &Site, timeline: &str) {
+    let record = site.path(&format!("archive/{timeline}/followed.json"));
+    let has_opened = || {
+        let record = serde_json::from_slice::<Value>(&std::fs::read(&record).unwrap_or_default());
+        record.is_ok_and(|it| it["content"] != i64::MAX)
+    };
+    wait::until_true("the record", wait::DEADLINE, has_opened)
+        .await
+        .unwrap();
 }
 
 /// A millisecond after the last change in the `place`th timeline of `archive`.
@@ -261,6 +274,7 @@ async fn a_time_between_a_switch_and_the_switch_back_is_not_dated_by_the_site_th
     standby.kill_all().unwrap();
     site.write(&["put who after"]).await;
     let first = own["parent"]["timeline"].as_str().unwrap();
+    wait_opened(&site, first).await;
     site.run(&format!("archive take-over archive --timeline={first}"), 0);
     wait_gauge(&site.cluster, "owner", |it| it == 1).await;
 

@@ -48,7 +48,7 @@ impl Route {
             });
             let known = listed.missing_start().into_iter().chain(begins);
             let mut faults = Vec::from_iter(known);
-            if faults.is_empty() {
+            if faults.is_empty() && listed.bases.is_empty() {
                 // An operator has deleted the folder, or its first base has not arrived.
                 let base = Fault::MissingBase(listed.first_revision());
                 faults.push(listed.missing_head().unwrap_or(base));

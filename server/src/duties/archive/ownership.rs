@@ -114,9 +114,9 @@ async fn look(
     worker
         .run(move |worker| {
             let (storage, id) = (&worker.archive.target.storage, timeline.id());
+            source::note_following(&worker, &timeline)?;
             let recorded = Owner::read(&**storage)?;
             let mut owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
-            source::note_following(&worker, &timeline, &mut owner)?;
             source::restore(&worker, &timeline, &owner)?;
             settle(&mut owner, storage, id, worker.member.cluster_id)?;
             let is_owner = owner.timeline() == Some(id) && owner.contested_by.is_none();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quoin_archive::{Owner, Parent, Source, Storage, Timeline};
 use quoin_base::wall_time::{ERROR_MAX, SKEW_MAX};
-use quoin_offline::archive::{Catalog, REVISION_BUMP, Role};
+use quoin_offline::archive::{Catalog, REVISION_BUMP, Role, owner_of};
 use quoin_state::moving::MoveMark;
 use quoin_store::etcd_file::Provenance;
 use quoin_store::mvcc::change_set::Position;
@@ -53,11 +53,7 @@ pub(super) fn restore(worker: &Worker, timeline: &Timeline, owner: &Owner) -> Re
 ///
 /// A standby that has opened contests another owner, whose signs of life would otherwise make it a
 /// copy although it has the newer writes. For a drill it is promoted without `--follow`.
-pub(super) fn note_following(
-    worker: &Worker,
-    timeline: &Timeline,
-    owner: &mut Owner,
-) -> Result<(), Error> {
+pub(super) fn note_following(worker: &Worker, timeline: &Timeline) -> Result<(), Error> {
     let moving = worker.member.moving.mark();
     let until = match (moving.follows(), moving.cuts_count) {
         (true, _) => i64::MAX,
@@ -68,14 +64,16 @@ pub(super) fn note_following(
     if timeline.followed_until()? == Some(until) {
         return Ok(());
     }
-    let is_guest = owner.timeline().is_some_and(|id| id != timeline.id());
-    let has_opened = moving.takes_writes() && !moving.is_of_etcd();
-    if has_opened && worker.member.has_source && is_guest {
-        // First, so that a leader that dies in between contests again.
-        owner
-            .contested_by
-            .get_or_insert_with(|| timeline.id().to_owned());
-        owner.write(&*worker.archive.target.storage)?;
+    let storage = &worker.archive.target.storage;
+    if moving.takes_writes() && !moving.is_of_etcd() && worker.member.has_source {
+        // Read just before the write, which would undo an operator's take-over in between.
+        let mut owner = owner_of(storage)?;
+        let is_guest = owner.timeline().is_some_and(|id| id != timeline.id());
+        if is_guest && owner.contested_by.is_none() {
+            // Before the record, so that a leader that dies in between contests again.
+            owner.contested_by = Some(timeline.id().to_owned());
+            owner.write(&**storage)?;
+        }
     }
     Ok(timeline.write_followed_until(until)?)
 }
