@@ -54,12 +54,15 @@ async fn take_over(site: &Site, standby: &mut Cluster) -> Value {
     });
     let id = listed.await.unwrap()["timeline"].clone();
     wait_opened(site, id.as_str().unwrap()).await;
+    let source = site.path(&format!("archive/{}/source.json", id.as_str().unwrap()));
+    wait::until_true("the source", wait::DEADLINE, || source.exists())
+        .await
+        .unwrap();
     let line = format!(
         "archive take-over archive --timeline={}",
         id.as_str().unwrap()
     );
     site.run(&line, 0);
-    // The leader records its source before it confirms that it is the owner.
     wait_gauge(standby, "owner", |it| it == 1).await;
     let all = site.json("archive list archive")["timelines"].clone();
     let own = all
@@ -233,6 +236,7 @@ async fn a_standby_has_no_ancestors_if_two_timelines_can_have_been_its_source() 
     let _ = std::fs::remove_file(site.path(&format!("archive/{}/source.json", own.unwrap())));
     let flags = format!("--to=2 --timeline={} --take-over", source.unwrap());
     site.restore(&flags).await;
+    wait_gauge(&site.cluster, "owner", |it| it == 1).await;
     site.write(&["put who discarded"]).await;
     let discarded = after_last_change(&site, "archive", 2);
     site.write(&["put who last"]).await;
@@ -345,13 +349,13 @@ async fn a_time_in_the_first_segment_after_a_switch_is_the_standbys() {
         .await
         .unwrap();
     site.cluster.kill_all().unwrap();
-    let revision = put(&standby, 0, "who", "switched").await;
+    put(&standby, 0, "who", "switched").await;
     let time = marked_time(&standby).await;
     put(&standby, 0, "who", "later").await;
     marked_time(&standby).await;
-    take_over(&site, &mut standby).await;
+    let own = take_over(&site, &mut standby).await;
     let point = site.json(&format!("archive extract archive a.db --to={time}"));
-    assert_eq!(point["revision"], revision);
+    assert_eq!(point["timeline"], own["timeline"], "{point} {own}");
 }
 
 #[tokio::test]
