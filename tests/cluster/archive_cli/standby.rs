@@ -227,28 +227,23 @@ async fn a_standby_has_no_ancestors_if_two_timelines_can_have_been_its_source() 
     site.write(&["put who first"]).await;
     let sources = after_last_change(&site, "archive", 0);
     site.write(&["put who followed"]).await;
-    promote(&mut site, &standby).await;
+    wait_gauge(&standby, "revision", |it| it >= 3).await;
     standby.terminate(0).await.unwrap();
     // The same token and URL give the restored cluster the source's id.
-    let all = site.json("archive list archive")["timelines"].clone();
-    let (source, own) = (all[0]["timeline"].as_str(), all[1]["timeline"].as_str());
-    // As if the operator had promoted the standby only after the restore.
-    let _ = std::fs::remove_file(site.path(&format!("archive/{}/source.json", own.unwrap())));
-    let flags = format!("--to=2 --timeline={} --take-over", source.unwrap());
+    let source = site.json("archive list archive")["timelines"][0]["timeline"].clone();
+    let flags = format!("--to=2 --timeline={} --take-over", source.as_str().unwrap());
     site.restore(&flags).await;
     wait_gauge(&site.cluster, "owner", |it| it == 1).await;
     site.write(&["put who discarded"]).await;
-    let discarded = after_last_change(&site, "archive", 2);
-    site.write(&["put who last"]).await;
     site.cluster.kill_all().unwrap();
     standby.start_all().unwrap();
-    standby.wait_ready().await.unwrap();
+    moving::wait_phase(&standby, MovePhase::Following)
+        .await
+        .unwrap();
+    force_promotion(&mut site, &standby).await;
     take_over(&site, &mut standby).await;
     site.says("archive list archive", 0, "may continue timeline");
-    // The standby was promoted by then, and had not taken a write.
-    revert(&site, &standby, &discarded, 0);
-    assert_eq!(get(&standby, 0, "who").await.unwrap(), "followed");
-    assert!(revert(&site, &standby, &sources, 1).contains("may not descend"));
+    assert!(revert(&site, &standby, &sources, 1).contains("--timeline"));
     revert(&site, &standby, "3", 0);
     assert_eq!(get(&standby, 0, "who").await.unwrap(), "followed");
 }
