@@ -10,7 +10,7 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc;
@@ -34,10 +34,17 @@ fn output(arguments: &[&str]) -> (Option<i32>, String, String) {
     (status.code(), text(stdout), text(stderr))
 }
 
-/// A free port, by asking for any.
+/// A port that the kernel gives to no other test, because a socket stays bound to it. That socket
+/// does not listen, so Linux lets a member's listener share the port.
 fn free_url() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    format!("http://{}", listener.local_addr().unwrap())
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    let url = format!("http://{}", socket.local_addr().unwrap());
+    if cfg!(target_os = "linux") {
+        std::mem::forget(socket);
+    }
+    url
 }
 
 struct Member {

@@ -201,7 +201,9 @@ mod tests {
             log.copy_sealed(&config, &partial).unwrap();
             drop(log);
             let old = log_files(directory).unwrap();
-            let first = "0000000000000001.wal";
+            // The copy's purge may have removed its first segment.
+            let new = log_files(&partial).unwrap();
+            let first = new.iter().min().unwrap().file_name().unwrap();
             let steps: [&dyn Fn() -> io::Result<()>; 4] = [
                 &|| fs::rename(&partial, &complete),
                 &|| fs::remove_file(&old[0]),
@@ -219,6 +221,8 @@ mod tests {
             assert_eq!(log.entries_from(1).unwrap(), entries);
             assert_eq!(log.purged_index(), 5);
             assert_eq!(log.shared.state.lock().vote, vote);
+            // An open log renames the segment that it prepares.
+            drop(log);
             for file in fs::read_dir(directory).unwrap() {
                 let bytes = fs::read(file.unwrap().path()).unwrap();
                 assert!(!String::from_utf8_lossy(&bytes).contains("plain"));

@@ -131,6 +131,10 @@ async fn a_member_that_does_not_stand_votes_and_is_not_elected() {
     assert!(moved.is_err());
     let leader = cluster.leader().await;
     assert_ne!(leader, unfit);
+    // It would refuse its vote to a member that lacks the leader's first entry.
+    cluster.propose(leader, "before=1").await;
+    let has_it = |place: usize| cluster.members[place].value("before").is_some();
+    until(|| (0..3).all(has_it)).await;
     cluster.members[leader].stop().await;
     // Only its vote can have elected the one that is left.
     let left = (0..3).find(|place| *place != leader && *place != unfit);
