@@ -46,6 +46,7 @@ pub use credentials::{Credentials, Expiry};
 pub use error::{Cause, HandshakeError, LoadError};
 #[doc(hidden)]
 pub use log_limiter::LogLimiter;
+pub use path::covers_host;
 pub use refusal_log::RefusalLog;
 pub use settings::{Identity, Settings, Source, Version};
 pub use stream::TlsStream;

@@ -19,3 +19,4 @@ pub(crate) use fault::Fault;
 pub(crate) use fields::Fields;
 pub(crate) use search::Search;
 pub(crate) use signature::verify_with_key;
+pub use syntax::covers_host;

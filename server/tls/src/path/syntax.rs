@@ -10,7 +10,7 @@ pub(super) fn is_domain(name: &str) -> bool {
 
 /// Whether a certificate's DNS name covers `host`. A leftmost `*` stands for one label; a text
 /// that is no host name matches only itself.
-pub(super) fn covers_host(name: &str, host: &str) -> bool {
+pub fn covers_host(name: &str, host: &str) -> bool {
     let relative = host.strip_suffix('.').unwrap_or(host);
     let parents = name.strip_prefix("*.").zip(relative.split_once('.'));
     match parents {
