@@ -4,8 +4,8 @@
 //! of life of the former owner, tells them apart. So ownership passes by the operator's command, or
 //! on the presumption that the owner is lost, which a live owner then contests.
 //!
-//! No storage needs conditional writes: the object changes only at such events, and every leader
-//! reads it at intervals, so a lost update raises an alert.
+//! No storage needs conditional writes: the object changes only at such events, the operator's
+//! command reads it back, and every leader reads it at intervals, so a lost update raises an alert.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,5 +1,6 @@
 //! Drills, clones and restores that share one archive.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, path::Path, process::Command};
 
 use quoin_tests::cluster::{Cluster, Options};
@@ -7,6 +8,7 @@ use quoin_tests::{upgrade::unpack, wait};
 use serde_json::Value;
 
 use super::fixture::{Site, wait_gauge};
+use crate::client_tls::{command, finish};
 use crate::support::{get, put};
 
 pub(super) const MANAGED: &str = "--manage-membership";
@@ -534,4 +536,30 @@ async fn a_forced_cluster_continues_its_parent_from_before_its_bump() {
         site.json("archive list archive")["timelines"][1]["parent"]["revision"],
         2
     );
+}
+
+#[tokio::test]
+async fn a_take_over_that_a_leader_overwrites_fails() {
+    let mut site = production().await;
+    site.cluster.kill_all().unwrap();
+    drill(&site).await;
+    let ids = site.wait_roles(&["owner", "successor"]).await;
+    let (owner, copy) = (site.path("archive/owner.json"), site.path("owner.json"));
+    let (before, has_ended) = (fs::read(&owner).unwrap(), AtomicBool::new(false));
+    let line = format!("archive take-over archive --timeline={}", ids[1]);
+    fs::write(&copy, &before).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while fs::read(&owner).unwrap() == before && !has_ended.load(Ordering::Relaxed) {
+                std::thread::sleep(std::time::Duration::from_millis(5));
+            }
+            fs::rename(&copy, &owner).unwrap();
+        });
+        let (status, _, errors) = finish(command(&line).current_dir(site.path("")), "");
+        has_ended.store(true, Ordering::Relaxed);
+        assert_eq!(status, 1, "{errors}");
+        assert!(errors.contains("repeat the command"), "{errors}");
+    });
+    site.run(&line, 0);
+    site.wait_roles(&["former owner", "owner"]).await;
 }

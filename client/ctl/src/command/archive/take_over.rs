@@ -1,5 +1,7 @@
 //! archive take-over: the operator names the timeline that an unattended restore takes.
 
+use std::time::Duration;
+
 use quoin_offline::archive::{ArchiveError, Catalog, Role, owner_of};
 use serde_json::json;
 
@@ -8,6 +10,9 @@ use crate::command::{etcd_file::failure, recover::aside};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::{connect, output};
+
+/// The time for a leader's write of the owner to land, if it began before the operator's.
+const SETTLING_TIME: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let source = Source::of_argument(flags, "archive take-over")?;
@@ -40,6 +45,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         owner
             .hand_to(&catalog.timeline)
             .map_err(|error| failure(&error))?;
+        confirm(&source, &id)?;
         if let Some(former) = catalogs.iter().find(|it| it.role == Role::Owner) {
             warn_if_behind(&source, catalog, former);
         }
@@ -55,6 +61,21 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         output::write(text.as_bytes())
     })
     .await
+}
+
+/// Fails if a leader has overwritten the decision. Blocks.
+fn confirm(source: &Source, id: &str) -> Result<(), Failure> {
+    std::thread::sleep(SETTLING_TIME);
+    let owner = owner_of(&source.storage()?).map_err(|error| failure(&error))?;
+    if owner.timeline() == Some(id) && owner.contested_by.is_none() {
+        return Ok(());
+    }
+    let text = format!(
+        "a cluster changed the archive's owner at the same moment; see `quoinctl archive list {}`, \
+         and repeat the command",
+        source.word()
+    );
+    Err(Failure::new(STATUS_ERROR, text))
 }
 
 /// A cluster that missed its restore, as when the archive was mounted late, begins like this.
