@@ -105,7 +105,7 @@ fn a_recorded_standby_knows_how_far_it_followed_and_doubts_its_source() {
         .map(|it| (it.followed_until, it.is_parent_presumed()));
     assert_eq!(
         Vec::from_iter(facts),
-        [(None, false), (Some(3), true), (None, false)]
+        [(None, false), (Some(4), true), (None, false)]
     );
 }
 

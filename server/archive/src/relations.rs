@@ -22,9 +22,19 @@ pub struct Source {
     pub parent: Parent,
     /// No write of that cluster was lost, so any later object of the parent is a clone's.
     pub is_complete: bool,
-    /// A standby may as well have followed another timeline with the parent's cluster id.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// A standby may as well have followed another timeline with the parent's cluster id. Such a
+    /// source is stored under another name, because an older release would take it for certain.
+    #[serde(skip)]
     pub is_presumed: bool,
+}
+
+/// How far a cluster that has been a standby has followed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Followed {
+    /// A revision from which on its times and rows are its own, or `i64::MAX` while it follows.
+    pub until: i64,
+    /// Tells two openings at one revision apart.
+    pub cuts_count: u64,
 }
 
 impl Timeline {
@@ -33,7 +43,15 @@ impl Timeline {
     /// # Errors
     /// The storage failed.
     pub fn source(&self) -> Result<Option<Source>, Error> {
-        let source: Option<Source> = document::read(self.storage(), &self.document("source"))?;
+        let presumed = document::read(self.storage(), &self.document("presumed"))?;
+        let source = match presumed {
+            Some(parent) => Some(Source {
+                parent,
+                is_complete: false,
+                is_presumed: true,
+            }),
+            None => document::read(self.storage(), &self.document("source"))?,
+        };
         Ok(source.filter(|source| is_id(&source.parent.timeline)))
     }
 
@@ -42,7 +60,10 @@ impl Timeline {
     /// # Errors
     /// The storage failed.
     pub fn write_source(&self, source: &Source) -> Result<(), Error> {
-        document::write(self.storage(), &self.document("source"), source)
+        match source.is_presumed {
+            true => document::write(self.storage(), &self.document("presumed"), &source.parent),
+            false => document::write(self.storage(), &self.document("source"), source),
+        }
     }
 
     /// The cluster's earlier timeline. 0.8.0 also recorded the source of an heir here.
@@ -79,21 +100,20 @@ impl Timeline {
         document::write(self.storage(), &self.document("overtaken"), &time)
     }
 
-    /// If the cluster has been a standby: a revision from which on its times and rows are its own,
-    /// or `i64::MAX` while it follows.
+    /// `None` if the cluster has never been a standby.
     ///
     /// # Errors
     /// The storage failed.
-    pub fn followed_until(&self) -> Result<Option<i64>, Error> {
+    pub fn followed(&self) -> Result<Option<Followed>, Error> {
         document::read(self.storage(), &self.document("followed"))
     }
 
-    /// Records that revision.
+    /// Records how far the cluster has followed.
     ///
     /// # Errors
     /// The storage failed.
-    pub fn write_followed_until(&self, revision: i64) -> Result<(), Error> {
-        document::write(self.storage(), &self.document("followed"), &revision)
+    pub fn write_followed(&self, followed: Followed) -> Result<(), Error> {
+        document::write(self.storage(), &self.document("followed"), &followed)
     }
 
     /// The lineage of the leader that wrote the objects of `epoch`.

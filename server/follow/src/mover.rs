@@ -74,11 +74,6 @@ struct Answer {
 }
 
 impl Mover {
-    /// Whether the member has `--follow`.
-    pub fn has_source(&self) -> bool {
-        self.local.link.is_some()
-    }
-
     /// `source` is `None` without `--follow`.
     pub fn new(member: Member, source: Option<Source>) -> Self {
         let local = Arc::new(Local::new(member, source));

@@ -137,7 +137,6 @@ pub(super) fn member(context: &Context) -> Member {
         backend: context.backend.clone(),
         cluster: context.cluster.clone(),
         moving: context.moving.clone(),
-        has_source: context.mover.has_source(),
         quarantine: context.quarantine.clone(),
         compaction: context.compaction.clone(),
         node: context.node.clone(),

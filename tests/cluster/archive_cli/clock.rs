@@ -275,14 +275,7 @@ async fn a_slow_clock_is_noticed_when_a_restored_cluster_returns_to_its_parents_
     site.cluster.terminate(0).await.unwrap();
     site.cluster.set_flags(0, &[]).unwrap();
     start_and_write(&mut site.cluster, "after").await;
-    let is_noted = || {
-        site.objects("json")
-            .iter()
-            .any(|it| it.ends_with("overtaken.json"))
-    };
-    wait::until_true("the record", wait::DEADLINE, is_noted)
-        .await
-        .unwrap();
+    site.wait_object("overtaken.json").await;
     let revert = format!("revert a --archive=archive --yes --to={time}");
     site.says(&revert, 1, "clock went back");
 }

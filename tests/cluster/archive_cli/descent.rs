@@ -437,29 +437,37 @@ async fn a_time_in_the_owners_deleted_folder_is_refused_with_the_cause() {
 }
 
 #[tokio::test]
-async fn a_time_in_the_outage_before_a_forced_start_is_the_end_of_the_archive() {
-    let mut site = Site::start(Options::new(1)).await;
-    site.write(&["put who archived"]).await;
-    site.cluster.terminate(0).await.unwrap();
-    site.cluster
-        .set_flags(0, &["--archive-interval=1h"])
-        .unwrap();
-    site.cluster.start_all().unwrap();
-    site.cluster.wait_ready().await.unwrap();
-    put(&site.cluster, 0, "other", "not uploaded").await;
-    let time = marked_time(&site.cluster).await;
-    site.cluster.kill_all().unwrap();
-    let forced = [
-        "--force-new-cluster",
-        "--force-new-cluster-bump-amount=1000000000",
-    ];
-    site.cluster.set_flags(0, &forced).unwrap();
-    start_and_write(&mut site.cluster, "mistake").await;
-    site.run(
-        &format!("revert who --archive=archive --yes --to={time}"),
-        0,
-    );
-    assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), "archived");
+async fn a_time_in_the_outage_before_a_forced_start_is_the_archives_end_unless_that_lacks_a_write()
+{
+    for (is_lacking, status, value) in [(false, 0, "archived"), (true, 1, "mistake")] {
+        let mut site = Site::prepare(Options::new(1));
+        site.cluster = Cluster::prepare(Options::new(1)).unwrap();
+        let [url, interval] = &site.flags;
+        site.cluster.set_flags(0, &[url, interval]).unwrap();
+        start_and_write(&mut site.cluster, "archived").await;
+        site.cluster.terminate(0).await.unwrap();
+        site.cluster.set_flags(0, &[]).unwrap();
+        site.cluster.start_all().unwrap();
+        site.cluster.wait_ready().await.unwrap();
+        if is_lacking {
+            put(&site.cluster, 0, "other", "not uploaded").await;
+        }
+        marked_time(&site.cluster).await;
+        site.cluster.kill_all().unwrap();
+        let time = chrono::Utc::now().to_rfc3339();
+        let forced = [
+            url,
+            interval,
+            "--force-new-cluster",
+            "--force-new-cluster-bump-amount=1000000000",
+        ];
+        site.cluster.set_flags(0, &forced).unwrap();
+        start_and_write(&mut site.cluster, "mistake").await;
+        let line = format!("revert who --archive=archive --yes --to={time}");
+        let (_, notes) = site.run(&line, status);
+        assert_eq!(notes.contains("at revision 3 then"), is_lacking, "{notes}");
+        assert_eq!(get(&site.cluster, 0, "who").await.unwrap(), value);
+    }
 }
 
 #[tokio::test]
@@ -481,4 +489,28 @@ async fn a_cluster_that_was_restored_without_a_bump_knows_the_time_before_its_fi
     let line = format!("revert who --archive=archive --yes --to={time}");
     site.run_at(&new.url(0), &line, 0);
     assert_eq!(get(&new, 0, "who").await.unwrap(), "saved");
+}
+
+#[tokio::test]
+async fn an_extract_warns_of_a_time_at_which_a_restored_cluster_may_have_served() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who early"]).await;
+    let early = site.json("archive extract archive a.db")["time"].clone();
+    site.write(&["put who restored", "put who old"]).await;
+    let late = site.json("archive extract archive a.db")["time"].clone();
+    site.write(&["put who straggler"]).await;
+    site.restore(&format!("--to=3 {BUMP} --take-over")).await;
+    site.wait_roles(&["former owner", "owner"]).await;
+    for (time, is_warned) in [(early, false), (late, true)] {
+        let line = format!(
+            "archive extract archive a.db --to={}",
+            time.as_str().unwrap()
+        );
+        let (_, notes) = site.run(&line, 0);
+        assert_eq!(
+            notes.contains("restored from this point"),
+            is_warned,
+            "{notes}"
+        );
+    }
 }

@@ -85,6 +85,13 @@ impl Site {
         files
     }
 
+    /// Waits for a JSON object whose path ends with `name`.
+    pub(super) async fn wait_object(&self, name: &str) {
+        let is_there = || self.objects("json").iter().any(|it| it.ends_with(name));
+        let found = wait::until_true(name, wait::DEADLINE, is_there);
+        found.await.unwrap();
+    }
+
     pub(super) async fn wait_archived(&self) {
         let revision = revision(&self.cluster, 0).await;
         wait_gauge(&self.cluster, "revision", |it| it >= revision).await;

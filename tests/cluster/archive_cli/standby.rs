@@ -10,6 +10,7 @@ use super::clock::{marked_time, shift_clock};
 use super::fixture::{Site, wait_gauge};
 use super::ownership::{BUMP, start_and_write};
 use crate::support::{get, put, revision};
+use crate::wrong_data::copy;
 
 /// A standby of `site` with its archive, unless `flags` name another.
 async fn follow(site: &Site, flags: &[&str]) -> Cluster {
@@ -54,8 +55,13 @@ async fn take_over(site: &Site, standby: &mut Cluster) -> Value {
     });
     let id = listed.await.unwrap()["timeline"].clone();
     wait_opened(site, id.as_str().unwrap()).await;
-    let source = site.path(&format!("archive/{}/source.json", id.as_str().unwrap()));
-    wait::until_true("the source", wait::DEADLINE, || source.exists())
+    let folder = site.path(&format!("archive/{}", id.as_str().unwrap()));
+    let has_source = || {
+        ["source.json", "presumed.json"]
+            .iter()
+            .any(|it| folder.join(it).exists())
+    };
+    wait::until_true("the source", wait::DEADLINE, has_source)
         .await
         .unwrap();
     let line = format!(
@@ -78,7 +84,7 @@ async fn wait_opened(site: &Site, timeline: &str) {
     let record = site.path(&format!("archive/{timeline}/followed.json"));
     let has_opened = || {
         let record = serde_json::from_slice::<Value>(&std::fs::read(&record).unwrap_or_default());
-        record.is_ok_and(|it| it["content"] != i64::MAX)
+        record.is_ok_and(|it| it["content"]["until"] != i64::MAX)
     };
     wait::until_true("the record", wait::DEADLINE, has_opened)
         .await
@@ -200,7 +206,14 @@ async fn a_followed_revision_is_restored_from_the_source_or_with_a_warning() {
 
     let mut segments = site.objects("seg").into_iter();
     let of_source = segments.find(|it| it.to_string_lossy().contains(source.unwrap()));
-    std::fs::remove_file(of_source.unwrap()).unwrap();
+    let of_source = of_source.unwrap();
+    std::fs::write(
+        &of_source,
+        vec![0; of_source.metadata().unwrap().len() as usize],
+    )
+    .unwrap();
+    site.says(extract, 1, &format!("has the keys, with {named}"));
+    std::fs::remove_file(of_source).unwrap();
     site.says(extract, 1, own.unwrap());
 }
 
@@ -242,6 +255,11 @@ async fn a_standby_has_no_ancestors_if_two_timelines_can_have_been_its_source() 
         .unwrap();
     force_promotion(&mut site, &standby).await;
     take_over(&site, &mut standby).await;
+    // A damaged record of the doubt must not leave a certainty.
+    let mut records = site.objects("json").into_iter();
+    let record = records.find(|it| it.ends_with("presumed.json")).unwrap();
+    std::fs::remove_file(record).unwrap();
+    site.wait_object("presumed.json").await;
     site.says("archive list archive", 0, "may continue timeline");
     assert!(revert(&site, &standby, &sources, 1).contains("--timeline"));
     revert(&site, &standby, "3", 0);
@@ -303,14 +321,7 @@ async fn a_source_that_ran_again_does_not_answer_for_a_standby_that_had_no_archi
         .set_flags(0, &[&site.flags[0], &site.flags[1]])
         .unwrap();
     start_and_write(&mut standby, "mistake").await;
-    let is_recorded = || {
-        site.objects("json")
-            .iter()
-            .any(|it| it.ends_with("source.json"))
-    };
-    wait::until_true("the source", wait::DEADLINE, is_recorded)
-        .await
-        .unwrap();
+    site.wait_object("source.json").await;
     let extract = format!("archive extract archive a.db --to={time}");
     site.says(&extract, 1, "a standby may have been promoted");
     revert(&site, &standby, &time, 0);
@@ -357,16 +368,11 @@ async fn a_time_in_the_first_segment_after_a_switch_is_the_standbys() {
 async fn a_source_that_boots_again_does_not_make_the_promoted_cluster_a_copy() {
     let mut site = Site::start(Options::new(1)).await;
     site.write(&["put who source"]).await;
-    let mut standby = follow(&site, &[]).await;
+    // The standby is lost long before it looks at the owner again.
+    let mut standby = follow(&site, &["--archive-interval=5s"]).await;
     promote(&mut site, &standby).await;
-    let is_contested = || {
-        let owner = std::fs::read(site.path("archive/owner.json")).unwrap_or_default();
-        serde_json::from_slice::<Value>(&owner)
-            .is_ok_and(|it| it["content"]["contested_by"].is_string())
-    };
-    wait::until_true("the contest", wait::DEADLINE, is_contested)
-        .await
-        .unwrap();
+    let revision = put(&standby, 0, "who", "promoted").await;
+    wait_gauge(&standby, "revision", |it| it >= revision).await;
     standby.kill_all().unwrap();
     let ids = site.wait_roles(&["rival", "rival"]).await;
     site.cluster.start_all().unwrap();
@@ -381,4 +387,64 @@ async fn a_source_that_boots_again_does_not_make_the_promoted_cluster_a_copy() {
         site.json("archive extract archive a.db")["timeline"],
         ids[0]
     );
+}
+
+#[tokio::test]
+async fn a_promoted_standby_that_is_forced_later_does_not_contest_its_own_archive() {
+    let mut site = Site::start(Options::new(1)).await;
+    let mut standby = follow(&site, &[]).await;
+    site.write(&["put who source"]).await;
+    promote(&mut site, &standby).await;
+    take_over(&site, &mut standby).await;
+    standby.terminate(0).await.unwrap();
+    standby.set_flags(0, &["--force-new-cluster"]).unwrap();
+    start_and_write(&mut standby, "forced").await;
+    let roles = ["former owner", "former owner", "owner"];
+    wait_opened(&site, &site.wait_roles(&roles).await[2]).await;
+    wait_gauge(&standby, "owner", |it| it == 1).await;
+    site.wait_roles(&roles).await;
+}
+
+#[tokio::test]
+async fn a_standby_contests_an_archive_that_it_reaches_only_after_it_has_lost_its_flag() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who source"]).await;
+    let follows = format!("--follow={}", site.cluster.url(0));
+    let mut standby = Cluster::prepare(Options::new(1)).unwrap();
+    standby.set_flags(0, &[&follows]).unwrap();
+    standby.start_all().unwrap();
+    moving::wait_phase(&standby, MovePhase::Following)
+        .await
+        .unwrap();
+    force_promotion(&mut site, &standby).await;
+    standby.terminate(0).await.unwrap();
+    standby
+        .set_flags(0, &[&site.flags[0], &site.flags[1]])
+        .unwrap();
+    start_and_write(&mut standby, "promoted").await;
+    standby.kill_all().unwrap();
+    site.cluster.start_all().unwrap();
+    site.wait_logged("does not own the archive").await;
+    site.says("archive extract archive a.db", 1, "choose with --timeline");
+}
+
+#[tokio::test]
+async fn a_standby_of_a_forced_cluster_without_the_archive_does_not_get_the_lost_branch() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who shared"]).await;
+    site.cluster.terminate(0).await.unwrap();
+    let data = site.cluster.member(0).unwrap().data.clone();
+    copy(&data, &site.path("behind"));
+    start_and_write(&mut site.cluster, "lost").await;
+    site.cluster.kill_all().unwrap();
+    std::fs::remove_dir_all(&data).unwrap();
+    copy(&site.path("behind"), &data);
+    site.cluster.set_flags(0, &["--force-new-cluster"]).unwrap();
+    site.cluster.start_all().unwrap();
+    site.wait_logged("does not own the archive").await;
+    let mut standby = follow(&site, &[]).await;
+    site.write(&["put who forced", "put who last"]).await;
+    promote(&mut site, &standby).await;
+    take_over(&site, &mut standby).await;
+    site.says("archive list archive", 0, "may continue timeline");
 }

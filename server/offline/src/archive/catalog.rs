@@ -41,8 +41,12 @@ pub struct Catalog {
     pub forked_after: Option<Position>,
     /// See [`Timeline::overtaken_time`].
     pub overtaken_time: Option<i64>,
-    /// See [`Timeline::followed_until`].
+    /// See [`quoin_archive::Followed::until`].
     pub followed_until: Option<i64>,
+    /// The lowest revision of this timeline from which a cluster that is no copy was restored.
+    pub restored_from: Option<i64>,
+    /// The id and first revision of its standby's timeline, if that is in the past that is read.
+    pub follower: Option<(String, i64)>,
     /// The relation to `parent`, if there is one.
     pub(super) link: Link,
     /// The timeline whose past is read has this one's history up to here, by recorded parents.
@@ -145,6 +149,8 @@ impl Catalog {
             is_disputed: false,
             overtaken_time: None,
             followed_until: None,
+            restored_from: None,
+            follower: None,
             link: Link::Continued,
             inherited: None,
             is_doubted: false,
@@ -158,7 +164,7 @@ impl Catalog {
         let mut catalog = Self::of_names(timeline.clone(), timeline.head()?)?;
         (catalog.parent, catalog.outlived) = (timeline.parent()?, timeline.outlived()?);
         catalog.overtaken_time = timeline.overtaken_time()?;
-        catalog.followed_until = timeline.followed_until()?;
+        catalog.followed_until = timeline.followed()?.map(|it| it.until);
         if catalog.parent.is_none()
             && let Some(source) = timeline.source()?
         {
@@ -235,6 +241,13 @@ impl Catalog {
     /// Whether a restore, a recovery or a promotion is recorded as this timeline's beginning.
     pub fn has_source(&self) -> bool {
         self.link != Link::Continued
+    }
+
+    /// Whether this cluster was a standby of `parent`'s. A recovered one only inherits the record.
+    pub(super) fn was_standby_of(&self, parent: &Self) -> bool {
+        self.has_source()
+            && self.followed_until.is_some()
+            && self.followed_until != parent.followed_until
     }
 
     /// Whether `parent` is only one of several timelines that this cluster can have followed.

@@ -22,6 +22,15 @@ pub(super) enum Link {
     Presumed,
 }
 
+/// The fields of a [`Catalog`] that depend on whose past is read.
+struct View {
+    is_disputed: bool,
+    inherited: Option<Position>,
+    forked_after: Option<Position>,
+    restored_from: Option<i64>,
+    follower: Option<(String, i64)>,
+}
+
 /// `tip`, and then each recorded parent that is among `all`.
 pub(super) fn ancestors<'a>(tip: &'a Catalog, all: &'a [Catalog]) -> Vec<&'a Catalog> {
     let mut line = vec![tip];
@@ -41,19 +50,32 @@ pub fn view_from(catalogs: &mut [Catalog], tip: Option<&str>) {
     if let Some(last) = line.iter().position(|it| it.is_parent_presumed()) {
         line.truncate(last + 1);
     }
-    let marks = Vec::from_iter(catalogs.iter().map(|it| {
-        let children = line.iter().filter(|it| !it.is_parent_presumed());
-        let mut exits = children.filter_map(|child| child.parent.as_ref());
-        let inherited = exits.find(|parent| parent.timeline == it.id());
-        let inherited = inherited.map(Parent::position);
+    let viewed = Vec::from_iter(catalogs.iter().map(|it| {
+        let mut children = line.iter().filter(|it| !it.is_parent_presumed());
+        let child =
+            children.find(|child| parent_of(child, catalogs).map(Catalog::id) == Some(it.id()));
+        let inherited = child
+            .and_then(|it| it.parent.as_ref())
+            .map(Parent::position);
         let is_past = line.iter().any(|ancestor| ancestor.id() == it.id())
             || line.last().is_none_or(|root| may_precede(it, root))
             || planted!("archive-descent-ignored");
-        let fork = fork_in(it, catalogs).map(|fork| fork.max(inherited.unwrap_or_default()));
-        (!is_past, inherited, fork)
+        View {
+            is_disputed: !is_past,
+            inherited,
+            forked_after: fork_in(it, catalogs).map(|fork| fork.max(inherited.unwrap_or_default())),
+            restored_from: first_restore_of(it, catalogs),
+            follower: child
+                .filter(|it| it.has_followed())
+                .map(|it| (it.id().to_owned(), it.first_revision())),
+        }
     }));
-    for (catalog, mark) in catalogs.iter_mut().zip(marks) {
-        (catalog.is_disputed, catalog.inherited, catalog.forked_after) = mark;
+    for (catalog, view) in catalogs.iter_mut().zip(viewed) {
+        catalog.is_disputed = view.is_disputed;
+        catalog.inherited = view.inherited;
+        catalog.forked_after = view.forked_after;
+        catalog.restored_from = view.restored_from;
+        catalog.follower = view.follower;
     }
 }
 
@@ -72,6 +94,18 @@ fn may_precede(older: &Catalog, root: &Catalog) -> bool {
         && !older.is_doubted
         && older.parent.is_none()
         && root.parent.is_none()
+}
+
+/// See [`Catalog::restored_from`].
+fn first_restore_of(catalog: &Catalog, all: &[Catalog]) -> Option<i64> {
+    let is_restored =
+        |it: &&Catalog| it.role != Role::Copy && it.has_source() && !it.was_standby_of(catalog);
+    let parents = all
+        .iter()
+        .filter(is_restored)
+        .filter_map(|it| it.parent.as_ref());
+    let own = parents.filter(|it| it.timeline == catalog.id());
+    own.map(|it| it.revision).min()
 }
 
 /// The position after which the cluster of `catalog` has gone on in a later timeline.

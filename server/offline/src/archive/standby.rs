@@ -36,7 +36,7 @@ pub(super) fn witness(catalog: &Catalog, all: &[Catalog], time: i64) -> Witness 
     let sources_next = sources.iter().filter_map(|it| next_of(it)).min();
     let reached = reached(catalog, time);
     if !catalog.has_followed() {
-        let began_promoted = catalog.has_source() && catalog.followed_until.is_some();
+        let began_promoted = catalog.was_standby_of(source);
         return match began_promoted && reached.is_none() && sources_next >= Some(cut) {
             true => Witness::Unknown,
             false => Witness::Own,

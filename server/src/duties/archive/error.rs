@@ -24,6 +24,8 @@ pub(super) enum Error {
     Interrupted,
     #[error("the timeline has ended meanwhile")]
     Ended,
+    #[error("another process has changed the archive's owner meanwhile")]
+    OwnerChanged,
     #[error("cannot start a thread")]
     Thread,
 }

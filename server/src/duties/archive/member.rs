@@ -20,8 +20,6 @@ pub(crate) struct Member {
     pub(crate) backend: Backend,
     pub(crate) cluster: Cluster,
     pub(crate) moving: Moving,
-    /// The member has `--follow`.
-    pub(crate) has_source: bool,
     pub(crate) quarantine: Quarantine,
     pub(crate) compaction: CompactionWatch,
     pub(crate) node: Node,

@@ -24,6 +24,7 @@ mod ownership;
 mod rounds;
 mod shared;
 mod source;
+mod standby;
 mod task;
 mod worker;
 

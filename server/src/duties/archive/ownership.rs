@@ -10,7 +10,7 @@ use quoin_offline::archive::{Catalog, owner_of};
 use quoin_store::etcd_file::Provenance;
 use tokio::time::sleep;
 
-use super::{error::Error, notes::Standing, source, worker::Worker};
+use super::{error::Error, notes::Standing, source, standby, worker::Worker};
 
 /// The leader looks at the owner and the other timelines after this many intervals.
 const INTERVALS_PER_LOOK: u32 = 6;
@@ -110,11 +110,12 @@ async fn look(
 ) -> Result<(Standing, String), Error> {
     // Only a leader with a quorum may give a sign of life.
     worker.member.gate.pass().await?;
+    standby::note(worker, timeline).await?;
     let timeline = timeline.clone();
     worker
         .run(move |worker| {
             let (storage, id) = (&worker.archive.target.storage, timeline.id());
-            source::note_following(&worker, &timeline)?;
+            let _turn = worker.owner_turn.lock();
             let recorded = Owner::read(&**storage)?;
             let mut owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
             source::restore(&worker, &timeline, &owner)?;
@@ -129,7 +130,7 @@ async fn look(
             };
             let has_changed = recorded.as_ref() != Some(&owner);
             if has_changed && !owner.line.is_empty() && worker.member.mark().timeline == id {
-                owner.write(&**storage)?;
+                replace(&**storage, recorded.as_ref(), &owner)?;
             }
             let mut claimants = owner
                 .timeline()
@@ -148,6 +149,19 @@ async fn look(
             })
         })
         .await
+}
+
+/// Writes `owner`, unless the object has changed since it was `recorded`. No storage makes the two
+/// steps atomic, so `archive take-over` reads its decision back. Blocks.
+pub(super) fn replace(
+    storage: &dyn Storage,
+    recorded: Option<&Owner>,
+    owner: &Owner,
+) -> Result<(), Error> {
+    if Owner::read(storage)?.as_ref() != recorded {
+        return Err(Error::OwnerChanged);
+    }
+    Ok(owner.write(storage)?)
 }
 
 /// Changes `owner` by the fact that the timeline `id` is alive and has a base. Blocks.
@@ -199,13 +213,14 @@ pub(super) fn announce(
     if recorded.is_none() && others.is_empty() {
         return Ok(());
     }
-    let mut noted = source::note_clock(worker, timeline, &others);
+    let noted = source::note_clock(worker, timeline, &others);
     let mut owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
     let id = Some(timeline.id().to_owned());
     match beginning {
         Beginning::First => {
             let (cluster_id, origin) = (member.cluster_id, member.node.origin());
             if let Some(heir) = owner.heir.as_mut().filter(|it| it.is(cluster_id, origin)) {
+                noted?;
                 heir.timeline = id;
                 // The quoinctl of 0.8.0 leaves no source in the directory.
                 timeline.write_source(&Source {
@@ -218,13 +233,13 @@ pub(super) fn announce(
             {
                 // The id says since when the cluster serves, so a storage that takes no writes must
                 // not delay it. A later look writes both records.
-                if noted.is_ok() {
-                    let _ = timeline.write_source(&source);
-                }
-                noted = Ok(());
+                let _ = noted.and_then(|()| Ok(timeline.write_source(&source)?));
+            } else {
+                noted?;
             }
         }
         Beginning::Sequel(parent) | Beginning::Fork(parent) => {
+            noted?;
             let has_claim = owner.contested_by.is_none()
                 && [owner.timeline(), owner.heir_timeline()].contains(&Some(&parent.timeline));
             if has_claim && matches!(beginning, Beginning::Fork(_)) {
@@ -242,9 +257,8 @@ pub(super) fn announce(
             timeline.write_parent(parent)?;
         }
     }
-    noted?;
     if recorded.as_ref() != Some(&owner) {
-        owner.write(&**storage)?;
+        replace(&**storage, recorded.as_ref(), &owner)?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quoin_archive::{Owner, Parent, Source, Storage, Timeline};
 use quoin_base::wall_time::{ERROR_MAX, SKEW_MAX};
-use quoin_offline::archive::{Catalog, REVISION_BUMP, Role, owner_of};
+use quoin_offline::archive::{Catalog, REVISION_BUMP, Role};
 use quoin_state::moving::MoveMark;
 use quoin_store::etcd_file::Provenance;
 use quoin_store::mvcc::change_set::Position;
@@ -36,7 +36,13 @@ pub(super) fn restore(worker: &Worker, timeline: &Timeline, owner: &Owner) -> Re
         None => {
             // After a switch and back, a later owner has its data from this timeline.
             let before = owner.line.split(|id| id == timeline.id()).next();
-            followed(storage, before.unwrap_or_default(), &moving)?
+            // The standby may also have followed a forced cluster that never took the archive over.
+            let listed = Timeline::all(storage)?;
+            let guests = listed.iter().map(Timeline::id);
+            let guests =
+                guests.filter(|id| *id != timeline.id() && !owner.line.iter().any(|it| it == id));
+            let owners = before.unwrap_or_default().iter().map(String::as_str);
+            followed(storage, guests.chain(owners), &moving)?
         }
     };
     if let Some(source) = source {
@@ -46,36 +52,6 @@ pub(super) fn restore(worker: &Worker, timeline: &Timeline, owner: &Owner) -> Re
         timeline.write_source(&source)?;
     }
     Ok(())
-}
-
-/// Records which revisions the cluster may have from a source. It dates those by their arrival, of
-/// which readers warn. Blocks.
-///
-/// A standby that has opened contests another owner, whose signs of life would otherwise make it a
-/// copy although it has the newer writes. For a drill it is promoted without `--follow`.
-pub(super) fn note_following(worker: &Worker, timeline: &Timeline) -> Result<(), Error> {
-    let moving = worker.member.moving.mark();
-    let until = match (moving.follows(), moving.cuts_count) {
-        (true, _) => i64::MAX,
-        (false, 0) => return Ok(()),
-        // A promoted standby may have stood at that revision while its source went on.
-        (false, _) => moving.cut_revision + i64::from(moving.is_promoted),
-    };
-    if timeline.followed_until()? == Some(until) {
-        return Ok(());
-    }
-    let storage = &worker.archive.target.storage;
-    if moving.takes_writes() && !moving.is_of_etcd() && worker.member.has_source {
-        // Read just before the write, which would undo an operator's take-over in between.
-        let mut owner = owner_of(storage)?;
-        let is_guest = owner.timeline().is_some_and(|id| id != timeline.id());
-        if is_guest && owner.contested_by.is_none() {
-            // Before the record, so that a leader that dies in between contests again.
-            owner.contested_by = Some(timeline.id().to_owned());
-            owner.write(&**storage)?;
-        }
-    }
-    Ok(timeline.write_followed_until(until)?)
 }
 
 /// The nearest ancestor that this archive has, if any. The data may have passed through a cluster
@@ -111,24 +87,26 @@ pub(super) fn note_clock(
     Ok(latest.map_or(Ok(()), |time| timeline.write_overtaken_time(time))?)
 }
 
-/// The last of `owners` that a standby can have followed. It knows only its source's cluster id,
+/// The latest of `ids` that a standby can have followed. It knows only its source's cluster id,
 /// which a restore or a forced start may keep. Blocks.
-fn followed(
+fn followed<'a>(
     storage: &Arc<dyn Storage>,
-    owners: &[String],
+    ids: impl Iterator<Item = &'a str>,
     moving: &MoveMark,
 ) -> Result<Option<Source>, Error> {
     let (revision, mut candidates) = (moving.cut_revision, Vec::new());
-    for id in owners {
+    for id in ids {
         let head = Timeline::new(Arc::clone(storage), id).head()?;
         let head = head.filter(|it| it.cluster_id == moving.source.cluster_id);
-        if let Some(head) = head.filter(|it| it.first_revision <= revision) {
-            // The standby may be ahead of its source's uploads, but not by a restore's bump.
-            let beyond = head.first_revision - REVISION_BUMP / 2;
-            candidates.retain(|(_, end)| *end > beyond);
-            candidates.push((id, head.end.map_or(head.first_revision, |it| it.revision)));
-        }
+        candidates.extend(
+            head.filter(|it| it.first_revision <= revision)
+                .map(|it| (id, it)),
+        );
     }
+    // The standby may be ahead of its source's uploads, but not by a restore's bump.
+    let first = candidates.iter().map(|(_, it)| it.first_revision).max();
+    let beyond = first.unwrap_or(0) - REVISION_BUMP / 2;
+    candidates.retain(|(_, it)| it.end.map_or(it.first_revision, |end| end.revision) > beyond);
     Ok(candidates.last().map(|(id, _)| Source {
         parent: Parent::up_to(id, Position::of_revision(revision)),
         is_complete: false,

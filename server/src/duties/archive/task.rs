@@ -31,6 +31,7 @@ async fn lead(member: &Arc<Member>, archive: &Arc<Archive>) {
             term,
             chain: watch::Sender::new(None),
             requests: Arc::default(),
+            owner_turn: Arc::default(),
             deposed: CancellationToken::new(),
         };
         let _stops_threads = worker.deposed.drop_guard_ref();

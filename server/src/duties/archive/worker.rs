@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::chain::{Chain, Repair};
-use super::{error::Error, member::Member, shared::Archive};
+use super::{error::Error, member::Member, shared::Archive, standby};
 
 /// Segments of one round. The leader commits its progress between rounds.
 const SEGMENTS_MAX: usize = 8;
@@ -41,6 +41,8 @@ pub(super) struct Worker {
     /// `None` until a survey, and again after a failure. `bases` replaces the base in it.
     pub(super) chain: watch::Sender<Option<Chain>>,
     pub(super) requests: Arc<Mutex<Requests>>,
+    /// Held by a thread from its read of the owner to its write.
+    pub(super) owner_turn: Arc<Mutex<()>>,
 }
 
 /// The state that the leader's tasks pass to each other. Unlike the chain, it outlasts a survey.
@@ -119,6 +121,7 @@ impl Worker {
         self.member
             .commit(self.term, timeline.id(), ArchiveStep::Intend(end))
             .await?;
+        standby::note(self, timeline).await?;
         let (timeline, lineage) = (timeline.clone(), self.member.lineage().unwrap_or_default());
         let epoch = lineage.last().map(|last| last.id);
         if self.requests.lock().stored_epoch != epoch {

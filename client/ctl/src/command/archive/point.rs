@@ -19,6 +19,8 @@ pub(super) struct Point {
     is_distrusted: bool,
     /// The timeline's cluster may have been a standby then.
     is_followed: bool,
+    /// The target was a time at which a cluster that was restored from this one may have served.
+    is_after_restore: bool,
     rows_revision: Option<i64>,
     bypassed: Vec<String>,
 }
@@ -58,6 +60,8 @@ impl Point {
                 is_distrusted: catalog.is_distrusted,
                 is_followed: target != Target::Latest
                     && Some(past.position().revision) <= catalog.followed_until,
+                is_after_restore: matches!(target, Target::Time(_))
+                    && (catalog.restored_from).is_some_and(|it| it <= past.position().revision),
                 rows_revision: past.rows_revision,
                 bypassed: past.bypassed.iter().map(ToString::to_string).collect(),
             };
@@ -77,6 +81,13 @@ impl Point {
                      change in between is missing; an idle cluster has none.",
                     time_text(point.time)
                 ));
+            }
+            if point.is_after_restore && !point.is_after_end && source.timeline.is_none() {
+                crate::complain(
+                    "Warning: a later cluster was restored from this point or an earlier one. If \
+                     it served at that time already, without this archive, this is the old \
+                     cluster's state and not its own.",
+                );
             }
             Ok((point, work(&past, told)?))
         })
@@ -116,6 +127,7 @@ impl Point {
             "time": time_text(self.time),
             "to": position_text(self.position),
             "after_end": self.is_after_end,
+            "after_restore": self.is_after_restore,
             "followed": self.is_followed,
             "distrusted": self.is_distrusted,
             "rows_revision": self.rows_revision,

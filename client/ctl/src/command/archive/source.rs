@@ -154,7 +154,7 @@ impl Source {
             .clone()
             .unwrap_or_else(std::env::temp_dir);
         let reader = Reader::new(timeline.clone(), self.key.clone(), &directory);
-        let reader = reader.map_err(|error| self.advised(&error.into(), timeline))?;
+        let reader = reader.map_err(|error| self.advised(&error.into(), catalog))?;
         let progress = Progress::start_logged("reading the archive");
         let done = work(&reader, &mut |step| progress.show(step));
         if let (_, count @ 1..) = reader.sealed_and_plain_counts()
@@ -165,7 +165,7 @@ impl Source {
                  them. A member without a key wrote them, or they were replaced."
             ));
         }
-        done.map_err(|error| self.advised(&error, timeline))
+        done.map_err(|error| self.advised(&error, catalog))
     }
 
     /// The URL as a word of a shell command.
@@ -173,9 +173,13 @@ impl Source {
         shell_word(&self.url.to_string())
     }
 
-    fn advised(&self, error: &ArchiveError, timeline: &Timeline) -> Failure {
+    fn advised(&self, error: &ArchiveError, catalog: &Catalog) -> Failure {
+        let standby = catalog.follower.as_ref().map(|(id, first)| {
+            format!("from revision {first} on, its standby has the keys, with --timeline={id}; ")
+        });
         let list = format!(
-            "`quoinctl archive list {}` shows what the archive has",
+            "{}`quoinctl archive list {}` shows what the archive has",
+            standby.unwrap_or_default(),
             self.word()
         );
         let diagnosis = match error {
@@ -192,7 +196,7 @@ impl Source {
                 ..
             } => format!(
                 "Next: ask for that revision, as in --to={revision} --timeline={}; {list}",
-                timeline.id()
+                catalog.id()
             ),
             ArchiveError::Unreachable { .. } => format!("Next: {list}"),
             ArchiveError::Object(_) => format!(

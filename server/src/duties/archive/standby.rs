@@ -1,0 +1,77 @@
+//! The leader records how far its cluster has followed a source, and contests the archive's owner
+//! once the cluster has opened.
+//!
+//! Without the contest, the source's signs of life would make the opened standby a copy, although
+//! it has the newer writes. A drill contests too: nothing in its data tells it from a failover.
+
+use std::sync::Arc;
+
+use quoin_archive::{Followed, Owner, Timeline};
+use quoin_offline::archive::owner_of;
+use quoin_state::moving::MoveMark;
+use quoin_store::etcd_file::Provenance;
+
+use super::{error::Error, ownership, worker::Worker};
+
+/// Comes before each upload, because the cluster may be lost right after it.
+pub(super) async fn note(worker: &Worker, timeline: &Timeline) -> Result<(), Error> {
+    let moving = worker.member.moving.mark();
+    let (Some(followed), timeline) = (followed(&moving), timeline.clone()) else {
+        return Ok(());
+    };
+    let has_opened = moving.takes_writes() && !moving.is_of_etcd();
+    worker
+        .run(move |worker| {
+            if timeline.followed()? == Some(followed) {
+                return Ok(());
+            }
+            let _turn = worker.owner_turn.lock();
+            // An operator may have ruled on an opening that a forced or recovered cluster inherits.
+            if has_opened && parents_record(&worker, &timeline)? != Some(followed) {
+                // Before the record, so that a leader that dies in between contests again.
+                contest(&worker, timeline.id())?;
+            }
+            Ok(timeline.write_followed(followed)?)
+        })
+        .await
+}
+
+fn followed(moving: &MoveMark) -> Option<Followed> {
+    let until = match (moving.follows(), moving.cuts_count) {
+        (true, _) => i64::MAX,
+        (false, 0) => return None,
+        // A promoted standby may have stood at that revision while its source went on.
+        (false, _) => moving.cut_revision + i64::from(moving.is_promoted),
+    };
+    Some(Followed {
+        until,
+        cuts_count: moving.cuts_count,
+    })
+}
+
+/// The same record in the timeline from which this cluster has its data directories. Blocks.
+fn parents_record(worker: &Worker, timeline: &Timeline) -> Result<Option<Followed>, Error> {
+    let is_recovered = Provenance::source_of(&worker.member.backend.read()).is_some();
+    let parent = match timeline.parent()? {
+        None if is_recovered => timeline.source()?.map(|it| it.parent),
+        parent => parent,
+    };
+    let Some(parent) = parent else {
+        return Ok(None);
+    };
+    let storage = Arc::clone(&worker.archive.target.storage);
+    Ok(Timeline::new(storage, &parent.timeline).followed()?)
+}
+
+/// Blocks.
+fn contest(worker: &Worker, id: &str) -> Result<(), Error> {
+    let storage = &worker.archive.target.storage;
+    let recorded = Owner::read(&**storage)?;
+    let mut owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
+    let is_guest = owner.timeline().is_some_and(|it| it != id) && owner.heir_timeline() != Some(id);
+    if is_guest && owner.contested_by.is_none() {
+        owner.contested_by = Some(id.to_owned());
+        ownership::replace(&**storage, recorded.as_ref(), &owner)?;
+    }
+    Ok(())
+}
