@@ -55,10 +55,11 @@ impl Survey<'_> {
 
     /// `None` if no membership that has the survivor's URLs is known to have a quorum without it.
     pub(super) async fn find_quorum(&self, survivor: &Survivor<'_>) -> Option<RunningQuorum> {
-        // A caller's certificate is compared with its address, and the resolver may hang.
+        // A caller looks this member up, which then compares the caller's certificate with its
+        // address. The resolver may hang both times.
         let is_looked_up = |url: &String| named_url(url).is_some_and(|it| it.is_tls());
         let mut urls = survivor.members.iter().flat_map(|it| &it.peer_urls);
-        let lookup = LOOKUP_TIMEOUT * u32::from(urls.any(is_looked_up));
+        let lookup = 2 * LOOKUP_TIMEOUT * u32::from(urls.any(is_looked_up));
         let listening = tokio::time::sleep(self.timeout * LISTENING_TIMEOUTS + lookup);
         let asked = async { tokio::join!(self.ask_all(survivor), listening).0 };
         let rejected = Arc::new(Mutex::new(Rejected::default()));
