@@ -560,6 +560,8 @@ async fn a_take_over_that_a_leader_overwrites_fails() {
         assert_eq!(status, 1, "{errors}");
         assert!(errors.contains("repeat the command"), "{errors}");
     });
-    site.run(&line, 0);
+    assert!(!site.run(&line, 0).1.contains("their watches"));
     site.wait_roles(&["former owner", "owner"]).await;
+    let back = format!("archive take-over archive --timeline={}", ids[0]);
+    site.says(&back, 0, "--bump-revision=3000000000 --mark-compacted");
 }

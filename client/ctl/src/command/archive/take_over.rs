@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quoin_offline::archive::{ArchiveError, Catalog, Role, owner_of};
+use quoin_offline::archive::{ArchiveError, Catalog, REVISION_BUMP, Role, owner_of};
 use serde_json::json;
 
 use super::source::{Source, warn_if_distrusted};
@@ -49,6 +49,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         if let Some(former) = catalogs.iter().find(|it| it.role == Role::Owner) {
             warn_if_behind(&source, catalog, former);
         }
+        warn_of_reused_revisions(catalog, &catalogs);
         if is_json {
             return output::write_json(
                 &json!({"owner": id, "revision": revision, "before": before}),
@@ -76,6 +77,20 @@ fn confirm(source: &Source, id: &str) -> Result<(), Failure> {
         source.word()
     );
     Err(Failure::new(STATUS_ERROR, text))
+}
+
+/// As when the real volumes return after an unattended restore.
+fn warn_of_reused_revisions(new: &Catalog, all: &[Catalog]) {
+    let served = all.iter().filter(|it| it.role != Role::Copy);
+    let highest = served.map(|it| it.end().revision).max().unwrap_or(0);
+    if highest > new.end().revision {
+        let bump = (highest / REVISION_BUMP + 2).saturating_mul(REVISION_BUMP);
+        crate::complain(&format!(
+            "Warning: another timeline has reached revision {highest}. If clients have used that \
+             cluster, their watches now wait without an error. Restart those clients, or take a \
+             snapshot and restore it with --bump-revision={bump} --mark-compacted."
+        ));
+    }
 }
 
 /// A cluster that missed its restore, as when the archive was mounted late, begins like this.
