@@ -65,9 +65,9 @@ pub enum Error {
     },
     /// A segment lost its name while the log was open.
     #[error(
-        "{} was deleted, moved or replaced while the member ran; put it back if it was moved, \
-         otherwise remove this member and add it anew, or run `quoinctl recover --plan` if no \
-         quorum is left",
+        "{} was deleted, moved or replaced while the member ran; start the member again if its \
+         volume was mounted late, put it back if it was moved, otherwise remove this member and \
+         add it anew, or run `quoinctl recover --plan` if no quorum is left",
         path.display()
     )]
     Displaced {

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use quoin_failpoint::failpoint;
+use quoin_raft::storage::check_anchors;
 
 /// Writes `bytes` aside, syncs, renames, syncs the directory. Blocks.
 ///
@@ -12,12 +13,14 @@ use quoin_failpoint::failpoint;
 /// A file operation failed; the file is the old or the new one.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let aside = path.with_extension("tmp");
+    check_anchors(path)?;
     let mut file = File::create(&aside)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     failpoint!("base-file-before-rename", |text| Err(io::Error::other(
         text
     )));
+    check_anchors(path)?;
     fs::rename(&aside, path)?;
     failpoint!("base-file-before-directory-sync", |text| Err(
         io::Error::other(text)
@@ -30,6 +33,7 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// # Errors
 /// A file operation failed; the file may be back after a crash.
 pub fn remove(path: &Path) -> io::Result<()> {
+    check_anchors(path)?;
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         removed => removed?,

@@ -20,7 +20,7 @@ use quoin_base::{
     },
 };
 use quoin_proto::quoinpb::MemberAttributes;
-use quoin_raft::storage::create_directory;
+use quoin_raft::storage::{Anchor, create_directory};
 use quoin_raft::transport::Transport;
 use quoin_raft::{Leadership, LogStore, Node, Placement};
 use quoin_state::watch::Hub;
@@ -82,6 +82,8 @@ pub struct Server {
     halt: Halt,
     /// A background duty failed in a way that must stop the process.
     failure: watch::Receiver<Option<String>>,
+    /// They outlast the last checkpoint.
+    anchors: Vec<Anchor>,
 }
 
 /// How a member ended without being told to.
@@ -131,12 +133,14 @@ pub fn start_embedded(
     embedding: Option<Embedding>,
 ) -> Starting {
     Box::pin(async {
+        let data_anchor = Anchor::new(&config.data_directory);
         let examined = match config.extended().manages_membership {
             true => super::enrolment::enrol(&config).await?,
             false => None,
         };
         let mut server = open_and_start(Arc::clone(&config), metrics, embedding).await?;
         voters::spawn_list_check(&config, &server.context, &server.tasks);
+        server.anchors.extend(data_anchor);
         server.cleanup = Some((config, examined));
         Ok(server)
     })
@@ -163,12 +167,14 @@ async fn open_and_start(
     let source = super::follow::source(&config)?;
     let network = PeerNetwork::new(peer, tls.peer(&[]));
     create_directories(&config)?;
+    let member_anchor = Anchor::new(&config.member_directory());
     let keyring = encryption.as_ref().map(|it| Arc::clone(&it.keyring));
     let observers = Observers::open(&config, keyring).map_err(StartError::Observers)?;
     LogStore::finish_rewrite(&config.wal_directory)?;
     let mut identity = Identity::open(&config, &network).await?;
     let (mut log_store, mut stores) =
         open_data(&config, &identity, encryption.as_ref(), &metrics).await?;
+    let mut log_anchor = Anchor::new(&config.wal_directory);
     super::follow::remove_download(&config);
     let (directory, unmanageable) = (Directory::of(&config), StartError::managed(&config));
     if log_store.is_new() {
@@ -202,9 +208,12 @@ async fn open_and_start(
         )
         .await?;
         if forced::should_bump(&config, &stores) {
+            // The bump replaces the log.
+            drop(log_anchor);
             forced::bump(&config, log_store, stores).await?;
             (log_store, stores) =
                 open_data(&config, &identity, encryption.as_ref(), &metrics).await?;
+            log_anchor = Anchor::new(&config.wal_directory);
         }
         Halt::of(&config).lift()?;
     }
@@ -241,7 +250,8 @@ async fn open_and_start(
     if let Some(encryption) = encryption {
         (core.tasks).spawn_until_stopped("key rotation", encryption.follow_key_file());
     }
-    let server = assemble(&config, &identity, core, &metrics, client, &tls);
+    let mut server = assemble(&config, &identity, core, &metrics, client, &tls);
+    server.anchors = member_anchor.into_iter().chain(log_anchor).collect();
     server.serve_metrics(metrics_listeners)?;
     Ok(server)
 }
@@ -380,6 +390,7 @@ fn assemble(
         defrag_bytes_min: config.backend.bootstrap_defrag_bytes_min,
         cleanup: None,
         failure: failure.subscribe(),
+        anchors: Vec::new(),
     }
 }
 

@@ -97,3 +97,43 @@ async fn a_data_directory_that_is_moved_and_put_back_has_every_acknowledged_writ
     assert_eq!(get(&cluster, 0, "k").await.unwrap(), "new");
     assert!(count == 0 || get(&cluster, 0, &format!("k{count}")).await.is_some());
 }
+
+#[tokio::test]
+async fn a_volume_that_arrives_under_a_running_member_is_left_as_it_is() {
+    let run = async |has_separate_log: bool| {
+        let log = tempfile::tempdir().unwrap();
+        let mut cluster = member("redb").await;
+        cluster.terminate(0).await.unwrap();
+        let data = cluster.member(0).unwrap().data.clone();
+        let volume = data.with_extension("volume");
+        fs::rename(&data, &volume).unwrap();
+        let contents = |directory: &Path| {
+            let mut files = files_under(directory);
+            files.sort();
+            Vec::from_iter(
+                files
+                    .iter()
+                    .map(|it| crc32fast::hash(&fs::read(it).unwrap())),
+            )
+        };
+        let before = contents(&volume);
+        if has_separate_log {
+            let flag = format!("--wal-dir={}", log.path().display());
+            cluster.set_flags(0, &[&flag]).unwrap();
+        }
+        cluster.start_all().unwrap();
+        put(&cluster, 0, "k", "stray").await;
+
+        // Like a mount, this leaves the member no moment in which its directory is missing.
+        cluster.process(0).unwrap().pause().unwrap();
+        fs::rename(&data, data.with_extension("hidden")).unwrap();
+        fs::rename(&volume, &data).unwrap();
+        cluster.process(0).unwrap().resume().unwrap();
+        assert_stops(&mut cluster, &data).await;
+        assert_eq!(contents(&data), before);
+        cluster.set_flags(0, &[]).unwrap();
+        cluster.start_all().unwrap();
+        assert_eq!(get(&cluster, 0, "k").await.unwrap(), "new");
+    };
+    join_all([false, true].map(run)).await;
+}

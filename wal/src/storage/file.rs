@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use rustix::fs::{FlockOperation, flock};
 
-use super::{LockGuard, Storage, StorageFile, volume_available_bytes};
+use super::{LockGuard, Storage, StorageFile, check_anchors, volume_available_bytes};
 
 /// The operating system's files.
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,6 +42,7 @@ impl Storage for FileStorage {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
+        check_anchors(path)?;
         let file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -65,6 +66,7 @@ impl Storage for FileStorage {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn StorageFile>> {
+        check_anchors(path)?;
         let file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -75,16 +77,19 @@ impl Storage for FileStorage {
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn StorageFile>> {
+        check_anchors(path)?;
         Ok(Arc::new(OpenFile(
             OpenOptions::new().read(true).write(true).open(path)?,
         )))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        check_anchors(to)?;
         fs::rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
+        check_anchors(path)?;
         fs::remove_file(path)
     }
 
@@ -111,10 +116,15 @@ impl StorageFile for OpenFile {
     }
 
     fn is_displaced(&self, path: &Path) -> bool {
-        match (self.0.metadata(), fs::metadata(path)) {
-            (Ok(open), Ok(named)) => (open.dev(), open.ino()) != (named.dev(), named.ino()),
-            (_, Err(error)) | (Err(error), _) => is_absent(&error),
-        }
+        is_displaced(&self.0, path)
+    }
+}
+
+/// Whether `path` no longer names `file`.
+pub(super) fn is_displaced(file: &File, path: &Path) -> bool {
+    match (file.metadata(), fs::metadata(path)) {
+        (Ok(open), Ok(named)) => (open.dev(), open.ino()) != (named.dev(), named.ino()),
+        (_, Err(error)) | (Err(error), _) => is_absent(&error),
     }
 }
 
@@ -128,6 +138,7 @@ impl LockGuard for FileLock {}
 /// A directory cannot be created or synced. One that is there, in a place that is not
 /// ours to read or that knows no syncs, is left to who made it.
 pub fn create_directory(directory: &Path, mode: u32) -> io::Result<()> {
+    check_anchors(directory)?;
     let above = directory.parent();
     let above = above.filter(|above| !above.as_os_str().is_empty());
     let sync_above = || File::open(above.unwrap_or(Path::new(".")))?.sync_all();

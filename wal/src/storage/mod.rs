@@ -6,6 +6,7 @@
 //!
 //! Paths are whole paths; the log uses one flat directory.
 
+mod anchor;
 #[cfg(test)]
 mod contract;
 mod faulty;
@@ -19,6 +20,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use anchor::{Anchor, check_anchors};
 pub use faulty::{FaultyStorage, Loss};
 pub use file::{FileStorage, create_directory, is_absent};
 pub use memory::MemoryStorage;

@@ -154,6 +154,7 @@ pub(super) fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    quoin_raft::storage::check_anchors(to)?;
     fs::rename(from, to)?;
     let mut parents = [to, from].into_iter().filter_map(Path::parent);
     parents.try_for_each(|parent| File::open(parent)?.sync_all())

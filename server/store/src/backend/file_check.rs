@@ -62,10 +62,15 @@ impl FileCheck {
             Ok(found) => inode.is_some_and(|inode| inode != found.ino()),
             Err(error) => quoin_raft::storage::is_absent(&error),
         };
-        self.paths
+        // Before the first checkpoint, only an anchor tells a late volume from this directory.
+        let root = shared.state.root();
+        let is_replaced = quoin_raft::storage::check_anchors(root).is_err();
+        let gone = self
+            .paths
             .iter()
             .find(is_gone)
-            .map(|(path, _)| path.clone())
+            .map(|(path, _)| path.clone());
+        gone.or(is_replaced.then(|| root.to_owned()))
     }
 }
 

@@ -141,7 +141,7 @@ impl Keyring {
     /// Removes the keyring of a member directory in which nothing is sealed.
     pub fn remove(directory: &Path) -> Result<(), Error> {
         let path = directory.join(FILE_NAME);
-        std::fs::remove_file(&path).map_err(Error::io("remove", &path))
+        atomic_file::remove(&path).map_err(Error::io("remove", &path))
     }
 
     /// If the first key of `file` is another one, wraps the data keys with it and adds a data key

@@ -202,6 +202,7 @@ impl Shared {
         failpoint!("backend-engine-before-open", |text| Err(Error::failpoint(
             text
         )));
+        quoin_raft::storage::check_anchors(&path).map_err(Error::io("open", &path))?;
         if !self.config.verifies_files {
             let cold = self.cold_store(self.opener.open(&path)?, path.clone(), current.generation);
             if recovery::read_meta(&cold)?.0.has_inventory {
@@ -221,6 +222,7 @@ impl Shared {
         failpoint!("backend-engine-before-create", |text| Err(
             Error::failpoint(text)
         ));
+        quoin_raft::storage::check_anchors(&path).map_err(Error::io("create", &path))?;
         let created = self.opener.create(&path).inspect_err(|_| {
             // Half of an engine is of no use, and the next attempt has another path.
             let _ = self.opener.remove(&path);

@@ -23,6 +23,7 @@ const FILES_COUNT_MAX: usize = 16;
 /// # Errors
 /// A name could not be removed.
 pub(super) fn remove_gradually(directory: &Path) -> io::Result<()> {
+    quoin_raft::storage::check_anchors(directory)?;
     let mut files = Vec::new();
     // A file that cannot be opened is freed at once, which is only slower.
     let _ = open_large(directory, &mut files);
