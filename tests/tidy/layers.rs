@@ -23,6 +23,7 @@ const LAYERS: [(&str, &[&str]); 3] = [
             "agreement alarm auth cluster lease moving top watch",
             "proposal",
             "apply",
+            "replica",
         ],
     ),
     (

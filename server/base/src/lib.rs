@@ -2,6 +2,7 @@
 //! ([`telemetry`]), and small types without domain knowledge that two or more layers use.
 
 pub mod atomic_file;
+pub mod backoff;
 pub mod blocking;
 pub mod budget;
 pub mod config;

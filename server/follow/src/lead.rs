@@ -2,9 +2,10 @@
 
 use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
+use quoin_base::backoff::Backoff;
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::{MovePhase, SourceKind};
-use quoin_state::moving::MoveStep;
+use quoin_state::{moving::MoveStep, replica::Phases};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -28,23 +29,18 @@ enum Duty {
 
 /// Runs until dropped. `work` shows the verbs the current session.
 pub(crate) async fn run(local: &Arc<Local>, work: &watch::Sender<Work>) {
-    let mut leader = local.leader.clone();
-    while let Ok(term) = leader
-        .wait_for(|view| view.leader == Some(local.member_id))
-        .await
-        .map(|view| view.term)
-    {
-        tokio::select! {
-            biased;
-            () = local.deposed_from(term) => {}
-            _ = Box::pin(lead(local, term, work)) => {}
-        }
+    let terms = local.terms(Phases::All);
+    let sessions = terms.under_each_leader(|leader, term| async move {
         work.send_replace(Work::None);
-    }
+        if leader == Some(local.member_id) {
+            Box::pin(lead(local, term, work)).await;
+        }
+    });
+    sessions.await;
 }
 
 async fn lead(local: &Arc<Local>, term: u64, work: &watch::Sender<Work>) -> Infallible {
-    let (mut pause, mut needs_snapshot) = (Duration::ZERO, false);
+    let (mut backoff, mut needs_snapshot) = (Backoff::new(RETRY_PAUSE, TICK), false);
     local
         .figures
         .send_modify(|figures| figures.activity.clear());
@@ -62,11 +58,11 @@ async fn lead(local: &Arc<Local>, term: u64, work: &watch::Sender<Work>) -> Infa
         let Err(error) = ended else { continue };
         // A message over the limit is refused as OutOfRange, like a compacted revision.
         needs_snapshot |= error.is_compacted() || error.code() == Some(tonic::Code::OutOfRange);
-        pause = match began.elapsed() > TICK {
-            true => Duration::ZERO,
-            false => (pause * 2).clamp(RETRY_PAUSE, TICK),
-        };
-        let _ = timeout(pause, duty_ends(local, duty(local))).await;
+        if began.elapsed() > TICK {
+            backoff.reset();
+            continue;
+        }
+        let _ = timeout(backoff.next_pause(), duty_ends(local, duty(local))).await;
     }
 }
 

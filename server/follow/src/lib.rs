@@ -25,7 +25,6 @@ mod status;
 
 pub use error::{Error, Refusal};
 pub use forward::Forwarder;
-pub use member::Member;
 pub use mover::{Mover, PEER_CALL};
 pub use source::{
     CLIENT_VERSION, Call, Dial, MESSAGE_BYTES_MAX, Opaque, Replies, Source, Wire, WireError,

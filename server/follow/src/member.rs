@@ -1,13 +1,11 @@
-//! The parts of a running member that a move uses, and the figures that its leader publishes.
+//! A member with its source, and the figures that its leader publishes.
 
 use std::{ops::Deref, time::Duration};
 
-use quoin_base::{budget::Client, error_chain::error_chain, task_set::TaskSet};
-use quoin_proto::quoinapipb::MovePhase;
-use quoin_raft::Node;
+use quoin_base::{budget::Client, error_chain::error_chain};
 use quoin_state::moving::{MoveCommand, MoveMark, MoveStep};
-use quoin_state::proposal::{Applied, Envelope, LeaderView, ProposalError, Proposer, ReadGate};
-use quoin_state::{apply::State, cluster::Feature};
+use quoin_state::proposal::{Envelope, ProposalError};
+use quoin_state::{cluster::Feature, replica::Replica};
 use tokio::{sync::watch, time::Instant};
 
 use crate::error::{Error, Result};
@@ -16,26 +14,10 @@ use crate::source::{Link, Source};
 /// The interval of the leader's polls.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
 
-/// The member that a [`crate::Mover`] runs in.
-#[derive(Debug)]
-#[expect(missing_docs, reason = "the types describe the fields")]
-pub struct Member {
-    pub cluster_id: u64,
-    pub member_id: u64,
-    pub state: State,
-    pub applied: Applied,
-    pub node: Node,
-    pub proposer: Proposer,
-    pub gate: ReadGate,
-    pub leader: watch::Receiver<LeaderView>,
-    pub quota_bytes: Option<u64>,
-    pub tasks: TaskSet,
-}
-
 /// A member with its source.
 #[derive(Debug)]
 pub(crate) struct Local {
-    member: Member,
+    replica: Replica,
     pub(crate) link: Option<Link>,
     /// Written by the leader's sessions. Other members copy the leader's each second.
     pub(crate) figures: watch::Sender<Figures>,
@@ -59,18 +41,19 @@ pub(crate) struct Figures {
 pub(crate) struct Activity<'a>(&'a Local);
 
 impl Deref for Local {
-    type Target = Member;
+    type Target = Replica;
 
-    fn deref(&self) -> &Member {
-        &self.member
+    fn deref(&self) -> &Replica {
+        &self.replica
     }
 }
 
 impl Local {
-    pub(crate) fn new(member: Member, source: Option<Source>) -> Self {
-        let link = source.map(|it| Link::new(it, member.cluster_id, member.state.moving.clone()));
+    pub(crate) fn new(replica: Replica, source: Option<Source>) -> Self {
+        assert_eq!(replica.has_source, source.is_some());
+        let link = source.map(|it| Link::new(it, replica.cluster_id, replica.moving.clone()));
         Self {
-            member,
+            replica,
             link,
             figures: watch::Sender::default(),
             unconfigured: None.into(),
@@ -88,30 +71,6 @@ impl Local {
 
     pub(crate) fn revision(&self) -> i64 {
         self.state.store.revision()
-    }
-
-    /// The mark's phase, except that an empty cluster with a source seeds from its start.
-    pub(crate) fn phase(&self) -> MovePhase {
-        // In this order, because a seed sets the phase before it adds keys.
-        let awaits_seed = self.link.is_some() && self.state.is_empty();
-        match self.mark().phase() {
-            MovePhase::None if awaits_seed => MovePhase::Seeding,
-            phase => phase,
-        }
-    }
-
-    /// The term in which this member leads.
-    pub(crate) fn term(&self) -> Option<u64> {
-        let view = *self.leader.borrow();
-        (view.leader == Some(self.member_id)).then_some(view.term)
-    }
-
-    pub(crate) async fn deposed_from(&self, term: u64) {
-        let _ = self
-            .leader
-            .clone()
-            .wait_for(|view| (view.leader, view.term) != (Some(self.member_id), term))
-            .await;
     }
 
     pub(crate) async fn reached(&self, revision: i64) {
@@ -135,11 +94,7 @@ impl Local {
     }
 
     pub(crate) fn check_releases(&self) -> Result<()> {
-        let outdated = self
-            .state
-            .cluster
-            .first_without(self.node.membership(), Feature::Move);
-        outdated.map_or(Ok(()), |id| Err(Error::Outdated(id)))
+        self.require(Feature::Move).map_err(Error::Outdated)
     }
 
     /// Commits a step that depends on no session.

@@ -10,11 +10,12 @@ use quoin_proto::quoinapipb::{
     AnnounceRequest, AnnounceResponse, FeedResponse, MovePhase, MoveRequest, MoveResponse,
     MoveStatusResponse,
 };
+use quoin_state::replica::Replica;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Refusal, within};
-use crate::member::{Figures, Local, Member, TICK};
+use crate::member::{Figures, Local, TICK};
 use crate::verbs::{Jobs, Work};
 use crate::{feed, forward::Forwarder, lead, source::Source, status};
 
@@ -75,8 +76,8 @@ struct Answer {
 
 impl Mover {
     /// `source` is `None` without `--follow`.
-    pub fn new(member: Member, source: Option<Source>) -> Self {
-        let local = Arc::new(Local::new(member, source));
+    pub fn new(replica: Replica, source: Option<Source>) -> Self {
+        let local = Arc::new(Local::new(replica, source));
         let shared = Shared {
             forwarder: Forwarder::new(Arc::clone(&local)),
             work: watch::Sender::default(),
@@ -110,13 +111,7 @@ impl Mover {
     /// The phase, unless the cluster takes writes. Takes no lock then.
     #[inline]
     pub fn closed_phase(&self) -> Option<MovePhase> {
-        let local = &*self.local;
-        if (local.link.is_none() || local.state.store.revision() > 1)
-            && local.state.moving.takes_writes()
-        {
-            return None;
-        }
-        Some(local.phase()).filter(|phase| !matches!(phase, MovePhase::None | MovePhase::Open))
+        self.local.closed_phase()
     }
 
     /// Whether this cluster serves etcd's clients, and is so far behind that they should leave.

@@ -9,8 +9,7 @@ use quoin_state::cluster::unix_milliseconds;
 use quoin_store::mvcc::Store;
 
 use super::{StartError, encryption::Encryption, witness::texts};
-use crate::duties::archive::{Archive, ArchiveTarget, Figures, Member};
-use crate::service::Context;
+use crate::duties::archive::{Archive, ArchiveTarget, Figures};
 
 /// The journal's share of `--memory-limit`, and its cap: some 250,000 changes of leases.
 const JOURNAL_DIVISOR: u64 = 64;
@@ -127,23 +126,6 @@ pub(super) fn prepare(
         config.force_new_cluster,
         texts(&config.advertise_peer_urls),
     )))
-}
-
-pub(super) fn member(context: &Context) -> Member {
-    Member {
-        cluster_id: context.header.cluster_id,
-        member_id: context.header.member_id,
-        store: context.store.clone(),
-        backend: context.backend.clone(),
-        cluster: context.cluster.clone(),
-        moving: context.moving.clone(),
-        quarantine: context.quarantine.clone(),
-        compaction: context.compaction.clone(),
-        node: context.node.clone(),
-        proposer: context.proposer.clone(),
-        gate: context.gate.clone(),
-        leader: context.leader.clone(),
-    }
 }
 
 pub(super) fn export_metrics(metrics: &Metrics, archive: &Arc<Archive>) {

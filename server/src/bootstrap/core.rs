@@ -17,18 +17,17 @@ use quoin_base::{
     telemetry::metrics::Metrics,
 };
 use quoin_follow::{Mover, Source};
-use quoin_proto::quoinapipb::MovePhase;
 use quoin_raft::{Node, ProposeError, ReadIndexError, transport::Transport};
 use quoin_state::{
     apply::{Applier, Pace, Parts, PinLimit, run_compactions},
     cluster::Rules,
     proposal::{LeaderView, Limits, Proposer, ReadError, ReadGate, Refusal, Registry},
+    replica::Replica,
     watch::Hub,
 };
 use tokio::sync::{Semaphore, watch};
 
 use super::archive;
-use super::follow;
 use super::{agreement, identity::Identity, leadership, stores::Stores};
 use crate::duties::archive::{Archive, ArchiveTarget};
 use crate::{
@@ -42,6 +41,7 @@ use crate::{
 /// A running member without sockets.
 pub(super) struct Core {
     pub(super) context: Context,
+    pub(super) replica: Replica,
     pub(super) tasks: TaskSet,
     pub(super) hub: Hub,
     pub(super) registry: Registry,
@@ -145,7 +145,25 @@ impl Plan {
             "leadership",
             leadership::follow(node.watch_leader(), stores.quarantine.clone(), leader_view),
         );
-        let context = self.context(config, stores, node, leader, &tasks, source);
+        let (proposer, gate) = self.ways_to_the_log(config, stores, node, &leader, &tasks);
+        let mut replica = Replica {
+            cluster_id: self.parts.cluster_id,
+            member_id: self.parts.member_id,
+            state: stores.state.clone(),
+            applied: self.parts.applied.clone(),
+            quarantine: stores.quarantine.clone(),
+            compaction: self.parts.compaction.clone(),
+            node: node.clone(),
+            proposer,
+            gate,
+            leader,
+            quota_bytes: self.parts.quota_bytes,
+            has_source: source.is_some(),
+            tasks: tasks.clone(),
+        };
+        let context = self.context(config, &replica, source);
+        // Only a move, which has its spool, proposes outside the budget.
+        replica.proposer = context.proposer.clone();
         self.peer_calls.leader.open(
             context.gate.clone(),
             node.watch_leader(),
@@ -168,13 +186,12 @@ impl Plan {
             cluster_id: self.parts.cluster_id,
             token: config.initial_cluster_token.as_str().into(),
         });
-        let failure = spawn_duties(config, &context, &tasks);
+        let failure = spawn_compactions(config, &context, &tasks);
+        duties::spawn(&replica, config, &context.metrics);
+        tasks.spawn_until_stopped("agreement", agreement::duty(config, &context).run());
         self.peer_calls.mover.get_or_init(|| context.mover.clone());
         tasks.spawn_until_stopped("move", context.mover.clone().run());
-        let mut archived = archive::member(&context);
-        archived.leader =
-            follow::leader_unless(&context, &tasks, |phase| phase == MovePhase::Seeding);
-        let archiving = duties::archive::run(archived, self.archive.clone());
+        let archiving = duties::archive::run(replica.clone(), self.archive.clone());
         tasks.spawn_until_stopped("archive", archiving);
         let hub = self.parts.hub.clone();
         tasks.spawn_until_stopped("watch hub", async move { hub.run().await });
@@ -186,6 +203,7 @@ impl Plan {
             archive: self.archive,
             initial_check: agreement::initial_check(config, &context, self.has_run),
             context,
+            replica,
             tasks,
             hub: self.parts.hub,
             registry: self.parts.registry,
@@ -235,28 +253,7 @@ impl Plan {
         (proposer, gate)
     }
 
-    fn context(
-        &self,
-        config: &ServerConfig,
-        stores: &Stores,
-        node: &Node,
-        leader: watch::Receiver<LeaderView>,
-        tasks: &TaskSet,
-        source: Option<Source>,
-    ) -> Context {
-        let (proposer, gate) = self.ways_to_the_log(config, stores, node, &leader, tasks);
-        let member = quoin_follow::Member {
-            cluster_id: self.parts.cluster_id,
-            member_id: self.parts.member_id,
-            state: stores.state.clone(),
-            applied: self.parts.applied.clone(),
-            node: node.clone(),
-            proposer: proposer.clone(),
-            gate: gate.clone(),
-            leader: leader.clone(),
-            quota_bytes: self.parts.quota_bytes,
-            tasks: tasks.clone(),
-        };
+    fn context(&self, config: &ServerConfig, replica: &Replica, source: Option<Source>) -> Context {
         Context {
             header: HeaderSource {
                 cluster_id: self.parts.cluster_id,
@@ -270,20 +267,20 @@ impl Plan {
                 timeout: config.request_timeout(),
             },
             meter: Meter::new(&config.memory, self.budgets.clone()),
-            store: stores.store.clone(),
-            backend: stores.backend.clone(),
-            lessor: stores.lessor.clone(),
-            cluster: stores.cluster.clone(),
-            alarms: stores.alarms.clone(),
-            auth: stores.auth.clone(),
-            moving: stores.moving.clone(),
-            mover: Mover::new(member, source),
-            agreement: stores.agreement.clone(),
-            quarantine: stores.quarantine.clone(),
-            proposer: proposer.with_budget(self.budgets.proposals.clone()),
-            gate,
-            node: node.clone(),
-            leader,
+            store: replica.store.clone(),
+            backend: replica.backend.clone(),
+            lessor: replica.lessor.clone(),
+            cluster: replica.cluster.clone(),
+            alarms: replica.alarms.clone(),
+            auth: replica.auth.clone(),
+            moving: replica.moving.clone(),
+            mover: Mover::new(replica.clone(), source),
+            agreement: replica.agreement.clone(),
+            quarantine: replica.quarantine.clone(),
+            proposer: (replica.proposer.clone()).with_budget(self.budgets.proposals.clone()),
+            gate: replica.gate.clone(),
+            node: replica.node.clone(),
+            leader: replica.leader.clone(),
             compaction: self.parts.compaction.clone(),
             closing: self.parts.hub.closed(),
             lease_ids: Arc::new(LeaseIds::new(self.parts.member_id, SystemTime::now())),
@@ -361,28 +358,12 @@ fn read_index_fn(
     })
 }
 
-/// The parts of `context` that publish its member.
-pub(super) fn publisher(context: &Context) -> duties::Publisher {
-    duties::Publisher {
-        node: context.node.clone(),
-        backend: context.backend.clone(),
-        cluster: context.cluster.clone(),
-        proposer: context.proposer.clone(),
-        gate: context.gate.clone(),
-        timeout: context.limits.timeout,
-    }
-}
-
-/// Starts what the member does by itself; the channel tells of a failure
-/// that must stop the process.
-fn spawn_duties(
+/// The channel tells of a failure that must stop the process.
+fn spawn_compactions(
     config: &ServerConfig,
     context: &Context,
     tasks: &TaskSet,
 ) -> watch::Sender<Option<String>> {
-    let member_id = context.header.member_id;
-    let (proposer, leader) = (context.proposer.clone(), context.leader.clone());
-    let writable = follow::leader_unless(context, tasks, |_| true);
     let failure = watch::Sender::new(None);
     let failed = failure.clone();
     let pace = Pace {
@@ -411,52 +392,5 @@ fn spawn_duties(
             }
         }
     });
-    tasks.spawn_until_stopped(
-        "lease expiry",
-        duties::run_lease_expiry(
-            member_id,
-            context.lessor.clone(),
-            proposer.clone(),
-            context.gate.clone(),
-            writable.clone(),
-            config.election_timeout,
-            Arc::clone(&context.metrics),
-        ),
-    );
-    tasks.spawn_until_stopped(
-        "auth warning",
-        duties::warn_of_suspended_auth(context.auth.clone()),
-    );
-    tasks.spawn_until_stopped(
-        "lagging leader",
-        duties::hand_over_when_lagging(
-            context.node.clone(),
-            context.backend.clone(),
-            config.election_timeout,
-        ),
-    );
-    tasks.spawn_until_stopped("agreement", agreement::duty(config, context).run());
-    tasks.spawn_until_stopped(
-        "auto compaction",
-        duties::run_auto_compaction(
-            member_id,
-            config.auto_compaction,
-            context.store.clone(),
-            context.cluster.clone(),
-            proposer.clone(),
-            context.gate.clone(),
-            writable,
-        ),
-    );
-    let (store, cluster) = (context.store.clone(), context.cluster.clone());
-    let (writer, gate) = (proposer.clone(), context.gate.clone());
-    let seeded = follow::leader_unless(context, tasks, |phase| phase == MovePhase::Seeding);
-    let marks = duties::mark_time(member_id, store, cluster, writer, gate, seeded);
-    tasks.spawn_until_stopped("time marks", marks);
-    tasks.spawn_until_stopped("finalization", publisher(context).await_finalization());
-    tasks.spawn_until_stopped(
-        "cluster version",
-        duties::decide_version(member_id, proposer, context.cluster.clone(), leader),
-    );
     failure
 }

@@ -1,17 +1,14 @@
-//! Connects a live move to a member: its source, its metrics, and the tasks that it suspends.
+//! Connects a live move to a member: its source and its metrics.
 
 use std::sync::Arc;
 
 use quoin_base::config::ServerConfig;
-use quoin_base::task_set::TaskSet;
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
 use quoin_follow::{Mover, Source};
-use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse};
-use quoin_state::proposal::LeaderView;
-use tokio::sync::watch;
+use quoin_proto::quoinapipb::MoveStatusResponse;
 
 use super::start_error::StartError;
-use crate::{peer::SourceDialer, service::Context};
+use crate::peer::SourceDialer;
 
 /// The folder for downloads, in the member's directory.
 const SCRATCH: &str = "follow";
@@ -83,37 +80,6 @@ pub(super) fn source(config: &ServerConfig) -> Result<Option<Source>, StartError
 /// Removes a download that a crash has left, if any. The caller has locked the data directory.
 pub(super) fn remove_download(config: &ServerConfig) {
     let _ = std::fs::remove_dir_all(config.member_directory().join(SCRATCH));
-}
-
-/// The leadership as a task sees it that must pause in some phases: there is no leader then.
-pub(super) fn leader_unless(
-    context: &Context,
-    tasks: &TaskSet,
-    pauses: fn(MovePhase) -> bool,
-) -> watch::Receiver<LeaderView> {
-    let (mut leader, mover, moving) = (
-        context.leader.clone(),
-        context.mover.clone(),
-        context.moving.clone(),
-    );
-    let is_paused = move || mover.closed_phase().is_some_and(pauses);
-    let (sender, view) = watch::channel(LeaderView::default());
-    let applied = context.header.applied.clone();
-    tasks.spawn_until_stopped("phase of the move", async move {
-        loop {
-            let (mut now, was_paused) = (*leader.borrow_and_update(), is_paused());
-            now.leader = now.leader.filter(|_| !was_paused);
-            sender.send_if_modified(|view| std::mem::replace(view, now) != now);
-            tokio::select! {
-                biased;
-                changed = leader.changed() => if changed.is_err() { return; },
-                () = moving.wait_for(|_| is_paused() != was_paused) => {}
-                // A member that replays its log can find that its cluster is not empty after all.
-                () = applied.wait_until(|| !is_paused()), if was_paused => {}
-            }
-        }
-    });
-    view
 }
 
 pub(super) fn export_metrics(metrics: &Metrics, mover: &Mover) {

@@ -23,11 +23,11 @@ use quoin_proto::quoinpb::MemberAttributes;
 use quoin_raft::storage::{Anchor, create_directory};
 use quoin_raft::transport::Transport;
 use quoin_raft::{Leadership, LogStore, Node, Placement};
-use quoin_state::watch::Hub;
+use quoin_state::{replica::Replica, watch::Hub};
 use tokio::{sync::watch, time::timeout};
 
 use super::{
-    core::{Core, Plan, publisher},
+    core::{Core, Plan},
     encryption::Encryption,
     file_check, forced,
     halt::Halt,
@@ -44,7 +44,7 @@ use super::{
 use crate::duties::archive::Archive;
 use crate::{
     console::Console,
-    duties::{self, InitialCheck},
+    duties::{self, InitialCheck, Publisher},
     gateway::Gateway,
     listener::{self, Bound, BoundListeners, Options, Serving},
     ops::{self, Endpoints, HttpHandler},
@@ -60,6 +60,7 @@ const OBSERVERS_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Server {
     node: Node,
     context: Context,
+    replica: Replica,
     serving: Serving,
     tasks: TaskSet,
     attributes: MemberAttributes,
@@ -335,6 +336,7 @@ fn assemble(
 ) -> Server {
     let Core {
         context,
+        replica,
         tasks,
         hub,
         registry,
@@ -375,6 +377,7 @@ fn assemble(
         node: context.node.clone(),
         router,
         context,
+        replica,
         serving,
         tasks,
         attributes: witness::attributes(config, identity.member_id),
@@ -457,7 +460,7 @@ impl Server {
 
     async fn publish_and_serve(&mut self) -> Result<(), StartError> {
         let (context, attributes) = (&self.context, self.attributes.clone());
-        publisher(context).publish_member(attributes).await;
+        Publisher(self.replica.clone()).publish_member(attributes).await;
         catch_up(context).await;
         voters::wait_for_vote(context).await;
         if let Some((config, examined)) = self.cleanup.take() {
@@ -542,7 +545,7 @@ impl Server {
         }
         if !patience.is_zero() {
             if let Some(archive) = &self.archive {
-                duties::archive::flush(&super::archive::member(&self.context), archive, patience)
+                duties::archive::flush(self.replica.clone(), archive, patience)
                     .await;
             }
             self.hand_over(patience).await;

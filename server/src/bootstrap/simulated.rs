@@ -23,7 +23,7 @@ use quoin_store::{
 };
 
 use super::{
-    core::{Core, Plan, publisher},
+    core::{Core, Plan},
     forced,
     identity::Identity,
     start_error::StartError,
@@ -217,7 +217,7 @@ impl SimulatedMember {
         let peers = Arc::downgrade(&transport);
         let node = Node::start_on(raft, log, machine, transport, handler).await?;
         let core = plan.assemble(&config, &stores, &node, peers, source);
-        let publisher = publisher(&core.context);
+        let publisher = crate::duties::Publisher(core.replica.clone());
         core.tasks.spawn_until_stopped("publish", async move {
             publisher.publish_member(attributes).await;
         });

@@ -13,16 +13,17 @@
 
 use std::{collections::VecDeque, time::Duration};
 
+use parking_lot::Mutex;
 use quoin_base::config::AutoCompaction;
 use quoin_proto::{etcdserverpb::CompactionRequest, quoinpb::command::Request};
 use quoin_state::{
-    cluster::{Cluster, unix_milliseconds},
-    proposal::{ApplyError, LeaderView, ProposalError, Proposer, ReadError, ReadGate},
+    cluster::unix_milliseconds,
+    proposal::{ApplyError, ProposalError, ReadError, ReadGate},
+    replica::{Phases, Replica},
 };
-use quoin_store::mvcc::Store;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep, timeout},
 };
 
 /// How often mode `revision` looks.
@@ -42,65 +43,67 @@ const MARK_STEP_DIVISOR: u32 = 4;
 
 /// Compacts as configured while this member leads. Runs until dropped;
 /// returns at once where automatic compaction is off.
-pub(crate) async fn run(
-    member_id: u64,
-    mode: AutoCompaction,
-    store: Store,
-    cluster: Cluster,
-    proposer: Proposer,
-    gate: ReadGate,
-    mut leader: watch::Receiver<LeaderView>,
-) {
+pub(super) async fn run(replica: Replica, mode: AutoCompaction) {
     let Some(mut plan) = Plan::new(mode) else {
         return;
     };
     // The marks may still be in the log, or in a snapshot that is on its way.
-    if catch_up(&gate).await.is_err() {
+    if catch_up(&replica.gate).await.is_err() {
         return;
     }
     if let AutoCompaction::Periodic(retention) = mode {
-        let timeline = cluster.timeline();
+        let timeline = replica.cluster.timeline();
         plan.inherit(&timeline.ages(unix_milliseconds(), retention / MARK_STEP_DIVISOR));
     }
-    let began = Instant::now();
-    let leads = |view: &LeaderView| view.leader == Some(member_id);
-    let (mut sampled, mut sampled_at, mut has_taken_over) = (store.revision(), began, false);
-    plan.sample(Duration::ZERO, sampled);
-    loop {
-        let takeover = async {
-            if has_taken_over {
-                let _ = leader.wait_for(|view| !leads(view)).await;
-                has_taken_over = false;
-            }
-            let _ = leader.wait_for(leads).await;
-            sleep(TAKEOVER_DELAY).await;
-            has_taken_over = true;
-        };
-        if timeout_at(sampled_at + plan.interval(), takeover)
-            .await
-            .is_err()
-        {
-            (sampled, sampled_at) = (store.revision(), Instant::now());
-            plan.sample(began.elapsed(), sampled);
+    let (began, interval, plan) = (Instant::now(), plan.interval(), Mutex::new(plan));
+    let sampled = watch::Sender::new(replica.store.revision());
+    plan.lock().sample(Duration::ZERO, *sampled.borrow());
+    let sampling = async {
+        loop {
+            sleep(interval).await;
+            let revision = replica.store.revision();
+            plan.lock().sample(began.elapsed(), revision);
+            sampled.send_replace(revision);
         }
-        if !leads(&leader.borrow()) {
-            continue;
-        }
-        let target = plan.target(began.elapsed(), sampled);
-        let Some(revision) = target.filter(|revision| *revision > store.compact_revision()) else {
-            continue;
-        };
-        tracing::info!(revision, "starting auto compaction");
-        let request = CompactionRequest {
-            revision,
-            physical: false,
-        };
-        match proposer.propose(Request::Compaction(request)).await {
-            Ok(_) | Err(ProposalError::Apply(ApplyError::Compacted)) => {
-                plan.compacted(began.elapsed(), revision);
-                tracing::info!(revision, "completed auto compaction");
+    };
+    let lead = |_term| async {
+        let mut samples = sampled.subscribe();
+        let _ = timeout(TAKEOVER_DELAY, samples.changed()).await;
+        loop {
+            let revision = *samples.borrow_and_update();
+            let target = plan.lock().target(began.elapsed(), revision);
+            if let Some(target) = target.filter(|it| *it > replica.store.compact_revision())
+                && compact(&replica, target).await
+            {
+                plan.lock().compacted(began.elapsed(), target);
             }
-            Err(error) => tracing::warn!(revision, %error, "failed auto compaction"),
+            // The sender outlives this task.
+            let _ = samples.changed().await;
+        }
+    };
+    let terms = replica.terms(Phases::Writable);
+    tokio::select! {
+        biased;
+        () = sampling => {}
+        () = terms.while_leading(lead) => {}
+    }
+}
+
+/// Returns whether `revision` is compacted.
+async fn compact(replica: &Replica, revision: i64) -> bool {
+    tracing::info!(revision, "starting auto compaction");
+    let request = CompactionRequest {
+        revision,
+        physical: false,
+    };
+    match replica.proposer.propose(Request::Compaction(request)).await {
+        Ok(_) | Err(ProposalError::Apply(ApplyError::Compacted)) => {
+            tracing::info!(revision, "completed auto compaction");
+            true
+        }
+        Err(error) => {
+            tracing::warn!(revision, %error, "failed auto compaction");
+            false
         }
     }
 }

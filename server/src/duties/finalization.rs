@@ -24,7 +24,7 @@ impl Publisher {
         // In this order, because an upgraded member marks the cluster before it announces itself.
         while !self.is_finalized() && self.have_all_announced() && self.is_new() {
             let command = Envelope::finalize_new_cluster();
-            if let Err(error) = self.proposer.submit(Client::INTERNAL, command).await {
+            if let Err(error) = self.0.proposer.submit(Client::INTERNAL, command).await {
                 tracing::warn!(%error, "failed to finalize the formats of the new cluster");
                 sleep(RETRY_PAUSE).await;
             }
@@ -40,7 +40,7 @@ impl Publisher {
                 return;
             }
             let is_due = self.have_all_announced() || !self.is_new();
-            if is_due && self.gate.pass().await.is_ok() {
+            if is_due && self.0.gate.pass().await.is_ok() {
                 if !self.is_new() {
                     break;
                 }
@@ -58,13 +58,16 @@ impl Publisher {
     }
 
     fn have_all_announced(&self) -> bool {
-        let members = self.node.membership();
-        let has_announced = |id| self.cluster.has_announced(id, Feature::Epochs);
+        let members = self.0.node.membership();
+        let has_announced = |id| self.0.cluster.has_announced(id, Feature::Epochs);
         !members.is_empty() && members.iter().all(|member| has_announced(member.id))
     }
 
     fn is_new(&self) -> bool {
-        self.backend.read().began_empty_or_imported()
-            && !self.cluster.has_had_older_member(&self.node.membership())
+        self.0.backend.read().began_empty_or_imported()
+            && !self
+                .0
+                .cluster
+                .has_had_older_member(&self.0.node.membership())
     }
 }

@@ -6,17 +6,18 @@
 
 use std::time::Duration;
 
-use quoin_raft::Node;
-use quoin_store::backend::Backend;
+use quoin_base::backoff::Backoff;
+use quoin_state::replica::Replica;
 
 /// Election timeouts between two hand-overs at most. The pause doubles up to this, in case the
 /// other members lag too.
 const PAUSE_TIMEOUTS_MAX: u32 = 64;
 
-/// Runs until the node is gone.
-pub(crate) async fn run(node: Node, backend: Backend, election_timeout: Duration) {
+/// Runs until the node is gone. It is no task of one term: it ends the term, and then pauses.
+pub(super) async fn run(replica: Replica, election_timeout: Duration) {
+    let (node, backend) = (&replica.node, &replica.backend);
     let mut leadership = node.watch_leader();
-    let mut pause_timeouts = 1;
+    let mut backoff = Backoff::new(election_timeout, election_timeout * PAUSE_TIMEOUTS_MAX);
     while leadership.wait_for(|now| now.is_leader).await.is_ok() {
         let elected = node.status();
         loop {
@@ -27,7 +28,7 @@ pub(crate) async fn run(node: Node, backend: Backend, election_timeout: Duration
             }
             let backlog = elected.last_log_index.saturating_sub(now.applied_index);
             if backlog == 0 {
-                pause_timeouts = 1;
+                backoff.reset();
                 let _ = leadership.wait_for(|now| !now.is_leader).await;
                 break;
             }
@@ -38,8 +39,7 @@ pub(crate) async fn run(node: Node, backend: Backend, election_timeout: Duration
                     }
                     Err(error) => tracing::warn!(backlog, %error, "leading with a slow backend"),
                 }
-                tokio::time::sleep(election_timeout * pause_timeouts).await;
-                pause_timeouts = PAUSE_TIMEOUTS_MAX.min(2 * pause_timeouts);
+                tokio::time::sleep(backoff.next_pause()).await;
             }
         }
     }

@@ -18,6 +18,7 @@ use quoin_proto::{
 use quoin_state::{
     lease::Lessor,
     proposal::{ApplyError, LeaderView, ProposalError, Proposer, ReadGate},
+    replica::{Phases, Replica, Terms},
 };
 use tokio::sync::{Notify, watch};
 
@@ -39,27 +40,17 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A new leader gives every lease `election_timeout` plus what it has left by the log, since it
 /// cannot know what else was renewed with its predecessor. So does one that leads again, whether
 /// or not it noticed the leader between.
-pub(crate) async fn run(
-    member_id: u64,
-    lessor: Lessor,
-    proposer: Proposer,
-    gate: ReadGate,
-    leader: watch::Receiver<LeaderView>,
-    election_timeout: Duration,
-    metrics: Arc<Metrics>,
-) {
+pub(super) async fn run(replica: Replica, election_timeout: Duration, metrics: Arc<Metrics>) {
     let duty = Duty {
-        lessor,
-        proposer,
-        gate,
+        lessor: replica.lessor.clone(),
+        proposer: replica.proposer.clone(),
+        gate: replica.gate.clone(),
         metrics,
         checkpoints_due: Notify::new(),
     };
-    tokio::select! {
-        biased;
-        () = duty.follow(member_id, leader.clone(), election_timeout) => {}
-        () = duty.checkpoint(leader) => {}
-    }
+    let terms = replica.terms(Phases::Writable);
+    duty.run(terms, replica.leader.clone(), election_timeout)
+        .await;
 }
 
 struct Duty {
@@ -72,30 +63,24 @@ struct Duty {
 }
 
 impl Duty {
-    async fn follow(&self, own: u64, mut views: watch::Receiver<LeaderView>, extend: Duration) {
-        loop {
-            let LeaderView { leader, term, .. } = *views.borrow_and_update();
-            let moved = views.wait_for(|view| (view.leader, view.term) != (leader, term));
+    async fn run(&self, terms: Terms, views: watch::Receiver<LeaderView>, extend: Duration) {
+        let own = terms.member_id;
+        // Dropped half way where leadership ends: what it proposed counts in its own term only.
+        let following = terms.under_each_leader(|leader, term| {
             self.lessor.demote();
             self.lessor.note_no_leader(Instant::now());
-            let work = async {
+            async move {
                 match leader {
                     Some(leader) if leader == own => self.lead(term, extend).await,
                     Some(_) => self.lessor.note_leader(Instant::now()),
                     None => {}
                 }
-                std::future::pending().await
-            };
-            let has_moved = tokio::select! {
-                biased;
-                moved = moved => moved.is_ok(),
-                // Dropped half way where leadership ends: what it proposed
-                // counts in its own term only.
-                () = work => true,
-            };
-            if !has_moved {
-                return;
             }
+        });
+        tokio::select! {
+            biased;
+            () = following => {}
+            () = self.checkpoint(views) => {}
         }
     }
 
@@ -287,15 +272,15 @@ mod tests {
                 })))
             },
         );
-        tokio::spawn(run(
-            OWN,
-            lessor.clone(),
-            proposer(lessor.clone(), leader_view.clone()),
-            ReadGate::new(read_index, applied),
-            leader_view,
-            extend,
-            Arc::new(Metrics::new(false).unwrap()),
-        ));
+        let duty = Duty {
+            lessor: lessor.clone(),
+            proposer: proposer(lessor.clone(), leader_view.clone()),
+            gate: ReadGate::new(read_index, applied),
+            metrics: Arc::new(Metrics::new(false).unwrap()),
+            checkpoints_due: Notify::new(),
+        };
+        let terms = Terms::new(OWN, leader_view.clone());
+        tokio::spawn(async move { duty.run(terms, leader_view, extend).await });
         leader
     }
 

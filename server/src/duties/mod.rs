@@ -18,12 +18,25 @@ mod lease_expiry;
 mod publish;
 mod time_marks;
 
+use std::sync::Arc;
+
+use quoin_base::{config::ServerConfig, telemetry::metrics::Metrics};
+use quoin_state::replica::Replica;
+
 pub(crate) use agreement::AgreementDuty;
-pub(crate) use auth_warning::run as warn_of_suspended_auth;
-pub(crate) use auto_compaction::run as run_auto_compaction;
 pub(crate) use hashing::HashChecks;
 pub(crate) use initial_check::InitialCheck;
-pub(crate) use lagging_leader::run as hand_over_when_lagging;
-pub(crate) use lease_expiry::run as run_lease_expiry;
-pub(crate) use publish::{Publisher, decide_version};
-pub(crate) use time_marks::run as mark_time;
+pub(crate) use publish::Publisher;
+
+/// Starts the duties that need nothing but the member and its settings.
+pub(crate) fn spawn(replica: &Replica, config: &ServerConfig, metrics: &Arc<Metrics>) {
+    let (tasks, own, timeout) = (&replica.tasks, || replica.clone(), config.election_timeout);
+    let (metrics, mode) = (Arc::clone(metrics), config.auto_compaction);
+    tasks.spawn_until_stopped("lease expiry", lease_expiry::run(own(), timeout, metrics));
+    tasks.spawn_until_stopped("auth warning", auth_warning::run(replica.auth.clone()));
+    tasks.spawn_until_stopped("lagging leader", lagging_leader::run(own(), timeout));
+    tasks.spawn_until_stopped("auto compaction", auto_compaction::run(own(), mode));
+    tasks.spawn_until_stopped("time marks", time_marks::run(own()));
+    tasks.spawn_until_stopped("finalization", Publisher(own()).await_finalization());
+    tasks.spawn_until_stopped("cluster version", publish::decide_version(own()));
+}

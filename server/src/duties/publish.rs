@@ -5,28 +5,16 @@ use std::time::Duration;
 
 use quoin_base::version;
 use quoin_proto::quoinpb::{ClusterVersion, MemberAttributes, command::Request};
-use quoin_raft::Node;
-use quoin_state::{
-    cluster::{Cluster, announcement, upgrade_mark},
-    proposal::{LeaderView, Proposer, ReadGate},
-};
-use quoin_store::backend::Backend;
-use tokio::{sync::watch, time::timeout};
+use quoin_state::cluster::{announcement, upgrade_mark};
+use quoin_state::replica::{Phases, Replica};
+use tokio::time::timeout;
 
 /// Pause after a proposal that failed.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The parts of a member that publish its attributes and finalize a new cluster.
+/// Publishes a member's attributes, and finalizes a new cluster.
 #[derive(Debug)]
-pub(crate) struct Publisher {
-    pub(crate) node: Node,
-    pub(crate) backend: Backend,
-    pub(crate) cluster: Cluster,
-    pub(crate) proposer: Proposer,
-    pub(crate) gate: ReadGate,
-    /// The time after which a wait for the leader is logged.
-    pub(crate) timeout: Duration,
-}
+pub(crate) struct Publisher(pub(crate) Replica);
 
 impl Publisher {
     /// Publishes the member's features and `attributes`, unless they are known already. The last
@@ -48,21 +36,21 @@ impl Publisher {
     }
 
     pub(super) fn is_finalized(&self) -> bool {
-        self.backend.read().is_finalized()
+        self.0.backend.read().is_finalized()
     }
 
     pub(super) async fn mark_if_upgraded(&self) {
-        if self.cluster.has_had_older_member(&self.node.membership()) {
+        if self.0.cluster.has_had_older_member(&self.0.node.membership()) {
             self.publish(&upgrade_mark()).await;
         }
     }
 
     async fn catch_up(&self) {
         loop {
-            let mut passed = std::pin::pin!(self.gate.pass());
+            let mut passed = std::pin::pin!(self.0.gate.pass());
             loop {
-                match timeout(self.timeout, &mut passed).await {
-                    Ok(Ok(())) if !self.node.membership().is_empty() => return,
+                match timeout(self.0.proposer.timeout(), &mut passed).await {
+                    Ok(Ok(())) if !self.0.node.membership().is_empty() => return,
                     Ok(_) => break,
                     Err(_elapsed) => tracing::warn!(
                         error = "no leader yet, or this member is still behind",
@@ -76,9 +64,9 @@ impl Publisher {
 
     /// Proposes `attributes` until they are applied here.
     async fn publish(&self, attributes: &MemberAttributes) {
-        while !self.cluster.has(attributes) {
+        while !self.0.cluster.has(attributes) {
             let request = Request::MemberAttributes(attributes.clone());
-            if let Err(error) = self.proposer.propose(request).await {
+            if let Err(error) = self.0.proposer.propose(request).await {
                 tracing::warn!(%error, "failed to publish local member to cluster through raft");
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
@@ -88,29 +76,17 @@ impl Publisher {
 
 /// Whenever this member leads a cluster without a feature level, decides it.
 /// Runs until dropped.
-pub(crate) async fn decide_version(
-    member_id: u64,
-    proposer: Proposer,
-    cluster: Cluster,
-    mut leader: watch::Receiver<LeaderView>,
-) {
-    loop {
-        let leads = leader.borrow_and_update().leader == Some(member_id);
-        if leads && cluster.version().is_none() {
-            let version = ClusterVersion {
-                version: version::CLUSTER.to_owned(),
+pub(super) async fn decide_version(replica: Replica) {
+    let decide = |_term| async {
+        while replica.cluster.version().is_none() {
+            let version = version::CLUSTER.to_owned();
+            let request = Request::ClusterVersion(ClusterVersion { version });
+            let Err(error) = replica.proposer.propose(request).await else {
+                return tracing::info!("cluster-version" = "3.7", "set initial cluster version");
             };
-            match proposer.propose(Request::ClusterVersion(version)).await {
-                Ok(_) => tracing::info!("cluster-version" = "3.7", "set initial cluster version"),
-                Err(error) => {
-                    tracing::warn!(%error, "failed to set cluster version");
-                    tokio::time::sleep(RETRY_PAUSE).await;
-                    continue;
-                }
-            }
+            tracing::warn!(%error, "failed to set cluster version");
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
-        if leader.changed().await.is_err() {
-            return;
-        }
-    }
+    };
+    replica.terms(Phases::All).while_leading(decide).await;
 }

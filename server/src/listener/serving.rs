@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quoin_base::backoff::Backoff;
 use quoin_base::{
     config::ServerConfig,
     connection::{ConnectionInfo, Connections},
@@ -240,7 +241,7 @@ enum Accepted {
 
 impl<G: GrpcService> Accept<G> {
     async fn run(self, acceptor: Acceptor) {
-        let mut pause = ACCEPT_PAUSE_MIN;
+        let mut backoff = Backoff::new(ACCEPT_PAUSE_MIN, ACCEPT_PAUSE_MAX);
         loop {
             let accepted = tokio::select! {
                 biased;
@@ -249,13 +250,12 @@ impl<G: GrpcService> Accept<G> {
             };
             match accepted {
                 Ok((stream, permit, slot)) => {
-                    pause = ACCEPT_PAUSE_MIN;
+                    backoff.reset();
                     self.spawn_connection(stream, permit, slot);
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(ACCEPT_PAUSE_MAX);
+                    tokio::time::sleep(backoff.next_pause()).await;
                 }
             }
         }

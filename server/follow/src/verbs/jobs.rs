@@ -5,6 +5,7 @@ use std::{collections::VecDeque, sync::Arc};
 use parking_lot::Mutex;
 use quoin_base::error_chain::error_chain;
 use quoin_proto::quoinapipb::{MovePhase, MoveRequest, MoveResponse, finding::Kind, move_request};
+use quoin_state::replica::Phases;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -73,11 +74,11 @@ impl Jobs {
                 let _ = running.outcome.wait_for(Option::is_some).await;
                 verb.note(Kind::Ok, "ended the verb that was under way");
             }
-            let local = Arc::clone(&verb.local);
+            let terms = verb.local.terms(Phases::All);
             let result = tokio::select! {
                 biased;
                 result = Box::pin(verb.run()) => result,
-                () = local.deposed_from(term) => Err(Error::Superseded),
+                () = terms.deposed_from(term) => Err(Error::Superseded),
                 () = aborted.cancelled() => Err(Error::Aborted),
             };
             if let Err(error) = result {

@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use quoin_base::backoff::Backoff;
 use quoin_base::config::{self, ClusterState, InitialMember, ServerConfig};
 use quoin_raft::transport::{Transport, enrolment};
 use quoin_raft::{Member, ask_roster};
@@ -122,7 +123,7 @@ impl Applicant {
     ) -> Enrolment {
         // A founder whose restore has failed decides again.
         self.promise.lock().has_decided = false;
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             let before = *self.promise.lock();
             match self.round(transport).await {
@@ -131,13 +132,12 @@ impl Applicant {
                 Err(reason) => report(reason),
             }
             let left = self.callers.lock().listening_left(Instant::now());
-            if !left.is_zero() && left <= pause {
+            if !left.is_zero() && left <= backoff.upcoming() {
                 // Members that started together can found the cluster then.
                 tokio::time::sleep(left).await;
-                pause = PAUSE_MIN;
+                backoff.reset();
             } else {
-                tokio::time::sleep(pause).await;
-                pause = PAUSE_MAX.min(pause * 2);
+                tokio::time::sleep(backoff.next_pause()).await;
             }
         }
     }

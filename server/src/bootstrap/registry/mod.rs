@@ -9,6 +9,7 @@ mod session;
 
 use std::time::Duration;
 
+use quoin_base::backoff::Backoff;
 use quoin_base::config::{
     ClusterState, InitialMember, RegistryConfig, ServerConfig, Url, member_id,
 };
@@ -51,7 +52,7 @@ pub(super) async fn join(
     }
     let dialer = Dialer::new(registry)?;
     let own = Registration::new(config, &registry.token);
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
     loop {
         for endpoint in &registry.endpoints {
             match attempt(&dialer, endpoint, &own).await {
@@ -71,8 +72,7 @@ pub(super) async fn join(
                 }
             }
         }
-        tokio::time::sleep(backoff).await;
-        backoff = (backoff * 2).min(BACKOFF_MAX);
+        tokio::time::sleep(backoff.next_pause()).await;
     }
 }
 

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use quoin_state::cluster::ArchiveStep;
+use quoin_state::{cluster::ArchiveStep, replica::Replica};
 use tokio::time::{sleep, timeout};
 
-use super::{member::Member, shared::Archive};
+use super::{archivist::Archivist, shared::Archive};
 
 /// A tick of the leader's monitor, and a round.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -16,7 +16,8 @@ const WAIT_MAX: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Waits for at most `limit`, and warns if changes are left.
-pub(crate) async fn flush(member: &Member, archive: &Archive, limit: Duration) {
+pub(crate) async fn flush(replica: Replica, archive: &Archive, limit: Duration) {
+    let member = Archivist(replica);
     let newest = Some(member.store.newest_change());
     let is_pending = || member.mark().archived < newest;
     let is_failing = archive.figures.lock().lag > archive.config.interval + WAIT_MAX;

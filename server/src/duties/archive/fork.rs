@@ -4,13 +4,13 @@ use std::sync::{Arc, atomic::Ordering};
 use std::{collections::BTreeMap, ops::ControlFlow};
 
 use quoin_archive::{Cause, Head, Kind, Object, Parent, Timeline};
-use quoin_state::cluster::ArchiveStep;
+use quoin_state::cluster::{ArchiveStep, Feature};
 use quoin_store::mvcc::Feed;
 use quoin_store::mvcc::change_set::Effect;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::ownership::{self, Beginning};
-use super::{chain::Survey, error::Error, member::ignores_epochs, worker::Worker};
+use super::{archivist::ignores_epochs, chain::Survey, error::Error, worker::Worker};
 
 /// Lists this cluster's timeline, after it has begun a new one if it must.
 pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error> {
@@ -54,7 +54,8 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
     if member.mark().timeline != mark.timeline {
         return Err(Error::Ended);
     }
-    member.check_releases()?;
+    // Only here: later an older member must not block the hold, so it meets a command and stops.
+    member.require(Feature::Archive).map_err(Error::Outdated)?;
     let id = Timeline::new_id(archive.now());
     let timeline = open(&id);
     let parent = match &beginning {

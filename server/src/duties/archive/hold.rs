@@ -10,7 +10,7 @@ use quoin_base::error_chain::error_chain;
 use quoin_state::{apply::HoldPressure, cluster::ArchiveStep};
 use tokio::time::{sleep, timeout};
 
-use super::{member::Member, shared::Archive};
+use super::{archivist::Archivist, shared::Archive};
 
 /// How long a member without the flag waits for a leader that has it.
 const UNCONFIGURED_WAIT: Duration = Duration::from_secs(30);
@@ -18,7 +18,7 @@ const UNCONFIGURED_WAIT: Duration = Duration::from_secs(30);
 const RELEASE_PAUSE: Duration = Duration::from_millis(500);
 
 /// Runs until dropped.
-pub(super) async fn run(member: &Member, archive: Option<&Archive>) {
+pub(super) async fn run(member: &Archivist, archive: Option<&Archive>) {
     let mut pressure = member.compaction.hold_pressure();
     loop {
         let current = *pressure.borrow_and_update();
@@ -44,7 +44,7 @@ pub(super) async fn run(member: &Member, archive: Option<&Archive>) {
     }
 }
 
-async fn release(member: &Member, reason: &str) {
+async fn release(member: &Archivist, reason: &str) {
     // A member that replays its log meets holds which the leader has moved long since.
     let waiting_for = member.store.finished_compact_revision();
     if member.gate.pass().await.is_ok()

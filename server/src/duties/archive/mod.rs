@@ -7,6 +7,7 @@
 //! read of records and call of the storage runs on a `worker` thread.
 
 mod ages;
+mod archivist;
 mod backlog;
 mod bases;
 mod chain;
@@ -17,7 +18,6 @@ mod figures;
 mod flush;
 mod fork;
 mod hold;
-mod member;
 mod monitor;
 mod notes;
 mod ownership;
@@ -30,7 +30,6 @@ mod worker;
 
 pub(crate) use figures::Figures;
 pub(crate) use flush::flush;
-pub(crate) use member::Member;
 pub(crate) use shared::Archive;
 pub use shared::{ArchiveKeys, ArchiveTarget};
 pub(crate) use task::run;

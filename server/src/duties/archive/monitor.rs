@@ -10,13 +10,13 @@ use quoin_store::mvcc::{Journal, change_set::Position};
 use tokio::time::Instant;
 
 use super::notes::{Checked, Standing};
-use super::{member::Member, shared::Archive};
+use super::{archivist::Archivist, shared::Archive};
 
 /// A lag of this much more than the interval is logged.
 const LAG_MARGIN: Duration = Duration::from_secs(60);
 
 /// Runs until dropped.
-pub(super) async fn run(member: &Member, archive: &Archive) {
+pub(super) async fn run(member: &Archivist, archive: &Archive) {
     let mut before = member.mark();
     let (mut gap_began, mut least_in_use_bytes) = (None, u64::MAX);
     loop {
@@ -57,13 +57,13 @@ pub(super) async fn run(member: &Member, archive: &Archive) {
 }
 
 /// Adds the cluster's time marks to the backlog, for changes that this member saw late or never.
-pub(super) fn add_time_marks(member: &Member, archive: &Archive, archived: Position) {
+pub(super) fn add_time_marks(member: &Archivist, archive: &Archive, archived: Position) {
     let marks = time_marks(member, archive, archived);
     archive.backlog.lock().adopt(marks, archive.now());
 }
 
 /// The cluster's time marks after `start`, ascending, without those of an unset clock.
-pub(super) fn time_marks(member: &Member, archive: &Archive, start: Position) -> Vec<Stamp> {
+pub(super) fn time_marks(member: &Archivist, archive: &Archive, start: Position) -> Vec<Stamp> {
     let (marks, now) = (member.cluster.timeline().into_marks(), archive.now());
     let mut stamps = Vec::from_iter(marks.iter().map(|mark| Stamp {
         position: mark.position(),
@@ -88,7 +88,7 @@ fn publish(archive: &Archive, mark: &ArchiveMark, lag: Duration) {
     (figures.gaps_count, figures.is_in_gap) = (mark.gaps_count, mark.is_in_gap);
 }
 
-fn publish_notes(member: &Member, archive: &Archive, mark: &ArchiveMark) {
+fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
     let (standing, checked): (Standing, Checked) =
         (member.note(&mark.timeline), member.note(&mark.timeline));
     // Any member may be the one that restores, and each has its own key file.
@@ -115,7 +115,7 @@ fn publish_notes(member: &Member, archive: &Archive, mark: &ArchiveMark) {
 }
 
 /// Updates the backlog, and returns the time of its oldest change.
-fn stamp(member: &Member, archive: &Archive, mark: &ArchiveMark) -> Option<Instant> {
+fn stamp(member: &Archivist, archive: &Archive, mark: &ArchiveMark) -> Option<Instant> {
     let journal = member.store.journal()?;
     // Read before the clock, so that a stamp never includes a change from after its time.
     let position = member.store.newest_change();

@@ -6,7 +6,7 @@ use quoin_proto::quoinpb::command::Request;
 use quoin_state::cluster::archive_note;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{error::Error, member::Member};
+use super::{archivist::Archivist, error::Error};
 
 /// A value with a slot of its own, which one task of the leader writes.
 pub(super) trait Note: Default + PartialEq + Serialize + DeserializeOwned {
@@ -73,7 +73,7 @@ impl Standing {
     }
 }
 
-impl Member {
+impl Archivist {
     /// The note as this member has applied it.
     pub(super) fn note<N: Note>(&self, timeline: &str) -> N {
         let json = archive_note::read(&self.cluster, N::SLOT, timeline);

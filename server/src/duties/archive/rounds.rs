@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quoin_archive::{Head, Kind, Object, Timeline};
+use quoin_base::backoff::Backoff;
 use quoin_failpoint::failpoint;
 use quoin_state::cluster::ArchiveStep;
 use quoin_store::mvcc::{Feed, FeedError, change_set::Position};
@@ -16,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 use super::chain::{Chain, Repair};
 use super::{error::Error, fork, monitor, worker::Worker};
 
-/// The pause after a failed round doubles between these.
-const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(3));
+/// The pauses after failed rounds.
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(3));
 
 /// A round that is asked for early begins no sooner than this after the last one.
 const SPACING: Duration = Duration::from_millis(100);
@@ -46,7 +47,7 @@ pub(super) async fn run(worker: &Worker) {
         is_first_survey: true,
         next_survey: Instant::now(),
     };
-    let (mut pause, mut logged) = (RETRY_PAUSES.0, None::<Instant>);
+    let (mut backoff, mut logged) = (RETRIES, None::<Instant>);
     loop {
         let began = Instant::now();
         let outcome = rounds
@@ -58,7 +59,7 @@ pub(super) async fn run(worker: &Worker) {
                 if logged.take().is_some() {
                     tracing::info!("the archive works again");
                 }
-                pause = RETRY_PAUSES.0;
+                backoff.reset();
                 if is_caught_up {
                     rounds.pause_after(began).await;
                 }
@@ -70,8 +71,7 @@ pub(super) async fn run(worker: &Worker) {
                     tracing::warn!(%url, error, "cannot archive; writes go on, and it is retried");
                 }
                 worker.chain.send_replace(None);
-                sleep(pause).await;
-                pause = RETRY_PAUSES.1.min(2 * pause);
+                sleep(backoff.next_pause()).await;
             }
         }
     }

@@ -2,45 +2,42 @@
 
 use std::{future::pending, sync::Arc};
 
-use quoin_state::proposal::LeaderView;
+use quoin_state::replica::{Phases, Replica};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::{archivist::Archivist, hold, monitor, rounds, shared::Archive, worker::Worker};
 use super::{bases, check, expiry, ownership};
-use super::{hold, member::Member, monitor, rounds, shared::Archive, worker::Worker};
 
 /// Runs until dropped. `archive` is `None` without `--archive`.
-pub(crate) async fn run(member: Member, archive: Option<Arc<Archive>>) {
-    let member = Arc::new(member);
+pub(crate) async fn run(replica: Replica, archive: Option<Arc<Archive>>) {
+    let member = Arc::new(Archivist(replica));
     let archiving = async {
         let Some(archive) = &archive else {
             return pending().await;
         };
-        tokio::join!(monitor::run(&member, archive), lead(&member, archive))
+        let terms = member.terms(Phases::Seeded);
+        let leading = terms.while_leading(|term| lead(&member, archive, term));
+        tokio::join!(monitor::run(&member, archive), leading)
     };
     tokio::join!(hold::run(&member, archive.as_deref()), archiving);
 }
 
-async fn lead(member: &Arc<Member>, archive: &Arc<Archive>) {
-    let mut leader = member.leader.clone();
-    let leads = |view: &LeaderView| view.leader == Some(member.member_id);
-    while let Ok(term) = leader.wait_for(leads).await.map(|view| view.term) {
-        let worker = Worker {
-            member: Arc::clone(member),
-            archive: Arc::clone(archive),
-            term,
-            chain: watch::Sender::new(None),
-            requests: Arc::default(),
-            owner_turn: Arc::default(),
-            deposed: CancellationToken::new(),
-        };
-        let _stops_threads = worker.deposed.drop_guard_ref();
-        tokio::select! {
-            biased;
-            _ = leader.wait_for(|view| !leads(view) || view.term != term) => {}
-            () = rounds::run(&worker) => {}
-            () = upkeep(&worker) => {}
-        }
+async fn lead(member: &Arc<Archivist>, archive: &Arc<Archive>, term: u64) {
+    let worker = Worker {
+        member: Arc::clone(member),
+        archive: Arc::clone(archive),
+        term,
+        chain: watch::Sender::new(None),
+        requests: Arc::default(),
+        owner_turn: Arc::default(),
+        deposed: CancellationToken::new(),
+    };
+    let _stops_threads = worker.deposed.drop_guard_ref();
+    tokio::select! {
+        biased;
+        () = rounds::run(&worker) => {}
+        () = upkeep(&worker) => {}
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::chain::{Chain, Repair};
-use super::{error::Error, member::Member, shared::Archive, standby};
+use super::{archivist::Archivist, error::Error, shared::Archive, standby};
 
 /// Segments of one round. The leader commits its progress between rounds.
 const SEGMENTS_MAX: usize = 8;
@@ -34,7 +34,7 @@ const BURST: Duration = Duration::from_millis(250);
 /// Runs work for one term. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Worker {
-    pub(super) member: Arc<Member>,
+    pub(super) member: Arc<Archivist>,
     pub(super) archive: Arc<Archive>,
     pub(super) term: u64,
     pub(super) deposed: CancellationToken,

@@ -1,31 +1,26 @@
-//! The parts of a running member that the archive's tasks use.
+//! A member's reads and commits of the archive's replicated mark.
+
+use std::ops::Deref;
 
 use quoin_base::budget::Client;
 use quoin_failpoint::planted;
-use quoin_raft::Node;
-use quoin_state::cluster::{ArchiveCommand, ArchiveMark, ArchiveStep, Cluster, Feature};
-use quoin_state::proposal::{Envelope, LeaderView, ProposalError, Proposer, ReadGate};
-use quoin_state::{agreement::Quarantine, apply::CompactionWatch, moving::Moving};
+use quoin_state::cluster::{ArchiveCommand, ArchiveMark, ArchiveStep};
+use quoin_state::proposal::{Envelope, ProposalError};
+use quoin_state::replica::Replica;
 use quoin_store::mvcc::lineage::{Ancestry, Lineage, Point};
-use quoin_store::{backend::Backend, mvcc::Store};
-use tokio::sync::watch;
 
 use super::error::Error;
 
+/// A member in the archive's terms.
 #[derive(Debug)]
-pub(crate) struct Member {
-    pub(crate) cluster_id: u64,
-    pub(crate) member_id: u64,
-    pub(crate) store: Store,
-    pub(crate) backend: Backend,
-    pub(crate) cluster: Cluster,
-    pub(crate) moving: Moving,
-    pub(crate) quarantine: Quarantine,
-    pub(crate) compaction: CompactionWatch,
-    pub(crate) node: Node,
-    pub(crate) proposer: Proposer,
-    pub(crate) gate: ReadGate,
-    pub(crate) leader: watch::Receiver<LeaderView>,
+pub(super) struct Archivist(pub(super) Replica);
+
+impl Deref for Archivist {
+    type Target = Replica;
+
+    fn deref(&self) -> &Replica {
+        &self.0
+    }
 }
 
 /// The planted bug leaves the epochs out of all objects, so readers cannot use them either.
@@ -33,7 +28,7 @@ pub(super) fn ignores_epochs() -> bool {
     planted!("archive-epochs-ignored")
 }
 
-impl Member {
+impl Archivist {
     /// The mark as this member has applied it.
     pub(super) fn mark(&self) -> ArchiveMark {
         ArchiveMark::read(&self.backend.read(), self.cluster_id)
@@ -55,15 +50,6 @@ impl Member {
                 self.lineage().is_none() || Some(point.position) > self.mark().archived
             }
         })
-    }
-
-    /// Checked only before a timeline begins. After that an older member must not block the hold,
-    /// so it meets the next command and stops.
-    pub(super) fn check_releases(&self) -> Result<(), Error> {
-        let outdated = self
-            .cluster
-            .first_without(self.node.membership(), Feature::Archive);
-        outdated.map_or(Ok(()), |id| Err(Error::Outdated(id)))
     }
 
     /// Commits `step` from any member, in the current term and timeline.

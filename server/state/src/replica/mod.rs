@@ -1,0 +1,86 @@
+//! A running member as its background tasks see it, and the one way to run a task while it leads.
+
+mod terms;
+
+use std::ops::Deref;
+
+use quoin_base::task_set::TaskSet;
+use quoin_proto::quoinapipb::MovePhase;
+use quoin_raft::Node;
+use tokio::sync::watch;
+
+use crate::agreement::Quarantine;
+use crate::apply::{CompactionWatch, State};
+use crate::cluster::Feature;
+use crate::proposal::{Applied, LeaderView, Proposer, ReadGate};
+pub use terms::{Phases, Terms};
+
+/// The parts of a running member. Cheap to clone, and dereferences to its [`State`].
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "the types describe the fields")]
+pub struct Replica {
+    pub cluster_id: u64,
+    pub member_id: u64,
+    pub state: State,
+    pub applied: Applied,
+    pub quarantine: Quarantine,
+    pub compaction: CompactionWatch,
+    pub node: Node,
+    pub proposer: Proposer,
+    pub gate: ReadGate,
+    /// A leader in quarantine is none here.
+    pub leader: watch::Receiver<LeaderView>,
+    pub quota_bytes: Option<u64>,
+    /// The member has `--follow`.
+    pub has_source: bool,
+    pub tasks: TaskSet,
+}
+
+impl Deref for Replica {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        &self.state
+    }
+}
+
+impl Replica {
+    /// The terms in which this member leads while its cluster is in one of `phases`.
+    pub fn terms(&self, phases: Phases) -> Terms {
+        Terms::of(self, phases)
+    }
+
+    /// The term in which this member leads.
+    pub fn term(&self) -> Option<u64> {
+        let view = *self.leader.borrow();
+        (view.leader == Some(self.member_id)).then_some(view.term)
+    }
+
+    /// The phase of the move, except that an empty cluster with a source seeds from its start.
+    pub fn phase(&self) -> MovePhase {
+        // In this order, because a seed sets the phase before it adds keys.
+        let awaits_seed = self.has_source && self.is_empty();
+        match self.moving.mark().phase() {
+            MovePhase::None if awaits_seed => MovePhase::Seeding,
+            phase => phase,
+        }
+    }
+
+    /// The phase, unless the cluster takes writes. Takes no lock then.
+    #[inline]
+    pub fn closed_phase(&self) -> Option<MovePhase> {
+        if (!self.has_source || self.store.revision() > 1) && self.moving.takes_writes() {
+            return None;
+        }
+        Some(self.phase()).filter(|phase| !matches!(phase, MovePhase::None | MovePhase::Open))
+    }
+
+    /// Succeeds if every member can apply commands that use `feature`.
+    ///
+    /// # Errors
+    /// The id of a member whose release lacks it.
+    pub fn require(&self, feature: Feature) -> Result<(), u64> {
+        let outdated = self.cluster.first_without(self.node.membership(), feature);
+        outdated.map_or(Ok(()), Err)
+    }
+}
