@@ -28,13 +28,14 @@ pub struct Source {
     pub is_presumed: bool,
 }
 
-/// How far a cluster that has been a standby has followed.
+/// The state of a cluster that has been a standby, or was fenced or deposed by one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Followed {
-    /// A revision from which on its times and rows are its own, or `i64::MAX` while it follows.
-    pub until: i64,
-    /// Tells two openings at one revision apart.
-    pub cuts_count: u64,
+    /// If it has been a standby: a revision from which on its times and rows are its own, or
+    /// `i64::MAX` while it follows.
+    pub until: Option<i64>,
+    /// Counts the changes of its phase, and so tells two openings at one revision apart.
+    pub epoch: u64,
 }
 
 impl Timeline {
@@ -100,7 +101,7 @@ impl Timeline {
         document::write(self.storage(), &self.document("overtaken"), &time)
     }
 
-    /// `None` if the cluster has never been a standby.
+    /// `None` if no move has ever closed the cluster.
     ///
     /// # Errors
     /// The storage failed.

@@ -84,7 +84,8 @@ async fn wait_opened(site: &Site, timeline: &str) {
     let record = site.path(&format!("archive/{timeline}/followed.json"));
     let has_opened = || {
         let record = serde_json::from_slice::<Value>(&std::fs::read(&record).unwrap_or_default());
-        record.is_ok_and(|it| it["content"]["until"] != i64::MAX)
+        let until = record.ok().and_then(|it| it["content"]["until"].as_i64());
+        until.is_some_and(|it| it != i64::MAX)
     };
     wait::until_true("the record", wait::DEADLINE, has_opened)
         .await
@@ -294,6 +295,8 @@ async fn a_time_between_a_switch_and_the_switch_back_is_not_dated_by_the_site_th
     wait_opened(&site, first).await;
     site.run(&format!("archive take-over archive --timeline={first}"), 0);
     wait_gauge(&site.cluster, "owner", |it| it == 1).await;
+    let parent = &site.json("archive list archive")["timelines"][1]["parent"];
+    assert_ne!(parent["timeline"], own["timeline"]);
 
     assert!(revert(&site, &site.cluster, &time, 1).contains("choose with --timeline"));
     let named = format!("{time} --timeline={}", own["timeline"].as_str().unwrap());
@@ -447,4 +450,26 @@ async fn a_standby_of_a_forced_cluster_without_the_archive_does_not_get_the_lost
     promote(&mut site, &standby).await;
     take_over(&site, &mut standby).await;
     site.says("archive list archive", 0, "may continue timeline");
+}
+
+#[tokio::test]
+async fn a_deposed_source_that_is_reopened_contests_the_promoted_cluster() {
+    let mut site = Site::start(Options::new(1)).await;
+    let mut standby = follow(&site, &[]).await;
+    site.write(&["put who source"]).await;
+    promote(&mut site, &standby).await;
+    take_over(&site, &mut standby).await;
+    site.cluster.start_all().unwrap();
+    moving::wait_phase(&site.cluster, MovePhase::Deposed)
+        .await
+        .unwrap();
+    standby.kill_all().unwrap();
+    site.run("move abort --force", 0);
+    site.write(&["put who reopened"]).await;
+    site.cluster.kill_all().unwrap();
+    standby.start_all().unwrap();
+    let log = standby.process(0).unwrap();
+    let contested = log.wait_output("does not own the archive", wait::DEADLINE);
+    contested.await.unwrap();
+    site.says("archive extract archive a.db", 1, "choose with --timeline");
 }

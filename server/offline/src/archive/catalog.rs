@@ -164,7 +164,7 @@ impl Catalog {
         let mut catalog = Self::of_names(timeline.clone(), timeline.head()?)?;
         (catalog.parent, catalog.outlived) = (timeline.parent()?, timeline.outlived()?);
         catalog.overtaken_time = timeline.overtaken_time()?;
-        catalog.followed_until = timeline.followed()?.map(|it| it.until);
+        catalog.followed_until = timeline.followed()?.and_then(|it| it.until);
         if catalog.parent.is_none()
             && let Some(source) = timeline.source()?
         {

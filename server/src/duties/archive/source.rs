@@ -36,13 +36,13 @@ pub(super) fn restore(worker: &Worker, timeline: &Timeline, owner: &Owner) -> Re
         None => {
             // After a switch and back, a later owner has its data from this timeline.
             let before = owner.line.split(|id| id == timeline.id()).next();
-            // The standby may also have followed a forced cluster that never took the archive over.
-            let listed = Timeline::all(storage)?;
-            let guests = listed.iter().map(Timeline::id);
-            let guests =
-                guests.filter(|id| *id != timeline.id() && !owner.line.iter().any(|it| it == id));
-            let owners = before.unwrap_or_default().iter().map(String::as_str);
-            followed(storage, guests.chain(owners), &moving)?
+            // A forced cluster that waits for the operator may have been the source too.
+            let claimants = [owner.contested_by.as_deref(), owner.heir_timeline()];
+            let rivals = claimants
+                .into_iter()
+                .flatten()
+                .filter(|id| *id != timeline.id());
+            followed(storage, before.unwrap_or_default(), rivals, &moving)?
         }
     };
     if let Some(source) = source {
@@ -87,29 +87,36 @@ pub(super) fn note_clock(
     Ok(latest.map_or(Ok(()), |time| timeline.write_overtaken_time(time))?)
 }
 
-/// The latest of `ids` that a standby can have followed. It knows only its source's cluster id,
-/// which a restore or a forced start may keep. Blocks.
+/// The last of `owners` that a standby can have followed. It knows only its source's cluster id,
+/// which a restore or a forced start may keep. `rivals` can only cast doubt, because a drill may
+/// have that id too. Blocks.
 fn followed<'a>(
     storage: &Arc<dyn Storage>,
-    ids: impl Iterator<Item = &'a str>,
+    owners: &[String],
+    rivals: impl Iterator<Item = &'a str>,
     moving: &MoveMark,
 ) -> Result<Option<Source>, Error> {
     let (revision, mut candidates) = (moving.cut_revision, Vec::new());
-    for id in ids {
+    let fitting_head = |id: &str| {
         let head = Timeline::new(Arc::clone(storage), id).head()?;
         let head = head.filter(|it| it.cluster_id == moving.source.cluster_id);
-        candidates.extend(
-            head.filter(|it| it.first_revision <= revision)
-                .map(|it| (id, it)),
-        );
+        Ok::<_, Error>(head.filter(|it| it.first_revision <= revision))
+    };
+    for id in owners {
+        if let Some(head) = fitting_head(id)? {
+            // The standby may be ahead of its source's uploads, but not by a restore's bump.
+            let beyond = head.first_revision - REVISION_BUMP / 2;
+            candidates.retain(|(_, end)| *end > beyond);
+            candidates.push((id, head.end.map_or(head.first_revision, |it| it.revision)));
+        }
     }
-    // The standby may be ahead of its source's uploads, but not by a restore's bump.
-    let first = candidates.iter().map(|(_, it)| it.first_revision).max();
-    let beyond = first.unwrap_or(0) - REVISION_BUMP / 2;
-    candidates.retain(|(_, it)| it.end.map_or(it.first_revision, |end| end.revision) > beyond);
+    let mut is_presumed = candidates.len() > 1;
+    for id in rivals {
+        is_presumed |= fitting_head(id)?.is_some();
+    }
     Ok(candidates.last().map(|(id, _)| Source {
         parent: Parent::up_to(id, Position::of_revision(revision)),
         is_complete: false,
-        is_presumed: candidates.len() > 1,
+        is_presumed,
     }))
 }

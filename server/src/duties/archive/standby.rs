@@ -1,7 +1,7 @@
 //! The leader records how far its cluster has followed a source, and contests the archive's owner
-//! once the cluster has opened.
+//! whenever a move has opened the cluster for writes.
 //!
-//! Without the contest, the source's signs of life would make the opened standby a copy, although
+//! Without the contest, the source's signs of life would make an opened standby a copy, although
 //! it has the newer writes. A drill contests too: nothing in its data tells it from a failover.
 
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) async fn note(worker: &Worker, timeline: &Timeline) -> Result<(), Err
             }
             let _turn = worker.owner_turn.lock();
             // An operator may have ruled on an opening that a forced or recovered cluster inherits.
-            if has_opened && parents_record(&worker, &timeline)? != Some(followed) {
+            if has_opened && !is_inherited(&worker, &timeline, followed)? {
                 // Before the record, so that a leader that dies in between contests again.
                 contest(&worker, timeline.id())?;
             }
@@ -36,31 +36,32 @@ pub(super) async fn note(worker: &Worker, timeline: &Timeline) -> Result<(), Err
         .await
 }
 
+/// `None` if no move has ever closed the cluster.
 fn followed(moving: &MoveMark) -> Option<Followed> {
     let until = match (moving.follows(), moving.cuts_count) {
-        (true, _) => i64::MAX,
-        (false, 0) => return None,
+        (true, _) => Some(i64::MAX),
+        (false, 0) => None,
         // A promoted standby may have stood at that revision while its source went on.
-        (false, _) => moving.cut_revision + i64::from(moving.is_promoted),
+        (false, _) => Some(moving.cut_revision + i64::from(moving.is_promoted)),
     };
-    Some(Followed {
-        until,
-        cuts_count: moving.cuts_count,
-    })
+    // A source is open in its first epoch, until it is fenced or deposed.
+    let epoch = moving.epoch;
+    (until.is_some() || epoch > 1).then_some(Followed { until, epoch })
 }
 
-/// The same record in the timeline from which this cluster has its data directories. Blocks.
-fn parents_record(worker: &Worker, timeline: &Timeline) -> Result<Option<Followed>, Error> {
+/// Whether the timeline from which this cluster has its data directories had the same opening. A
+/// volume from before that opening has had one of its own. Blocks.
+fn is_inherited(worker: &Worker, timeline: &Timeline, own: Followed) -> Result<bool, Error> {
     let is_recovered = Provenance::source_of(&worker.member.backend.read()).is_some();
     let parent = match timeline.parent()? {
         None if is_recovered => timeline.source()?.map(|it| it.parent),
         parent => parent,
     };
-    let Some(parent) = parent else {
-        return Ok(None);
+    let Some(parent) = parent.filter(|it| Some(it.revision) >= own.until) else {
+        return Ok(false);
     };
     let storage = Arc::clone(&worker.archive.target.storage);
-    Ok(Timeline::new(storage, &parent.timeline).followed()?)
+    Ok(Timeline::new(storage, &parent.timeline).followed()? == Some(own))
 }
 
 /// Blocks.
