@@ -81,14 +81,30 @@ fn confirm(source: &Source, id: &str) -> Result<(), Failure> {
 
 /// As when the real volumes return after an unattended restore.
 fn warn_of_reused_revisions(new: &Catalog, all: &[Catalog]) {
-    let served = all.iter().filter(|it| it.role != Role::Copy);
-    let highest = served.map(|it| it.end().revision).max().unwrap_or(0);
-    if highest > new.end().revision {
+    let end = new.end().revision;
+    // A parent and a standby have the same writes under the revisions that they share with it.
+    let is_related = |it: &Catalog| {
+        it.followed_until.is_some()
+            || new
+                .parent
+                .as_ref()
+                .is_some_and(|parent| parent.timeline == it.id())
+    };
+    let is_passed = |it: &Catalog| {
+        it.end().revision > new.first_revision()
+            && new.reaches(it.end().revision)
+            && !is_related(it)
+    };
+    let served = all
+        .iter()
+        .filter(|it| it.role != Role::Copy && it.id() != new.id());
+    let reused = served.filter(|it| it.end().revision > end || is_passed(it));
+    if let Some(highest) = reused.map(|it| it.end().revision).max() {
         let bump = (highest / REVISION_BUMP + 2).saturating_mul(REVISION_BUMP);
         crate::complain(&format!(
             "Warning: another timeline has reached revision {highest}. If clients have used that \
-             cluster, their watches now wait without an error. Restart those clients, or take a \
-             snapshot and restore it with --bump-revision={bump} --mark-compacted."
+             cluster, their watches now skip writes without an error. Restart those clients, or \
+             restore this archive with --take-over --bump-revision={bump} --mark-compacted."
         ));
     }
 }
