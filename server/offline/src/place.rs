@@ -21,7 +21,7 @@ use quoin_base::{
     volume::{if_present, names_in},
 };
 use quoin_failpoint::failpoint;
-use quoin_raft::storage::create_directory;
+use quoin_raft::storage::{Anchor, check_anchors, create_directory};
 use quoin_store::etcd_file::etcd_file_in;
 
 use crate::{directory_lock::DirectoryLock, error::OfflineError, unfinished::Unfinished};
@@ -37,6 +37,7 @@ pub(crate) struct MemberPlace {
     lock: Option<DirectoryLock>,
     /// Removes `path` unless it is published.
     unfinished: Option<Unfinished>,
+    _anchor: Option<Anchor>,
 }
 
 impl MemberPlace {
@@ -61,6 +62,7 @@ impl MemberPlace {
             path,
             is_ours: found.is_none(),
             lock: Some(lock),
+            _anchor: Anchor::new(data),
         })
     }
 
@@ -108,6 +110,8 @@ pub(crate) struct LogPlace {
     path: PathBuf,
     /// Whether it goes when this is dropped.
     is_given_up: bool,
+    /// The log of a volume that is mounted meanwhile must not go in its place.
+    _anchor: Option<Anchor>,
 }
 
 impl LogPlace {
@@ -121,6 +125,7 @@ impl LogPlace {
             return Err(taken());
         }
         make_directory(path)?;
+        let anchor = Anchor::new(path);
         let data = std::path::absolute(data).map_err(OfflineError::io("find", data))?;
         let marked = File::create(&mark).and_then(|mut file| {
             file.write_all(data.as_os_str().as_bytes())?;
@@ -133,6 +138,7 @@ impl LogPlace {
         Ok(Self {
             path: path.to_owned(),
             is_given_up: true,
+            _anchor: anchor,
         })
     }
 
@@ -183,7 +189,7 @@ fn is_left_over(mark: &Path) -> bool {
 
 impl Drop for LogPlace {
     fn drop(&mut self) {
-        if self.is_given_up {
+        if self.is_given_up && self.path.join(LOG_MARK).exists() {
             let _ = remove_with_mark(&self.path);
         }
     }
@@ -217,7 +223,7 @@ fn remove_with_mark(log: &Path) -> io::Result<()> {
 fn remove_marked(log: &Path) -> io::Result<()> {
     let found = names(log)?.unwrap_or_default();
     let mut files = found.iter().filter(|name| *name != LOG_MARK);
-    files.try_for_each(|name| fs::remove_file(log.join(name)))
+    files.try_for_each(|name| check_anchors(log).and_then(|()| fs::remove_file(log.join(name))))
 }
 
 /// As the server makes its own: for its user alone, and to stay. A member that starts on it
@@ -267,4 +273,27 @@ pub(crate) fn sync_tree(path: &Path) -> io::Result<()> {
         }
     }
     File::open(path)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_that_has_replaced_the_claimed_one_stays() {
+        for has_mark in [false, true] {
+            let root = tempfile::tempdir().unwrap();
+            let log = root.path().join("log");
+            let mut place = LogPlace::claim(&log, &root.path().join("data")).unwrap();
+            fs::rename(&log, root.path().join("hidden")).unwrap();
+            fs::create_dir(&log).unwrap();
+            fs::write(log.join("1.wal"), "entries").unwrap();
+            if has_mark {
+                fs::write(log.join(LOG_MARK), "/another").unwrap();
+            }
+            assert!(place.complete().is_err());
+            drop(place);
+            assert!(log.join("1.wal").exists());
+        }
+    }
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quoin_base::{blocking, config::ServerConfig, hosts::Hosts};
+use quoin_base::{backoff::Backoff, blocking, config::ServerConfig, hosts::Hosts};
 use quoin_offline::{identity::Ids, identity_error::IdentityError};
-use quoin_raft::transport::Transport;
+use quoin_raft::{storage::Anchor, transport::Transport};
 use quoin_state::cluster::origin;
 
 use super::managed::cleanup::{self, Examined};
@@ -15,8 +15,9 @@ use crate::listener::{self, Serving};
 use crate::peer::PeerNetwork;
 
 /// The pause after a failed restore doubles within these bounds; each attempt may download a base.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(300);
+const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
+/// A waiting member looks this often for a volume that has arrived.
+const VOLUME_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for probes in flight before the metrics ports are bound again.
 const PROBES_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -28,6 +29,9 @@ pub(super) async fn enrol(config: &Arc<ServerConfig>) -> Result<Option<Examined>
     // A refused connection sends clients to another member at once.
     drop(ports.client);
     let (directory, failed) = (Directory::of(config), StartError::managed(config));
+    // A restore replaces the log inside the member's directory.
+    let is_separate = !config.wal_directory.starts_with(config.member_directory());
+    let _log_anchor = is_separate.then(|| Anchor::new(&config.wal_directory));
     directory.discard_restore().map_err(failed)?;
     let removed = directory.removed().map_err(failed)?;
     if Ids::read(&config.member_directory())?.is_some() {
@@ -86,12 +90,16 @@ async fn make_identity(
     transport: &dyn Transport,
     waiting: &Arc<Waiting>,
 ) -> Result<(), StartError> {
-    let (failed, mut retry) = (StartError::managed(config), RETRY_MIN);
+    let (failed, mut backoff) = (StartError::managed(config), RETRIES);
     let directory = Directory::of(config);
     let (enrolment, ids) = loop {
-        let enrolment = applicant
-            .decide(transport, &|reason| waiting.report(reason))
-            .await;
+        let report = |reason| waiting.report(reason);
+        // Otherwise the applicant would have the cluster replace the member on that volume.
+        let enrolment = tokio::select! {
+            biased;
+            error = volume_arrives(&directory) => return Err(failed(error)),
+            enrolment = applicant.decide(transport, &report) => enrolment,
+        };
         directory.check_still_empty().map_err(failed)?;
         // `joined` keeps the founder, too, from deriving a membership from its flags.
         let ids = Ids {
@@ -108,10 +116,13 @@ async fn make_identity(
         match restored.map_err(|error| failed(error.into()))? {
             Ok(true) => return Ok(()),
             Ok(false) => break (enrolment, ids),
-            Err(reason) => waiting.report(reason),
+            Err(reason) => {
+                // The reason may advise emptying the directory.
+                directory.check_still_empty().map_err(failed)?;
+                waiting.report(reason);
+            }
         }
-        tokio::time::sleep(retry).await;
-        retry = RETRY_MAX.min(retry * 2);
+        tokio::time::sleep(backoff.next_pause()).await;
     };
     directory.check_still_empty().map_err(failed)?;
     directory.discard_restore().map_err(failed)?;
@@ -129,6 +140,15 @@ async fn make_identity(
         "enrolled as a member"
     );
     Ok(())
+}
+
+async fn volume_arrives(directory: &Directory) -> std::io::Error {
+    loop {
+        if let Err(error) = directory.check_still_empty() {
+            return error;
+        }
+        tokio::time::sleep(VOLUME_INTERVAL).await;
+    }
 }
 
 /// Sets a removed member's files aside, so that its next start joins as a new member, and answers

@@ -134,8 +134,14 @@ pub fn start_embedded(
     embedding: Option<Embedding>,
 ) -> Starting {
     Box::pin(async {
+        let is_managed = config.extended().manages_membership;
+        if is_managed {
+            // An enrolment may take long, and a mount on a later directory would go unnoticed. It
+            // meets an error of this step again, and reports it.
+            let _ = create_directory(&config.data_directory, 0o700);
+        }
         let data_anchor = Anchor::new(&config.data_directory);
-        let examined = match config.extended().manages_membership {
+        let examined = match is_managed {
             true => super::enrolment::enrol(&config).await?,
             false => None,
         };

@@ -232,7 +232,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_election_during_the_start_does_not_end_the_task() {
         for last in [Ok(quoin_raft::LogId::default()), Err(ReadError::Stopped)] {
-            let answers = parking_lot::Mutex::new(vec![last, Err(ReadError::LeaderChanged)]);
+            let answers = Mutex::new(vec![last, Err(ReadError::LeaderChanged)]);
             let read_index: quoin_state::proposal::ReadIndexFn = std::sync::Arc::new(move |_| {
                 Box::pin(std::future::ready(answers.lock().pop().unwrap()))
             });

@@ -137,3 +137,17 @@ async fn a_volume_that_arrives_under_a_running_member_is_left_as_it_is() {
     };
     join_all([false, true].map(run)).await;
 }
+
+#[tokio::test]
+async fn a_managed_member_that_waits_stops_when_its_volume_arrives() {
+    let mut cluster = Cluster::prepare(Options::new(3).flags(["--manage-membership"])).unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    cluster.start_member(0).unwrap();
+    let waits = wait::until_true("the enrolment", DEADLINE, || data.join("member").exists());
+    waits.await.unwrap();
+    cluster.process(0).unwrap().pause().unwrap();
+    fs::rename(&data, data.with_extension("hidden")).unwrap();
+    fs::create_dir(&data).unwrap();
+    cluster.process(0).unwrap().resume().unwrap();
+    assert_stops(&mut cluster, &data).await;
+}

@@ -13,7 +13,7 @@ use quoin_base::markers::RESTORING;
 use quoin_base::volume::{if_present, names_in};
 use quoin_offline::{discard_log_made_for, identity::Ids};
 use quoin_raft::Member;
-use quoin_raft::storage::create_directory;
+use quoin_raft::storage::{check_anchors, create_directory};
 use serde::{Deserialize, Serialize};
 
 const ENROLMENT_FILE: &str = "enrolment.json";
@@ -62,6 +62,8 @@ impl Directory {
 
     /// Refuses to go on if a volume with a member's data was mounted while the applicant waited.
     pub(crate) fn check_still_empty(&self) -> io::Result<()> {
+        check_anchors(&self.data)?;
+        check_anchors(&self.wal)?;
         for name in [quoin_offline::identity::FILE_NAME, "backend"] {
             if self.member.join(name).try_exists()? {
                 return Err(io::Error::other(format!(
@@ -138,6 +140,7 @@ impl Directory {
         if ids_in(&self.member)?.is_none() {
             discard_log_made_for(&self.wal, &path)?;
         }
+        check_anchors(&path)?;
         fs::remove_dir_all(path)?;
         File::open(&self.data)?.sync_all()
     }
@@ -154,7 +157,7 @@ pub(super) fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    quoin_raft::storage::check_anchors(to)?;
+    check_anchors(to)?;
     fs::rename(from, to)?;
     let mut parents = [to, from].into_iter().filter_map(Path::parent);
     parents.try_for_each(|parent| File::open(parent)?.sync_all())

@@ -127,6 +127,7 @@ impl Handles {
             .cache_capacity_bytes(cache_bytes_max)
             .flush_every_ms(Some(FLUSH_NEVER_MS))
             .zstd_compression_level(ZSTD_LEVEL);
+        quoin_raft::storage::check_anchors(directory).map_err(failed("open"))?;
         let metadata = directory.join("metadata");
         sled_metadata::check_logs(&metadata)?;
         sled_metadata::follow_snapshot(&metadata).map_err(failed("open"))?;
