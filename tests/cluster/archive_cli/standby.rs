@@ -473,3 +473,15 @@ async fn a_deposed_source_that_is_reopened_contests_the_promoted_cluster() {
     contested.await.unwrap();
     site.says("archive extract archive a.db", 1, "choose with --timeline");
 }
+
+#[tokio::test]
+async fn a_standby_of_a_restored_cluster_that_never_took_over_doubts_the_old_owner() {
+    let mut site = Site::start(Options::new(1)).await;
+    site.write(&["put who shared", "put who lost"]).await;
+    site.restore("--to=2").await;
+    let mut standby = follow(&site, &[]).await;
+    site.write(&["put who restored", "put who last"]).await;
+    promote(&mut site, &standby).await;
+    take_over(&site, &mut standby).await;
+    site.says("archive list archive", 0, "may continue timeline");
+}

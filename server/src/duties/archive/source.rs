@@ -36,13 +36,12 @@ pub(super) fn restore(worker: &Worker, timeline: &Timeline, owner: &Owner) -> Re
         None => {
             // After a switch and back, a later owner has its data from this timeline.
             let before = owner.line.split(|id| id == timeline.id()).next();
-            // A forced cluster that waits for the operator may have been the source too.
-            let claimants = [owner.contested_by.as_deref(), owner.heir_timeline()];
-            let rivals = claimants
-                .into_iter()
-                .flatten()
-                .filter(|id| *id != timeline.id());
-            followed(storage, before.unwrap_or_default(), rivals, &moving)?
+            // A forced or restored cluster that never took over may have been the source too.
+            let mut guests = Timeline::all(storage)?;
+            guests.retain(|it| {
+                it.id() != timeline.id() && !owner.line.iter().any(|id| id == it.id())
+            });
+            followed(storage, before.unwrap_or_default(), &guests, &moving)?
         }
     };
     if let Some(source) = source {
@@ -88,12 +87,12 @@ pub(super) fn note_clock(
 }
 
 /// The last of `owners` that a standby can have followed. It knows only its source's cluster id,
-/// which a restore or a forced start may keep. `rivals` can only cast doubt, because a drill may
+/// which a restore or a forced start may keep. `guests` can only cast doubt, because a drill may
 /// have that id too. Blocks.
-fn followed<'a>(
+fn followed(
     storage: &Arc<dyn Storage>,
     owners: &[String],
-    rivals: impl Iterator<Item = &'a str>,
+    guests: &[Timeline],
     moving: &MoveMark,
 ) -> Result<Option<Source>, Error> {
     let (revision, mut candidates) = (moving.cut_revision, Vec::new());
@@ -111,8 +110,16 @@ fn followed<'a>(
         }
     }
     let mut is_presumed = candidates.len() > 1;
-    for id in rivals {
-        is_presumed |= fitting_head(id)?.is_some();
+    for guest in guests {
+        // An abandoned standby has no writes of its own.
+        let has_opened = || {
+            Ok::<_, Error>(
+                guest
+                    .followed()?
+                    .is_none_or(|it| it.until != Some(i64::MAX)),
+            )
+        };
+        is_presumed |= fitting_head(guest.id())?.is_some() && has_opened()?;
     }
     Ok(candidates.last().map(|(id, _)| Source {
         parent: Parent::up_to(id, Position::of_revision(revision)),

@@ -19,7 +19,7 @@ pub(super) async fn note(worker: &Worker, timeline: &Timeline) -> Result<(), Err
     let (Some(followed), timeline) = (followed(&moving), timeline.clone()) else {
         return Ok(());
     };
-    let has_opened = moving.takes_writes() && !moving.is_of_etcd();
+    let has_opened = moving.takes_writes();
     worker
         .run(move |worker| {
             if timeline.followed()? == Some(followed) {
