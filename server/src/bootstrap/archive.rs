@@ -1,6 +1,6 @@
 //! Connects the continuous backup to a member: its storage, its key, its task and its metrics.
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use quoin_archive::{SEGMENT_BYTES, storage};
 use quoin_base::config::ServerConfig;
@@ -120,12 +120,26 @@ pub(super) fn prepare(
 ) -> Option<Arc<Archive>> {
     let (settings, target) = config.extended().archive.clone().zip(target)?;
     store.start_journal(target.journal_bytes);
-    Some(Arc::new(Archive::new(
-        settings,
-        target,
-        config.force_new_cluster,
-        texts(&config.advertise_peer_urls),
-    )))
+    let urls = texts(&config.advertise_peer_urls);
+    let mut archive = Archive::new(settings, target, config.force_new_cluster, urls);
+    archive.cannot_restore = config.extended().manages_membership && !can_restore_log(config);
+    if archive.cannot_restore {
+        tracing::warn!(
+            "this member could not restore itself from the archive; give it a --wal-dir that \
+             neither holds the data directory nor is inside its `member`"
+        );
+    }
+    Some(Arc::new(archive))
+}
+
+/// A restore makes `member` in one piece, and a separate log only in an empty directory.
+fn can_restore_log(config: &ServerConfig) -> bool {
+    let whole = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let (log, member) = (
+        whole(&config.wal_directory),
+        whole(&config.member_directory()),
+    );
+    log == member.join("wal") || !log.starts_with(&member) && !member.starts_with(&log)
 }
 
 pub(super) fn export_metrics(metrics: &Metrics, archive: &Arc<Archive>) {

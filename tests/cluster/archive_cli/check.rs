@@ -147,3 +147,20 @@ async fn lead(site: &Site, position: usize) {
         site.run(&format!("--endpoints={other} move-leader {id:x}"), 0);
     }
 }
+
+#[tokio::test]
+async fn a_managed_member_whose_log_cannot_be_restored_is_not_green() {
+    let mut site = Site::prepare(Options::new(1).flags(["--manage-membership"]));
+    let log = site.cluster.member(0).unwrap().data.join("member/log");
+    let flag = format!("--wal-dir={}", log.display());
+    site.cluster.set_flags(0, &[&flag]).unwrap();
+    site.cluster.start_all().unwrap();
+    site.wait_logged("could not restore itself").await;
+    wait_gauge(
+        &site.cluster,
+        "check_last_success_timestamp_seconds",
+        |it| it > 0,
+    )
+    .await;
+    wait_gauge(&site.cluster, "check_failing", |it| it == 1).await;
+}

@@ -111,7 +111,8 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
     figures.is_check_failing = (checked.is_failing || lacks_key)
         && archive.config.check_interval.is_some()
         || matches!(standing, Standing::Shared | Standing::Guest)
-        || is_file_rejected;
+        || is_file_rejected
+        || archive.cannot_restore;
 }
 
 /// Updates the backlog, and returns the time of its oldest change.

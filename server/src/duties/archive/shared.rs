@@ -54,6 +54,8 @@ pub(crate) struct Archive {
     pub(super) must_branch: AtomicBool,
     /// The peer URLs of this process's flags.
     pub(super) peer_urls: Vec<String>,
+    /// This member's flags keep it from restoring itself.
+    pub(crate) cannot_restore: bool,
 }
 
 impl Archive {
@@ -71,6 +73,7 @@ impl Archive {
             wake: Notify::new(),
             must_branch: must_branch.into(),
             peer_urls,
+            cannot_restore: false,
         }
     }
 
