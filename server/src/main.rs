@@ -182,6 +182,8 @@ async fn supervise(
     let is_starting = Arc::new(AtomicBool::new(true));
     process::end_at_once_while(&is_starting).map_err(failed("failed to handle signals"))?;
     let state_directory = config.member_directory().join("backend");
+    // These outlast the server, for `retire`. The start may create the directories of the second.
+    let _anchors = quoin_base::volume::anchor(&config);
     let mut server = match bootstrap::start(Arc::clone(&config), metrics).await {
         Ok(server) => server,
         Err(StartError::Removed) if is_managed => {
@@ -200,6 +202,7 @@ async fn supervise(
         }
         Err(error) => return Err(failed(error.summary())(error)),
     };
+    let _anchors = quoin_base::volume::anchor(&config);
     is_starting.store(false, Ordering::SeqCst);
     let mut was_ready = false;
     let end = tokio::select! {

@@ -16,7 +16,7 @@ use quoin_base::{
     atomic_file, config::ServerConfig, error_chain::error_chain, markers::STAGING, volume::names_in,
 };
 use quoin_failpoint::failpoint;
-use quoin_raft::LogExamination;
+use quoin_raft::{LogExamination, storage::check_anchors};
 use quoin_store::{
     backend::Applied,
     etcd_file::{Changes, EtcdFile, EtcdLog, EtcdWal, FENCE, KEPT_MEMBER, etcd_file_in},
@@ -78,6 +78,7 @@ pub(crate) fn adopt(config: &ServerConfig, steps: &[Step]) -> Result<(), EtcdErr
     if !data.is_dir() || !is_etcds() && !staging.exists() {
         return Ok(());
     }
+    let _anchors = quoin_base::volume::anchor(config);
     let _lock = lock(data)?;
     let swap = Swap {
         data,
@@ -350,7 +351,7 @@ impl Swap<'_> {
         let spares = ["0.tmp", "1.tmp"].map(|name| log.join(name));
         let spares = spares.iter().map(PathBuf::as_path);
         for path in wal.segments().chain(spares.filter(|path| path.exists())) {
-            fs::remove_file(path).map_err(OfflineError::io("remove", path))?;
+            atomic_file::remove(path).map_err(OfflineError::io("remove", path))?;
         }
         failpoint!("offline-adopt-before-copy-log");
         let names = names_in(&staged).map_err(OfflineError::io("list", &staged))?;
@@ -385,14 +386,17 @@ fn lock(data: &Path) -> Result<DirectoryLock, OfflineError> {
 fn copy<'a>(files: impl Iterator<Item = &'a Path>, directory: &Path) -> Result<(), OfflineError> {
     for file in files {
         let target = directory.join(file.file_name().unwrap_or_default());
-        fs::copy(file, &target).map_err(OfflineError::io("write", &target))?;
+        let anchored = check_anchors(file).and_then(|()| check_anchors(&target));
+        (anchored.and_then(|()| fs::copy(file, &target)))
+            .map_err(OfflineError::io("write", &target))?;
     }
     sync_tree(directory).map_err(OfflineError::io("sync", directory))
 }
 
 /// Renames, durably.
 fn rename(from: &Path, to: &Path) -> Result<(), OfflineError> {
-    fs::rename(from, to).map_err(OfflineError::io("rename", from))?;
+    (check_anchors(to).and_then(|()| fs::rename(from, to)))
+        .map_err(OfflineError::io("rename", from))?;
     [to, from]
         .into_iter()
         .filter_map(Path::parent)
@@ -405,7 +409,7 @@ fn remove(directory: &Path) -> Result<(), OfflineError> {
     if directory.join("member").exists() {
         rename(&directory.join("member"), &directory.join("discarded"))?;
     }
-    match fs::remove_dir_all(directory) {
+    match check_anchors(directory).and_then(|()| fs::remove_dir_all(directory)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.map_err(OfflineError::io("remove", directory)),
     }

@@ -3,7 +3,7 @@
 
 use std::{os::unix::fs::MetadataExt as _, path::Path, sync::Arc};
 
-use quoin_raft::Cipher;
+use quoin_raft::{Cipher, storage::Anchor};
 use quoin_store::{
     backend::{self, Backend, disk_bytes},
     mvcc::{HashKv, Store},
@@ -39,6 +39,7 @@ pub fn etcd_file_hash(
 /// # Errors
 /// The directory is no member's, in use, damaged, or another user's.
 pub fn defragment_directory(source: &Source) -> Result<(u64, u64), OfflineError> {
+    let _anchor = Anchor::new(&source.data_directory);
     // Holds the lock of the log, so that no member starts meanwhile.
     let survivor = Survivor::open(source)?;
     let (report, directory) = (&survivor.report, &survivor.backend_directory);

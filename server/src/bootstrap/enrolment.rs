@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quoin_base::{backoff::Backoff, blocking, config::ServerConfig, hosts::Hosts};
 use quoin_offline::{identity::Ids, identity_error::IdentityError};
-use quoin_raft::{storage::Anchor, transport::Transport};
+use quoin_raft::transport::Transport;
 use quoin_state::cluster::origin;
 
 use super::managed::cleanup::{self, Examined};
@@ -29,9 +29,6 @@ pub(super) async fn enrol(config: &Arc<ServerConfig>) -> Result<Option<Examined>
     // A refused connection sends clients to another member at once.
     drop(ports.client);
     let (directory, failed) = (Directory::of(config), StartError::managed(config));
-    // A restore replaces the log inside the member's directory.
-    let is_separate = !config.wal_directory.starts_with(config.member_directory());
-    let _log_anchor = is_separate.then(|| Anchor::new(&config.wal_directory));
     directory.discard_restore().map_err(failed)?;
     let removed = directory.removed().map_err(failed)?;
     if Ids::read(&config.member_directory())?.is_some() {

@@ -140,14 +140,14 @@ pub fn start_embedded(
             // meets an error of this step again, and reports it.
             let _ = create_directory(&config.data_directory, 0o700);
         }
-        let data_anchor = Anchor::new(&config.data_directory);
+        let anchors = quoin_base::volume::anchor(&config);
         let examined = match is_managed {
             true => super::enrolment::enrol(&config).await?,
             false => None,
         };
         let mut server = open_and_start(Arc::clone(&config), metrics, embedding).await?;
         voters::spawn_list_check(&config, &server.context, &server.tasks);
-        server.anchors.extend(data_anchor);
+        server.anchors.extend(anchors);
         server.cleanup = Some((config, examined));
         Ok(server)
     })
@@ -181,7 +181,7 @@ async fn open_and_start(
     let mut identity = Identity::open(&config, &network).await?;
     let (mut log_store, mut stores) =
         open_data(&config, &identity, encryption.as_ref(), &metrics).await?;
-    let mut log_anchor = Anchor::new(&config.wal_directory);
+    let log_anchor = Anchor::new(&config.wal_directory);
     super::follow::remove_download(&config);
     let (directory, unmanageable) = (Directory::of(&config), StartError::managed(&config));
     if log_store.is_new() {
@@ -215,12 +215,9 @@ async fn open_and_start(
         )
         .await?;
         if forced::should_bump(&config, &stores) {
-            // The bump replaces the log.
-            drop(log_anchor);
             forced::bump(&config, log_store, stores).await?;
             (log_store, stores) =
                 open_data(&config, &identity, encryption.as_ref(), &metrics).await?;
-            log_anchor = Anchor::new(&config.wal_directory);
         }
         Halt::of(&config).lift()?;
     }

@@ -12,7 +12,10 @@ use quoin_base::atomic_file;
 use quoin_base::markers::REMOVED_MEMBER;
 use quoin_base::volume::{if_present, names_in};
 use quoin_offline::{Source, identity, set_aside_in};
-use quoin_raft::{LogExamination, storage::create_directory};
+use quoin_raft::{
+    LogExamination,
+    storage::{check_anchors, create_directory},
+};
 
 use super::directory::{Directory, files_in, ids_in, rename};
 use super::rejoin_delay;
@@ -57,6 +60,8 @@ impl Directory {
 
     /// Renames the files of a removed member. Those of an earlier removal are kept.
     pub(crate) fn set_aside(&self) -> io::Result<()> {
+        check_anchors(&self.data)?;
+        check_anchors(&self.wal)?;
         self.finish_deletion()?;
         self.keep_removed()?;
         rejoin_delay::begin(&self.member)?;
