@@ -142,6 +142,7 @@ fn run(config: ServerConfig, environment: &[(String, String)]) -> Result<End, St
         quoin_server::encryption::KeyFile::read(path)
             .map_err(failed("failed to set up encryption"))?;
     }
+    let _anchors = quoin_base::volume::anchor(&config);
     quoin_server::offline::adopt_etcd_data(&config)
         .map_err(failed("failed to adopt etcd's data"))?;
     process::announce(&config).map_err(failed("failed to list data directory"))?;
@@ -182,8 +183,6 @@ async fn supervise(
     let is_starting = Arc::new(AtomicBool::new(true));
     process::end_at_once_while(&is_starting).map_err(failed("failed to handle signals"))?;
     let state_directory = config.member_directory().join("backend");
-    // These outlast the server, for `retire`. The start may create the directories of the second.
-    let _anchors = quoin_base::volume::anchor(&config);
     let mut server = match bootstrap::start(Arc::clone(&config), metrics).await {
         Ok(server) => server,
         Err(StartError::Removed) if is_managed => {
@@ -202,6 +201,7 @@ async fn supervise(
         }
         Err(error) => return Err(failed(error.summary())(error)),
     };
+    // The start may have created the directories. These outlast the server, for `retire`.
     let _anchors = quoin_base::volume::anchor(&config);
     is_starting.store(false, Ordering::SeqCst);
     let mut was_ready = false;

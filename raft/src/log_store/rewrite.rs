@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use quoin_failpoint::failpoint;
 use quoin_wal::Log;
-use quoin_wal::storage::{FileStorage, Storage};
+use quoin_wal::storage::{FileStorage, Storage, check_anchors};
 
 use super::{LogStore, cipher, wal_config};
 use crate::config::Config;
@@ -36,11 +36,11 @@ impl LogStore {
         let directory = &config.wal.directory;
         let partial = directory.join(PARTIAL);
         if partial.exists() {
-            fs::remove_dir_all(&partial).map_err(at(&partial))?;
+            remove_directory(&partial).map_err(at(&partial))?;
         }
         if let Err(error) = self.copy_sealed(config, &partial) {
             // Gives a full disk its room back; the next attempt removes what this one cannot.
-            let _ = fs::remove_dir_all(&partial);
+            let _ = remove_directory(&partial);
             return Err(error);
         }
         failpoint!("raft-rewrite-before-complete", |text| Err(at(&partial)(
@@ -69,7 +69,7 @@ impl LogStore {
                     failpoint!("raft-rewrite-before-remove", |text| Err(io::Error::other(
                         text
                     )));
-                    fs::remove_file(path)?;
+                    FileStorage.remove(&path)?;
                 }
                 File::open(directory)?.sync_all()?;
                 rename(&complete, &moving)?;
@@ -80,7 +80,7 @@ impl LogStore {
                 )));
                 rename(&path, &directory.join(path.file_name().unwrap_or_default()))?;
             }
-            fs::remove_dir_all(&moving)?;
+            remove_directory(&moving)?;
             File::open(directory)?.sync_all()
         };
         finish().map_err(at(directory))
@@ -134,8 +134,13 @@ fn log_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(names.iter().map(|name| directory.join(name)).collect())
 }
 
+fn remove_directory(path: &Path) -> io::Result<()> {
+    check_anchors(path)?;
+    fs::remove_dir_all(path)
+}
+
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
+    FileStorage.rename(from, to)?;
     File::open(to.parent().unwrap_or(to))?.sync_all()
 }
 

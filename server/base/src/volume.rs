@@ -2,7 +2,8 @@
 //!
 //! ext4 keeps a `lost+found` there, which only root can open and which is no member's data.
 
-use std::{ffi::OsString, fs, io, path::Path};
+use std::path::{Component, Path, PathBuf};
+use std::{ffi::OsString, fs, io};
 
 use quoin_raft::storage::Anchor;
 
@@ -11,9 +12,24 @@ use crate::config::ServerConfig;
 /// Anchors a member's data directory and, if it has one, its separate log. Whatever is inside the
 /// member's directory may be replaced by a restore or an adoption. Blocks.
 pub fn anchor(config: &ServerConfig) -> Vec<Anchor> {
-    let log = Some(&config.wal_directory).filter(|it| !it.starts_with(config.member_directory()));
+    let member = resolved(&config.member_directory());
+    let log = Some(&config.wal_directory).filter(|it| !resolved(it).starts_with(&member));
     let directories = [&config.data_directory].into_iter().chain(log);
     directories.filter_map(|it| Anchor::new(it)).collect()
+}
+
+/// `path` without links and `..`, as far as it exists, so that two spellings compare equal. Blocks.
+pub fn resolved(path: &Path) -> PathBuf {
+    let whole = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let mut found = PathBuf::new();
+    for part in whole.components() {
+        match part {
+            Component::ParentDir => drop(found.pop()),
+            part => found.push(part),
+        }
+        found = found.canonicalize().unwrap_or(found);
+    }
+    found
 }
 
 /// The names in a directory, without `lost+found`.
@@ -29,5 +45,21 @@ pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spellings_of_one_directory_resolve_alike() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join("real")).unwrap();
+        std::os::unix::fs::symlink("real", root.path().join("link")).unwrap();
+        let expected = root.path().canonicalize().unwrap().join("real/absent");
+        for name in ["link/absent", "./real/absent/", "real/other/../absent"] {
+            assert_eq!(resolved(&root.path().join(name)), expected, "{name}");
+        }
     }
 }

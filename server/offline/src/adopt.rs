@@ -262,7 +262,16 @@ impl Swap<'_> {
     }
 
     fn run(&self, steps: &[Step]) -> Result<(), OfflineError> {
-        steps.iter().try_for_each(|step| match (step, &self.log) {
+        steps.iter().try_for_each(|step| {
+            // A log that is mounted meanwhile has writes that the conversion lacks.
+            let log = self.log.as_deref().unwrap_or(self.data);
+            check_anchors(log).map_err(OfflineError::io("use", log))?;
+            self.take(*step)
+        })
+    }
+
+    fn take(&self, step: Step) -> Result<(), OfflineError> {
+        match (step, &self.log) {
             (Step::KeepLog, Some(log)) => self.keep_log(log),
             (Step::ReplaceLog, Some(log)) => self.replace_log(log),
             (Step::KeepLog | Step::ReplaceLog, None) => Ok(()),
@@ -283,7 +292,7 @@ impl Swap<'_> {
                 failpoint!("offline-adopt-before-clean-up");
                 remove(self.staging)
             }
-        })
+        }
     }
 
     fn keep_log(&self, log: &Path) -> Result<(), OfflineError> {

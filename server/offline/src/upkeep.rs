@@ -39,7 +39,8 @@ pub fn etcd_file_hash(
 /// # Errors
 /// The directory is no member's, in use, damaged, or another user's.
 pub fn defragment_directory(source: &Source) -> Result<(u64, u64), OfflineError> {
-    let _anchor = Anchor::new(&source.data_directory);
+    let data = &source.data_directory;
+    let _anchors = [data, &data.join("member/backend")].map(|it| Anchor::new(it));
     // Holds the lock of the log, so that no member starts meanwhile.
     let survivor = Survivor::open(source)?;
     let (report, directory) = (&survivor.report, &survivor.backend_directory);

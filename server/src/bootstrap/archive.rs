@@ -1,10 +1,11 @@
 //! Connects the continuous backup to a member: its storage, its key, its task and its metrics.
 
-use std::{path::Path, sync::Arc};
+use std::sync::Arc;
 
 use quoin_archive::{SEGMENT_BYTES, storage};
 use quoin_base::config::ServerConfig;
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
+use quoin_base::volume::resolved;
 use quoin_state::cluster::unix_milliseconds;
 use quoin_store::mvcc::Store;
 
@@ -134,10 +135,9 @@ pub(super) fn prepare(
 
 /// A restore makes `member` in one piece, and a separate log only in an empty directory.
 fn can_restore_log(config: &ServerConfig) -> bool {
-    let whole = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let (log, member) = (
-        whole(&config.wal_directory),
-        whole(&config.member_directory()),
+        resolved(&config.wal_directory),
+        resolved(&config.member_directory()),
     );
     log == member.join("wal") || !log.starts_with(&member) && !member.starts_with(&log)
 }
