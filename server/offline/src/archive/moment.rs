@@ -37,7 +37,11 @@ pub(super) fn position_at(
     // A name has only the latest stamp, so the segments on both sides of `time` are read.
     let known = objects.iter().take_while(|it| it.time <= time);
     let mut around = Vec::from_iter(known.last());
-    around.extend(objects.iter().rfind(|it| it.time <= time));
+    let known_by_name = objects.iter().filter(|it| it.time <= time);
+    around.extend(known_by_name.clone().next_back());
+    // The segments of a clock that was unset may follow the last one with a true time.
+    around.extend(known_by_name.max_by_key(|it| it.time));
+    around.sort_by_key(|it| (it.to, it.time));
     around.dedup();
     for last in around {
         if last.kind == Kind::Segment {

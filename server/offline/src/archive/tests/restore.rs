@@ -184,6 +184,19 @@ fn a_name_does_not_date_the_changes_after_a_clock_went_back_in_its_segment() {
 }
 
 #[test]
+fn nor_does_it_if_the_clock_stays_unset_for_later_segments() {
+    let mut source = Source::new(false, 1 << 20);
+    source.base();
+    for revision in [3, 4] {
+        source.put_until(revision);
+        source.stamps.last_mut().unwrap().time -= 365 * 24 * 3_600_000;
+        source.segments(source.end);
+    }
+    let restored = source.restore(Target::Time(25)).unwrap();
+    assert_eq!(restored.store.revision(), 2);
+}
+
+#[test]
 fn the_newest_timeline_is_chosen_only_if_it_continues_the_others() {
     let catalog = |began, first_revision, last_revision| {
         let mut source = Source::new(false, 1 << 20);
