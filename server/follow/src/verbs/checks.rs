@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use prost::Message;
 use quoin_base::blocking;
 use quoin_proto::etcdserverpb::{HashKvResponse, StatusResponse};
-use quoin_proto::quoinapipb::finding::Kind;
+use quoin_proto::quoinapipb::{MovePhase, finding::Kind};
 use quoin_state::alarm::describe;
 use tokio::time::{sleep, timeout};
 
@@ -161,8 +161,11 @@ impl Verb {
                     .wait_until(|| is_comparable(store.revision(), store.compact_revision())),
             )
             .await;
-            let view = store.read();
-            if is_comparable(view.revision(), view.compact_revision()) {
+            let (before, view) = (local.mark(), store.read());
+            // A new seed sets the revisions first, and adds the keys afterwards.
+            let is_whole = before.phase() != MovePhase::Seeding
+                && before.breaks_count == local.mark().breaks_count;
+            if is_whole && is_comparable(view.revision(), view.compact_revision()) {
                 let own = blocking::spawn(move || view.hash_kv(revision)).await??.hash;
                 self.note_hashes(revision, own, theirs.hash, &source.endpoint);
                 return Ok(());
