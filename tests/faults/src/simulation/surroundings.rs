@@ -204,7 +204,14 @@ impl Surroundings {
         flags.extend(self.site.iter().flat_map(Site::flags));
         flags.extend(more);
         match config::load(&flags, &[]) {
-            Ok(loaded) => Ok(loaded.config),
+            Ok(mut loaded) => {
+                if self.archive.is_some() {
+                    // A lone member at another URL may be a copy, and keeps the longer retention.
+                    let url = config::Url::parse(&format!("http://{}", Network::address(id)));
+                    loaded.config.advertise_peer_urls = vec![url.map_err(|it| it.to_string())?];
+                }
+                Ok(loaded.config)
+            }
             Err(error) => Err(format!("{error:?}")),
         }
     }

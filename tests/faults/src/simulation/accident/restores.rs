@@ -180,7 +180,12 @@ impl Estate {
             .hid_timeline_at
             .iter()
             .any(|at| during.contains(at));
-        match health.is_green && since < *during.start() && !is_misled {
+        // Between two samples, the owner's sign of life may have made a rival a copy for a while.
+        let storage = &self.bucket.failing;
+        let was_right = during
+            .clone()
+            .any(|at| storage.has_outlived_others(since, at));
+        match health.is_green && since < *during.start() && !is_misled && !was_right {
             true => Err(format!(
                 "member {volume:?} is green at write {archived} by a check at {checked} ms; since \
                  {since} ms the unattended restore is wrong, and gives {restored:?}"
