@@ -132,6 +132,10 @@ async fn a_leader_that_applied_a_role_late_archives_it_under_its_true_time() {
     site.run("role add tester", 0);
     let added = now();
     let time = wait_marked(&client, |it| it.marked_time >= added).await;
+    // The next leader's first mark would replace one of the same second.
+    let has_passed = || now() / 1000 > time / 1000;
+    let passed = wait::until_true("the next second", wait::DEADLINE, has_passed);
+    passed.await.unwrap();
 
     site.cluster.process(2).unwrap().resume().unwrap();
     let (leader, late) = (
