@@ -12,10 +12,17 @@ use crate::config::ServerConfig;
 /// Anchors a member's data directory and, if it has one, its separate log. Whatever is inside the
 /// member's directory may be replaced by a restore or an adoption. Blocks.
 pub fn anchor(config: &ServerConfig) -> Vec<Anchor> {
-    let member = resolved(&config.member_directory());
-    let log = Some(&config.wal_directory).filter(|it| !resolved(it).starts_with(&member));
-    let directories = [&config.data_directory].into_iter().chain(log);
-    directories.filter_map(|it| Anchor::new(it)).collect()
+    let (member, wal) = (config.member_directory(), config.wal_directory.as_path());
+    let log = match wal.starts_with(&member) || resolved(wal).starts_with(resolved(&member)) {
+        // The data directory as `--wal-dir` spells it, because anchors compare spellings.
+        true => wal
+            .ancestors()
+            .nth(2)
+            .filter(|_| wal.ends_with("member/wal")),
+        false => Some(wal),
+    };
+    let directories = [config.data_directory.as_path()].into_iter().chain(log);
+    directories.filter_map(Anchor::new).collect()
 }
 
 /// `path` without links and `..`, as far as it exists, so that two spellings compare equal. Blocks.

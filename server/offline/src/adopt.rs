@@ -16,7 +16,10 @@ use quoin_base::{
     atomic_file, config::ServerConfig, error_chain::error_chain, markers::STAGING, volume::names_in,
 };
 use quoin_failpoint::failpoint;
-use quoin_raft::{LogExamination, storage::check_anchors};
+use quoin_raft::{
+    LogExamination,
+    storage::{Anchor, check_anchors},
+};
 use quoin_store::{
     backend::Applied,
     etcd_file::{Changes, EtcdFile, EtcdLog, EtcdWal, FENCE, KEPT_MEMBER, etcd_file_in},
@@ -79,6 +82,7 @@ pub(crate) fn adopt(config: &ServerConfig, steps: &[Step]) -> Result<(), EtcdErr
         return Ok(());
     }
     let _anchors = quoin_base::volume::anchor(config);
+    let _log_anchor = Anchor::new(&member.join("wal"));
     let _lock = lock(data)?;
     let swap = Swap {
         data,
@@ -264,7 +268,13 @@ impl Swap<'_> {
     fn run(&self, steps: &[Step]) -> Result<(), OfflineError> {
         steps.iter().try_for_each(|step| {
             // A log that is mounted meanwhile has writes that the conversion lacks.
-            let log = self.log.as_deref().unwrap_or(self.data);
+            let is_etcds = matches!(step, Step::Fence | Step::MoveEtcdAside);
+            let inside = is_etcds.then(|| self.member.join("wal"));
+            let log = self
+                .log
+                .as_deref()
+                .or(inside.as_deref())
+                .unwrap_or(self.data);
             check_anchors(log).map_err(OfflineError::io("use", log))?;
             self.take(*step)
         })

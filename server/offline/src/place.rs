@@ -119,7 +119,7 @@ impl LogPlace {
     /// that an interrupted run has left.
     pub(crate) fn claim(path: &Path, data: &Path) -> Result<Self, OfflineError> {
         let taken = || not_empty("wal-dir", path);
-        let mark = path.join(LOG_MARK);
+        let (mark, _found_empty) = (path.join(LOG_MARK), Anchor::new(path));
         let found = names(path).map_err(|_| taken())?.unwrap_or_default();
         if !found.is_empty() && !is_left_over(&mark) {
             return Err(taken());
@@ -127,7 +127,8 @@ impl LogPlace {
         make_directory(path)?;
         let anchor = Anchor::new(path);
         let data = std::path::absolute(data).map_err(OfflineError::io("find", data))?;
-        let marked = File::create(&mark).and_then(|mut file| {
+        let created = check_anchors(path).and_then(|()| File::create(&mark));
+        let marked = created.and_then(|mut file| {
             file.write_all(data.as_os_str().as_bytes())?;
             file.sync_all()
         });

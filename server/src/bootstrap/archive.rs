@@ -139,7 +139,11 @@ fn can_restore_log(config: &ServerConfig) -> bool {
         resolved(&config.wal_directory),
         resolved(&config.member_directory()),
     );
-    log == member.join("wal") || !log.starts_with(&member) && !member.starts_with(&log)
+    // The restore knows the default only by its spelling.
+    let whole = |path| std::path::absolute(path).ok();
+    let is_default =
+        whole(config.wal_directory.clone()) == whole(config.member_directory().join("wal"));
+    is_default || !log.starts_with(&member) && !member.starts_with(&log)
 }
 
 pub(super) fn export_metrics(metrics: &Metrics, archive: &Arc<Archive>) {

@@ -174,14 +174,18 @@ async fn open_and_start(
     let source = super::follow::source(&config)?;
     let network = PeerNetwork::new(peer, tls.peer(&[]));
     create_directories(&config)?;
-    let member_anchor = Anchor::new(&config.member_directory());
+    let mut anchors = vec![
+        Anchor::new(&config.member_directory()),
+        Anchor::new(&config.wal_directory),
+    ];
     let keyring = encryption.as_ref().map(|it| Arc::clone(&it.keyring));
     let observers = Observers::open(&config, keyring).map_err(StartError::Observers)?;
     LogStore::finish_rewrite(&config.wal_directory)?;
     let mut identity = Identity::open(&config, &network).await?;
     let (mut log_store, mut stores) =
         open_data(&config, &identity, encryption.as_ref(), &metrics).await?;
-    let log_anchor = Anchor::new(&config.wal_directory);
+    // A first start has only now created the log's directory.
+    anchors.push(Anchor::new(&config.wal_directory));
     super::follow::remove_download(&config);
     let (directory, unmanageable) = (Directory::of(&config), StartError::managed(&config));
     if log_store.is_new() {
@@ -255,7 +259,7 @@ async fn open_and_start(
         (core.tasks).spawn_until_stopped("key rotation", encryption.follow_key_file());
     }
     let mut server = assemble(&config, &identity, core, &metrics, client, &tls);
-    server.anchors = member_anchor.into_iter().chain(log_anchor).collect();
+    server.anchors = anchors.into_iter().flatten().collect();
     server.serve_metrics(metrics_listeners)?;
     Ok(server)
 }

@@ -126,6 +126,13 @@ impl Directory {
 
     pub(crate) fn publish_restore(&self) -> io::Result<()> {
         self.check_still_empty()?;
+        // That directory may be a mount point.
+        if !files_in(&self.member.join("wal"))?.is_empty() {
+            return Err(io::Error::other(
+                "member/wal holds a log, which the restore would replace; restart this member if \
+                 its volumes were mounted late, and otherwise move that log aside",
+            ));
+        }
         fs::remove_dir_all(&self.member)?;
         rename(&self.data.join(RESTORING).join("member"), &self.member)?;
         self.discard_restore()

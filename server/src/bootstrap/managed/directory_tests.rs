@@ -112,3 +112,16 @@ fn a_restore_does_not_replace_a_member_that_has_appeared_meanwhile() {
     assert!(directory.publish_restore().is_err());
     assert!(ids_in(&directory.member).unwrap().is_some());
 }
+
+#[test]
+fn a_restore_does_not_replace_a_log_in_the_members_directory() {
+    let root = tempfile::tempdir().unwrap();
+    let (directory, _) = with_log(root.path());
+    fs::create_dir(directory.begin_restore().unwrap().join("member")).unwrap();
+    let segment = directory.member.join("wal/0000000000000001.wal");
+    fs::create_dir_all(segment.parent().unwrap()).unwrap();
+    fs::write(&segment, "entries").unwrap();
+    let refusal = directory.publish_restore().unwrap_err().to_string();
+    assert!(refusal.contains("holds a log"), "{refusal}");
+    assert!(segment.exists());
+}

@@ -1,7 +1,7 @@
 //! Runs a task in each term that this member leads, and drops it when that term ends.
 //!
-//! A dropped task may have proposed a command that is applied later. So its commands must do no harm
-//! then, or carry the term, which apply compares.
+//! A dropped task may have proposed a command that is applied later. So its commands must do no
+//! harm then, or carry the term, which apply compares.
 
 use std::future::pending;
 
