@@ -174,10 +174,8 @@ async fn open_and_start(
     let source = super::follow::source(&config)?;
     let network = PeerNetwork::new(peer, tls.peer(&[]));
     create_directories(&config)?;
-    let mut anchors = vec![
-        Anchor::new(&config.member_directory()),
-        Anchor::new(&config.wal_directory),
-    ];
+    let directories = [config.member_directory(), config.wal_directory.clone()];
+    let mut anchors = Vec::from(directories.map(|it| Anchor::new(&it)));
     let keyring = encryption.as_ref().map(|it| Arc::clone(&it.keyring));
     let observers = Observers::open(&config, keyring).map_err(StartError::Observers)?;
     LogStore::finish_rewrite(&config.wal_directory)?;
