@@ -4,14 +4,14 @@
 //! name records the progress. A crash before it is named `COMPLETE` leaves the old log; after
 //! that, [`LogStore::finish_rewrite`] deletes the old segments and moves the new ones up.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quoin_failpoint::failpoint;
 use quoin_wal::Log;
-use quoin_wal::storage::{FileStorage, Storage, check_anchors};
+use quoin_wal::storage::{FileStorage, Storage, remove_tree, rename_durably};
 
 use super::{LogStore, cipher, wal_config};
 use crate::config::Config;
@@ -36,17 +36,17 @@ impl LogStore {
         let directory = &config.wal.directory;
         let partial = directory.join(PARTIAL);
         if partial.exists() {
-            remove_directory(&partial).map_err(at(&partial))?;
+            remove_tree(&partial).map_err(at(&partial))?;
         }
         if let Err(error) = self.copy_sealed(config, &partial) {
             // Gives a full disk its room back; the next attempt removes what this one cannot.
-            let _ = remove_directory(&partial);
+            let _ = remove_tree(&partial);
             return Err(error);
         }
         failpoint!("raft-rewrite-before-complete", |text| Err(at(&partial)(
             io::Error::other(text)
         )));
-        rename(&partial, &directory.join(COMPLETE)).map_err(at(&partial))?;
+        rename_durably(&partial, &directory.join(COMPLETE)).map_err(at(&partial))?;
         self.close()?;
         drop(self);
         Self::finish_rewrite(directory)?;
@@ -72,15 +72,15 @@ impl LogStore {
                     FileStorage.remove(&path)?;
                 }
                 File::open(directory)?.sync_all()?;
-                rename(&complete, &moving)?;
+                rename_durably(&complete, &moving)?;
             }
             for path in log_files(&moving)? {
                 failpoint!("raft-rewrite-before-move", |text| Err(io::Error::other(
                     text
                 )));
-                rename(&path, &directory.join(path.file_name().unwrap_or_default()))?;
+                rename_durably(&path, &directory.join(path.file_name().unwrap_or_default()))?;
             }
-            remove_directory(&moving)?;
+            remove_tree(&moving)?;
             File::open(directory)?.sync_all()
         };
         finish().map_err(at(directory))
@@ -134,16 +134,6 @@ fn log_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(names.iter().map(|name| directory.join(name)).collect())
 }
 
-fn remove_directory(path: &Path) -> io::Result<()> {
-    check_anchors(path)?;
-    fs::remove_dir_all(path)
-}
-
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    FileStorage.rename(from, to)?;
-    File::open(to.parent().unwrap_or(to))?.sync_all()
-}
-
 fn at(path: &Path) -> impl FnOnce(io::Error) -> Error {
     move |error| {
         let text = format!("cannot rewrite the log in {}: {error}", path.display());
@@ -153,6 +143,8 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use bytes::Bytes;
 
     use super::*;

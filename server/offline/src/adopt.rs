@@ -18,7 +18,7 @@ use quoin_base::{
 use quoin_failpoint::failpoint;
 use quoin_raft::{
     LogExamination,
-    storage::{Anchor, check_anchors},
+    storage::{Anchor, check_anchors, remove_tree, rename_durably},
 };
 use quoin_store::{
     backend::Applied,
@@ -414,12 +414,7 @@ fn copy<'a>(files: impl Iterator<Item = &'a Path>, directory: &Path) -> Result<(
 
 /// Renames, durably.
 fn rename(from: &Path, to: &Path) -> Result<(), OfflineError> {
-    (check_anchors(to).and_then(|()| fs::rename(from, to)))
-        .map_err(OfflineError::io("rename", from))?;
-    [to, from]
-        .into_iter()
-        .filter_map(Path::parent)
-        .try_for_each(sync)
+    rename_durably(from, to).map_err(OfflineError::io("rename", from))
 }
 
 /// Removes a directory if it exists. Its `member` loses that name first, so that an interrupted
@@ -428,10 +423,7 @@ fn remove(directory: &Path) -> Result<(), OfflineError> {
     if directory.join("member").exists() {
         rename(&directory.join("member"), &directory.join("discarded"))?;
     }
-    match check_anchors(directory).and_then(|()| fs::remove_dir_all(directory)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(OfflineError::io("remove", directory)),
-    }
+    remove_tree(directory).map_err(OfflineError::io("remove", directory))
 }
 
 /// The file in [`STAGING`] that holds the new name of etcd's `member`. The conversion is

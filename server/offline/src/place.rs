@@ -21,7 +21,7 @@ use quoin_base::{
     volume::{if_present, names_in},
 };
 use quoin_failpoint::failpoint;
-use quoin_raft::storage::{Anchor, check_anchors, create_directory};
+use quoin_raft::storage::{Anchor, FileStorage, Storage, check_anchors, create_directory};
 use quoin_store::etcd_file::etcd_file_in;
 
 use crate::{directory_lock::DirectoryLock, error::OfflineError, unfinished::Unfinished};
@@ -224,7 +224,7 @@ fn remove_with_mark(log: &Path) -> io::Result<()> {
 fn remove_marked(log: &Path) -> io::Result<()> {
     let found = names(log)?.unwrap_or_default();
     let mut files = found.iter().filter(|name| *name != LOG_MARK);
-    files.try_for_each(|name| check_anchors(log).and_then(|()| fs::remove_file(log.join(name))))
+    files.try_for_each(|name| FileStorage.remove(&log.join(name)))
 }
 
 /// As the server makes its own: for its user alone, and to stay. A member that starts on it

@@ -79,7 +79,7 @@ pub(super) fn source(config: &ServerConfig) -> Result<Option<Source>, StartError
 
 /// Removes a download that a crash has left, if any. The caller has locked the data directory.
 pub(super) fn remove_download(config: &ServerConfig) {
-    let _ = std::fs::remove_dir_all(config.member_directory().join(SCRATCH));
+    let _ = quoin_raft::storage::remove_tree(&config.member_directory().join(SCRATCH));
 }
 
 pub(super) fn export_metrics(metrics: &Metrics, mover: &Mover) {

@@ -349,7 +349,7 @@ fn connections_beside(files: usize) -> usize {
 }
 
 /// File descriptors kept for engines, segments, peers and metrics: without one a member
-/// cannot go on. Of engines there may be three, of up to 81 files each (sled): the state, the
+/// cannot go on. Of engines there may be three, of up to 82 files each (sled): the state, the
 /// one it moves to, and one that a reader still holds or that the leader sends.
 const RESERVED_FILES: usize = 320;
 /// Connections that are in their handshake or have not sent their first bytes.
@@ -395,7 +395,7 @@ mod tests {
     fn clients_leave_descriptors_for_engines_and_peers() {
         for (files, engines_count) in [(200, 1), (256, 1), (1024, 3), (4096, 3)] {
             let left = files - connections_beside(files);
-            assert!(left > engines_count * 81 + 60, "{left} of {files}");
+            assert!(left > engines_count * 82 + 60, "{left} of {files}");
         }
         assert_eq!(connections_beside(usize::MAX), CONNECTIONS_MAX);
     }

@@ -61,6 +61,7 @@ impl Named {
         }
         // SAFETY: see above.
         let given = unsafe { std::ffi::CStr::from_ptr(path) }.to_bytes();
+        let (directory, given) = through_descriptor(given).unwrap_or((directory, given));
         let mut buffer = [0; PATH_BYTES_MAX];
         let mut length = 0;
         if given.first() != Some(&b'/') {
@@ -91,6 +92,13 @@ impl Named {
     pub(crate) fn status(&self) -> Option<libc::stat> {
         raw::status_at(self.buffer.get(..=self.length)?)
     }
+}
+
+/// The descriptor and the rest of a path like `/proc/self/fd/7/name`, which sled is given.
+fn through_descriptor(path: &[u8]) -> Option<(c_int, &[u8])> {
+    let mut parts = (path.strip_prefix(b"/proc/self/fd/")?).splitn(2, |byte| *byte == b'/');
+    let fd = str::from_utf8(parts.next()?).ok()?.parse().ok()?;
+    Some((fd, parts.next().unwrap_or_default()))
 }
 
 /// What is behind the root in `path`; `None` if it is elsewhere. The root itself is an

@@ -1,9 +1,9 @@
 //! Keeps a process from changing the files of a directory that has replaced its own.
 //!
 //! A volume that is mounted late hides the directory in which a member has started. Open files stay
-//! the member's own, but every path then names the volume's, which may be the only copy. So whoever
-//! creates, renames or removes a member's file by its path calls [`check_anchors`] right before.
-//! The anchors are global, because the engines and the small files share nothing but those paths.
+//! the member's own, but every path then names the volume's, which may be the only copy. So the
+//! file functions beside this module call [`check_anchors`] before each change, as do the engines
+//! and `atomic_file`. The anchors are global, because these share nothing but the paths.
 
 use std::fs::File;
 use std::io;
@@ -74,7 +74,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::storage::{FileStorage, Storage};
+    use crate::storage::{FileStorage, Storage, remove_tree, rename_durably};
 
     #[test]
     fn nothing_is_changed_in_a_directory_that_has_replaced_an_anchored_one() {
@@ -97,6 +97,8 @@ mod tests {
                 FileStorage.open(&old).map(drop),
                 FileStorage.rename(&old, &new),
                 FileStorage.remove(&old),
+                rename_durably(&old, &new),
+                remove_tree(&path("mount/data")),
             ] {
                 assert!(refused.unwrap_err().to_string().contains("mounted late"));
             }

@@ -158,6 +158,29 @@ pub fn create_directory(directory: &Path, mode: u32) -> io::Result<()> {
     sync_above()
 }
 
+/// Renames a member's file or directory, and syncs the directories of both names. Blocks.
+///
+/// # Errors
+/// The system's, or that of [`check_anchors`].
+pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    FileStorage.rename(from, to)?;
+    let left = from.parent().filter(|it| Some(*it) != to.parent());
+    let mut parents = to.parent().into_iter().chain(left);
+    parents.try_for_each(|parent| FileStorage.sync_directory(parent))
+}
+
+/// Removes a member's directory with all that it holds, if it exists. Blocks.
+///
+/// # Errors
+/// The system's, or that of [`check_anchors`].
+pub fn remove_tree(directory: &Path) -> io::Result<()> {
+    check_anchors(directory)?;
+    match fs::remove_dir_all(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
 /// What a directory answers to a sync that is not ours to read, or on a volume that
 /// nobody can write to, or that has no syncs of directories: a mount point may be there.
 fn is_no_place_of_ours(error: &io::Error) -> bool {

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 pub use anchor::{Anchor, check_anchors};
 pub use faulty::{FaultyStorage, Loss};
-pub use file::{FileStorage, create_directory, is_absent};
+pub use file::{FileStorage, create_directory, is_absent, remove_tree, rename_durably};
 pub use memory::MemoryStorage;
 pub use read_only::ReadOnlyStorage;
 pub use volume::volume_available_bytes;

@@ -3,7 +3,7 @@
 //! Every step is a rename or an atomic write, and the next start completes or undoes the rest.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ use quoin_base::markers::RESTORING;
 use quoin_base::volume::{if_present, names_in};
 use quoin_offline::{discard_log_made_for, identity::Ids};
 use quoin_raft::Member;
-use quoin_raft::storage::{check_anchors, create_directory};
+use quoin_raft::storage::{check_anchors, create_directory, remove_tree, rename_durably};
 use serde::{Deserialize, Serialize};
 
 const ENROLMENT_FILE: &str = "enrolment.json";
@@ -133,8 +133,8 @@ impl Directory {
                  its volumes were mounted late, and otherwise move that log aside",
             ));
         }
-        fs::remove_dir_all(&self.member)?;
-        rename(&self.data.join(RESTORING).join("member"), &self.member)?;
+        remove_tree(&self.member)?;
+        rename_durably(&self.data.join(RESTORING).join("member"), &self.member)?;
         self.discard_restore()
     }
 
@@ -147,8 +147,7 @@ impl Directory {
         if ids_in(&self.member)?.is_none() {
             discard_log_made_for(&self.wal, &path)?;
         }
-        check_anchors(&path)?;
-        fs::remove_dir_all(path)?;
+        remove_tree(&path)?;
         File::open(&self.data)?.sync_all()
     }
 }
@@ -161,13 +160,6 @@ pub(super) fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let names = if_present(names_in(directory))?.into_iter().flatten();
     let paths = names.map(|name| directory.join(name));
     Ok(paths.filter(|path| path.is_file()).collect())
-}
-
-pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    check_anchors(to)?;
-    fs::rename(from, to)?;
-    let mut parents = [to, from].into_iter().filter_map(Path::parent);
-    parents.try_for_each(|parent| File::open(parent)?.sync_all())
 }
 
 #[cfg(test)]

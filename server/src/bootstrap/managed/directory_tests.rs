@@ -1,5 +1,7 @@
 //! A managed member's renames and deletions, with a separate log.
 
+use std::fs;
+
 use quoin_base::markers::{LOG_MARK, REMOVED_MEMBER};
 use quoin_state::cluster::origin;
 

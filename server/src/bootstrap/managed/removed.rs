@@ -14,10 +14,10 @@ use quoin_base::volume::{if_present, names_in};
 use quoin_offline::{Source, identity, set_aside_in};
 use quoin_raft::{
     LogExamination,
-    storage::{check_anchors, create_directory},
+    storage::{check_anchors, create_directory, remove_tree, rename_durably},
 };
 
-use super::directory::{Directory, files_in, ids_in, rename};
+use super::directory::{Directory, files_in, ids_in};
 use super::rejoin_delay;
 
 /// Data that was proven redundant, while it is being deleted.
@@ -71,7 +71,7 @@ impl Directory {
             let owner = fs::read(self.member.join(identity::FILE_NAME))?;
             atomic_file::write(&aside.join(identity::FILE_NAME), &owner)?;
         }
-        rename(&self.member, &self.data.join(REMOVED_MEMBER))?;
+        rename_durably(&self.member, &self.data.join(REMOVED_MEMBER))?;
         self.set_aside_log()
     }
 
@@ -95,7 +95,7 @@ impl Directory {
         }
         files
             .iter()
-            .try_for_each(|file| rename(file, &target(file)))
+            .try_for_each(|file| rename_durably(file, &target(file)))
     }
 
     /// Gives the data of the last removal a name that is free on both disks.
@@ -104,7 +104,7 @@ impl Directory {
         let [_, log] = &places;
         if if_present(names_in(log))?.is_some_and(|names| names == [identity::FILE_NAME]) {
             // An interrupted `set_aside` has moved nothing yet.
-            fs::remove_dir_all(log)?;
+            remove_tree(log)?;
         }
         let ids = places.iter().find_map(|it| ids_in(it).ok()?);
         let cluster_id = ids.map_or(0, |ids| ids.cluster_id);
@@ -117,7 +117,7 @@ impl Directory {
             suffix = format!("{cluster_id:x}.{number}");
         }
         let mut present = places.iter().filter(|it| it.exists());
-        present.try_for_each(|it| rename(it, &it.with_added_extension(&suffix)))
+        present.try_for_each(|it| rename_durably(it, &it.with_added_extension(&suffix)))
     }
 
     /// Deletes the data of the last removal, which the caller has proven redundant.
@@ -128,16 +128,16 @@ impl Directory {
             .removed()?
             .is_some_and(|it| it.wal_directory.as_ref() == Some(&log));
         // A crash between the renames keeps the log, which is the safe side.
-        rename(&self.data.join(REMOVED_MEMBER), &self.data.join(DISCARDED))?;
+        rename_durably(&self.data.join(REMOVED_MEMBER), &self.data.join(DISCARDED))?;
         if was_read {
-            rename(&log, &self.wal.join(DISCARDED))?;
+            rename_durably(&log, &self.wal.join(DISCARDED))?;
         }
         self.finish_deletion()
     }
 
     pub(crate) fn finish_deletion(&self) -> io::Result<()> {
         for parent in [&self.data, &self.wal] {
-            if_present(fs::remove_dir_all(parent.join(DISCARDED)))?;
+            remove_tree(&parent.join(DISCARDED))?;
         }
         Ok(())
     }

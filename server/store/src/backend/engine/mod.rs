@@ -20,6 +20,8 @@ pub(crate) mod simulated_disk;
 #[cfg(feature = "sled")]
 mod sled;
 #[cfg(feature = "sled")]
+mod sled_directory;
+#[cfg(feature = "sled")]
 mod sled_metadata;
 pub(crate) mod state_directory;
 mod write_behind;

@@ -25,6 +25,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use sled::InlineArray;
 
+use super::sled_directory::PinnedDirectory;
 use super::state_directory::sync_directory;
 use super::{
     Change, Engine, EngineTable, OpenEngine, ROW_KEY_BYTES, RowKey, RowVisitor, sled_metadata,
@@ -102,6 +103,8 @@ struct SledEngine {
 struct Handles {
     idle: Mutex<Vec<Db>>,
     original: Mutex<Db>,
+    /// Last, so that it is dropped after the database.
+    pinned: PinnedDirectory,
 }
 
 impl std::fmt::Debug for SledEngine {
@@ -122,19 +125,19 @@ impl Handles {
             // rayon would abort. The thread that waits for the job's result panics in turn.
             .panic_handler(drop)
             .build_global();
+        let pinned = PinnedDirectory::open(directory).map_err(failed("open"))?;
         let settings = sled::Config::new()
-            .path(directory)
+            .path(pinned.path())
             .cache_capacity_bytes(cache_bytes_max)
             .flush_every_ms(Some(FLUSH_NEVER_MS))
             .zstd_compression_level(ZSTD_LEVEL);
-        quoin_raft::storage::check_anchors(directory).map_err(failed("open"))?;
-        let metadata = directory.join("metadata");
-        sled_metadata::check_logs(&metadata)?;
-        sled_metadata::follow_snapshot(&metadata).map_err(failed("open"))?;
+        sled_metadata::check_logs(&directory.join("metadata"))?;
+        sled_metadata::follow_snapshot(&pinned.path().join("metadata")).map_err(failed("open"))?;
         let database = open_once_released(&settings).map_err(failed("open"))?;
         Ok(Self {
             idle: Mutex::default(),
             original: Mutex::new(database),
+            pinned,
         })
     }
 
@@ -157,7 +160,8 @@ impl Handles {
         };
         let settled = catch_unwind(AssertUnwindSafe(settle));
         let settled = settled.unwrap_or_else(|_| Err(std::io::Error::other("a flush panicked")));
-        settled.inspect_err(|_| std::mem::forget(database))
+        let in_drop_order = (database, self.pinned);
+        settled.inspect_err(|_| std::mem::forget(in_drop_order))
     }
 
     fn take(&self) -> Db {
@@ -407,10 +411,42 @@ mod tests {
         }
     }
 
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_directory_that_replaces_an_open_one_is_left_as_it_is() {
+        let root = tempfile::tempdir().unwrap();
+        let (state, hidden) = (root.path().join("state"), root.path().join("hidden"));
+        let opener = SledOpener {
+            cache_bytes_max: 1 << 20,
+        };
+        let engine = opener.create(&state).unwrap();
+        std::fs::rename(&state, &hidden).unwrap();
+        std::fs::create_dir_all(state.join("metadata")).unwrap();
+        let logs = hidden.join("metadata").read_dir().unwrap().flatten();
+        let mut logs = logs.filter(|it| it.file_name().as_encoded_bytes().starts_with(b"log_"));
+        let first_log = logs.next().unwrap().path();
+        // Until sled has begun a new log of its metadata, and its thread has compacted the first.
+        let (mut ids, began) = (0.., Instant::now());
+        while first_log.exists() {
+            assert!(began.elapsed().as_secs() < 120, "the log was not compacted");
+            let keys = ids.by_ref().take(2000).map(|id| RowKey { id, part: 0 });
+            let rows = keys.map(|key| Change::Put(EngineTable::Block, key, Bytes::new()));
+            engine.write(rows.collect()).unwrap();
+            engine.commit(b"meta").unwrap();
+        }
+        drop(engine);
+
+        assert_eq!(state.join("metadata").read_dir().unwrap().count(), 0);
+        assert_eq!(
+            opener.open(&hidden).unwrap().meta().unwrap().unwrap(),
+            "meta"
+        );
+    }
+
     /// The listener keeps file descriptors for three engines.
     #[cfg(target_os = "linux")]
     #[test]
-    fn an_engine_keeps_at_most_81_files_open() {
+    fn an_engine_keeps_at_most_82_files_open() {
         let root = tempfile::tempdir().unwrap();
         let root = root.path().canonicalize().unwrap();
         let opener = SledOpener {
@@ -420,7 +456,7 @@ mod tests {
         let open = std::fs::read_dir("/proc/self/fd").unwrap();
         let files = open.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok());
         let count = files.filter(|file| file.starts_with(&root)).count();
-        assert!((1..=81).contains(&count), "{count}");
+        assert!((1..=82).contains(&count), "{count}");
     }
 
     fn copy_without_logs(from: &Path, to: &Path) {
