@@ -116,8 +116,7 @@ async fn look(
         .run(move |worker| {
             let (storage, id) = (&worker.archive.target.storage, timeline.id());
             let _turn = worker.owner_turn.lock();
-            let recorded = Owner::read(&**storage)?;
-            let mut owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
+            let (recorded, mut owner) = read(storage)?;
             source::restore(&worker, &timeline, &owner)?;
             settle(&mut owner, storage, id, worker.member.cluster_id)?;
             let is_owner = owner.timeline() == Some(id) && owner.contested_by.is_none();
@@ -149,6 +148,13 @@ async fn look(
             })
         })
         .await
+}
+
+/// The recorded owner, and the owner that a restore would presume with or without it. Blocks.
+pub(super) fn read(storage: &Arc<dyn Storage>) -> Result<(Option<Owner>, Owner), Error> {
+    let recorded = Owner::read(&**storage)?;
+    let owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
+    Ok((recorded, owner))
 }
 
 /// Writes `owner`, unless the object has changed since it was `recorded`. No storage makes the two

@@ -6,8 +6,7 @@
 
 use std::sync::Arc;
 
-use quoin_archive::{Followed, Owner, Timeline};
-use quoin_offline::archive::owner_of;
+use quoin_archive::{Followed, Timeline};
 use quoin_state::moving::MoveMark;
 use quoin_store::etcd_file::Provenance;
 
@@ -67,8 +66,7 @@ fn is_inherited(worker: &Worker, timeline: &Timeline, own: Followed) -> Result<b
 /// Blocks.
 fn contest(worker: &Worker, id: &str) -> Result<(), Error> {
     let storage = &worker.archive.target.storage;
-    let recorded = Owner::read(&**storage)?;
-    let mut owner = recorded.clone().map_or_else(|| owner_of(storage), Ok)?;
+    let (recorded, mut owner) = ownership::read(storage)?;
     let is_guest = owner.timeline().is_some_and(|it| it != id) && owner.heir_timeline() != Some(id);
     if is_guest && owner.contested_by.is_none() {
         owner.contested_by = Some(id.to_owned());
