@@ -217,6 +217,30 @@ async fn a_standby_is_healthy_and_is_promoted_only_without_its_source() {
 }
 
 #[tokio::test]
+async fn a_promotion_ends_a_cut_that_waits_for_a_lost_source() {
+    let (mut source, standby) = pair(Options::new(1)).await;
+    arm(&standby, "move-before-intent", "pause").await;
+    let cut = spawn(&standby, "move cut --yes");
+    let waits = wait::until("the cut", moving::DEADLINE, async || match cut.output() {
+        output if output.contains("cutting") => Ok(()),
+        output => Err(output),
+    });
+    waits.await.unwrap();
+    says(&standby, "move promote --yes", 1, &["another verb"]);
+
+    source.kill(0).unwrap();
+    let promoted = wait::until("a promotion", moving::DEADLINE, async || {
+        match finish(&mut command(&aimed_at(&standby, "move promote --yes")), "") {
+            (0, ..) => Ok(()),
+            (_, _, errors) => Err(errors),
+        }
+    });
+    promoted.await.unwrap();
+    ends(cut, 1, "ended by `quoinctl move promote`").await;
+    says(&standby, "get k", 0, &["first"]);
+}
+
+#[tokio::test]
 async fn a_verb_outlasts_the_timeout_and_is_not_repeated_after_a_lost_answer() {
     let (_source, mut standby) = pair(Options::new(1)).await;
     let line = "move cut --yes --max-pause=5m --command-timeout=3s";

@@ -66,8 +66,8 @@ pub enum Error {
     TimedOut(&'static str),
     #[error("the leader or the phase has changed; see `quoinctl move status`")]
     Superseded,
-    #[error("ended by `quoinctl move abort`")]
-    Aborted,
+    #[error("ended by `quoinctl move {0}`")]
+    EndedBy(&'static str),
     #[error("another verb is under way; wait for it, or run `quoinctl move abort`")]
     Busy,
     #[error("this cluster has no whole copy of its own source yet")]

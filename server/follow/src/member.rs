@@ -85,6 +85,11 @@ impl Local {
         mark.follows() || mark.has_way_back()
     }
 
+    /// Whether the leader knows of nothing that keeps it from following.
+    pub(crate) fn is_following_well(&self) -> bool {
+        !self.mark().is_halted && self.figures.borrow().problem.is_empty()
+    }
+
     /// Fails if a running member lacks `--follow`.
     pub(crate) fn check_flags(&self) -> Result<()> {
         match *self.unconfigured.lock() {

@@ -6,8 +6,7 @@ use parking_lot::Mutex;
 use quoin_base::error_chain::error_chain;
 use quoin_proto::quoinapipb::{MovePhase, MoveRequest, MoveResponse, finding::Kind, move_request};
 use quoin_state::replica::Phases;
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
+use tokio::sync::{SetOnce, watch};
 
 use super::verb::{Verb, Work};
 use crate::error::{Error, Result};
@@ -25,7 +24,8 @@ pub(crate) struct Jobs(Mutex<VecDeque<Job>>);
 #[derive(Clone, Debug)]
 struct Job {
     id: u64,
-    aborted: CancellationToken,
+    /// The later verb that has ended this one.
+    ended_by: Arc<SetOnce<&'static str>>,
     outcome: Outcome,
 }
 
@@ -38,7 +38,7 @@ impl Jobs {
             .map(|job| job.outcome.clone())
     }
 
-    /// `None` while another verb runs, unless this one aborts it.
+    /// `None` while another verb runs, unless this one may end it.
     pub(crate) fn start(
         &self,
         local: &Arc<Local>,
@@ -52,13 +52,14 @@ impl Jobs {
             .front()
             .filter(|job| job.outcome.borrow().is_none())
             .cloned();
-        if running.is_some() && request.verb() != move_request::Verb::Abort {
-            return None;
-        }
-        let ((done, outcome), aborted) = (watch::channel(None), CancellationToken::new());
+        let running = match running {
+            Some(job) => Some((job, name_as_interrupter(local, request.verb())?)),
+            None => None,
+        };
+        let ((done, outcome), ended_by) = (watch::channel(None), Arc::new(SetOnce::new()));
         jobs.push_front(Job {
             id,
-            aborted: aborted.clone(),
+            ended_by: Arc::clone(&ended_by),
             outcome: outcome.clone(),
         });
         jobs.truncate(JOBS_MAX);
@@ -69,8 +70,8 @@ impl Jobs {
             response: MoveResponse::default(),
         };
         local.tasks.spawn_until_stopped("move verb", async move {
-            if let Some(mut running) = running {
-                running.aborted.cancel();
+            if let Some((mut running, name)) = running {
+                let _ = running.ended_by.set(name);
                 let _ = running.outcome.wait_for(Option::is_some).await;
                 verb.note(Kind::Ok, "ended the verb that was under way");
             }
@@ -79,7 +80,7 @@ impl Jobs {
                 biased;
                 result = Box::pin(verb.run()) => result,
                 () = terms.deposed_from(term) => Err(Error::Superseded),
-                () = aborted.cancelled() => Err(Error::Aborted),
+                name = ended_by.wait() => Err(Error::EndedBy(name)),
             };
             if let Err(error) = result {
                 verb.note(Kind::Failure, error_chain(&error));
@@ -96,6 +97,20 @@ impl Jobs {
             done.send_replace(Some(verb.response));
         });
         Some(outcome)
+    }
+}
+
+/// The name of `verb`, if it may end the verb under way.
+fn name_as_interrupter(local: &Local, verb: move_request::Verb) -> Option<&'static str> {
+    match verb {
+        move_request::Verb::Abort => Some("abort"),
+        // A rehearsal waits minutes for the hash of a source that is gone, and has changed nothing.
+        move_request::Verb::Promote
+            if local.phase() == MovePhase::Following && !local.is_following_well() =>
+        {
+            Some("promote")
+        }
+        _ => None,
     }
 }
 

@@ -19,8 +19,7 @@ const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 impl Verb {
     pub(super) async fn promote(&mut self) -> Result<()> {
         let local = self.local.clone();
-        if !local.mark().is_halted
-            && local.figures.borrow().problem.is_empty()
+        if local.is_following_well()
             && let Ok(link) = local.link()
             && let Ok(source) = link.connect(Prefer::Leader).await
             && source.revision().await.is_ok()
