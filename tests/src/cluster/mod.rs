@@ -4,13 +4,13 @@
 //! same. Members are addressed by position. When a test panics while it holds
 //! a cluster, the end of every member's log is printed and the folder kept.
 
+mod arguments;
 mod key_file;
 mod members;
 mod options;
 mod readiness;
 
 use std::{
-    ffi::OsString,
     fs,
     path::{Path, PathBuf},
     thread,
@@ -27,6 +27,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
+use self::arguments::Threads;
 pub use self::options::Options;
 use crate::{
     Error, Result, binaries,
@@ -107,6 +108,8 @@ impl Member {
 pub struct Cluster {
     members: Vec<Member>,
     binary: PathBuf,
+    /// `None` if the caller has chosen the binary, which may be etcd or be measured.
+    threads: Option<Threads>,
     flags: Vec<String>,
     environment: Vec<(String, String)>,
     wires: Option<Wires>,
@@ -138,6 +141,7 @@ impl Cluster {
     /// # Errors
     /// No port or no folder can be had, or the binary does not build.
     pub fn prepare(options: Options) -> Result<Self> {
+        let threads = options.binary.is_none().then(Threads::of_this_test);
         let binary = options.binary.map_or_else(binaries::quoin, Ok)?;
         let mut builder = tempfile::Builder::new();
         let folder = match options.place {
@@ -165,6 +169,7 @@ impl Cluster {
         let mut cluster = Self {
             members: Vec::new(),
             binary,
+            threads,
             flags,
             environment,
             wires: options.wired.then(Wires::default),
@@ -418,7 +423,7 @@ impl Cluster {
 
     /// Runs another binary from the next start of a member on.
     pub fn set_binary(&mut self, binary: PathBuf) {
-        self.binary = binary;
+        (self.binary, self.threads) = (binary, None);
     }
 
     /// Positions of the members that run.
@@ -473,39 +478,6 @@ impl Cluster {
         reply
             .map(tonic::Response::into_inner)
             .map_err(refused("status"))
-    }
-
-    fn arguments(&self, position: usize) -> Vec<OsString> {
-        let Some(member) = self.members.get(position) else {
-            return Vec::new();
-        };
-        let client = member.client_url();
-        let peer = member.peer_url();
-        let listen = format!("{}://{}:{}", member.scheme, member.host, member.peer_port);
-        let first = self.members.iter().filter(|other| other.joins.is_none());
-        let first = first.map(|other| format!("{}={}", other.name, other.peer_url()));
-        let peers = match &member.joins {
-            Some(peers) => peers.clone(),
-            None => first.collect::<Vec<_>>().join(","),
-        };
-        let state = member.joins.as_ref().map_or("new", |_| "existing");
-        let mut arguments: Vec<OsString> = vec![
-            format!("--name={}", member.name).into(),
-            format!("--data-dir={}", member.data.display()).into(),
-            format!("--listen-client-urls={client}").into(),
-            format!("--advertise-client-urls={client}").into(),
-            format!("--listen-peer-urls={listen}").into(),
-            format!("--initial-advertise-peer-urls={peer}").into(),
-            match &self.discovery {
-                Some(domain) if member.joins.is_none() => format!("--discovery-srv={domain}"),
-                _ => format!("--initial-cluster={peers}"),
-            }
-            .into(),
-            format!("--initial-cluster-state={state}").into(),
-        ];
-        let own = member.flags.iter();
-        arguments.extend(self.flags.iter().chain(own).map(OsString::from));
-        arguments
     }
 
     pub(crate) fn member_mut(&mut self, position: usize) -> Result<&mut Member> {
