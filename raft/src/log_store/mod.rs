@@ -15,6 +15,7 @@ mod durable;
 pub(crate) mod entry_cache;
 mod examination;
 mod forced;
+mod invariants;
 mod reader;
 mod rewrite;
 mod storage;

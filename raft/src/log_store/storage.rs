@@ -12,7 +12,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use quoin_failpoint::{failpoint, planted};
 use quoin_wal::Position;
 
-use super::{LogStore, cipher};
+use super::{LogStore, cipher, invariants};
 use crate::error::Error;
 use crate::protocol::entry_codec;
 use crate::protocol::types::{Entry, LogId, TypeConfig};
@@ -34,6 +34,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &VoteOf<TypeConfig>) -> io::Result<()> {
         failpoint!("raft-vote-before-save", |text| Err(io::Error::other(text)));
+        invariants::check_vote(self.latest_vote(), *vote)?;
         self.shared.latest_vote.send_replace(Some(*vote));
         let began = tokio::time::Instant::now();
         let (sender, saved) = tokio::sync::oneshot::channel();
@@ -124,6 +125,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             if state.last.map(|last| last.index) <= index {
                 return Ok(());
             }
+            invariants::check_truncation(state.committed, index)?;
             state.cache.truncate_after(index);
             state.weights.truncate_after(index);
             state.last = last.or(state.purged);

@@ -104,10 +104,15 @@ pub(super) struct Notifier {
     /// This member, and the follower.
     ends: (u64, u64),
     synced: watch::Receiver<Option<Synced>>,
+    /// The leader's, from the first append on. A stream has one term.
     term: u64,
+    /// The end of the last append.
     sent: u64,
+    /// The end of the last append that the follower has synced; at most `sent`.
     acknowledged: u64,
+    /// The leader's commit index. Other followers can take it beyond `sent`.
     committed: u64,
+    /// The most that this stream has told. A read index covers it.
     told: Notice,
     /// When the follower is told of a commit that it would learn from its own sync.
     due: Option<Instant>,
@@ -129,6 +134,7 @@ impl Notifier {
 
     /// An append up to `last` has left with this commit index.
     pub(super) fn note_sent(&mut self, term: u64, last: Option<LogId>, commit: Option<LogId>) {
+        debug_assert!([0, term].contains(&self.term), "a stream has one term");
         (self.term, self.sent) = (term, index_in(term, last));
         self.told.committed = self.told.committed.max(index_in(term, commit));
     }
@@ -160,7 +166,26 @@ impl Notifier {
         };
         let last = self.told.synced.max(self.told.committed);
         announcements.expose(Some(log_id(self.term, last - 1)));
+        self.check_invariants(announcements);
         Some(self.told)
+    }
+
+    /// Holds whenever a notice leaves.
+    fn check_invariants(&self, announcements: &Announcements) {
+        let entry = |index: u64| index.checked_sub(1).map(|it| log_id(self.term, it));
+        debug_assert!(
+            self.acknowledged <= self.sent,
+            "{} is unsent",
+            self.acknowledged
+        );
+        debug_assert!(
+            entry(self.told.synced) <= self.synced.borrow().as_ref().map(|(last, _)| *last),
+            "a follower would commit an entry that only it has synced"
+        );
+        debug_assert!(
+            entry(self.told.synced.max(self.told.committed)) <= announcements.exposed(),
+            "a read at the leader could miss an entry that the follower applies"
+        );
     }
 
     /// Resolves when [`Self::next`] may have a notice.

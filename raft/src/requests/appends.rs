@@ -43,6 +43,12 @@ impl AppendStream {
                         let head = rpc::encode_append_result(&result);
                         send(&self.outbox, Kind::AppendReply, self.id, head).await;
                         acknowledged = result.unwrap_or(acknowledged);
+                        // The leader commits on this answer, and this member on the next notice.
+                        debug_assert!(
+                            acknowledged.is_none_or(|it| it.index < core.log_store.durable().index())
+                                || core.log_store.latest_term() > self.vote.leader_id.term,
+                            "an entry was acknowledged before it was synced"
+                        );
                     }
                     Some(Err(fatal)) => break fatal.to_string(),
                     None => break "stream ended".to_owned(),

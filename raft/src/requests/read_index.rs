@@ -68,11 +68,13 @@ impl<S: StateMachine> Core<S> {
         let vote = self.leading().ok_or("not the leader")?;
         let term = vote.leader_id.term;
         failpoint!("raft-read-index-before-quorum", |text| Err(text));
+        let committed_before = self.log_store.committed();
         // Until an entry of this term is committed, the commit index may be behind.
         let mut last = self.committed(log_id(term, 0)).await?;
         if !planted!("raft-read-behind-announced") {
             last = last.max(self.followers.announcements.exposed().unwrap_or(last));
         }
+        debug_assert!(Some(last) >= committed_before, "a read would miss a write");
         if planted!("raft-read-without-quorum") {
             return Ok(last);
         }

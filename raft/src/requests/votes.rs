@@ -19,8 +19,21 @@ pub(super) async fn vote<S: StateMachine>(
     mut request: VoteRequest<TypeConfig>,
 ) -> Answer {
     request.leadership_transfer = true;
+    let (asked, its_last) = (request.vote, request.last_log_id);
+    let committed = core.log_store.committed().min(core.log_store.last_id());
     let response = core.raft.vote(request).await;
-    response.map_err(|error| error.to_string())
+    let response = response.map_err(|error| error.to_string())?;
+    if response.vote_granted {
+        // A member that forgot its vote in a crash could elect a second leader in that term.
+        let saved = core.log_store.shared.state.lock().vote;
+        let is_durable = saved.map_or(0, |it| it.leader_id.term) >= asked.leader_id.term;
+        assert!(is_durable, "a vote was granted before it was saved");
+        debug_assert!(
+            its_last >= committed,
+            "a leader would lack committed entries"
+        );
+    }
+    Ok(response)
 }
 
 /// Changes nothing, and so waits for no disk.

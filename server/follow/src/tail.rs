@@ -60,6 +60,7 @@ impl Tail {
 
     fn read(&mut self, bytes_max: usize) -> Result<Vec<Change>> {
         let (feed, end) = self.pass.take().map_or_else(|| self.begin_pass(), Ok)?;
+        let before = self.position;
         let (mut changes, mut bytes, mut is_cut) = (Vec::new(), 0, false);
         feed.read(self.position, &mut |change| {
             is_cut = bytes > bytes_max && change.position != self.position;
@@ -77,6 +78,10 @@ impl Tail {
             true => self.pass = Some((feed, end)),
             false => (self.position, self.index) = (end, end.index),
         }
+        // A receiver remembers only its revision, so a change out of order would be lost.
+        debug_assert!(changes.is_sorted_by_key(|change| change.position.revision));
+        debug_assert!((before.revision..=end.revision).contains(&self.position.revision));
+        debug_assert!(!is_cut || !changes.is_empty(), "a pass would never end");
         Ok(changes)
     }
 

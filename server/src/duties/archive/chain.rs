@@ -55,6 +55,8 @@ impl Chain {
 
     pub(super) fn extend(&mut self, segments: &[Object]) {
         for segment in segments {
+            // The history hold follows `last`, so compaction would remove what a hole lacks.
+            debug_assert!(segment.from <= self.last.to && self.last.to < segment.to);
             self.last = *segment;
             self.segments_bytes += segment.bytes;
         }

@@ -20,6 +20,7 @@ pub(super) fn apply(
     if command.term != term || command.timeline != mark.timeline {
         return Err(ApplyError::Superseded);
     }
+    let before = mark.clone();
     match command.step.as_ref().ok_or(ApplyError::Unknown)? {
         ArchiveStep::Begin(timeline) => {
             mark = ended(&mark);
@@ -52,6 +53,7 @@ pub(super) fn apply(
             tx.hold_history(None);
         }
     }
+    mark.check_invariants(&before);
     tx.put_row(Table::Meta, ARCHIVE_ROW, &mark.encode_to_vec());
     Ok(Outcome::Done)
 }

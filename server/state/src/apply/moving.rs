@@ -30,8 +30,9 @@ pub(super) fn apply(state: &State, context: &mut EntryContext<'_>, command: &Mov
         // Another path may have brought the compaction already.
         MoveStep::Compacted(revision) => drop(context.tx.compact(*revision)),
         step => {
-            let mut mark = MoveMark::clone(&mark);
+            let (before, mut mark) = (&mark, MoveMark::clone(&mark));
             change_mark(state, context, &mut mark, step)?;
+            mark.check_invariants(before);
             context
                 .tx
                 .put_row(Table::Meta, MOVE_ROW, &mark.encode_to_vec());

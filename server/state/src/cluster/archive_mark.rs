@@ -94,6 +94,21 @@ impl ArchiveMark {
         Self::of_row(view.row(Table::Meta, ARCHIVE_ROW), cluster_id)
     }
 
+    /// Holds after every command that has made this mark of `before`. Does nothing in release
+    /// builds.
+    pub(crate) fn check_invariants(&self, before: &Self) {
+        debug_assert!(
+            self.archived <= self.intended,
+            "the next leader would take this history's objects for those of a fork"
+        );
+        debug_assert!(!self.is_in_gap || self.archived.is_some() && self.gaps_count > 0);
+        debug_assert!(self.gaps_count >= before.gaps_count);
+        debug_assert!(
+            self.timeline != before.timeline
+                || self.archived >= before.archived && self.intended >= before.intended
+        );
+    }
+
     pub(crate) fn of_row(row: Option<Bytes>, cluster_id: u64) -> Self {
         let stored = row.and_then(|row| Self::decode(row).ok());
         let own = stored.filter(|mark| mark.cluster_id == cluster_id);

@@ -109,6 +109,32 @@ impl MoveMark {
             && !self.standbys.iter().any(is_known)
     }
 
+    /// Holds after every step that has made this mark of `before`. Does nothing in release builds.
+    pub(crate) fn check_invariants(&self, before: &Self) {
+        use MovePhase::{Cutting, Fenced, Open, Returning};
+        let phase = self.phase();
+        debug_assert_ne!(phase, MovePhase::None);
+        // A fence carries its epoch, so two phases with one epoch could lift each other's.
+        debug_assert!(self.epoch >= before.epoch + u64::from(phase != before.phase()));
+        debug_assert!(self.session >= before.session && self.breaks_count >= before.breaks_count);
+        debug_assert!(
+            self.cuts_count > before.cuts_count || !(before.follows() && self.takes_writes()),
+            "a follower opens only by a cut or a promotion"
+        );
+        debug_assert!(match self.unsettled() {
+            MovePhase::None => true,
+            Cutting | Returning => self.follows(),
+            _ => false,
+        });
+        debug_assert!(match self.has_way_back() {
+            true => matches!(phase, Open | Returning),
+            false => phase != Returning,
+        });
+        debug_assert!(phase != Fenced || self.fenced_by != 0);
+        debug_assert!(self.mirrored_revision >= self.cut_revision);
+        debug_assert!(self.standbys.len() <= STANDBYS_MAX);
+    }
+
     pub(crate) fn enter(&mut self, phase: MovePhase) {
         self.set_phase(phase);
         self.epoch += 1;
