@@ -31,7 +31,7 @@ use quoin_store::{
 };
 use tempfile::TempDir;
 
-use crate::service::LeaderCall;
+use crate::service::{LeaderCall, enrolment_call, valid_peer_urls};
 
 pub use crate::gateway::fuzzing as gateway;
 
@@ -257,6 +257,20 @@ pub fn reads_digests(bytes: Bytes) -> bool {
 /// A call to the leader, decoded and encoded again; `None` if it is refused.
 pub fn leader_call_again(payload: Bytes) -> Option<Bytes> {
     LeaderCall::decode(payload).ok().map(|call| call.encode())
+}
+
+/// An enrolment's request or reply, decoded and encoded again, with the URLs at which the sender of
+/// a request would be admitted; `None` if it is refused.
+pub fn enrolment_again(payload: &[u8]) -> Option<(Bytes, Option<Vec<String>>)> {
+    use enrolment_call::{Reply, Request, encode};
+    let Ok(request) = Request::decode(payload) else {
+        return Some((encode(&serde_json::from_slice::<Reply>(payload).ok()?), None));
+    };
+    let urls = match &request {
+        Request::Join { peer_urls, .. } => valid_peer_urls(peer_urls).ok(),
+        Request::Survey { .. } => None,
+    };
+    Some((encode(&request), urls))
 }
 
 /// Reads `token` as a simple token and as a JWT. Returns the user if it is accepted, which takes

@@ -50,8 +50,13 @@ pub(super) struct Writer<W> {
 
 impl<R: AsyncRead + Unpin> Reader<R> {
     pub(super) fn new(source: R, message_bytes_max: usize) -> Self {
+        Self::in_pieces(source, READ_BUFFER_BYTES, message_bytes_max)
+    }
+
+    /// Reads at most `piece_bytes` at a time.
+    pub(super) fn in_pieces(source: R, piece_bytes: usize, message_bytes_max: usize) -> Self {
         Self {
-            source: BufReader::with_capacity(READ_BUFFER_BYTES, source),
+            source: BufReader::with_capacity(piece_bytes.min(READ_BUFFER_BYTES), source),
             message_bytes_max: message_bytes_max as u64,
             fragments_bytes: None,
             left_bytes: 0,
@@ -189,8 +194,7 @@ mod tests {
 
     /// The data with pings in brackets, and the code that ends `sent`, read in small pieces.
     async fn read(sent: &[u8], piece_bytes: usize) -> (String, CloseCode) {
-        let mut reader = Reader::new(sent, 200);
-        reader.source = BufReader::with_capacity(piece_bytes, sent);
+        let mut reader = Reader::in_pieces(sent, piece_bytes, 200);
         let mut text = String::new();
         loop {
             match reader.next().await {

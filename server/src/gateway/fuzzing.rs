@@ -1,8 +1,10 @@
 //! For fuzzing: the gateway's readers without a connection. Not for any other use.
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use tonic::Status;
 
+use super::frames::{Reader, Received};
 use super::{error, json, routes, splitter::Splitter};
 
 /// Deepest nesting that a request may have.
@@ -45,4 +47,21 @@ pub fn to_json(path: &str, encoded: &[u8], whole_bytes_max: usize) -> Option<Vec
     )
     .ok()?;
     Some(out)
+}
+
+/// The data and the pings in a WebSocket client's bytes that arrive `piece_bytes` at a time, and
+/// the code with which the server closes.
+#[must_use]
+pub fn websocket(sent: &[u8], piece_bytes: usize, bytes_max: usize) -> (Vec<u8>, Vec<Bytes>, u16) {
+    let mut reader = Reader::in_pieces(sent, piece_bytes, bytes_max);
+    let (mut data, mut pings) = (Vec::new(), Vec::new());
+    loop {
+        match reader.next().now_or_never() {
+            Some(Ok(Received::Piece(piece))) => data.extend_from_slice(&piece),
+            Some(Ok(Received::Ping(payload))) => pings.push(payload),
+            Some(Ok(Received::Pong)) => {}
+            // A slice never waits.
+            end => return (data, pings, end.and_then(Result::err).map_or(0, u16::from)),
+        }
+    }
 }

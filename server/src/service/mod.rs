@@ -22,6 +22,7 @@ pub(crate) use grpc::meter::{Buffered, Meter};
 pub(crate) use handlers::enrolment::EnrolmentService;
 pub(crate) use handlers::quoin::{PeerCalls, Top};
 pub(crate) use handlers::snapshot::SNAPSHOTS_MAX;
+pub(crate) use handlers::validate::peer_urls as valid_peer_urls;
 pub(crate) use leader::calls::{LeaderCall, LeaderCalls};
 pub(crate) use leader::enrolment_call;
 pub(crate) use leader::reconfigurer::Reconfigurer;

@@ -24,6 +24,8 @@ mod connector;
 mod credentials;
 mod error;
 mod established;
+#[doc(hidden)]
+pub mod fuzzing;
 mod log_limiter;
 mod material;
 mod path;

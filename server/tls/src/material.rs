@@ -81,7 +81,7 @@ impl Authorities {
         authorities
     }
 
-    fn add(&mut self, der: CertificateDer<'static>) -> Result<(), Fault> {
+    pub(crate) fn add(&mut self, der: CertificateDer<'static>) -> Result<(), Fault> {
         let subject = parse(&der)?.subject().as_raw().to_vec();
         self.certificates.push((subject, der));
         Ok(())

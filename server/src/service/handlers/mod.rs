@@ -19,5 +19,5 @@ pub(crate) mod repair;
 pub(crate) mod snapshot;
 pub(crate) mod topology;
 pub(crate) mod upgrade;
-mod validate;
+pub(super) mod validate;
 pub(crate) mod watch;

@@ -18,6 +18,7 @@ mod peers;
 mod plants;
 mod segment;
 mod state;
+mod strangers;
 mod tokens;
 
 use super::Target;
@@ -39,6 +40,7 @@ pub fn all() -> Vec<Target> {
         json::TARGETS,
         kubernetes::TARGETS,
         tokens::TARGETS,
+        strangers::TARGETS,
     ]
     .concat()
 }
