@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
-use quoin_tls::{Cause, Connector, HandshakeError};
+use quoin_tls::{Connector, HandshakeError};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 use tower_service::Service;
@@ -22,6 +22,7 @@ use crate::builder::HandshakeListener;
 use crate::endpoint::Address;
 use crate::error::Error;
 use crate::preface::{self, Prefaced, Transport};
+use crate::tls::Rejection;
 
 /// Why a dial failed. Nothing was sent in either case.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -132,8 +133,7 @@ impl Target {
 
     fn explain(&self, error: &io::Error) -> Error {
         let tls_error = HandshakeError::find(error);
-        let is_rejected =
-            tls_error.is_some_and(|error| !matches!(error.cause, Cause::Closed | Cause::Timeout));
+        let rejection = tls_error.and_then(Rejection::of);
         let what = match error.kind() {
             _ if tls_error.is_some() => error.to_string(),
             ErrorKind::TimedOut => format!("no answer within {:?}", self.limit),
@@ -149,7 +149,8 @@ impl Target {
         Error::Handshake {
             endpoint: self.name.clone(),
             reason,
-            is_rejected,
+            is_rejected: rejection.is_some(),
+            rejection,
         }
     }
 }

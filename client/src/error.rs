@@ -12,6 +12,7 @@
 use std::time::Duration;
 
 use quoin_proto::etcdserverpb::ResponseHeader;
+use quoin_proto::reason::Reason;
 use thiserror::Error;
 use tonic::{Code, Status};
 
@@ -43,6 +44,8 @@ pub enum Error {
         /// One side rejected the other's certificate or protocol, so the next attempt
         /// would fail too. A call ends as soon as that is so for every endpoint.
         is_rejected: bool,
+        /// What was rejected; `Some` exactly if `is_rejected`.
+        rejection: Option<crate::Rejection>,
     },
     /// The connection failed during the call: it may have been executed.
     #[error("connection to {endpoint} failed during the call")]
@@ -265,7 +268,8 @@ impl Error {
         let mut source = std::error::Error::source(&status);
         let is_lost = LOST.iter().any(|text| status.message().starts_with(text));
         if source.is_none() && !is_lost {
-            return Self::Server(ServerError::new(status.code(), status.message()));
+            let reason = Reason::of(&status);
+            return Self::Server(ServerError::of(status.code(), status.message(), reason));
         }
         while let Some(error) = source {
             if let Some(failed) = error.downcast_ref::<tonic::ConnectError>() {
@@ -289,10 +293,20 @@ impl Error {
 impl ServerError {
     /// Names the refusal that `message` stands for.
     pub fn new(code: Code, message: &str) -> Self {
-        let kind = KNOWN
-            .iter()
-            .find(|(text, _)| *text == message)
-            .map_or(ServerErrorKind::Other, |(_, kind)| *kind);
+        Self::of(code, message, Reason::of_text(message))
+    }
+
+    fn of(code: Code, message: &str, reason: Option<Reason>) -> Self {
+        let kind = match reason {
+            Some(Reason::Standby) => ServerErrorKind::Standby,
+            Some(Reason::Seeding | Reason::Deposed | Reason::Moving) => ServerErrorKind::Moving,
+            Some(Reason::MoveBusy) => ServerErrorKind::MoveBusy,
+            Some(Reason::NoTimeMark) => ServerErrorKind::NoTimeMark,
+            _ => KNOWN
+                .iter()
+                .find(|(text, _)| *text == message)
+                .map_or(ServerErrorKind::Other, |(_, kind)| *kind),
+        };
         Self {
             kind,
             code,
@@ -366,6 +380,12 @@ pub enum ServerErrorKind {
     WatchCanceled,
     /// Quoin only: the cluster is a standby, and its source takes this call.
     Standby,
+    /// Quoin only: the state of a migration or a standby keeps the cluster from serving the call.
+    Moving,
+    /// Quoin only: another command of the Move service is under way.
+    MoveBusy,
+    /// Quoin only: the time is before the oldest time mark.
+    NoTimeMark,
 }
 
 impl ServerErrorKind {
@@ -531,11 +551,6 @@ const KNOWN: &[(&str, ServerErrorKind)] = {
         ("etcdserver: user name not found", Kind::UserNotFound),
         ("etcdserver: value is provided", Kind::ValueProvided),
         ("etcdserver: watch canceled", Kind::WatchCanceled),
-        (
-            "quoin: this standby serves only watches and serializable reads (--consistency=s); \
-             see `quoinctl move status`",
-            Kind::Standby,
-        ),
     ]
 };
 

@@ -129,7 +129,7 @@ pub use crate::api::watch::{Watch, Watcher};
 pub use crate::builder::ClientBuilder;
 pub use crate::config::{Config, Credentials};
 pub use crate::error::{BuildError, EndpointError, Error, ServerError, ServerErrorKind};
-pub use crate::tls::Tls;
+pub use crate::tls::{Rejection, Tls};
 /// The API's own messages.
 pub use quoin_proto as proto;
 pub use quoin_proto::etcdserverpb::compare::CompareResult;

@@ -374,6 +374,7 @@ mod tests {
             endpoint: "a".into(),
             reason: "expired".into(),
             is_rejected: true,
+            rejection: Some(crate::Rejection::MemberCertificate),
         };
         let mut tries = Tries::default();
         let error = tries.note(0, rejected(), 1).unwrap_err();

@@ -87,3 +87,31 @@ impl std::fmt::Debug for Loaded {
         self.0.settings().fmt(f)
     }
 }
+
+/// What was rejected in a TLS handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Rejection {
+    /// The member serves plain text on this port.
+    PlainText,
+    /// The member refused this client's certificate, or its absence.
+    ClientCertificate,
+    /// This client refused the member's certificate.
+    MemberCertificate,
+    /// The two have no version, cipher suite or protocol in common.
+    Protocol,
+}
+
+impl Rejection {
+    /// `None` if the next attempt may succeed.
+    pub(crate) fn of(error: &quoin_tls::HandshakeError) -> Option<Self> {
+        use quoin_tls::Cause;
+        match error.cause {
+            Cause::Closed | Cause::Timeout => None,
+            Cause::PlainText => Some(Self::PlainText),
+            Cause::Certificate => Some(Self::MemberCertificate),
+            _ if error.is_of_own_certificate => Some(Self::ClientCertificate),
+            _ => Some(Self::Protocol),
+        }
+    }
+}

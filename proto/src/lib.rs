@@ -9,6 +9,7 @@
 //! `generated/` is committed and never edited; tests/tidy rewrites it.
 
 pub mod raw;
+pub mod reason;
 mod redacted;
 mod text;
 

@@ -238,6 +238,11 @@ async fn a_failed_handshake_names_its_cause() {
         let line = format!("--endpoints={url} {flags} user list");
         let (status, _, errors) = finish(&mut command(&line), "");
         assert!(status == 1 && errors.contains(cause), "{errors}");
+        let next = match cause {
+            "unknown authority" => "Next: give the CA",
+            _ => "Next: give --cert",
+        };
+        assert!(errors.contains(next), "{errors}");
     }
     let misnamed = client(&url, good.0.clone().server_name("elsewhere.org"));
     let error = misnamed.get("a").await.unwrap_err().to_string();

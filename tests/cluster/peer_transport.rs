@@ -227,7 +227,9 @@ async fn a_member_joins_over_tls_and_is_told_why_plain_text_is_refused() {
     let mistaken = format!("--initial-cluster=m0={first},m1={own}");
     cluster.set_flags(joiner, &[&mistaken]).unwrap();
     cluster.start_member(joiner).unwrap();
-    let cause = "plain text was sent to a TLS peer port";
+    // A forced start of any release compares this text.
+    let cause = "tls: first record does not look like a TLS handshake: plain text was sent to a \
+                 TLS peer port; the peer URL must begin with https:// or unixs://";
     logged(&mut cluster, joiner, &["cannot fetch cluster info", cause]).await;
     logged(
         &mut cluster,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quoin_client::proto::etcdserverpb::StatusRequest;
 use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest};
-use quoin_client::{Client, Config, Error, ServerErrorKind, Tls};
+use quoin_client::{Client, Config, Error, Rejection, ServerErrorKind, Tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -107,11 +107,15 @@ impl Probe {
             Error::Unreachable { source, .. } => unreachable(source),
             Error::Handshake {
                 reason,
-                is_rejected: true,
+                rejection: Some(rejection),
                 ..
-            } if !reason.contains("plain text") => (
+            } if *rejection != Rejection::PlainText => (
                 format!("the TLS handshake failed: {reason}"),
-                rejected(reason),
+                match rejection {
+                    Rejection::ClientCertificate => CLIENT_CERTIFICATE,
+                    Rejection::MemberCertificate => MEMBER_CERTIFICATE,
+                    _ => TLS_SETTINGS,
+                },
             ),
             _ if is_peer_port(endpoint).await => {
                 ("this looks like the port for peers".to_owned(), PEER_PORT)
@@ -146,7 +150,9 @@ pub(crate) fn is_outage(error: &Error) -> bool {
 
 /// Whether the phase of a move refused the call. Such a refusal names its cause and the next step.
 pub(crate) fn is_of_move(error: &Error) -> bool {
-    matches!(error, Error::Server(refusal) if refusal.message.contains("quoinctl move status"))
+    use ServerErrorKind::{Moving, Standby};
+
+    matches!(error, Error::Server(refusal) if matches!(refusal.kind, Moving | Standby))
 }
 
 fn unreachable(status: &tonic::Status) -> (String, &'static str) {
@@ -158,18 +164,6 @@ fn unreachable(status: &tonic::Status) -> (String, &'static str) {
         _ => NO_ROUTE,
     };
     (format!("cannot connect: {last}"), next_step)
-}
-
-/// The next step after a rejected TLS handshake. An alert from the member reads "remote error".
-fn rejected(reason: &str) -> &'static str {
-    match (
-        reason.contains("certificate"),
-        reason.starts_with("remote error"),
-    ) {
-        (true, true) => CLIENT_CERTIFICATE,
-        (true, false) => MEMBER_CERTIFICATE,
-        (false, _) => TLS_SETTINGS,
-    }
 }
 
 /// Goes by the usual number, or by the member list that only etcd's peer port serves.
@@ -275,8 +269,5 @@ mod tests {
             assert!(advice.starts_with("Cause: https://"), "{advice}");
             assert!(advice.ends_with(next_step), "{advice}");
         }
-        let own =
-            "tls: failed to verify certificate: x509: certificate signed by unknown authority";
-        assert_eq!(rejected(own), MEMBER_CERTIFICATE);
     }
 }

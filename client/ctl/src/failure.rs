@@ -19,6 +19,8 @@ pub(crate) struct Failure {
     pub(crate) suspects: Option<Vec<String>>,
     /// Lines with causes and next steps, printed after the text.
     pub(crate) diagnosis: String,
+    /// The server's refusal, if that is the cause.
+    pub(crate) kind: Option<ServerErrorKind>,
 }
 
 /// A general error, and what servers refuse.
@@ -43,6 +45,7 @@ impl Failure {
             text: text.into(),
             suspects: None,
             diagnosis: String::new(),
+            kind: None,
         }
     }
 
@@ -54,6 +57,7 @@ impl Failure {
     /// Asks for a diagnosis of all endpoints, if `error` is one that it can explain.
     pub(crate) fn because(mut self, error: &Error) -> Self {
         self.suspects = is_outage(error).then(Vec::new);
+        self.kind = error.server_kind();
         self
     }
 
@@ -101,7 +105,7 @@ impl From<quoin_client::EndpointError> for Failure {
 /// any other.
 pub(crate) fn describe(error: &Error) -> String {
     match error {
-        Error::Server(server) if server.kind == ServerErrorKind::Other => {
+        Error::Server(server) if !is_printed_bare(server.kind) => {
             status_text(server.code, &server.message)
         }
         Error::Server(server) => server.message.clone(),
@@ -127,6 +131,12 @@ pub(crate) fn describe(error: &Error) -> String {
         }
         other => other.to_string(),
     }
+}
+
+/// etcdctl prints a status in full unless etcd's API defines its text.
+fn is_printed_bare(kind: ServerErrorKind) -> bool {
+    use ServerErrorKind::{MoveBusy, Moving, NoTimeMark, Other};
+    !matches!(kind, Other | Moving | MoveBusy | NoTimeMark)
 }
 
 /// A status as gRPC libraries print it.

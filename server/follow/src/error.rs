@@ -1,5 +1,6 @@
 //! Why a move does not advance, and why a client's call is not served.
 
+use quoin_proto::reason::Reason;
 use quoin_state::proposal::{ProposalError, ReadError};
 use quoin_store::{etcd_file::ImportError, mvcc};
 use tonic::Status;
@@ -128,11 +129,21 @@ pub enum Refusal {
     Auth(quoin_state::auth::Error),
     /// The source's own refusal.
     Source(Status),
-    /// The leader refused a call of the Move service, for this reason.
-    Leader(String),
+    /// The leader refused a call of the Move service, with this text.
+    Leader(Option<Reason>, String),
 }
 
 impl Error {
+    /// The stable name of this error, for the programs that act on it.
+    pub fn reason(&self) -> Option<Reason> {
+        match self {
+            Self::Busy => Some(Reason::MoveBusy),
+            Self::Refounded => Some(Reason::Refounded),
+            Self::Superseded => Some(Reason::Moving),
+            _ => None,
+        }
+    }
+
     /// Whether the source answered with an error that ends in `text`, as etcd's clients tell
     /// errors.
     pub(crate) fn says(&self, text: &str) -> bool {

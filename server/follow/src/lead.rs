@@ -5,6 +5,7 @@ use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 use quoin_base::backoff::Backoff;
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::{MovePhase, SourceKind};
+use quoin_proto::reason::Reason;
 use quoin_state::{moving::MoveStep, replica::Phases};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -131,7 +132,7 @@ async fn release(session: &Session) -> Result<()> {
         Ok(source) if session.mark().is_promoted && source.phase() != MovePhase::Deposed => {
             Err(Error::NotDeposed)
         }
-        Err(error) if !error.says(&Error::Refounded.to_string()) => {
+        Err(error) if error.status().and_then(Reason::of) != Some(Reason::Refounded) => {
             Err(Error::NotReleased(error.into()))
         }
         _ => Ok(()),

@@ -10,6 +10,7 @@ use quoin_proto::quoinapipb::{
     AnnounceRequest, AnnounceResponse, FeedResponse, MovePhase, MoveRequest, MoveResponse,
     MoveStatusResponse,
 };
+use quoin_proto::reason::Reason;
 use quoin_state::replica::Replica;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -72,6 +73,9 @@ struct Answer {
     announced: Option<AnnounceResponse>,
     #[prost(string, optional, tag = "4")]
     refusal: Option<String>,
+    /// The name of the refusal's [`Reason`], if it has one.
+    #[prost(string, tag = "5")]
+    reason: String,
 }
 
 impl Mover {
@@ -215,11 +219,10 @@ impl Mover {
                 self.local.term().ok_or(Error::Superseded)?,
             );
             let mut answer = Answer::default();
-            answer.refusal = self
-                .decide(question, term, &mut answer)
-                .await
-                .err()
-                .map(|error| error_chain(&error));
+            if let Err(error) = self.decide(question, term, &mut answer).await {
+                answer.refusal = Some(error_chain(&error));
+                answer.reason = error.reason().map_or("", Reason::name).to_owned();
+            }
             answer.status = self.local_status();
             Ok(answer.encode_to_vec().into())
         }
@@ -296,10 +299,10 @@ impl Mover {
         let mut answer = timeout(self.local.proposer.timeout(), asked)
             .await
             .map_err(|_| Refusal::Unknown)?;
-        answer
-            .refusal
-            .take()
-            .map_or(Ok(answer), |reason| Err(Refusal::Leader(reason)))
+        match answer.refusal.take() {
+            Some(text) => Err(Refusal::Leader(Reason::named(&answer.reason), text)),
+            None => Ok(answer),
+        }
     }
 
     /// Keeps the metrics and the lag current on a member that does not lead.

@@ -1,6 +1,7 @@
 //! The errors that the gateway raises itself, and the JSON form of any error.
 
 use bytes::Bytes;
+use quoin_proto::reason::Reason;
 use serde_json::{Value, json};
 use tonic::Status;
 
@@ -66,5 +67,9 @@ pub(super) fn line(status: &Status) -> Bytes {
 }
 
 fn object(status: &Status) -> Value {
-    json!({"code": status.code() as i32, "message": status.message()})
+    let mut object = json!({"code": status.code() as i32, "message": status.message()});
+    if let Some(reason) = Reason::of(status) {
+        object["reason"] = reason.name().into();
+    }
+    object
 }

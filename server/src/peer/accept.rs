@@ -62,7 +62,8 @@ impl Policy {
     }
 }
 
-/// Whether a member's TLS port has refused a question that was sent in plain text.
+/// Whether a member's TLS port has refused a question that was sent in plain text. The
+/// peer protocol's refusal has only a text, which members of other releases compare too.
 pub(crate) fn wants_tls(error: &RosterError) -> bool {
     error.to_string().contains(PLAIN_ON_TLS_TEXT)
 }

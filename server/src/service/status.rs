@@ -6,8 +6,9 @@
 //! Nothing below `service/` names `tonic::Status`; typed errors are turned
 //! into one here.
 
-use quoin_follow::Refusal;
-use quoin_proto::quoinapipb::MemberRelease;
+mod moving;
+
+use quoin_proto::{quoinapipb::MemberRelease, reason::Reason};
 use quoin_raft::ReplaceError;
 use quoin_state::{
     agreement::Divergence,
@@ -19,6 +20,7 @@ use quoin_store::mvcc;
 use tonic::{Code, Status};
 
 use super::methods::METHODS;
+pub(crate) use moving::{feed, moving};
 
 macro_rules! statuses {
     ($($(#[$meta:meta])* $name:ident = $code:ident $text:literal;)*) => {
@@ -382,9 +384,7 @@ pub(crate) fn apply(error: &ApplyError) -> Status {
             quoin_state::apply::Key(key)
         )),
         ApplyError::RevertTooLarge => revert_too_large(),
-        ApplyError::Moved => Status::failed_precondition(
-            "quoin: make this change at the cluster that takes the writes; see `quoinctl move status`",
-        ),
+        ApplyError::Moved => moving::moved(),
         ApplyError::WayBackOpen => {
             Status::failed_precondition(format!("quoin: {error}; `quoinctl move finish` closes it"))
         }
@@ -394,34 +394,6 @@ pub(crate) fn apply(error: &ApplyError) -> Status {
         | ApplyError::Unknown
         | ApplyError::NotInMemory
         | ApplyError::Store { .. } => internal(error),
-    }
-}
-
-/// The phase of a move does not allow a call. At `Unavailable`, clients try another endpoint.
-pub(crate) fn moving(refusal: Refusal) -> Status {
-    let (code, text) = match refusal {
-        Refusal::Seeding => (Code::Unavailable, "this cluster is copying its source"),
-        Refusal::Standby => (
-            Code::FailedPrecondition,
-            "this standby serves only watches and serializable reads (--consistency=s)",
-        ),
-        Refusal::Deposed => (Code::Unavailable, "this cluster's standby has taken over"),
-        Refusal::Held => (Code::Unavailable, "a move held the call for too long"),
-        Refusal::Unreachable => (Code::Unavailable, "the followed cluster took no call"),
-        Refusal::Unknown => return timed_out(),
-        Refusal::Auth(error) => return auth(&error),
-        Refusal::Source(status) => return Status::new(status.code(), status.message()),
-        Refusal::Leader(reason) => return Status::failed_precondition(format!("quoin: {reason}")),
-    };
-    Status::new(code, format!("quoin: {text}; see `quoinctl move status`"))
-}
-
-/// A standby's stream ends. At `OutOfRange`, the standby takes a snapshot.
-pub(crate) fn feed(error: &quoin_follow::Error) -> Status {
-    match error {
-        quoin_follow::Error::Compacted(_) => compacted(),
-        quoin_follow::Error::TooLarge(_) => Status::out_of_range(format!("quoin: {error}")),
-        _ => Status::unavailable(format!("quoin: {error}")),
     }
 }
 
@@ -569,9 +541,9 @@ pub(crate) fn unmarked_time(oldest: Option<i64>) -> Status {
     let known = oldest.map_or("there is none yet".to_owned(), |it| {
         format!("the oldest is of {}", utc(it))
     });
-    Status::out_of_range(format!(
+    Reason::NoTimeMark.attach(Status::out_of_range(format!(
         "quoin: no time mark is that old, {known}; give a revision"
-    ))
+    )))
 }
 
 fn utc(milliseconds: i64) -> String {

@@ -44,6 +44,8 @@ pub struct HandshakeError {
     pub certificate: Option<Box<PeerCertificate>>,
     /// That certificate was verified after all, and only the address did not match it.
     pub is_of_address: bool,
+    /// The other side's alert says that it refused this side's certificate, or its absence.
+    pub is_of_own_certificate: bool,
     text: String,
 }
 
@@ -55,6 +57,7 @@ impl HandshakeError {
             server_name: String::new(),
             certificate: None,
             is_of_address: false,
+            is_of_own_certificate: false,
             text: text.into(),
         }
     }
@@ -96,7 +99,10 @@ impl HandshakeError {
         match error {
             E::AlertReceived(alert) => {
                 let text = format!("remote error: tls: {}", alert_words(*alert));
-                Self::new(Cause::Alert, text)
+                Self {
+                    is_of_own_certificate: is_of_certificate(*alert),
+                    ..Self::new(Cause::Alert, text)
+                }
             }
             E::InvalidMessage(
                 InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
@@ -171,6 +177,20 @@ impl Side {
 
 pub(crate) fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
+}
+
+fn is_of_certificate(alert: AlertDescription) -> bool {
+    use AlertDescription as A;
+    matches!(
+        alert,
+        A::BadCertificate
+            | A::UnsupportedCertificate
+            | A::CertificateRevoked
+            | A::CertificateExpired
+            | A::CertificateUnknown
+            | A::UnknownCA
+            | A::CertificateRequired
+    )
 }
 
 fn alert_words(alert: AlertDescription) -> String {

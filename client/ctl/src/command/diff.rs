@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quoin_base::{error_chain::error_chain, key_range::KeyRange};
 use quoin_client::proto::etcdserverpb::{LeaseLeasesRequest, RangeRequest};
 use quoin_client::proto::quoinapipb::{Change, DiffRequest};
-use quoin_client::{Client, Get, KeyValue};
+use quoin_client::{Client, Get, KeyValue, ServerErrorKind};
 use quoin_offline::EtcdFile;
 use serde_json::{Value, json};
 
@@ -262,7 +262,7 @@ pub(super) fn key_of(change: &Change) -> Bytes {
 }
 
 fn advised(mut failure: Failure) -> Failure {
-    if failure.text.ends_with("has been compacted") || failure.text.contains("no time mark") {
+    if let Some(ServerErrorKind::Compacted | ServerErrorKind::NoTimeMark) = failure.kind {
         let next = "Next: give a backup file in place of the revision or time, or --archive=URL";
         next.clone_into(&mut failure.diagnosis);
     }

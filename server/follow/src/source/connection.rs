@@ -1,5 +1,6 @@
 //! A connection to one member of the source, which logs in again when its token has expired.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -158,7 +159,19 @@ impl Connection {
     }
 
     pub(crate) fn ended(&self) -> Error {
-        self.failed(Status::unavailable("the stream has ended"))
+        let mut status = Status::unavailable("the stream has ended");
+        // A status with a source is the connection's, and one without is the member's answer.
+        status.set_source(Arc::new(std::io::Error::from(ErrorKind::UnexpectedEof)));
+        self.failed(status)
+    }
+
+    /// Whether `error` comes from the end of this connection, and not from a member's answer.
+    pub(super) fn was_closed(&self, error: &Error) -> bool {
+        match error {
+            Error::Call { status, .. } => std::error::Error::source(status).is_some(),
+            Error::NotSent { .. } => self.is_broken(),
+            _ => false,
+        }
     }
 
     async fn timed<T>(&self, limit: Duration, call: impl Future<Output = Result<T>>) -> Result<T> {

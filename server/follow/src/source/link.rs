@@ -149,7 +149,7 @@ impl Link {
         let endpoint = self.source.endpoints[position].clone();
         let mut connection = Connection::new(endpoint, position, wire, Arc::clone(&self.account));
         let status: StatusResponse = connection.call(path::STATUS, &()).await.map_err(|error| {
-            match error.says("transport error") || error.to_string().ends_with("has ended") {
+            match connection.was_closed(&error) {
                 true => connection.not_sent(
                     "it closed the connection; check the scheme, the port and --follow-cert",
                 ),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::{MovePhase, finding::Kind};
+use quoin_proto::reason::FELL_BACK;
 use quoin_state::moving::MoveStep;
 use tokio::time::{Instant, timeout};
 
@@ -84,7 +85,7 @@ impl Verb {
             };
             self.note(
                 Kind::Failure,
-                format!("the return fell back, and this cluster takes the writes: {problem}"),
+                format!("the return {FELL_BACK}, and this cluster takes the writes: {problem}"),
             );
         } else if self.following().await.is_ok() {
             self.note(

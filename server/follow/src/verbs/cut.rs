@@ -8,6 +8,7 @@ use std::time::Duration;
 use quoin_base::error_chain::error_chain;
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, finding::Kind};
+use quoin_proto::reason::FELL_BACK;
 use quoin_state::cluster::unix_milliseconds;
 use quoin_state::moving::{MoveStep, Opening};
 use tokio::time::{Instant, sleep};
@@ -109,7 +110,7 @@ impl Verb {
                 self.note(
                     Kind::Failure,
                     format!(
-                        "the cut fell back, and can be repeated: {}",
+                        "the cut {FELL_BACK}, and can be repeated: {}",
                         error_chain(&error)
                     ),
                 );

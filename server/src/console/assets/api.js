@@ -8,14 +8,15 @@ export const UNAVAILABLE = 14;
 const UNAUTHENTICATED = 16;
 const TIMEOUT_MS = 30_000;
 
-/** A failed call, with its gRPC code. */
+/** A failed call, with its gRPC code, and the stable name of one of Quoin's own refusals. */
 export class ApiError extends Error {
-  /** @param {number} code @param {string} message */
-  constructor(code, message) {
+  /** @param {number} code @param {string} message @param {string} [reason] */
+  constructor(code, message, reason = "") {
     // A message may quote a key.
     const visible = message.replace(/[\p{Cc}\p{Cf}]/gu, encodeURIComponent);
     super(visible.replace(/^(etcdserver|quoin): (mvcc: )?/, ""));
     this.code = code;
+    this.reason = reason;
   }
 }
 
@@ -24,7 +25,7 @@ export const hasCode = (error, code) => error instanceof ApiError && error.code 
 
 /** Whether a standby, or a cluster that its standby has deposed, refused. @param {unknown} error */
 export const isReadOnly = (error) =>
-  error instanceof ApiError && /^this (cluster's )?standby /.test(error.message);
+  error instanceof ApiError && ["standby", "deposed"].includes(error.reason);
 
 /** `signIn` resolves when sessionStorage has a new token. The refused call is then repeated. */
 export const hooks = { signIn: async () => {} };
@@ -58,7 +59,7 @@ export async function* watch(create_request, signal) {
     partial = lines.pop() ?? "";
     for (const line of lines) {
       const { result, error } = JSON.parse(line);
-      if (error) throw new ApiError(error.code, error.message);
+      if (error) throw new ApiError(error.code, error.message, error.reason);
       yield result;
     }
   }
@@ -77,10 +78,11 @@ async function post(route, request, signal) {
     }).catch(unreachable);
     if (response.ok) return response;
     const body = await response.json().catch(() => ({}));
-    const { code = UNAVAILABLE, message = `HTTP status ${response.status}` } = body.error ?? body;
+    const error = body.error ?? body;
+    const { code = UNAVAILABLE, message = `HTTP status ${response.status}`, reason } = error;
     const stale = token ? /auth store is old$/ : /user name is empty$/;
     const needsToken = code === UNAUTHENTICATED || stale.test(message);
-    if (!needsToken || route === "auth/authenticate") throw new ApiError(code, message);
+    if (!needsToken || route === "auth/authenticate") throw new ApiError(code, message, reason);
     if (token === sessionStorage.getItem("token")) await hooks.signIn();
   }
 }

@@ -76,7 +76,7 @@ async function readMove() {
 function readMembers() {
   if (!hasLoad()) return readStatus();
   return readTop().catch(async (error) => {
-    if (!error.message.includes("copying its source")) throw error;
+    if (error.reason !== "seeding") throw error;
     await readMove();
     return readStatus();
   });

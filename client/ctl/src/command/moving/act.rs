@@ -5,7 +5,7 @@ use std::time::Duration;
 use quoin_client::proto::quoinapipb::finding::Kind;
 use quoin_client::proto::quoinapipb::move_request::Verb;
 use quoin_client::proto::quoinapipb::{MovePhase, MoveRequest, MoveResponse};
-use quoin_client::{Client, Error};
+use quoin_client::{Client, Error, ServerErrorKind};
 
 use super::report;
 use super::status::{self, Monitor, POLL_PAUSE};
@@ -143,7 +143,7 @@ async fn send(client: &Client, request: MoveRequest) -> Result<MoveResponse, Fai
 }
 
 fn failure(verb: Verb, error: Error) -> Failure {
-    let is_busy = matches!(&error, Error::Server(it) if it.message.contains("another verb"));
+    let is_busy = error.server_kind() == Some(ServerErrorKind::MoveBusy);
     if verb == Verb::Rehearse || is_busy || error.certainly_not_executed() {
         return error.into();
     }

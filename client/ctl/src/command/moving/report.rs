@@ -101,7 +101,7 @@ fn is_pause_measured(sent: Verb, reply: &MoveResponse) -> bool {
     let fell_back = reply
         .findings
         .iter()
-        .any(|it| it.text.contains("fell back"));
+        .any(|it| it.text.contains(quoin_client::proto::reason::FELL_BACK));
     matches!(sent, Verb::Cut | Verb::Back) && (reply.is_done || fell_back)
 }
 
