@@ -226,9 +226,11 @@ async fn a_promotion_ends_a_cut_that_waits_for_a_lost_source() {
         output => Err(output),
     });
     waits.await.unwrap();
-    says(&standby, "move promote --yes", 1, &["another verb"]);
+    says(&standby, "move promote --yes", 1, &["the source answers"]);
 
     source.kill(0).unwrap();
+    says(&standby, "move promote", 1, &["give --yes"]);
+    says(&standby, "move cut --yes", 1, &["another verb"]);
     let promoted = wait::until("a promotion", moving::DEADLINE, async || {
         match finish(&mut command(&aimed_at(&standby, "move promote --yes")), "") {
             (0, ..) => Ok(()),
@@ -238,6 +240,24 @@ async fn a_promotion_ends_a_cut_that_waits_for_a_lost_source() {
     promoted.await.unwrap();
     ends(cut, 1, "ended by `quoinctl move promote`").await;
     says(&standby, "get k", 0, &["first"]);
+}
+
+#[tokio::test]
+async fn a_promoted_cluster_reports_a_source_that_has_forgotten_it_and_takes_writes() {
+    let (mut source, standby) = pair(Options::new(1)).await;
+    source.kill(0).unwrap();
+    says(&standby, "move promote --yes", 0, &[]);
+    std::fs::remove_dir_all(&source.member(0).unwrap().data).unwrap();
+    source.start_all().unwrap();
+    source.wait_ready().await.unwrap();
+
+    let reported = wait::until("the problem", moving::DEADLINE, async || {
+        match finish(&mut command(&aimed_at(&standby, "move status")), "") {
+            (_, output, _) if output.contains("takes writes too") => Ok(()),
+            (_, output, _) => Err(output),
+        }
+    });
+    reported.await.unwrap();
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
 use quoin_base::backoff::Backoff;
 use quoin_failpoint::failpoint;
-use quoin_proto::quoinapipb::{MovePhase, SourceKind};
+use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, SourceKind};
 use quoin_proto::reason::Reason;
 use quoin_state::{moving::MoveStep, replica::Phases};
 use tokio::sync::watch;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::error::{Error, Result};
 use crate::member::{Local, TICK, step};
 use crate::outbound::{self, Guarding};
-use crate::{inbound, session::Session, verbs::Work};
+use crate::{inbound, session::Session, source::path, verbs::Work};
 
 /// The pause after a failed session doubles from this, up to a tick.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
@@ -127,15 +127,23 @@ async fn run_session(
 }
 
 async fn release(session: &Session) -> Result<()> {
-    let announced = async { session.announce(&*session.link()?.shared().await?).await };
-    match announced.await {
-        Ok(source) if session.mark().is_promoted && source.phase() != MovePhase::Deposed => {
-            Err(Error::NotDeposed)
+    let is_promoted = session.mark().is_promoted;
+    let takes_writes = async {
+        let source = session.link()?.shared().await?;
+        match session.announce(&source).await {
+            Ok(reply) => Ok(is_promoted && reply.phase() != MovePhase::Deposed),
+            // It was emptied to become a standby, or is back on volumes that never knew this one.
+            Err(error) if error.status().and_then(Reason::of) == Some(Reason::Refounded) => {
+                let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await?;
+                Ok(matches!(status.phase(), MovePhase::None | MovePhase::Open))
+            }
+            Err(error) => Err(error),
         }
-        Err(error) if error.status().and_then(Reason::of) != Some(Reason::Refounded) => {
-            Err(Error::NotReleased(error.into()))
-        }
-        _ => Ok(()),
+    };
+    match takes_writes.await {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(Error::NotDeposed),
+        Err(error) => Err(Error::NotReleased(error.into())),
     }
 }
 

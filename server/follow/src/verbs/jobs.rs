@@ -17,16 +17,24 @@ const JOBS_MAX: usize = 16;
 
 pub(crate) type Outcome = watch::Receiver<Option<MoveResponse>>;
 
-/// The latest jobs, the newest first. Only that one can be running.
+/// The latest jobs, the newest first. Apart from previews, one runs at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Jobs(Mutex<VecDeque<Job>>);
 
 #[derive(Clone, Debug)]
 struct Job {
     id: u64,
+    /// It changes nothing and is short, so it runs beside any other.
+    is_preview: bool,
     /// The later verb that has ended this one.
     ended_by: Arc<SetOnce<&'static str>>,
     outcome: Outcome,
+}
+
+impl Job {
+    fn excludes_others(&self) -> bool {
+        !self.is_preview && self.outcome.borrow().is_none()
+    }
 }
 
 impl Jobs {
@@ -48,21 +56,25 @@ impl Jobs {
         request: MoveRequest,
     ) -> Option<Outcome> {
         let mut jobs = self.0.lock();
-        let running = jobs
-            .front()
-            .filter(|job| job.outcome.borrow().is_none())
-            .cloned();
-        let running = match running {
-            Some(job) => Some((job, name_as_interrupter(local, request.verb())?)),
+        // Without `force`, a promotion stops at the writes that it would lose.
+        let is_preview = request.verb() == move_request::Verb::Promote && !request.force;
+        let running = jobs.iter().find(|job| job.excludes_others());
+        let running = match running.filter(|_| !is_preview) {
+            Some(job) => Some((job.clone(), name_as_interrupter(local, request.verb())?)),
             None => None,
         };
         let ((done, outcome), ended_by) = (watch::channel(None), Arc::new(SetOnce::new()));
         jobs.push_front(Job {
             id,
+            is_preview,
             ended_by: Arc::clone(&ended_by),
             outcome: outcome.clone(),
         });
-        jobs.truncate(JOBS_MAX);
+        if jobs.len() > JOBS_MAX
+            && let Some(oldest) = jobs.iter().rposition(|job| !job.excludes_others())
+        {
+            jobs.remove(oldest);
+        }
         let mut verb = Verb {
             local: Arc::clone(local),
             work,
