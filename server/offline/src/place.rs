@@ -118,14 +118,16 @@ impl LogPlace {
     /// Claims a log directory for the member in `data`: one that is empty or absent, or
     /// that an interrupted run has left.
     pub(crate) fn claim(path: &Path, data: &Path) -> Result<Self, OfflineError> {
-        let taken = || not_empty("wal-dir", path);
-        let (mark, _found_empty) = (path.join(LOG_MARK), Anchor::new(path));
-        let found = names(path).map_err(|_| taken())?.unwrap_or_default();
-        if !found.is_empty() && !is_left_over(&mark) {
-            return Err(taken());
-        }
+        let mark = path.join(LOG_MARK);
+        let check_free = || match names(path) {
+            Ok(found) if found.iter().all(Vec::is_empty) || is_left_over(&mark) => Ok(()),
+            _ => Err(not_empty("wal-dir", path)),
+        };
+        check_free()?;
         make_directory(path)?;
         let anchor = Anchor::new(path);
+        // Again, because only this listing is certainly that of the anchored directory.
+        check_free()?;
         let data = std::path::absolute(data).map_err(OfflineError::io("find", data))?;
         let created = check_anchors(path).and_then(|()| File::create(&mark));
         let marked = created.and_then(|mut file| {

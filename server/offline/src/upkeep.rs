@@ -3,7 +3,10 @@
 
 use std::{os::unix::fs::MetadataExt as _, path::Path, sync::Arc};
 
-use quoin_raft::{Cipher, storage::Anchor};
+use quoin_raft::{
+    Cipher,
+    storage::{Anchor, check_anchors},
+};
 use quoin_store::{
     backend::{self, Backend, disk_bytes},
     mvcc::{HashKv, Store},
@@ -70,6 +73,7 @@ pub fn defragment_directory(source: &Source) -> Result<(u64, u64), OfflineError>
         runtime.block_on(backend.defragment())?;
         backend.close()?;
     }
+    check_anchors(directory).map_err(OfflineError::io("defragment", directory))?;
     Ok((before_bytes, disk_bytes(directory)))
 }
 

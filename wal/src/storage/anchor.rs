@@ -23,7 +23,8 @@ pub struct Anchor(Arc<Place>);
 #[derive(Debug)]
 struct Place {
     directory: PathBuf,
-    /// `directory`, or its nearest ancestor if it did not exist yet.
+    /// `directory`, or its nearest ancestor if it did not exist yet. Absolute, because a relative
+    /// path still leads to the hidden directory if the mount covers the working directory.
     witness: PathBuf,
     /// Open, so that no other directory gets its inode.
     file: File,
@@ -37,7 +38,7 @@ impl Anchor {
         let witness = witness.unwrap_or(Path::new("."));
         let place = Arc::new(Place {
             directory: directory.to_owned(),
-            witness: witness.to_owned(),
+            witness: std::path::absolute(witness).unwrap_or_else(|_| witness.to_owned()),
             file: File::open(witness).ok()?,
         });
         PLACES.lock().push(Arc::clone(&place));
