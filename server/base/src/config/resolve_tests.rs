@@ -295,3 +295,13 @@ fn the_leader_priority_is_one_byte() {
         "--leader-priority must be from 0 to 255, not 256"
     );
 }
+
+#[test]
+fn setting_feature_gates_keeps_the_extended_settings() {
+    let mut config = loaded(&["--leader-priority=7"]).unwrap().config;
+    let gates = crate::config::FeatureGates::parse("AllAlpha=true").unwrap();
+    let before = config.feature_gates.clone();
+    config.set_feature_gates(gates);
+    assert_ne!(config.feature_gates, before);
+    assert_eq!(config.extended().leader_priority, 7);
+}

@@ -127,7 +127,8 @@ pub struct ServerConfig {
     pub force_new_cluster: bool,
     /// Convert the data directory of a single etcd in place.
     pub adopt_etcd_data: bool,
-    /// Feature gates and whether each was set.
+    /// Feature gates and whether each was set. Use [`Self::set_feature_gates`]: an assignment also
+    /// resets [`Self::extended`], which turns `--archive`, `--follow` and others off.
     pub feature_gates: FeatureGates,
     /// Where and how log lines go out.
     pub logs: LogsConfig,
@@ -148,6 +149,12 @@ impl ServerConfig {
     /// The settings that have no field here. Assigning to `feature_gates` replaces them too.
     pub fn extended(&self) -> &super::ExtendedConfig {
         &self.feature_gates.extended
+    }
+
+    /// Replaces the feature gates, and keeps [`Self::extended`].
+    pub fn set_feature_gates(&mut self, mut gates: FeatureGates) {
+        gates.extended = std::mem::take(&mut self.feature_gates.extended);
+        self.feature_gates = gates;
     }
 
     /// Peer URLs of all members of `--initial-cluster` but this one.

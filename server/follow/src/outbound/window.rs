@@ -98,7 +98,7 @@ impl Window {
             if all.iter().any(|it| it.watch_streams > 0) {
                 "a client still watches it; point that client at this cluster"
             } else if since.elapsed() < session.proposer.timeout() {
-                "the leader watches it for other clients' writes, for some seconds after the last"
+                "the leader waits until no other client has tried to write there for some seconds"
             } else {
                 return Ok(());
             },

@@ -6,14 +6,12 @@
 use std::time::Duration;
 
 use quoin_state::{cluster::ArchiveStep, replica::Replica};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{archivist::Archivist, shared::Archive};
 
 /// A tick of the leader's monitor, and a round.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Waits for at most `limit`, and warns if changes are left.
 pub(crate) async fn flush(replica: Replica, archive: &Archive, limit: Duration) {
@@ -27,9 +25,7 @@ pub(crate) async fn flush(replica: Replica, archive: &Archive, limit: Duration) 
         let archived = async {
             // If this fails, the leader has changed, and a new one uploads at once.
             let _ = member.ask(ArchiveStep::Flush(())).await;
-            while is_pending() {
-                sleep(POLL_INTERVAL).await;
-            }
+            member.applied.wait_until(|| !is_pending()).await;
         };
         let _ = timeout(limit.min(WAIT_MAX), archived).await;
     }
