@@ -24,7 +24,7 @@ use crate::core::applier::{Applier, ApplierControl, CheckpointPace};
 use crate::core::contact::Contact;
 use crate::core::purge::purge_loop;
 use crate::core::repair::Repair;
-use crate::core::{Core, DataMetrics, ReadRequest, membership, presence};
+use crate::core::{Core, DataMetrics, ReadRequest, ServerMetrics, membership, presence};
 use crate::error::{Error, StopReason};
 use crate::history::History;
 use crate::leader_handler::LeaderHandler;
@@ -97,6 +97,7 @@ pub(crate) async fn run<S: StateMachine>(start: Start<S>) {
         state_machine,
         Arc::clone(&shared),
         Arc::clone(&control),
+        log_store.clone(),
         Arc::clone(&pins),
         pace,
         config.blocking.clone(),
@@ -128,7 +129,9 @@ pub(crate) async fn run<S: StateMachine>(start: Start<S>) {
     let _ = recalled.await;
     control.running.store(true, Ordering::Release);
     let data = raft.data_metrics();
+    let server = watch::Sender::new(raft.server_metrics().borrow_watched().clone());
     let core = Arc::new(Core {
+        server: server.subscribe(),
         raft,
         shared: Arc::clone(&shared),
         peers,
@@ -144,6 +147,7 @@ pub(crate) async fn run<S: StateMachine>(start: Start<S>) {
         config,
         repair: Repair::default(),
     });
+    tokio::spawn(watch_server(Arc::clone(&core), server));
     core.spawn_tasks(queues, control);
     let _ = ready.send(match core.bootstrap().await {
         Ok(()) => Ok(Handles { data }),
@@ -192,7 +196,6 @@ async fn start_raft<S: StateMachine>(
 impl<S: StateMachine> Core<S> {
     /// Starts everything that lives as long as the runtime.
     fn spawn_tasks(self: &Arc<Self>, queues: Queues, control: Arc<ApplierControl>) {
-        tokio::spawn(watch_server(Arc::clone(self)));
         tokio::spawn(transport::accept_loop(
             Arc::clone(self.peers.shared()),
             Incoming::new(Arc::clone(self)),
@@ -234,11 +237,7 @@ impl<S: StateMachine> Core<S> {
                 // A peer was faster: its vote is in our log already.
                 Err(error) if error.api_error().is_some_and(is_not_allowed) => {}
                 Err(error) => return Err(fatal(&error)),
-                // openraft answers before the entry is durable.
-                Ok(()) => {
-                    let durable = self.log_store.durable();
-                    durable.reached(1, &self.config.blocking).await?;
-                }
+                Ok(()) => {}
             }
         }
         tokio::spawn(presence::establish(Arc::clone(self)));
@@ -281,7 +280,7 @@ impl<S: StateMachine> Core<S> {
         self.contact.is_followed(term, answered)
     }
 
-    fn publish(&self, server: &openraft::metrics::RaftServerMetrics<TypeConfig>) {
+    fn publish(&self, server: &ServerMetrics) {
         let term = server.vote.leader_id.term;
         let leader = server.current_leader;
         let leader = leader.filter(|id| self.in_contact(*id, term));
@@ -381,6 +380,7 @@ fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
     let settings = openraft::Config {
         cluster_name: format!("{:x}", config.cluster_id),
         enable_tick: false,
+        enable_elect: false,
         heartbeat_interval: millis(config.election_timeout * 3),
         heartbeat_min_interval: Some(millis(config.heartbeat_interval / 2)),
         election_timeout_min: election_max,
@@ -397,7 +397,6 @@ fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         // A leader must not end because of what a follower forgot; see `acknowledged`.
         allow_log_reversion: Some(true),
         state_machine_channel_size: Some(APPLY_QUEUE_MAX),
-        notification_channel_size: Some(NOTIFICATIONS_MAX),
         ..Default::default()
     };
     settings
@@ -406,13 +405,16 @@ fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
 }
 
 /// Publishes who leads and the membership; ends the member when openraft ends.
-async fn watch_server<S: StateMachine>(core: Arc<Core<S>>) {
+async fn watch_server<S: StateMachine>(core: Arc<Core<S>>, changes: watch::Sender<ServerMetrics>) {
     let mut server = core.raft.server_metrics();
     loop {
         let latest = server.borrow_and_update().clone();
         core.publish(&latest);
+        if differs(&changes.borrow(), &latest) {
+            changes.send_replace(latest.clone());
+        }
         tokio::select! {
-            changed = server.changed() => {
+            changed = server.wait_until(|next| differs(next, &latest)) => {
                 if changed.is_err() {
                     break;
                 }
@@ -428,12 +430,18 @@ async fn watch_server<S: StateMachine>(core: Arc<Core<S>>) {
     });
 }
 
+/// Ignores the time of the leader's last message.
+fn differs(one: &ServerMetrics, other: &ServerMetrics) -> bool {
+    (one.vote, one.state, one.current_leader) != (other.vote, other.state, other.current_leader)
+        || !Arc::ptr_eq(&one.membership_config, &other.membership_config)
+}
+
 /// Offers each sync of the leader's log to the append streams.
 async fn announce_syncs<S: StateMachine>(core: Arc<Core<S>>) {
-    let (mut server, metrics) = (core.raft.server_metrics(), core.raft.metrics());
+    let (mut server, metrics) = (core.server.clone(), core.raft.metrics());
     let mut synced = core.raft.watch_log_progress();
     loop {
-        let has_followers = server.wait_until(|server| {
+        let has_followers = server.wait_for(|server| {
             server.state.is_leader() && server.membership_config.nodes().nth(1).is_some()
         });
         if has_followers.await.is_err() || synced.changed().await.is_err() {
@@ -468,8 +476,6 @@ async fn expire_loop<S: StateMachine>(core: Arc<Core<S>>) {
 /// 1024 its core would then wait too, and neither append nor vote. What does not wait
 /// takes no memory.
 const APPLY_QUEUE_MAX: u64 = 1 << 20;
-/// openraft's core sends to its own queue of notifications, and deadlocks if that is full.
-const NOTIFICATIONS_MAX: u64 = 1 << 20;
 /// The log is at most about this part of its bound longer than it.
 const CHECKPOINTS_PER_KEPT_BYTES: u64 = 4;
 /// A checkpoint for less costs more than the log it frees.

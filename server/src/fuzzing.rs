@@ -264,7 +264,10 @@ pub fn leader_call_again(payload: Bytes) -> Option<Bytes> {
 pub fn enrolment_again(payload: &[u8]) -> Option<(Bytes, Option<Vec<String>>)> {
     use enrolment_call::{Reply, Request, encode};
     let Ok(request) = Request::decode(payload) else {
-        return Some((encode(&serde_json::from_slice::<Reply>(payload).ok()?), None));
+        return Some((
+            encode(&serde_json::from_slice::<Reply>(payload).ok()?),
+            None,
+        ));
     };
     let urls = match &request {
         Request::Join { peer_urls, .. } => valid_peer_urls(peer_urls).ok(),

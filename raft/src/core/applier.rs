@@ -30,6 +30,7 @@ use super::repair;
 use crate::blocking::Blocking;
 use crate::core::Core;
 use crate::error::{ReplaceError, StateMachineError, StopReason};
+use crate::log_store::LogStore;
 use crate::protocol::conversions::committed;
 use crate::protocol::entry_codec;
 use crate::protocol::types::{
@@ -51,6 +52,7 @@ pub(crate) struct Applier<S> {
     /// What the last checkpoint holds.
     durable: Arc<Mutex<Applied>>,
     control: Arc<ApplierControl>,
+    log: LogStore,
     pins: Arc<Pins>,
     pace: CheckpointPace,
     applied_since: u64,
@@ -84,6 +86,7 @@ impl<S: StateMachine> Applier<S> {
         machine: S,
         shared: Arc<Shared>,
         control: Arc<ApplierControl>,
+        log: LogStore,
         pins: Arc<Pins>,
         pace: CheckpointPace,
         blocking: Blocking,
@@ -98,6 +101,7 @@ impl<S: StateMachine> Applier<S> {
             membership: Arc::default(),
             durable: Arc::new(Mutex::new(applied)),
             control,
+            log,
             pins,
             pace,
             applied_since: 0,
@@ -351,20 +355,17 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Applier<S> {
                 && let Some(item) = first.take().or_else(|| entries.next().now_or_never()?)
             {
                 let (entry, responder) = item?;
-                bytes += entry.body.bytes.len().max(ENTRY_BYTES_MIN);
-                if self.is_installed(&entry) {
-                    // Only a leader has responders, and it is not repaired.
-                    responder
-                        .into_iter()
-                        .for_each(|responder| responder.send(()));
-                    continue;
-                }
+                bytes += (entry.body.bytes.len() + entry.body.withheld_bytes).max(ENTRY_BYTES_MIN);
                 batch.push(entry);
                 responders.push(responder);
             }
+            self.log.restore_payloads(&mut batch).await?;
             let mut left = batch.as_slice();
             while !left.is_empty() {
-                let count = self.apply_some(left).await?;
+                let count = match left.iter().take_while(|it| self.is_installed(it)).count() {
+                    0 => self.apply_some(left).await?,
+                    skipped => skipped,
+                };
                 let done = responders.drain(..count).flatten();
                 done.for_each(|responder| responder.send(()));
                 left = left.get(count..).unwrap_or_default();

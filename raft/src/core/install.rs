@@ -17,7 +17,7 @@
 use futures_util::{StreamExt, stream};
 use openraft::Snapshot;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::StreamAppendError;
+use openraft::raft::AppendError;
 
 use super::applier::Applier;
 use crate::core::Core;
@@ -162,8 +162,8 @@ async fn probe<S: StateMachine>(
     let answer = answers.next().await.ok_or("the member stops")?;
     Ok(match answer.map_err(|error| error.to_string())? {
         Ok(_) => Probe::Present,
-        Err(StreamAppendError::Conflict(_)) => Probe::Absent,
-        Err(StreamAppendError::HigherVote(vote)) => Probe::HigherVote(vote),
+        Err(AppendError::Conflict { .. }) => Probe::Absent,
+        Err(AppendError::HigherVote(vote)) => Probe::HigherVote(vote),
     })
 }
 

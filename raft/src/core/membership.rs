@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::entry::RaftPayload;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, PreconditionFailed, RaftError};
+use openraft::membership::RaftMembershipEdit;
 use openraft::raft::Precondition;
 use openraft::type_config::TypeConfigExt;
 use openraft::{ChangeMembers, Instant, RaftMetrics};
@@ -132,9 +134,9 @@ pub(crate) async fn hand_over<S: StateMachine>(
 /// earlier leader left half done.
 pub(crate) async fn upkeep_loop<S: StateMachine>(core: Arc<Core<S>>) {
     let own = core.shared.member_id;
-    let mut server = core.raft.server_metrics();
+    let mut server = core.server.clone();
     loop {
-        let needed = server.wait_until(|server| {
+        let needed = server.wait_for(|server| {
             let membership = server.membership_config.membership();
             server.state.is_leader() && may_change(own, membership) && needs_upkeep(membership)
         });
@@ -225,17 +227,31 @@ async fn submit<S: StateMachine>(
     failpoint!("raft-membership-before-submit", |text| Err(Submit::Failed(
         MembershipError::Refused(text)
     )));
-    let same = Precondition::LastMembershipLogId {
-        last_membership_log_id: *metrics.membership_config.log_id(),
+    let after = |last_membership_log_id| {
+        [Precondition::LastMembershipLogId {
+            last_membership_log_id,
+        }]
     };
-    let changed = core.raft.change_membership_if(change, retain, [same]);
+    let changed = async {
+        let mut last = *metrics.membership_config.log_id();
+        if let Some(joint) = joint_step(metrics.membership_config.membership(), &change) {
+            let entered = core
+                .raft
+                .append_membership(joint, RaftPayload::blank(), after(last));
+            last = Some(entered.await?.log_id);
+        }
+        core.raft
+            .change_membership_if(change, retain, after(last))
+            .await
+    };
     match changed.await {
         Ok(_) => {
             failpoint!("raft-membership-after-commit");
             Ok(())
         }
         Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-            error @ ChangeMembershipError::InProgress(_),
+            error @ (ChangeMembershipError::InProgress(_)
+            | ChangeMembershipError::UncommittedLeaderLog(_)),
         ))) => Err(Submit::InProgress(error.to_string())),
         Err(RaftError::APIError(ClientWriteError::PreconditionFailed(error))) => {
             let is_ours = matches!(
@@ -245,7 +261,7 @@ async fn submit<S: StateMachine>(
             );
             Err(match is_ours {
                 true => Submit::InProgress(error.to_string()),
-                // That of openraft's second step: the first is committed, and the upkeep
+                // That of the second step: the first is committed, and the upkeep
                 // was quicker to finish the change.
                 false => Submit::Failed(MembershipError::Unknown(error.to_string())),
             })
@@ -260,6 +276,24 @@ async fn submit<S: StateMachine>(
             }
             error => MembershipError::Refused(error.to_string()),
         })),
+    }
+}
+
+/// The joint configuration with which a change of the voters begins.
+///
+/// openraft would add or remove one voter in a single entry, which the new voters alone commit. A
+/// recovery relies on a quorum of the old voters having seen the change.
+fn joint_step(current: &Membership, change: &Change) -> Option<Membership> {
+    let goal = change.clone().apply(current, true).ok()?;
+    match (
+        &current.get_joint_config()[..],
+        &goal.get_joint_config()[..],
+    ) {
+        ([old], [new]) if old != new && !new.is_empty() => {
+            let nodes = goal.nodes().map(|(id, node)| (*id, node.clone()));
+            Membership::new(vec![old.clone(), new.clone()], BTreeMap::from_iter(nodes)).ok()
+        }
+        _ => None,
     }
 }
 
@@ -343,7 +377,7 @@ fn needs_upkeep(membership: &Membership) -> bool {
 /// Nodes that are to vote but do not yet.
 fn waiting_voters(membership: &Membership) -> impl Iterator<Item = u64> + '_ {
     membership
-        .learner_ids()
+        .non_write_voter_ids()
         .filter(|id| membership.get_node(id).is_some_and(|node| !node.is_learner))
 }
 

@@ -13,7 +13,7 @@ pub(crate) mod repair;
 use std::sync::Arc;
 
 use openraft::Raft;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::config::Config;
 use crate::core::applier::Applier;
@@ -34,6 +34,8 @@ use crate::transport::{Class, Link, Peers};
 /// What the tasks of a member share.
 pub(crate) struct Core<S: StateMachine> {
     pub(crate) raft: Raft<TypeConfig, Applier<S>>,
+    /// openraft's own channel wakes its receivers at every message of the leader.
+    pub(crate) server: watch::Receiver<ServerMetrics>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) peers: Peers,
     pub(crate) log_store: LogStore,
@@ -51,6 +53,9 @@ pub(crate) struct Core<S: StateMachine> {
     /// A replacement of the state under way.
     pub(crate) repair: Repair,
 }
+
+/// openraft's vote, role and membership.
+pub(crate) type ServerMetrics = openraft::metrics::RaftServerMetrics<TypeConfig>;
 
 /// openraft's progress, readable from any thread.
 pub(crate) type DataMetrics =

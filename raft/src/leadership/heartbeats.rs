@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{sleep, timeout};
 
 use crate::core::Core;
@@ -21,9 +20,9 @@ use crate::transport::Class;
 
 /// Sends heartbeats while this member leads. Runs as long as the member.
 pub(crate) async fn send<S: StateMachine>(core: Arc<Core<S>>) {
-    let mut server = core.raft.server_metrics();
+    let mut server = core.server.clone();
     loop {
-        let leads = server.wait_until(|server| server.state.is_leader());
+        let leads = server.wait_for(|server| server.state.is_leader());
         if leads.await.is_err() {
             return;
         }

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use openraft::Instant as _;
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 use tokio::task::JoinHandle;
 
@@ -30,7 +29,7 @@ use crate::transport::{Class, Link, LinkError};
 /// Keeps one probe per peer of the newest membership. Runs as long as the member.
 pub(crate) async fn run<S: StateMachine>(core: Arc<Core<S>>) {
     let own = core.shared.member_id;
-    let mut server = core.raft.server_metrics();
+    let mut server = core.server.clone();
     let mut probes = BTreeMap::<u64, JoinHandle<_>>::new();
     loop {
         let stored = Arc::clone(&server.borrow_and_update().membership_config);

@@ -51,8 +51,16 @@ impl StoreBuilder<TypeConfig, LogStore, Applier<Register>, TempDir> for Builder 
         let register = Register::lenient(Disk::default());
         Ok((
             directory,
-            store,
-            Applier::new(register, shared, control, pins, pace, Blocking::Threads),
+            store.clone(),
+            Applier::new(
+                register,
+                shared,
+                control,
+                store,
+                pins,
+                pace,
+                Blocking::Threads,
+            ),
         ))
     }
 }

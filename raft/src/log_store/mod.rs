@@ -9,6 +9,7 @@
 //! Lock order: `State` is a leaf; it is never held over an await or a call
 //! into the log that can block.
 
+mod backlog;
 mod behind;
 mod cipher;
 mod durable;
@@ -113,6 +114,7 @@ impl LogStore {
                 .first_index
                 .unwrap_or(purged.map_or(0, |id| id.index + 1)),
             cache: EntryCache::new(config.cache_bytes_max),
+            read_ahead_bytes: 0,
             weights: Weights::default(),
         };
         let metrics = Metrics::shared();
@@ -315,6 +317,8 @@ pub(crate) struct State {
     /// Index of the oldest entry held, or where the next one will go.
     pub(crate) first: u64,
     pub(crate) cache: EntryCache,
+    /// Of the payloads that openraft has read for apply, and not handed over yet.
+    read_ahead_bytes: usize,
     pub(crate) weights: Weights,
 }
 

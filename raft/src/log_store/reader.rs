@@ -1,8 +1,7 @@
 //! Reading entries back: for apply, for followers, at start.
 //!
 //! A read that the cache cannot serve goes to the log's files on a blocking
-//! thread. Requests for replication are bounded by bytes, ranges for apply
-//! are streamed in chunks: neither ever holds a whole backlog in memory.
+//! thread. Requests for replication are bounded by bytes, and `backlog` bounds those for apply.
 //!
 //! The log can be truncated or purged while a read waits for its thread. The
 //! read then returns what is left of its range, taken from one state of the log.
@@ -13,7 +12,6 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 use futures_util::Stream;
-use futures_util::stream;
 use openraft::RaftLogReader;
 
 use super::{LogStore, Shared, cipher};
@@ -51,12 +49,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
         let asked = bounded(&range);
-        let feed = Feed {
-            store: self.clone(),
-            range: asked.start..self.present(asked).end,
-            chunk: Vec::new().into_iter(),
-        };
-        Box::pin(stream::try_unfold(feed, Feed::next))
+        self.backlog(asked.start..self.present(asked).end)
     }
 }
 
@@ -69,7 +62,7 @@ impl LogStore {
     }
 
     /// The first entries of `range` that the log holds; none only if it holds none.
-    async fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    pub(super) async fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         if range.is_empty() {
             return Ok(Vec::new());
         }
@@ -88,43 +81,6 @@ impl LogStore {
         let blocking = shared.blocking.clone();
         let read = blocking.run(move || read_files(&shared, range, bytes_max));
         read.await.map_err(io::Error::other)?
-    }
-}
-
-/// State of an entry stream. Only apply reads by streams.
-struct Feed {
-    store: LogStore,
-    range: Range<u64>,
-    chunk: std::vec::IntoIter<Entry>,
-}
-
-impl Feed {
-    async fn next(mut self) -> io::Result<Option<(Entry, Self)>> {
-        loop {
-            if let Some(entry) = self.chunk.next() {
-                return Ok(Some((entry, self)));
-            }
-            if self.range.is_empty() {
-                return Ok(None);
-            }
-            let end = self
-                .range
-                .end
-                .min(self.range.start.saturating_add(CHUNK_ENTRIES_MAX));
-            let chunk = self
-                .store
-                .read(self.range.start..end, CHUNK_BYTES_MAX)
-                .await?;
-            if !begins_at(&chunk, self.range.start) {
-                let index = self.range.start + 1;
-                let text = format!("entry {index} left the log before it was applied");
-                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
-            }
-            self.range.start += chunk.len() as u64;
-            self.chunk = chunk.into_iter();
-            let mut state = self.store.shared.state.lock();
-            state.cache.note_read(self.range.start);
-        }
     }
 }
 
@@ -167,7 +123,7 @@ fn bounded(range: &impl RangeBounds<u64>) -> Range<u64> {
     start..end
 }
 
-fn begins_at(entries: &[Entry], index: u64) -> bool {
+pub(super) fn begins_at(entries: &[Entry], index: u64) -> bool {
     let first = entries.first();
     first.is_some_and(|entry| entry.log_id.index == index)
 }
@@ -182,9 +138,5 @@ fn read_files(shared: &Shared, range: Range<u64>, bytes_max: usize) -> io::Resul
         .map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
 }
 
-/// Entries per step of an apply stream.
-const CHUNK_ENTRIES_MAX: u64 = 1024;
-/// Bytes per step of an apply stream.
-const CHUNK_BYTES_MAX: usize = 4 << 20;
 /// Bytes per replication request: one frame, sent in a few milliseconds.
 const REQUEST_BYTES_MAX: usize = 1 << 20;

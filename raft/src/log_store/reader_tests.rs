@@ -98,3 +98,25 @@ async fn apply_never_skips_an_entry() {
         assert_eq!(error, "entry 11 left the log before it was applied");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_stays_in_the_log_until_apply_reaches_it() {
+    let mut log = log().await;
+    let body = |index| EntryBody::new(Tag::Normal, vec![index as u8; 256 << 10].into());
+    let written = Vec::from_iter((100..200).map(|it| Entry::new(log_id(1, it), body(it))));
+    log.blocking_append(written.clone()).await.unwrap();
+    // The second round shows that apply has given the room back.
+    for _ in 0..2 {
+        let mut backlog = Vec::new();
+        for range in [100..150, 150..200] {
+            let entries = log.entries_stream(range).await.map(Result::unwrap);
+            backlog.extend(entries.collect::<Vec<_>>().await);
+        }
+        let held = backlog.iter().map(|entry| entry.body.bytes.len());
+        assert_eq!(held.sum::<usize>(), 4 << 20);
+        for batch in backlog.chunks_mut(40) {
+            log.restore_payloads(batch).await.unwrap();
+        }
+        assert_eq!(backlog, written);
+    }
+}

@@ -54,7 +54,7 @@ pub(crate) fn removed_between(before: &Membership, after: &Membership) -> Vec<u6
 
 /// The member is to stay without a vote.
 pub(crate) fn is_learner(membership: &Membership, member: u64) -> bool {
-    let mut learners = membership.learner_ids();
+    let mut learners = membership.non_write_voter_ids();
     let is_asked_to = membership
         .get_node(&member)
         .is_some_and(|node| node.is_learner);

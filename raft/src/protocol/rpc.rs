@@ -8,8 +8,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::entry::RaftEntry;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use super::entry_codec::{
@@ -19,15 +19,11 @@ use super::entry_codec::{
 use super::types::{Entry, LogId, SnapshotMeta, TypeConfig, Vote, log_id};
 
 pub(crate) type AppendRequest = AppendEntriesRequest<TypeConfig>;
-pub(crate) type AppendResult = StreamAppendResult<TypeConfig>;
+pub(crate) type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 
-/// Whether the entries follow the one before them, from which the other side counts. The
-/// first ones are missing if the log was purged before they were read: sent all the same,
-/// the others would take their places.
-pub(crate) fn is_whole(request: &AppendRequest) -> bool {
-    let next = request.prev_log_id.map_or(0, |id| id.index + 1);
-    let first = request.entries.first();
-    first.is_none_or(|entry| entry.log_id.index == next)
+/// The answer of a follower that lacks `log_id`. The peer protocol carries no hint.
+pub(crate) fn conflict(log_id: LogId) -> AppendResult {
+    Err(AppendError::Conflict { log_id, hint: None })
 }
 
 /// A request that names no entry: only its sender's vote, and perhaps a commit index.
@@ -121,11 +117,11 @@ pub(crate) fn encode_append_result(result: &AppendResult) -> Bytes {
             out.put_u8(0);
             put_log_id_option(&mut out, matched.as_ref());
         }
-        Err(StreamAppendError::Conflict(id)) => {
+        Err(AppendError::Conflict { log_id: id, .. }) => {
             out.put_u8(1);
             put_log_id_option(&mut out, Some(id));
         }
-        Err(StreamAppendError::HigherVote(vote)) => {
+        Err(AppendError::HigherVote(vote)) => {
             out.put_u8(2);
             put_vote(&mut out, vote);
         }
@@ -137,8 +133,8 @@ pub(crate) fn decode_append_result(payload: Bytes) -> Result<AppendResult, Codec
     let mut reader = Reader::new(payload);
     let result = match reader.byte()? {
         0 => Ok(reader.log_id_option()?),
-        1 => Err(StreamAppendError::Conflict(required(&mut reader)?)),
-        2 => Err(StreamAppendError::HigherVote(reader.vote()?)),
+        1 => conflict(required(&mut reader)?),
+        2 => Err(AppendError::HigherVote(reader.vote()?)),
         value => return Err(unknown("append result", value)),
     };
     reader.finish()?;
@@ -149,14 +145,16 @@ pub(crate) fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> Bytes {
     let mut out = BytesMut::with_capacity(40);
     put_vote(&mut out, &request.vote);
     put_log_id_option(&mut out, request.last_log_id.as_ref());
-    out.put_u8(u8::from(request.leadership_transfer));
+    out.put_u8(u8::from(request.leadership_transfer_from.is_some()));
     out.freeze()
 }
 
 pub(crate) fn decode_vote_request(payload: Bytes) -> Result<VoteRequest<TypeConfig>, CodecError> {
     let mut reader = Reader::new(payload);
     let mut request = VoteRequest::new(reader.vote()?, reader.log_id_option()?);
-    request.leadership_transfer = reader.flag("leadership transfer")?;
+    // Only the flag travels: `requests/votes` supplies the vote that openraft compares.
+    let is_transfer = reader.flag("leadership transfer")?;
+    request.leadership_transfer_from = is_transfer.then_some(request.vote);
     reader.finish()?;
     Ok(request)
 }

@@ -32,6 +32,8 @@ impl RaftTypeConfig for TypeConfig {
     type R = ();
     type NodeId = u64;
     type Node = PeerNode;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, PeerNode>;
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
@@ -134,6 +136,8 @@ impl Tag {
 pub struct EntryBody {
     pub(crate) tag: Tag,
     pub(crate) bytes: Bytes,
+    /// The length of a payload that stays in the log until apply reaches it (`log_store/backlog`).
+    pub(crate) withheld_bytes: usize,
     /// Of an entry proposed on this member as leader; empty on all others.
     pub(crate) trace: Trace,
 }
@@ -144,6 +148,7 @@ impl EntryBody {
         Self {
             tag,
             bytes,
+            withheld_bytes: 0,
             trace: Trace::default(),
         }
     }
@@ -163,8 +168,7 @@ impl fmt::Display for EntryBody {
 
 impl RaftPayload for EntryBody {
     type D = Data;
-    type NodeId = u64;
-    type Node = PeerNode;
+    type Membership = Membership;
 
     fn blank() -> Self {
         Self::new(Tag::Blank, Bytes::new())
@@ -174,6 +178,7 @@ impl RaftPayload for EntryBody {
         Self {
             tag: Tag::Normal,
             bytes: data.bytes,
+            withheld_bytes: 0,
             trace: data.trace,
         }
     }
@@ -231,10 +236,6 @@ impl RaftEntry for Entry {
 
     fn log_id_parts(&self) -> (&CommittedLeaderId, u64) {
         (&self.log_id.leader_id, self.log_id.index)
-    }
-
-    fn set_log_id(&mut self, log_id: LogId) {
-        self.log_id = log_id;
     }
 
     fn get_membership(&self) -> Option<Membership> {

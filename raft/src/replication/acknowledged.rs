@@ -8,7 +8,7 @@
 
 use std::collections::HashMap;
 
-use openraft::raft::StreamAppendError;
+use openraft::raft::AppendError;
 use parking_lot::Mutex;
 
 use crate::metrics::Metrics;
@@ -30,7 +30,9 @@ impl Acknowledged {
     pub(crate) fn note(&self, peer: u64, term: u64, result: &AppendResult, metrics: &Metrics) {
         match result {
             Ok(Some(matched)) => self.raise(peer, term, matched.index),
-            Err(StreamAppendError::Conflict(lacking)) => {
+            Err(AppendError::Conflict {
+                log_id: lacking, ..
+            }) => {
                 let Some(index) = self.take_back(peer, term, lacking.index) else {
                     return;
                 };
@@ -81,7 +83,7 @@ mod tests {
             marks.note(7, term, &result, &metrics);
             metrics.log_reversions.value() - before
         };
-        let conflict = |index| Err(StreamAppendError::Conflict(log_id(2, index)));
+        let conflict = |index| crate::protocol::rpc::conflict(log_id(2, index));
         assert_eq!(told(2, conflict(5)), 0);
         assert_eq!(told(2, Ok(Some(log_id(2, 9)))), 0);
         assert_eq!(told(2, conflict(10)), 0);

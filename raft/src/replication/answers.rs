@@ -2,7 +2,7 @@
 //! its question ends the process, or counts as entries that a follower does not have.
 
 use openraft::impls::leader_id_std::LeaderId;
-use openraft::raft::StreamAppendError;
+use openraft::raft::AppendError;
 
 use crate::protocol::rpc::{AppendRequest, AppendResult};
 use crate::protocol::types::{LogId, Vote};
@@ -56,15 +56,15 @@ impl Asked {
     ) -> Result<AppendResult, Unfitting> {
         let fits = match &answer {
             Ok(matched) => *matched == self.last,
-            Err(StreamAppendError::Conflict(id)) => Some(*id) == self.previous,
-            Err(StreamAppendError::HigherVote(_)) => true,
+            Err(AppendError::Conflict { log_id: id, .. }) => Some(*id) == self.previous,
+            Err(AppendError::HigherVote(_)) => true,
         };
         if !fits {
             return Err(Unfitting { last: self.last });
         }
         Ok(answer.map_err(|refused| match refused {
-            StreamAppendError::HigherVote(vote) => {
-                StreamAppendError::HigherVote(learnt((own, peer), &self.vote, vote))
+            AppendError::HigherVote(vote) => {
+                AppendError::HigherVote(learnt((own, peer), &self.vote, vote))
             }
             conflict => conflict,
         }))
@@ -126,9 +126,9 @@ mod tests {
         assert!(fits(Ok(Some(log_id(4, 8)))));
         assert!(!fits(Ok(Some(log_id(4, 9)))));
         assert!(!fits(Ok(None)));
-        assert!(fits(Err(StreamAppendError::Conflict(log_id(3, 5)))));
-        assert!(!fits(Err(StreamAppendError::Conflict(log_id(4, 8)))));
-        assert!(fits(Err(StreamAppendError::HigherVote(vote(9, 3)))));
+        assert!(fits(crate::protocol::rpc::conflict(log_id(3, 5))));
+        assert!(!fits(crate::protocol::rpc::conflict(log_id(4, 8))));
+        assert!(fits(Err(AppendError::HigherVote(vote(9, 3)))));
         assert_eq!(asked.needed_index(), 6);
     }
 }

@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use openraft::raft::StreamAppendError;
+use openraft::raft::AppendError;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -69,7 +69,7 @@ impl Followers {
 
     /// Notes what `peer` answered, and returns whether it follows. One that lacks entries does.
     pub(crate) fn note(&self, peer: u64, question: Question, answer: &AppendResult) -> bool {
-        let follows = !matches!(answer, Err(StreamAppendError::HigherVote(_)));
+        let follows = !matches!(answer, Err(AppendError::HigherVote(_)));
         if follows {
             let mut peers = self.peers.lock();
             let answered = &mut peers.entry(peer).or_default().answered;

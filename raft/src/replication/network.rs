@@ -17,8 +17,8 @@ use openraft::errors::{
 };
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesResponse, SnapshotResponse, StreamAppendError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendError, ConflictHint, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::type_config::TypeConfigExt;
 
@@ -28,7 +28,7 @@ use super::followers::{Followers, Question};
 use super::pipeline::{self, Rpc, malformed, unreachable};
 use crate::log_store::LogStore;
 use crate::protocol::rpc::{self, AppendRequest, AppendResult};
-use crate::protocol::types::{LogId, PeerNode, TypeConfig, Vote, hidden};
+use crate::protocol::types::{LogId, PeerNode, TypeConfig, Vote};
 use crate::shared::Shared;
 use crate::snapshot::{SnapshotData, Transfers};
 use crate::transport::frame::{Frame, Kind};
@@ -72,11 +72,8 @@ impl Network {
             target,
             urls: node.peer_urls.clone(),
             is_heartbeat,
-            guesses: [
-                self.log_store.last().as_ref().and_then(hidden),
-                self.log_store.committed(),
-            ],
-            verified: None,
+            log_store: self.log_store.clone(),
+            guess: self.log_store.committed(),
         }
     }
 }
@@ -103,10 +100,9 @@ pub(crate) struct Client {
     target: u64,
     urls: Arc<[String]>,
     is_heartbeat: bool,
-    /// Where the peer's log probably ended when this client was made; see [`Client::shortcut`].
-    guesses: [Option<LogId>; 2],
-    /// The last of them that the peer has acknowledged.
-    verified: Option<LogId>,
+    log_store: LogStore,
+    /// The commit index when this client was made, until the peer first answers.
+    guess: Option<LogId>,
 }
 
 impl Client {
@@ -119,30 +115,17 @@ impl Client {
         (self.peers.shared().own.member_id, self.target)
     }
 
-    /// Answers a request for entries that the peer is known to have.
-    ///
-    /// A new leader's openraft finds the end of each log by bisection, at a round trip for each
-    /// step. So the first request is preceded by empty appends behind the leader's last entry and
-    /// behind its commit index, and the steps below the acknowledged one need no message.
-    async fn shortcut(&mut self, request: &AppendRequest) -> Option<AppendResult> {
-        let (link, last) = (self.link(Class::Bulk), Asked::of(request).last()?);
-        let guesses = std::mem::take(&mut self.guesses).into_iter();
-        let guesses = guesses.filter(|guess| *guess >= Some(last));
-        let mut answers = stream::select_all(guesses.map(|prev_log_id| {
-            let input = stream::iter([AppendRequest {
-                prev_log_id,
-                ..rpc::empty_append(request.vote, None)
-            }]);
-            pipeline::run(&link, self.ends(), Arc::clone(&self.followers), input).boxed()
-        }));
-        while let Some(answer) = answers.next().await {
-            if let Ok(Ok(matched)) = answer {
-                self.verified = self.verified.max(matched);
-            }
+    /// Points openraft to the commit index, if the peer lacks this leader's last entry. openraft
+    /// would find the end of the peer's log by bisection, at a round trip for each step. A wrong
+    /// hint costs one more: only an acknowledgement counts as a match.
+    fn add_hint(&mut self, answer: &mut AppendResult) {
+        if let Some(guess) = self.guess.take()
+            && let Err(AppendError::Conflict { log_id, hint }) = answer
+            // A hint below the log would make openraft send a snapshot.
+            && (self.log_store.shared.state.lock().first..log_id.index).contains(&guess.index)
+        {
+            *hint = Some(ConflictHint::new(vec![guess]));
         }
-        // From the first real append on, the peer may have been restarted on another disk.
-        self.verified = self.verified.filter(|verified| last <= *verified);
-        self.verified.map(|_| Ok(Some(last)))
     }
 
     /// Asks for a vote.
@@ -219,13 +202,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         &mut self,
         request: AppendRequest,
         option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
-        Ok(match self.heartbeat(&request, &option).await? {
-            // Up to the request's last entry: any other answer was refused as unfitting.
-            Ok(_) => AppendEntriesResponse::Success,
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+    ) -> Rpc<AppendResult> {
+        self.heartbeat(&request, &option).await
     }
 
     fn stream_append<'s, T>(
@@ -248,19 +226,18 @@ impl RaftNetworkV2<TypeConfig> for Client {
             let Some(first) = input.next().await else {
                 return Ok(stream::empty().boxed());
             };
-            if let Some(answer) = self.shortcut(&first).await {
-                return Ok(stream::iter([Ok(answer)]).boxed());
-            }
             // All requests of one stream are of one leader.
             let term = first.vote.leader_id.term;
             let input = stream::iter([first]).chain(input);
             let (link, followers) = (self.link(Class::Bulk), Arc::clone(&self.followers));
             let results = pipeline::run(&link, self.ends(), followers, input);
-            let noted = results.inspect(move |result| {
-                if let Ok(answer) = result {
+            let noted = results.map(move |mut result| {
+                if let Ok(answer) = &mut result {
+                    self.add_hint(answer);
                     let metrics = &self.shared.metrics;
                     self.acknowledged.note(self.target, term, answer, metrics);
                 }
+                result
             });
             Ok(noted.boxed())
         }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures_util::{Stream as FuturesStream, StreamExt, stream};
+use openraft::LogIdOptionExt;
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use tokio::sync::{mpsc, watch};
 
@@ -129,10 +130,12 @@ impl<T: FuturesStream<Item = AppendRequest> + Unpin> Pipeline<T> {
 
     async fn send(&mut self, request: &AppendRequest) -> Result<(), LinkError> {
         let asked = Asked::of(request);
-        if asked.needed_index() < *self.kept_from.borrow() || !rpc::is_whole(request) {
-            let reason = "entries that it needs have left the log";
-            return Err(LinkError::NotSent(reason.into()));
-        }
+        // The follower counts indexes from `prev_log_id`.
+        let first = request.entries.first().map(|entry| entry.log_id.index);
+        assert!(
+            first.is_none_or(|index| index == request.prev_log_id.next_index()),
+            "a follower would store entries under other indexes"
+        );
         let (term, commit) = (request.vote.leader_id.term, request.leader_commit);
         if self.has_extensions && asked.is_empty() && self.notifier.take_commit(commit) {
             return Ok(());

@@ -83,14 +83,26 @@ pub(super) async fn heartbeat<S: StateMachine>(
         }
         return Ok(Ok(None));
     }
-    let input = stream::iter([without_commit_if_paused(core, request)]);
-    let mut results = Box::pin(core.raft.stream_append(input));
-    // An answer waits until entries are durable here. Behind a disk that hangs, those
-    // that the leader has given up on would pile up.
+    let log_end = || core.log_store.last().map_or(0, |last| last.index);
+    let (request, end) = (without_commit_if_paused(core, request), log_end());
+    let answer = async {
+        let answer = core.raft.append_entries(request).await;
+        // The leader takes the answer for proof that this disk works, when it hands over or changes
+        // the membership. openraft waits only for the entry that the heartbeat names.
+        let is_synced = || core.log_store.durable().index() >= end.min(log_end());
+        if matches!(answer, Ok(Ok(_))) {
+            let _ = core
+                .raft
+                .watch_log_progress()
+                .wait_until(|_| is_synced())
+                .await;
+        }
+        answer.map_err(|error| error.to_string())
+    };
+    // Behind a disk that hangs, heartbeats that the leader has given up on would pile up.
     let patience = core.config.election_timeout * DISK_PATIENCE_TIMEOUTS;
-    let result = timeout(patience, results.next()).await;
-    let result = result.map_err(|_| "the disk did not answer")?;
-    result.ok_or("stopped")?.map_err(|error| error.to_string())
+    let answer = timeout(patience, answer).await;
+    answer.map_err(|_| "the disk did not answer")?
 }
 
 /// Gives openraft a commit index, without waiting for its answer. If its queue is full, the next

@@ -18,7 +18,9 @@ pub(super) async fn vote<S: StateMachine>(
     core: &Core<S>,
     mut request: VoteRequest<TypeConfig>,
 ) -> Answer {
-    request.leadership_transfer = true;
+    // openraft sets its lease aside for a transfer from the leader that it follows.
+    let own = core.raft.with_raft_state(|state| *state.vote_ref()).await;
+    request.leadership_transfer_from = own.ok();
     let (asked, its_last) = (request.vote, request.last_log_id);
     let committed = core.log_store.committed().min(core.log_store.last_id());
     let response = core.raft.vote(request).await;

@@ -201,3 +201,25 @@ async fn a_leader_whose_disk_the_quorum_needs_leads_on() {
     assert_eq!(value.as_deref(), Some("2"));
     cluster.stop().await;
 }
+
+#[tokio::test]
+async fn a_follower_with_a_hanging_disk_is_not_heard_and_gets_no_leadership() {
+    let net = Net::Memory(MemoryNetwork::new());
+    let cluster = Cluster::start_on_faulty_disks(&net, 3, |_| {}).await;
+    let leader = cluster.leader().await;
+    let (node, hung) = (
+        cluster.members[leader].node(),
+        &cluster.members[(leader + 1) % 3],
+    );
+    cluster.propose(leader, "k=0").await;
+    hung.wait_applied(node.status().applied_index).await;
+    let (id, disk) = (hung.config.member_id, hung.storage.clone().unwrap());
+    disk.hang(true);
+    cluster.propose(leader, "k=1").await;
+    let silence = hung.config.election_timeout * 2;
+    until(|| !node.members_heard(silence).contains(&id)).await;
+    let moved = node.transfer_leadership(Some(id), silence).await;
+    assert_eq!(moved, Err(crate::TransferError::NoTarget));
+    disk.hang(false);
+    cluster.stop().await;
+}

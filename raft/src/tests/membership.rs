@@ -211,3 +211,30 @@ async fn a_new_address_is_used_from_the_change_on() {
     assert!(known.contains(&member), "{known:?}");
     cluster.stop().await;
 }
+
+#[tokio::test]
+async fn one_voter_leaves_through_a_joint_configuration() {
+    use openraft::{RaftLogReader, entry::RaftEntry};
+
+    let cluster = Cluster::start(&Net::Tcp, 3, |_| {}).await;
+    let leader = cluster.leader().await;
+    let removed = cluster.members[(leader + 1) % 3].config.member_id;
+    let leader = &cluster.members[leader];
+    let removal = leader
+        .node()
+        .change_membership(MembershipChange::Remove(removed));
+    // The leader's upkeep may take the second step first.
+    assert!(matches!(
+        within(removal).await,
+        Ok(()) | Err(MembershipError::Unknown(_))
+    ));
+    let entries = leader.store.clone().unwrap().try_get_log_entries(..).await;
+    let memberships = entries
+        .iter()
+        .flatten()
+        .filter_map(RaftEntry::get_membership);
+    let sizes =
+        memberships.map(|it| Vec::from_iter(it.get_joint_config().iter().map(|set| set.len())));
+    assert_eq!(Vec::from_iter(sizes), [vec![3], vec![3, 2], vec![2]]);
+    cluster.stop().await;
+}

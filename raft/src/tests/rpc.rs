@@ -4,7 +4,7 @@ use bytes::Bytes;
 use openraft::entry::RaftEntry;
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::raft::{
-    StreamAppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use proptest::prelude::*;
 
@@ -12,7 +12,7 @@ use crate::protocol::rpc::{
     AppendRequest, Forwarded, SnapshotBegin, SnapshotChunk, SnapshotEnd, SnapshotReply,
     decode_append, decode_append_result, decode_text, decode_transfer, decode_transfer_response,
     decode_vote_request, decode_vote_response, encode_append, encode_append_result,
-    encode_transfer, encode_transfer_response, encode_vote_request, encode_vote_response, is_whole,
+    encode_transfer, encode_transfer_response, encode_vote_request, encode_vote_response,
 };
 use crate::protocol::types::{Entry, EntryBody, SnapshotMeta, Tag, Vote, log_id};
 
@@ -59,31 +59,12 @@ fn an_append_request_arrives_whole() {
 }
 
 #[test]
-fn an_append_request_whose_first_entries_were_purged_is_not_whole() {
-    let request = |prev_log_id, indexes: std::ops::Range<u64>| {
-        let entry = |index| Entry::new(log_id(7, index), EntryBody::new(Tag::Blank, Bytes::new()));
-        AppendRequest {
-            vote: vote(),
-            prev_log_id,
-            entries: indexes.map(entry).collect(),
-            leader_commit: None,
-        }
-    };
-    let previous = Some(log_id(6, 41));
-    assert!(is_whole(&request(None, 0..2)));
-    assert!(is_whole(&request(previous, 42..44)));
-    assert!(is_whole(&request(previous, 0..0)));
-    assert!(!is_whole(&request(previous, 50..52)));
-    assert!(!is_whole(&request(None, 1..2)));
-}
-
-#[test]
 fn answers_arrive_whole() {
     let results = [
         Ok(None),
         Ok(Some(log_id(1, 2))),
-        Err(StreamAppendError::Conflict(log_id(3, 4))),
-        Err(StreamAppendError::HigherVote(vote())),
+        crate::protocol::rpc::conflict(log_id(3, 4)),
+        Err(AppendError::HigherVote(vote())),
     ];
     for result in results {
         assert_eq!(
@@ -131,7 +112,7 @@ fn answers_arrive_whole() {
 #[test]
 fn votes_and_transfers_arrive_whole() {
     let mut request = VoteRequest::new(vote(), Some(log_id(1, 5)));
-    request.leadership_transfer = true;
+    request.leadership_transfer_from = Some(vote());
     assert_eq!(
         decode_vote_request(encode_vote_request(&request)),
         Ok(request)

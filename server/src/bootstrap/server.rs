@@ -465,7 +465,9 @@ impl Server {
 
     async fn publish_and_serve(&mut self) -> Result<(), StartError> {
         let (context, attributes) = (&self.context, self.attributes.clone());
-        Publisher(self.replica.clone()).publish_member(attributes).await;
+        Publisher(self.replica.clone())
+            .publish_member(attributes)
+            .await;
         catch_up(context).await;
         voters::wait_for_vote(context).await;
         if let Some((config, examined)) = self.cleanup.take() {
@@ -550,8 +552,7 @@ impl Server {
         }
         if !patience.is_zero() {
             if let Some(archive) = &self.archive {
-                duties::archive::flush(self.replica.clone(), archive, patience)
-                    .await;
+                duties::archive::flush(self.replica.clone(), archive, patience).await;
             }
             self.hand_over(patience).await;
         }

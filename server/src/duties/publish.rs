@@ -40,7 +40,11 @@ impl Publisher {
     }
 
     pub(super) async fn mark_if_upgraded(&self) {
-        if self.0.cluster.has_had_older_member(&self.0.node.membership()) {
+        if self
+            .0
+            .cluster
+            .has_had_older_member(&self.0.node.membership())
+        {
             self.publish(&upgrade_mark()).await;
         }
     }

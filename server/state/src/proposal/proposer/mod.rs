@@ -45,7 +45,7 @@ const BATCH_BYTES_MAX: usize = 512 * 1024;
 /// Bytes of commands that arrive between two purges of those that gave up.
 const PURGE_BYTES: usize = 8 << 20;
 /// Entries in flight on a fast link. One halves the throughput of 64
-/// clients, more than four gain nothing (measured with openraft alpha.37).
+/// clients, more than four gain nothing.
 const IN_FLIGHT_COUNT_MAX: usize = 4;
 /// Bytes in flight from which on a long link gets no further entries.
 const IN_FLIGHT_BYTES_MAX: usize = 2 * BATCH_BYTES_MAX;
