@@ -13,7 +13,6 @@ pub mod proxy;
 pub mod service;
 
 mod console;
-mod duties;
 mod exports;
 mod gateway;
 mod peer;

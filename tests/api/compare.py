@@ -10,7 +10,7 @@ from pathlib import Path
 
 CRATES = ["quoin_client", "quoin_proto", "quoin_testkit", "quoin_server"]
 # The files in which the server exports items of the crates below it.
-EXPORTS = ["server/src/exports.rs", "server/src/lib.rs"]
+EXPORTS = ["server/src/exports.rs", "server/src/lib.rs", "server/src/bootstrap/mod.rs"]
 PATH = re.compile(r"\w+(?:::\w+)+")
 
 

@@ -29,7 +29,7 @@ const LAYERS: [(&str, &[&str]); 3] = [
     (
         "server/src",
         &[
-            "console duties gateway listener ops peer process service",
+            "console gateway listener ops peer process service",
             "bootstrap exports fuzzing local main proxy",
         ],
     ),

@@ -3,11 +3,9 @@
 use std::sync::Arc;
 
 use quoin_base::config::{FeatureGate, ServerConfig};
+use quoin_duties::{AgreementDuty, HashChecks, InitialCheck};
 
-use crate::{
-    duties::{AgreementDuty, HashChecks, InitialCheck},
-    service::Context,
-};
+use crate::service::Context;
 
 /// The check before serving: with its gate, and on a member that has run before.
 pub(super) fn initial_check(

@@ -6,11 +6,11 @@ use quoin_archive::{SEGMENT_BYTES, storage};
 use quoin_base::config::ServerConfig;
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
 use quoin_base::volume::resolved;
+use quoin_duties::archive::{Archive, ArchiveTarget, Figures};
 use quoin_state::cluster::unix_milliseconds;
 use quoin_store::mvcc::Store;
 
 use super::{StartError, encryption::Encryption, witness::texts};
-use crate::duties::archive::{Archive, ArchiveTarget, Figures};
 
 /// The journal's share of `--memory-limit`, and its cap: some 250,000 changes of leases.
 const JOURNAL_DIVISOR: u64 = 64;

@@ -16,6 +16,8 @@ use quoin_base::{
     task_set::TaskSet,
     telemetry::metrics::Metrics,
 };
+use quoin_duties::InitialCheck;
+use quoin_duties::archive::{Archive, ArchiveTarget};
 use quoin_follow::{Mover, Source};
 use quoin_raft::{Node, ProposeError, ReadIndexError, transport::Transport};
 use quoin_state::{
@@ -29,13 +31,9 @@ use tokio::sync::{Semaphore, watch};
 
 use super::archive;
 use super::{agreement, identity::Identity, leadership, stores::Stores};
-use crate::duties::archive::{Archive, ArchiveTarget};
-use crate::{
-    duties::{self, InitialCheck},
-    service::{
-        Context, EnrolmentService, HeaderSource, LeaderCalls, LeaseIds, Meter, Observers,
-        PeerCalls, Reconfigurer, RequestLimits, SNAPSHOTS_MAX, SlowLog, Top,
-    },
+use crate::service::{
+    Context, EnrolmentService, HeaderSource, LeaderCalls, LeaseIds, Meter, Observers, PeerCalls,
+    Reconfigurer, RequestLimits, SNAPSHOTS_MAX, SlowLog, Top,
 };
 
 /// A running member without sockets.
@@ -187,11 +185,11 @@ impl Plan {
             token: config.initial_cluster_token.as_str().into(),
         });
         let failure = spawn_compactions(config, &context, &tasks);
-        duties::spawn(&replica, config, &context.metrics);
+        quoin_duties::spawn(&replica, config, &context.metrics);
         tasks.spawn_until_stopped("agreement", agreement::duty(config, &context).run());
         self.peer_calls.mover.get_or_init(|| context.mover.clone());
         tasks.spawn_until_stopped("move", context.mover.clone().run());
-        let archiving = duties::archive::run(replica.clone(), self.archive.clone());
+        let archiving = quoin_duties::archive::run(replica.clone(), self.archive.clone());
         tasks.spawn_until_stopped("archive", archiving);
         let hub = self.parts.hub.clone();
         tasks.spawn_until_stopped("watch hub", async move { hub.run().await });

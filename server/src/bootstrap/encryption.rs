@@ -9,6 +9,7 @@ use std::{
 
 use parking_lot::Mutex;
 use quoin_base::{blocking, config::ServerConfig, error_chain::error_chain};
+use quoin_duties::archive::ArchiveKeys;
 use quoin_failpoint::failpoint;
 use quoin_raft::{Cipher, LogStore};
 use quoin_store::{
@@ -18,7 +19,6 @@ use quoin_store::{
 };
 
 use super::{identity::Identity, start_error::StartError, stores};
-use crate::duties::archive::ArchiveKeys;
 
 /// How often a running member reads its key file.
 const KEY_FILE_INTERVAL: Duration = Duration::from_secs(1);

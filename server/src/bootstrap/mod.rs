@@ -41,6 +41,8 @@ mod witness;
 pub use enrolment::retire;
 #[doc(hidden)]
 pub use managed::{Applicant, Enrolment};
+#[doc(hidden)]
+pub use quoin_duties::archive::{ArchiveKeys, ArchiveTarget};
 pub use quoin_offline::identity_error::IdentityError;
 #[doc(hidden)]
 pub use quoin_offline::redundancy::{Contents, KeepReason};
@@ -48,7 +50,5 @@ pub use quoin_offline::redundancy::{Contents, KeepReason};
 pub use server::{Embedding, start_embedded};
 pub use server::{MemberEnd, Server, start};
 #[doc(hidden)]
-pub use simulated::{
-    ArchiveHealth, Ground, Observer, Seen, SimulatedMember, {ArchiveKeys, ArchiveTarget},
-};
+pub use simulated::{ArchiveHealth, Ground, Observer, Seen, SimulatedMember};
 pub use start_error::StartError;

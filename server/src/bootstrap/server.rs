@@ -19,6 +19,8 @@ use quoin_base::{
         metrics::{Metrics, SourceKind},
     },
 };
+use quoin_duties::archive::Archive;
+use quoin_duties::{InitialCheck, Publisher};
 use quoin_proto::quoinpb::MemberAttributes;
 use quoin_raft::storage::{Anchor, create_directory};
 use quoin_raft::transport::Transport;
@@ -41,10 +43,8 @@ use super::{
     tls::Tls,
     voters, witness,
 };
-use crate::duties::archive::Archive;
 use crate::{
     console::Console,
-    duties::{self, InitialCheck, Publisher},
     gateway::Gateway,
     listener::{self, Bound, BoundListeners, Options, Serving},
     ops::{self, Endpoints, HttpHandler},
@@ -552,7 +552,7 @@ impl Server {
         }
         if !patience.is_zero() {
             if let Some(archive) = &self.archive {
-                duties::archive::flush(self.replica.clone(), archive, patience).await;
+                quoin_duties::archive::flush(self.replica.clone(), archive, patience).await;
             }
             self.hand_over(patience).await;
         }

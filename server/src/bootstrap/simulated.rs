@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quoin_base::{budget::Client, config::ServerConfig, telemetry::metrics::Metrics};
+use quoin_duties::archive::ArchiveTarget;
 use quoin_proto::quoinpb::MemberAttributes;
 use quoin_raft::{
     Committed, LogId, LogStore, Node, Payload, SnapshotSink, SnapshotSource, StateMachine,
@@ -30,7 +31,6 @@ use super::{
     stores::{self, Stores},
     witness,
 };
-pub use crate::duties::archive::{ArchiveKeys, ArchiveTarget};
 use crate::service::{Call, Loopback, Observers, Router};
 
 /// What a simulation gives a member to stand on.
@@ -217,7 +217,7 @@ impl SimulatedMember {
         let peers = Arc::downgrade(&transport);
         let node = Node::start_on(raft, log, machine, transport, handler).await?;
         let core = plan.assemble(&config, &stores, &node, peers, source);
-        let publisher = crate::duties::Publisher(core.replica.clone());
+        let publisher = quoin_duties::Publisher(core.replica.clone());
         core.tasks.spawn_until_stopped("publish", async move {
             publisher.publish_member(attributes).await;
         });

@@ -31,8 +31,7 @@ use tokio::time::MissedTickBehavior;
 use super::hashing::{HashChecks, Hashing};
 
 /// Asks the leader for its recent digests.
-pub(crate) type LeadersRing =
-    Arc<dyn Fn() -> BoxFuture<'static, Result<Ring, String>> + Send + Sync>;
+pub type LeadersRing = Arc<dyn Fn() -> BoxFuture<'static, Result<Ring, String>> + Send + Sync>;
 
 /// How often open disputes and what is left to do about a divergence are looked
 /// at, should nothing ask for it earlier.
@@ -42,26 +41,26 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const CAUGHT_UP_ENTRIES: u64 = 100;
 
 /// What the duty works with.
-pub(crate) struct AgreementDuty {
-    pub(crate) member_id: u64,
+pub struct AgreementDuty {
+    pub member_id: u64,
     /// `--state-digest-interval`; zero: only after many entries.
-    pub(crate) interval: Duration,
-    pub(crate) hash_checks: HashChecks,
-    pub(crate) store: Store,
-    pub(crate) agreement: Agreement,
-    pub(crate) quarantine: Quarantine,
-    pub(crate) alarms: Alarms,
-    pub(crate) proposer: Proposer,
-    pub(crate) gate: ReadGate,
-    pub(crate) node: Node,
+    pub interval: Duration,
+    pub hash_checks: HashChecks,
+    pub store: Store,
+    pub agreement: Agreement,
+    pub quarantine: Quarantine,
+    pub alarms: Alarms,
+    pub proposer: Proposer,
+    pub gate: ReadGate,
+    pub node: Node,
     /// How long a step may take before the next look.
-    pub(crate) patience: Duration,
-    pub(crate) leaders_ring: LeadersRing,
+    pub patience: Duration,
+    pub leaders_ring: LeadersRing,
 }
 
 impl AgreementDuty {
     /// Runs until dropped.
-    pub(crate) async fn run(self) {
+    pub async fn run(self) {
         let mut looks = tokio::time::interval(LOOK_INTERVAL.min(self.period()));
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut compared = tokio::time::Instant::now();

@@ -17,7 +17,7 @@ use quoin_state::{
 };
 
 /// Asks the leader for its hash at an index; `None` while it has none.
-pub(crate) type LeadersHash =
+pub type LeadersHash =
     Arc<dyn Fn(u64) -> BoxFuture<'static, Result<Option<u128>, String>> + Send + Sync>;
 
 /// Longest time that a start is held up. Hashing reads everything.
@@ -26,19 +26,19 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const DISPUTE_PATIENCE: Duration = Duration::from_secs(15);
 
 /// What the check works with.
-pub(crate) struct InitialCheck {
-    pub(crate) member_id: u64,
-    pub(crate) agreement: Agreement,
-    pub(crate) quarantine: Quarantine,
-    pub(crate) proposer: Proposer,
-    pub(crate) node: Node,
-    pub(crate) leaders_hash: LeadersHash,
+pub struct InitialCheck {
+    pub member_id: u64,
+    pub agreement: Agreement,
+    pub quarantine: Quarantine,
+    pub proposer: Proposer,
+    pub node: Node,
+    pub leaders_hash: LeadersHash,
 }
 
 impl InitialCheck {
     /// Resolves when the member may serve, or knows that it must not. To be run once it has
     /// caught up.
-    pub(crate) async fn run(self) {
+    pub async fn run(self) {
         if self.quarantine.is_active() || self.node.membership().len() <= 1 {
             return;
         }

@@ -10,7 +10,7 @@ use super::{archivist::Archivist, hold, monitor, rounds, shared::Archive, worker
 use super::{bases, check, expiry, ownership};
 
 /// Runs until dropped. `archive` is `None` without `--archive`.
-pub(crate) async fn run(replica: Replica, archive: Option<Arc<Archive>>) {
+pub async fn run(replica: Replica, archive: Option<Arc<Archive>>) {
     let member = Arc::new(Archivist(replica));
     let archiving = async {
         let Some(archive) = &archive else {

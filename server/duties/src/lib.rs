@@ -7,7 +7,7 @@
 //! just deposed, does no harm.
 
 mod agreement;
-pub(crate) mod archive;
+pub mod archive;
 mod auth_warning;
 mod auto_compaction;
 mod finalization;
@@ -23,13 +23,13 @@ use std::sync::Arc;
 use quoin_base::{config::ServerConfig, telemetry::metrics::Metrics};
 use quoin_state::replica::Replica;
 
-pub(crate) use agreement::AgreementDuty;
-pub(crate) use hashing::HashChecks;
-pub(crate) use initial_check::InitialCheck;
-pub(crate) use publish::Publisher;
+pub use agreement::AgreementDuty;
+pub use hashing::HashChecks;
+pub use initial_check::InitialCheck;
+pub use publish::Publisher;
 
 /// Starts the duties that need nothing but the member and its settings.
-pub(crate) fn spawn(replica: &Replica, config: &ServerConfig, metrics: &Arc<Metrics>) {
+pub fn spawn(replica: &Replica, config: &ServerConfig, metrics: &Arc<Metrics>) {
     let (tasks, own, timeout) = (&replica.tasks, || replica.clone(), config.election_timeout);
     let (metrics, mode) = (Arc::clone(metrics), config.auto_compaction);
     tasks.spawn_until_stopped("lease expiry", lease_expiry::run(own(), timeout, metrics));

@@ -14,7 +14,7 @@ use super::{archivist::Archivist, shared::Archive};
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Waits for at most `limit`, and warns if changes are left.
-pub(crate) async fn flush(replica: Replica, archive: &Archive, limit: Duration) {
+pub async fn flush(replica: Replica, archive: &Archive, limit: Duration) {
     let member = Archivist(replica);
     let newest = Some(member.store.newest_change());
     let is_pending = || member.mark().archived < newest;

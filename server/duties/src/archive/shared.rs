@@ -42,11 +42,11 @@ pub struct ArchiveKeys {
 
 /// A member's archive.
 #[derive(Debug)]
-pub(crate) struct Archive {
+pub struct Archive {
     pub(super) config: ArchiveConfig,
     pub(super) target: ArchiveTarget,
     /// At most a second old.
-    pub(crate) figures: Mutex<Figures>,
+    pub figures: Mutex<Figures>,
     pub(super) backlog: Mutex<Backlog>,
     /// Makes the leader begin its next round early.
     pub(super) wake: Notify,
@@ -55,11 +55,12 @@ pub(crate) struct Archive {
     /// The peer URLs of this process's flags.
     pub(super) peer_urls: Vec<String>,
     /// This member's flags keep it from restoring itself.
-    pub(crate) cannot_restore: bool,
+    pub cannot_restore: bool,
 }
 
 impl Archive {
-    pub(crate) fn new(
+    /// `must_branch` makes this member begin a timeline when it leads.
+    pub fn new(
         config: ArchiveConfig,
         target: ArchiveTarget,
         must_branch: bool,

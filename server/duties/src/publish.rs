@@ -14,12 +14,12 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Publishes a member's attributes, and finalizes a new cluster.
 #[derive(Debug)]
-pub(crate) struct Publisher(pub(crate) Replica);
+pub struct Publisher(pub Replica);
 
 impl Publisher {
     /// Publishes the member's features and `attributes`, unless they are known already. The last
     /// founder of a new cluster also finalizes it.
-    pub(crate) async fn publish_member(&self, attributes: MemberAttributes) {
+    pub async fn publish_member(&self, attributes: MemberAttributes) {
         if !self.is_finalized() {
             // The log may hold an older release's announcement that the checkpoint lacks.
             self.catch_up().await;

@@ -28,8 +28,8 @@ mod standby;
 mod task;
 mod worker;
 
-pub(crate) use figures::Figures;
-pub(crate) use flush::flush;
-pub(crate) use shared::Archive;
+pub use figures::Figures;
+pub use flush::flush;
+pub use shared::Archive;
 pub use shared::{ArchiveKeys, ArchiveTarget};
-pub(crate) use task::run;
+pub use task::run;
