@@ -6,7 +6,7 @@
 //! overlap but cannot disagree, and no [`Storage`] needs locks or conditional writes. A clone of
 //! the cluster can disagree, so each object names the epoch of its writer.
 //!
-//! Everything here blocks. The leader's task is `duties/archive` of the server, and restores are
+//! Everything here blocks. The leader's task is `archive` of `quoin-duties`, and restores are
 //! `offline/archive`. Bytes: docs/formats/archive.md.
 
 mod document;

@@ -11,27 +11,25 @@
 //! alarm. A quorum that agrees goes on. So does a member that cannot read what it has
 //! stored, as long as another one leads in its place.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, time::Duration};
 
-use futures_util::future::BoxFuture;
-use quoin_base::blocking;
+use parking_lot::Mutex;
+use quoin_base::{blocking, config::ServerConfig};
 use quoin_proto::{
     etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction},
     quoinpb::{DigestBegin, Quarantine as QuarantineCommand, StateHashBegin, command::Request},
 };
-use quoin_raft::Node;
 use quoin_state::{
-    agreement::{Agreement, Divergence, Finding, Parting, Quarantine, Ring, Subject, Vote},
-    alarm::Alarms,
-    proposal::{Proposer, ReadGate},
+    agreement::{Divergence, Finding, Parting, Quarantine, Subject, Vote},
+    replica::{Phases, Replica, TaskResult},
 };
-use quoin_store::mvcc::{self, Store};
-use tokio::time::MissedTickBehavior;
+use quoin_store::mvcc;
+use tokio::{
+    sync::Notify,
+    time::{Instant, MissedTickBehavior},
+};
 
 use super::hashing::{HashChecks, Hashing};
-
-/// Asks the leader for its recent digests.
-pub type LeadersRing = Arc<dyn Fn() -> BoxFuture<'static, Result<Ring, String>> + Send + Sync>;
 
 /// How often open disputes and what is left to do about a divergence are looked
 /// at, should nothing ask for it earlier.
@@ -40,31 +38,55 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Entries that may be missing for a member to count as having all.
 const CAUGHT_UP_ENTRIES: u64 = 100;
 
+/// Runs until dropped.
+pub(super) fn run(replica: Replica, config: &ServerConfig) -> impl Future<Output = ()> + use<> {
+    let duty = AgreementDuty {
+        replica,
+        interval: config.state_digest_interval,
+        patience: config.request_timeout(),
+        hashing: Mutex::new(Hashing::new(HashChecks {
+            interval: config.corrupt_check_interval,
+            compaction_interval: config.compact_hash_check_interval,
+        })),
+        compared: Mutex::new(Instant::now()),
+        looked: Notify::new(),
+    };
+    async move {
+        let terms = duty.terms(Phases::All);
+        tokio::join!(
+            duty.look(),
+            terms.while_leading("agreement", |_term| duty.lead())
+        );
+    }
+}
+
 /// What the duty works with.
-pub struct AgreementDuty {
-    pub member_id: u64,
+struct AgreementDuty {
+    replica: Replica,
     /// `--state-digest-interval`; zero: only after many entries.
-    pub interval: Duration,
-    pub hash_checks: HashChecks,
-    pub store: Store,
-    pub agreement: Agreement,
-    pub quarantine: Quarantine,
-    pub alarms: Alarms,
-    pub proposer: Proposer,
-    pub gate: ReadGate,
-    pub node: Node,
+    interval: Duration,
     /// How long a step may take before the next look.
-    pub patience: Duration,
-    pub leaders_ring: LeadersRing,
+    patience: Duration,
+    hashing: Mutex<Hashing>,
+    /// When this member last asked for a comparison, in whichever term.
+    compared: Mutex<Instant>,
+    /// Wakes the leader's part after each look that found peers to compare with.
+    looked: Notify,
+}
+
+impl std::ops::Deref for AgreementDuty {
+    type Target = Replica;
+
+    fn deref(&self) -> &Replica {
+        &self.replica
+    }
 }
 
 impl AgreementDuty {
-    /// Runs until dropped.
-    pub async fn run(self) {
+    /// Every member's part.
+    async fn look(&self) {
         let mut looks = tokio::time::interval(LOOK_INTERVAL.min(self.period()));
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut compared = tokio::time::Instant::now();
-        let mut hashing = Hashing::new(self.hash_checks);
         let mut is_introduced = self.interval.is_zero();
         let mut is_damage_told = false;
         loop {
@@ -73,7 +95,7 @@ impl AgreementDuty {
                 _ = looks.tick() => {}
             }
             // In quarantine too: no view waits for ever, and a repair compares hashes.
-            hashing.hash_pinned(&self.agreement);
+            self.hashing.lock().hash_pinned(&self.agreement);
             if self.quarantine.is_active() {
                 self.isolate().await;
                 continue;
@@ -92,34 +114,36 @@ impl AgreementDuty {
             let is_alone = self.node.voters().len() <= 1 && self.node.membership().len() <= 1;
             let status = self.node.status();
             if is_alone {
-                hashing.check_alone();
+                self.hashing.lock().check_alone();
             }
             if is_alone || status.leader.is_none() {
                 continue;
             }
-            let leads = status.leader == Some(self.member_id);
-            if !is_introduced {
-                is_introduced = self.introduce().await;
-            } else if leads && self.is_due(compared.elapsed()) {
-                compared = tokio::time::Instant::now();
-                self.compare().await;
-            }
-            if leads {
-                self.see_to_hashes(&mut hashing).await;
-            }
+            is_introduced = is_introduced || self.introduce().await;
+            self.looked.notify_one();
         }
     }
 
-    /// The leader asks for hashes at intervals, and says what its own was.
-    async fn see_to_hashes(&self, hashing: &mut Hashing) {
-        if hashing.is_due(self.store.compact_revision()) {
-            self.propose(Request::StateHashBegin(StateHashBegin {}))
-                .await;
-        }
-        if let Some((index, value)) = hashing.take_hashed() {
-            let own = Vote::of_hash(self.member_id, index, value);
-            if self.propose(own.to_request(Subject::Hash)).await {
-                hashing.note_compared();
+    /// The leader asks for digests and hashes at intervals, and says what its own were.
+    async fn lead(&self) -> TaskResult {
+        loop {
+            self.looked.notified().await;
+            if self.is_due(self.compared.lock().elapsed()) {
+                *self.compared.lock() = Instant::now();
+                self.compare().await;
+            }
+            // The look may have come before the last request's entry.
+            self.hashing.lock().hash_pinned(&self.agreement);
+            if self.hashing.lock().is_due(self.store.compact_revision()) {
+                self.propose(Request::StateHashBegin(StateHashBegin {}))
+                    .await;
+            }
+            let hashed = self.hashing.lock().take_hashed();
+            if let Some((index, value)) = hashed {
+                let own = Vote::of_hash(self.member_id, index, value);
+                if self.propose(own.to_request(Subject::Hash)).await {
+                    self.hashing.lock().note_compared();
+                }
             }
         }
     }
@@ -361,10 +385,10 @@ impl AgreementDuty {
         else {
             return;
         };
-        let theirs = match (self.leaders_ring)().await {
+        let theirs = match self.leaders_ring().await {
             Ok(ring) => ring,
             Err(reason) => {
-                tracing::debug!(reason, "cannot ask where states parted yet");
+                tracing::debug!(%reason, "cannot ask where states parted yet");
                 return;
             }
         };

@@ -85,7 +85,7 @@ pub(super) async fn run(replica: Replica, mode: AutoCompaction) {
     tokio::select! {
         biased;
         () = sampling => {}
-        () = terms.while_leading(lead) => {}
+        () = terms.while_leading("auto compaction", lead) => {}
     }
 }
 

@@ -12,12 +12,12 @@ use tokio::{sync::oneshot, time::Instant};
 
 /// What a member that leads compares unasked.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct HashChecks {
+pub(crate) struct HashChecks {
     /// `--corrupt-check-time`; `None` for never.
-    pub interval: Option<Duration>,
+    pub(crate) interval: Option<Duration>,
     /// `--compact-hash-check-time`, with gate CompactHashCheck: how often hashes are
     /// compared if there was a compaction since.
-    pub compaction_interval: Option<Duration>,
+    pub(crate) compaction_interval: Option<Duration>,
 }
 
 /// Hashes under way and due.

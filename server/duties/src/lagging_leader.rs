@@ -6,41 +6,41 @@
 
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quoin_base::backoff::Backoff;
-use quoin_state::replica::Replica;
+use quoin_state::replica::{Phases, Replica};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// Election timeouts between two hand-overs at most. The pause doubles up to this, in case the
 /// other members lag too.
 const PAUSE_TIMEOUTS_MAX: u32 = 64;
 
-/// Runs until the node is gone. It is no task of one term: it ends the term, and then pauses.
+/// Runs until dropped.
 pub(super) async fn run(replica: Replica, election_timeout: Duration) {
-    let (node, backend) = (&replica.node, &replica.backend);
-    let mut leadership = node.watch_leader();
-    let mut backoff = Backoff::new(election_timeout, election_timeout * PAUSE_TIMEOUTS_MAX);
-    while leadership.wait_for(|now| now.is_leader).await.is_ok() {
-        let elected = node.status();
+    let node = &replica.node;
+    // A hand-over ends the term, so its pause has to outlast the task.
+    let backoff = Backoff::new(election_timeout, election_timeout * PAUSE_TIMEOUTS_MAX);
+    let (backoff, pause_end) = (Mutex::new(backoff), Mutex::new(Instant::now()));
+    let watch = |_term| async {
+        let inherited_index = node.status().last_log_index;
         loop {
-            tokio::time::sleep(election_timeout).await;
-            let now = node.status();
-            if (now.term, now.leader) != (elected.term, Some(now.member_id)) {
-                break;
-            }
-            let backlog = elected.last_log_index.saturating_sub(now.applied_index);
+            let resumes = *pause_end.lock();
+            sleep_until(resumes).await;
+            sleep(election_timeout).await;
+            let backlog = inherited_index.saturating_sub(node.status().applied_index);
             if backlog == 0 {
-                backoff.reset();
-                let _ = leadership.wait_for(|now| !now.is_leader).await;
-                break;
+                backoff.lock().reset();
+                return Ok(());
             }
-            if backend.over_hot_limit() {
-                match node.transfer_leadership(None, election_timeout).await {
-                    Ok(()) => {
-                        tracing::warn!(backlog, "handed leadership over: the backend is slow")
-                    }
-                    Err(error) => tracing::warn!(backlog, %error, "leading with a slow backend"),
+            if replica.backend.over_hot_limit() {
+                *pause_end.lock() = Instant::now() + backoff.lock().next_pause();
+                tracing::warn!(backlog, "handing leadership over: the backend is slow");
+                if let Err(error) = node.transfer_leadership(None, election_timeout).await {
+                    tracing::warn!(backlog, %error, "leading with a slow backend");
                 }
-                tokio::time::sleep(backoff.next_pause()).await;
             }
         }
-    }
+    };
+    let terms = replica.terms(Phases::All);
+    terms.while_leading("lagging leader", watch).await;
 }

@@ -23,13 +23,16 @@ use std::sync::Arc;
 use quoin_base::{config::ServerConfig, telemetry::metrics::Metrics};
 use quoin_state::replica::Replica;
 
-pub use agreement::AgreementDuty;
-pub use hashing::HashChecks;
-pub use initial_check::InitialCheck;
+pub use initial_check::check_initial_state;
 pub use publish::Publisher;
 
-/// Starts the duties that need nothing but the member and its settings.
-pub fn spawn(replica: &Replica, config: &ServerConfig, metrics: &Arc<Metrics>) {
+/// Starts every duty. `archive` is `None` without `--archive`.
+pub fn spawn(
+    replica: &Replica,
+    config: &ServerConfig,
+    metrics: &Arc<Metrics>,
+    archive: Option<Arc<archive::Archive>>,
+) {
     let (tasks, own, timeout) = (&replica.tasks, || replica.clone(), config.election_timeout);
     let (metrics, mode) = (Arc::clone(metrics), config.auto_compaction);
     tasks.spawn_until_stopped("lease expiry", lease_expiry::run(own(), timeout, metrics));
@@ -39,4 +42,6 @@ pub fn spawn(replica: &Replica, config: &ServerConfig, metrics: &Arc<Metrics>) {
     tasks.spawn_until_stopped("time marks", time_marks::run(own()));
     tasks.spawn_until_stopped("finalization", Publisher(own()).await_finalization());
     tasks.spawn_until_stopped("cluster version", publish::decide_version(own()));
+    tasks.spawn_until_stopped("agreement", agreement::run(own(), config));
+    tasks.spawn_until_stopped("archive", archive::run(own(), archive));
 }

@@ -82,15 +82,14 @@ impl Publisher {
 /// Runs until dropped.
 pub(super) async fn decide_version(replica: Replica) {
     let decide = |_term| async {
-        while replica.cluster.version().is_none() {
+        if replica.cluster.version().is_none() {
             let version = version::CLUSTER.to_owned();
             let request = Request::ClusterVersion(ClusterVersion { version });
-            let Err(error) = replica.proposer.propose(request).await else {
-                return tracing::info!("cluster-version" = "3.7", "set initial cluster version");
-            };
-            tracing::warn!(%error, "failed to set cluster version");
-            tokio::time::sleep(RETRY_PAUSE).await;
+            replica.proposer.propose(request).await?;
+            tracing::info!("cluster-version" = "3.7", "set initial cluster version");
         }
+        Ok(())
     };
-    replica.terms(Phases::All).while_leading(decide).await;
+    let terms = replica.terms(Phases::All);
+    terms.while_leading("cluster version", decide).await;
 }

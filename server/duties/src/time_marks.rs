@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use quoin_base::wall_time::JumpDetector;
 use quoin_proto::quoinpb::command::Request;
 use quoin_state::cluster::{TimeMark, unix_milliseconds};
-use quoin_state::replica::{Phases, Replica};
+use quoin_state::replica::{Phases, Replica, TaskResult};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Milliseconds after which a linearizable read is too old to be marked.
@@ -18,10 +18,12 @@ const READ_AGE_MAX: i64 = 3000;
 /// Runs until dropped.
 pub(super) async fn run(replica: Replica) {
     let terms = replica.terms(Phases::Seeded);
-    terms.while_leading(|_term| mark(&replica)).await;
+    terms
+        .while_leading("time marks", |_term| mark(&replica))
+        .await;
 }
 
-async fn mark(replica: &Replica) {
+async fn mark(replica: &Replica) -> TaskResult {
     let mut marked = replica.cluster.timeline().last_position();
     let mut clock = JumpDetector::default();
     loop {

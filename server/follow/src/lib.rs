@@ -25,7 +25,7 @@ mod status;
 
 pub use error::{Error, Refusal};
 pub use forward::Forwarder;
-pub use mover::{Mover, PEER_CALL};
+pub use mover::Mover;
 pub use source::{
     CLIENT_VERSION, Call, Dial, MESSAGE_BYTES_MAX, Opaque, Replies, Source, Wire, WireError,
 };

@@ -99,7 +99,8 @@ impl Local {
     }
 
     pub(crate) fn check_releases(&self) -> Result<()> {
-        self.require(Feature::Move).map_err(Error::Outdated)
+        self.require(Feature::Move)
+            .map_err(|members| Error::Outdated(members[0].id))
     }
 
     /// Commits a step that depends on no session.

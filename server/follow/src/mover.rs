@@ -11,7 +11,7 @@ use quoin_proto::quoinapipb::{
     MoveStatusResponse,
 };
 use quoin_proto::reason::Reason;
-use quoin_state::replica::Replica;
+use quoin_state::replica::{Replica, Tag};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -20,12 +20,9 @@ use crate::member::{Figures, Local, TICK};
 use crate::verbs::{Jobs, Work};
 use crate::{feed, forward::Forwarder, lead, source::Source, status};
 
-/// The first byte of a member's call to [`Mover::answer`] on its leader.
-pub const PEER_CALL: u8 = 7;
 /// The leader answers a question about a running verb after this, well within a peer's deadline.
 const POLL_TIMEOUT: Duration = Duration::from_millis(250);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A follower of etcd that lags by more counts as a member without a leader.
 const LAG_MAX: Duration = Duration::from_secs(10);
 
@@ -281,24 +278,12 @@ impl Mover {
     }
 
     async fn ask(&self, question: &Question) -> Result<Answer, Refusal> {
-        let payload = Bytes::from([&[PEER_CALL], &question.encode_to_vec()[..]].concat());
-        let asked = async {
-            loop {
-                match self
-                    .local
-                    .node
-                    .request_leader(payload.clone())
-                    .await
-                    .map(Answer::decode)
-                {
-                    Ok(Ok(answer)) => return answer,
-                    _ => sleep(RETRY_PAUSE).await,
-                }
-            }
-        };
-        let mut answer = timeout(self.local.proposer.timeout(), asked)
-            .await
-            .map_err(|_| Refusal::Unknown)?;
+        let answer = self
+            .local
+            .call_leader(Tag::Move, &question.encode_to_vec())
+            .await;
+        let answer = answer.ok().and_then(|it| Answer::decode(it).ok());
+        let mut answer = answer.ok_or(Refusal::Unknown)?;
         match answer.refusal.take() {
             Some(text) => Err(Refusal::Leader(Reason::named(&answer.reason), text)),
             None => Ok(answer),

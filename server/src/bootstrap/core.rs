@@ -11,12 +11,11 @@ use std::{
 
 use quoin_base::{
     budget::Budgets,
-    config::{Quota, ServerConfig},
+    config::{FeatureGate, Quota, ServerConfig},
     error_chain::error_chain,
     task_set::TaskSet,
     telemetry::metrics::Metrics,
 };
-use quoin_duties::InitialCheck;
 use quoin_duties::archive::{Archive, ArchiveTarget};
 use quoin_follow::{Mover, Source};
 use quoin_raft::{Node, ProposeError, ReadIndexError, transport::Transport};
@@ -30,23 +29,21 @@ use quoin_state::{
 use tokio::sync::{Semaphore, watch};
 
 use super::archive;
-use super::{agreement, identity::Identity, leadership, stores::Stores};
+use super::{identity::Identity, leadership, stores::Stores};
 use crate::service::{
     Context, EnrolmentService, HeaderSource, LeaderCalls, LeaseIds, Meter, Observers, PeerCalls,
-    Reconfigurer, RequestLimits, SNAPSHOTS_MAX, SlowLog, Top,
+    PeerHandlers, Reconfigurer, RequestLimits, SNAPSHOTS_MAX, SlowLog, Top,
 };
 
 /// A running member without sockets.
 pub(super) struct Core {
     pub(super) context: Context,
-    pub(super) replica: Replica,
-    pub(super) tasks: TaskSet,
     pub(super) hub: Hub,
     pub(super) registry: Registry,
     pub(super) top: Top,
     pub(super) archive: Option<Arc<Archive>>,
-    /// Comes before serving, where it was asked for.
-    pub(super) initial_check: Option<InitialCheck>,
+    /// The initial corruption check comes before serving.
+    pub(super) checks_state: bool,
     /// A background duty failed in a way that must stop the process.
     pub(super) failure: watch::Sender<Option<String>>,
 }
@@ -97,21 +94,11 @@ impl Plan {
             warn_apply_above: config.warning_apply_duration,
             ..Parts::new(stores, owner, Arc::clone(&metrics))
         };
-        let leader = LeaderCalls::new(
-            stores.lessor.clone(),
-            stores.cluster.clone(),
-            stores.alarms.clone(),
-            tokio::runtime::Handle::current(),
-            stores.agreement.clone(),
-            stores.quarantine.clone(),
-            Arc::clone(&metrics),
-        );
         Self {
             peer_calls: PeerCalls {
-                leader,
-                top: Arc::default(),
-                mover: Arc::default(),
-                enrolment: Arc::default(),
+                cluster: stores.cluster.clone(),
+                alarms: stores.alarms.clone(),
+                handlers: Arc::default(),
                 runtime: tokio::runtime::Handle::current(),
             },
             observers: Arc::new(observers),
@@ -144,7 +131,7 @@ impl Plan {
             leadership::follow(node.watch_leader(), stores.quarantine.clone(), leader_view),
         );
         let (proposer, gate) = self.ways_to_the_log(config, stores, node, &leader, &tasks);
-        let mut replica = Replica {
+        let replica = Replica {
             cluster_id: self.parts.cluster_id,
             member_id: self.parts.member_id,
             state: stores.state.clone(),
@@ -159,16 +146,8 @@ impl Plan {
             has_source: source.is_some(),
             tasks: tasks.clone(),
         };
-        let context = self.context(config, &replica, source);
-        // Only a move, which has its spool, proposes outside the budget.
-        replica.proposer = context.proposer.clone();
-        self.peer_calls.leader.open(
-            context.gate.clone(),
-            node.watch_leader(),
-            context.proposer.clone(),
-            stores.moving.clone(),
-        );
-        self.peer_calls.leader.open_membership(Reconfigurer::new(
+        let context = self.context(config, replica, source);
+        let reconfigurer = Reconfigurer::new(
             node.clone(),
             stores.cluster.clone(),
             Rules {
@@ -177,32 +156,34 @@ impl Plan {
             },
             config.election_timeout,
             config.extended().manages_membership.then_some(transport),
-        ));
-        self.peer_calls.enrolment.get_or_init(|| EnrolmentService {
+        );
+        let enrolment = EnrolmentService {
             node: node.clone(),
             cluster: stores.cluster.clone(),
             cluster_id: self.parts.cluster_id,
             token: config.initial_cluster_token.as_str().into(),
-        });
+        };
         let failure = spawn_compactions(config, &context, &tasks);
-        quoin_duties::spawn(&replica, config, &context.metrics);
-        tasks.spawn_until_stopped("agreement", agreement::duty(config, &context).run());
-        self.peer_calls.mover.get_or_init(|| context.mover.clone());
+        quoin_duties::spawn(&context, config, &context.metrics, self.archive.clone());
         tasks.spawn_until_stopped("move", context.mover.clone().run());
-        let archiving = quoin_duties::archive::run(replica.clone(), self.archive.clone());
-        tasks.spawn_until_stopped("archive", archiving);
         let hub = self.parts.hub.clone();
         tasks.spawn_until_stopped("watch hub", async move { hub.run().await });
         let top = Top::new(context.clone(), self.parts.hub.clone());
         tasks.spawn_until_stopped("load statistics", top.clone().close_windows());
-        self.peer_calls.top.get_or_init(|| top.clone());
+        self.peer_calls.handlers.get_or_init(|| PeerHandlers {
+            leader: LeaderCalls::new(&context, reconfigurer, Arc::clone(&context.metrics)),
+            top: top.clone(),
+            mover: context.mover.clone(),
+            enrolment,
+        });
         Core {
             top,
             archive: self.archive,
-            initial_check: agreement::initial_check(config, &context, self.has_run),
+            checks_state: self.has_run
+                && config
+                    .feature_gates
+                    .is_enabled(FeatureGate::InitialCorruptCheck),
             context,
-            replica,
-            tasks,
             hub: self.parts.hub,
             registry: self.parts.registry,
             failure,
@@ -251,7 +232,15 @@ impl Plan {
         (proposer, gate)
     }
 
-    fn context(&self, config: &ServerConfig, replica: &Replica, source: Option<Source>) -> Context {
+    fn context(
+        &self,
+        config: &ServerConfig,
+        mut replica: Replica,
+        source: Option<Source>,
+    ) -> Context {
+        // Only a move, which has its spool, proposes outside the budget.
+        let mover = Mover::new(replica.clone(), source);
+        replica.proposer = replica.proposer.with_budget(self.budgets.proposals.clone());
         Context {
             header: HeaderSource {
                 cluster_id: self.parts.cluster_id,
@@ -265,21 +254,8 @@ impl Plan {
                 timeout: config.request_timeout(),
             },
             meter: Meter::new(&config.memory, self.budgets.clone()),
-            store: replica.store.clone(),
-            backend: replica.backend.clone(),
-            lessor: replica.lessor.clone(),
-            cluster: replica.cluster.clone(),
-            alarms: replica.alarms.clone(),
-            auth: replica.auth.clone(),
-            moving: replica.moving.clone(),
-            mover: Mover::new(replica.clone(), source),
-            agreement: replica.agreement.clone(),
-            quarantine: replica.quarantine.clone(),
-            proposer: (replica.proposer.clone()).with_budget(self.budgets.proposals.clone()),
-            gate: replica.gate.clone(),
-            node: replica.node.clone(),
-            leader: replica.leader.clone(),
-            compaction: self.parts.compaction.clone(),
+            mover,
+            replica: Arc::new(replica),
             closing: self.parts.hub.closed(),
             lease_ids: Arc::new(LeaseIds::new(self.parts.member_id, SystemTime::now())),
             metrics: Arc::clone(&self.parts.metrics),

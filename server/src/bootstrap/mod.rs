@@ -6,7 +6,6 @@
 //! client port is served once the member has published itself, which takes a
 //! leader and a quorum.
 
-mod agreement;
 mod archive;
 mod backend_upkeep;
 mod budget_metrics;

@@ -13,14 +13,13 @@ use futures_util::future::BoxFuture;
 use quoin_base::{
     blocking,
     config::ServerConfig,
-    task_set::TaskSet,
     telemetry::{
         audit::AuditLog,
         metrics::{Metrics, SourceKind},
     },
 };
+use quoin_duties::Publisher;
 use quoin_duties::archive::Archive;
-use quoin_duties::{InitialCheck, Publisher};
 use quoin_proto::quoinpb::MemberAttributes;
 use quoin_raft::storage::{Anchor, create_directory};
 use quoin_raft::transport::Transport;
@@ -60,9 +59,7 @@ const OBSERVERS_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Server {
     node: Node,
     context: Context,
-    replica: Replica,
     serving: Serving,
-    tasks: TaskSet,
     attributes: MemberAttributes,
     /// Client sockets, until the member is ready to serve them.
     client: Vec<Bound>,
@@ -74,8 +71,8 @@ pub struct Server {
     hub: Hub,
     archive: Option<Arc<Archive>>,
     _metrics: super::metrics::Registration,
-    /// Comes before serving, where it was asked for.
-    initial_check: Option<InitialCheck>,
+    /// The initial corruption check comes before serving.
+    checks_state: bool,
     /// Unused bytes from which the backend is defragmented before serving; 0 for never.
     defrag_bytes_min: u64,
     /// Taken once the member has caught up, to delete or report the data that was set aside.
@@ -146,7 +143,7 @@ pub fn start_embedded(
             false => None,
         };
         let mut server = open_and_start(Arc::clone(&config), metrics, embedding).await?;
-        voters::spawn_list_check(&config, &server.context, &server.tasks);
+        voters::spawn_list_check(&config, &server.context, &server.context.tasks);
         server.anchors.extend(anchors);
         server.cleanup = Some((config, examined));
         Ok(server)
@@ -252,9 +249,9 @@ async fn open_and_start(
     );
     let core = plan.assemble(&config, &stores, &node, peers, source);
     let files = file_check::run(log, stores.backend.clone(), core.failure.clone());
-    core.tasks.spawn_until_stopped("file check", files);
+    core.context.tasks.spawn_until_stopped("file check", files);
     if let Some(encryption) = encryption {
-        (core.tasks).spawn_until_stopped("key rotation", encryption.follow_key_file());
+        (core.context.tasks).spawn_until_stopped("key rotation", encryption.follow_key_file());
     }
     let mut server = assemble(&config, &identity, core, &metrics, client, &tls);
     server.anchors = anchors.into_iter().flatten().collect();
@@ -341,22 +338,21 @@ fn assemble(
 ) -> Server {
     let Core {
         context,
-        replica,
-        tasks,
         hub,
         registry,
         archive,
         top,
-        initial_check,
+        checks_state,
         failure,
     } = core;
+    let tasks = &context.tasks;
     let serving = Serving::new(Options::from_config(config))
         .with_tls(tls.client())
         .with_sharing(
             context.meter.budgets.connections.clone(),
             config.rpc_threads_count,
         );
-    tls.watch_expiry(metrics, &tasks);
+    tls.watch_expiry(metrics, tasks);
     let serves_clients = Arc::new(AtomicBool::new(false));
     let probe = ServerProbe {
         context: context.clone(),
@@ -374,7 +370,7 @@ fn assemble(
     }
     super::backend_upkeep::export_scrub(metrics, &context.backend);
     let probe: Arc<dyn ops::Probe> = Arc::new(probe);
-    let router = Router::new(config, context.clone(), &hub, top, &tasks);
+    let router = Router::new(config, context.clone(), &hub, top, tasks);
     let gateway = Gateway::new(config, &router, &context, serving.tasks());
     let client_http = client_http(config, Arc::clone(&probe), Arc::clone(metrics), gateway);
     let metrics_http = Endpoints::metrics_port(probe, Arc::clone(metrics));
@@ -382,9 +378,7 @@ fn assemble(
         node: context.node.clone(),
         router,
         context,
-        replica,
         serving,
-        tasks,
         attributes: witness::attributes(config, identity.member_id),
         halt: Halt::of(config),
         client,
@@ -394,7 +388,7 @@ fn assemble(
         hub,
         archive,
         _metrics: registration,
-        initial_check,
+        checks_state,
         defrag_bytes_min: config.backend.bootstrap_defrag_bytes_min,
         cleanup: None,
         failure: failure.subscribe(),
@@ -465,17 +459,17 @@ impl Server {
 
     async fn publish_and_serve(&mut self) -> Result<(), StartError> {
         let (context, attributes) = (&self.context, self.attributes.clone());
-        Publisher(self.replica.clone())
+        Publisher(Replica::clone(&self.context))
             .publish_member(attributes)
             .await;
         catch_up(context).await;
         voters::wait_for_vote(context).await;
         if let Some((config, examined)) = self.cleanup.take() {
-            cleanup::run(&config, examined, context, &self.tasks).await;
+            cleanup::run(&config, examined, context, &self.context.tasks).await;
         }
         super::backend_upkeep::defragment_above(&context.backend, self.defrag_bytes_min).await?;
-        if let Some(check) = self.initial_check.take() {
-            check.run().await;
+        if std::mem::take(&mut self.checks_state) {
+            quoin_duties::check_initial_state(context).await;
         }
         self.serves_clients.store(true, Ordering::Release);
         for bound in self.client.drain(..) {
@@ -552,11 +546,12 @@ impl Server {
         }
         if !patience.is_zero() {
             if let Some(archive) = &self.archive {
-                quoin_duties::archive::flush(self.replica.clone(), archive, patience).await;
+                quoin_duties::archive::flush(Replica::clone(&self.context), archive, patience)
+                    .await;
             }
             self.hand_over(patience).await;
         }
-        self.tasks.stop();
+        self.context.tasks.stop();
         self.node.shutdown().await;
         let backend = self.context.backend.clone();
         // Not on this task, so that a second signal is heard while the disk is waited for.
@@ -564,7 +559,7 @@ impl Server {
         if let Ok(Err(error)) = closed {
             tracing::warn!(%error, "the last checkpoint failed; the log has everything");
         }
-        self.tasks.join(patience).await;
+        self.context.tasks.join(patience).await;
         let observers = Arc::clone(&self.context.observers);
         // A disk or a receiver that hangs must not keep the member from ending.
         let _ = timeout(

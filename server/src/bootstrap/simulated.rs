@@ -217,10 +217,12 @@ impl SimulatedMember {
         let peers = Arc::downgrade(&transport);
         let node = Node::start_on(raft, log, machine, transport, handler).await?;
         let core = plan.assemble(&config, &stores, &node, peers, source);
-        let publisher = quoin_duties::Publisher(core.replica.clone());
-        core.tasks.spawn_until_stopped("publish", async move {
-            publisher.publish_member(attributes).await;
-        });
+        let publisher = quoin_duties::Publisher((*core.context).clone());
+        core.context
+            .tasks
+            .spawn_until_stopped("publish", async move {
+                publisher.publish_member(attributes).await;
+            });
         Ok(Self {
             node,
             router: Router::new(
@@ -228,7 +230,7 @@ impl SimulatedMember {
                 core.context.clone(),
                 &core.hub,
                 core.top.clone(),
-                &core.tasks,
+                &core.context.tasks,
             ),
             core,
             stores,
@@ -338,7 +340,7 @@ impl SimulatedMember {
     /// Stops it in order, but for the hand-over of leadership.
     pub async fn shutdown(&self) {
         self.core.hub.close();
-        self.core.tasks.stop();
+        self.core.context.tasks.stop();
         self.node.shutdown().await;
         if let Err(error) = self.stores.backend.close() {
             tracing::warn!(%error, "the last checkpoint failed; the log has everything");

@@ -55,7 +55,9 @@ pub(super) async fn survey(worker: &Worker) -> Result<(Timeline, Survey), Error>
         return Err(Error::Ended);
     }
     // Only here: later an older member must not block the hold, so it meets a command and stops.
-    member.require(Feature::Archive).map_err(Error::Outdated)?;
+    member
+        .require(Feature::Archive)
+        .map_err(|members| Error::Outdated(members[0].id))?;
     let id = Timeline::new_id(archive.now());
     let timeline = open(&id);
     let parent = match &beginning {

@@ -32,4 +32,4 @@ pub use figures::Figures;
 pub use flush::flush;
 pub use shared::Archive;
 pub use shared::{ArchiveKeys, ArchiveTarget};
-pub use task::run;
+pub(crate) use task::run;

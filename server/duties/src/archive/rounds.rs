@@ -238,8 +238,11 @@ impl Rounds<'_> {
                 }
                 Ok::<_, Error>(is_caught_up)
             };
-            // The first round after the base meets a lasting error again, and reports it.
-            if round.await.unwrap_or(true) {
+            // The first round after the base meets a lasting error again, and logs it.
+            let outcome = round
+                .await
+                .map_err(|it| self.worker.archive.count_failure(&it));
+            if outcome.unwrap_or(true) {
                 base_ended
                     .run_until_cancelled(self.pause_after(began))
                     .await;

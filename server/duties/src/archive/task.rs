@@ -2,7 +2,7 @@
 
 use std::{future::pending, sync::Arc};
 
-use quoin_state::replica::{Phases, Replica};
+use quoin_state::replica::{Phases, Replica, TaskResult};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -10,20 +10,20 @@ use super::{archivist::Archivist, hold, monitor, rounds, shared::Archive, worker
 use super::{bases, check, expiry, ownership};
 
 /// Runs until dropped. `archive` is `None` without `--archive`.
-pub async fn run(replica: Replica, archive: Option<Arc<Archive>>) {
+pub(crate) async fn run(replica: Replica, archive: Option<Arc<Archive>>) {
     let member = Arc::new(Archivist(replica));
     let archiving = async {
         let Some(archive) = &archive else {
             return pending().await;
         };
         let terms = member.terms(Phases::Seeded);
-        let leading = terms.while_leading(|term| lead(&member, archive, term));
+        let leading = terms.while_leading("archive", |term| lead(&member, archive, term));
         tokio::join!(monitor::run(&member, archive), leading)
     };
     tokio::join!(hold::run(&member, archive.as_deref()), archiving);
 }
 
-async fn lead(member: &Arc<Archivist>, archive: &Arc<Archive>, term: u64) {
+async fn lead(member: &Arc<Archivist>, archive: &Arc<Archive>, term: u64) -> TaskResult {
     let worker = Worker {
         member: Arc::clone(member),
         archive: Arc::clone(archive),
@@ -36,8 +36,8 @@ async fn lead(member: &Arc<Archivist>, archive: &Arc<Archive>, term: u64) {
     let _stops_threads = worker.deposed.drop_guard_ref();
     tokio::select! {
         biased;
-        () = rounds::run(&worker) => {}
-        () = upkeep(&worker) => {}
+        () = rounds::run(&worker) => Ok(()),
+        () = upkeep(&worker) => Ok(()),
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) struct EnrolmentService {
 }
 
 impl EnrolmentService {
-    pub(super) async fn answer(self, request: Bytes) -> Bytes {
+    pub(crate) async fn answer(self, request: Bytes) -> Bytes {
         encode(&self.reply(&request).await.unwrap_or_else(Reply::Refused))
     }
 

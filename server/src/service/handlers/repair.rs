@@ -83,7 +83,10 @@ impl RepairService {
         }
         let deadline = Instant::now() + context.limits.timeout;
         loop {
-            let theirs = context.leaders_ring().await?;
+            let theirs = context
+                .leaders_ring()
+                .await
+                .map_err(|it| context.failed_call(it))?;
             match context.agreement.ring().parting(&theirs) {
                 Some(Parting::Nowhere(index)) if index <= after => {}
                 None => {}
@@ -104,7 +107,10 @@ impl RepairService {
             let agreement = &context.agreement;
             agreement.hash_now(context.propose(begin)).await?;
             let ask = |index| context.leaders_hash(index);
-            let pair = agreement.compare_with_leader(ask).await?;
+            let pair = agreement
+                .compare_with_leader(ask)
+                .await
+                .map_err(|it| context.failed_call(it))?;
             match pair.is_equal {
                 true => Ok(()),
                 false => Err(status::repaired_state_differs(pair.index)),

@@ -37,7 +37,7 @@ impl Topology for TopologyService {
         &self,
         _request: Request<LinksRequest>,
     ) -> Result<Response<LinksResponse>, Status> {
-        let Context { node, cluster, .. } = &self.context;
+        let (node, cluster) = (&self.context.node, &self.context.cluster);
         let (raft, links) = (node.status(), node.links());
         let peer = |member: Member| {
             let link = links.peers.iter().find(|link| link.id == member.id);

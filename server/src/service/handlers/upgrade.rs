@@ -17,14 +17,11 @@ use quoin_proto::{
     server::quoinapipb::upgrade_server::Upgrade,
 };
 use quoin_raft::ForwardError;
-use quoin_state::{auth::Identity, cluster::Feature, proposal::Envelope};
+use quoin_state::{auth::Identity, cluster::Feature, proposal::Envelope, replica::Tag};
 use quoin_store::backend::RELEASE_LEVEL;
 use tonic::{Request, Response, Status};
 
 use crate::service::{Call, Context, status};
-
-/// The kind byte of the peer call that asks a member for its release.
-pub(super) const RELEASE: u8 = 9;
 
 /// Well within quoinctl's default timeout, so that the reply names a member that hangs.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,8 +29,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A peer's version is cut to this length.
 const VERSION_BYTES_MAX: usize = 64;
 
-/// The answer to [`RELEASE`]. Bytes: docs/formats/peer_wire.md.
-pub(super) fn own_release() -> Bytes {
+/// The answer to [`Tag::Release`]. Bytes: docs/formats/peer_wire.md.
+pub(crate) fn own_release() -> Bytes {
     [&RELEASE_LEVEL.to_le_bytes(), version::QUOIN.as_bytes()]
         .concat()
         .into()
@@ -90,9 +87,7 @@ impl UpgradeService {
         let answer = if id == context.header.member_id {
             Some(Ok(own_release()))
         } else {
-            let asked = context
-                .node
-                .request_member(id, Bytes::from_static(&[RELEASE]));
+            let asked = context.node.request_member(id, Tag::Release.call(&[]));
             tokio::time::timeout(ANSWER_TIMEOUT, asked).await.ok()
         };
         let (version, obstacle) =

@@ -7,12 +7,11 @@
 
 use std::{
     pin::pin,
-    sync::{Arc, OnceLock},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures_util::future::BoxFuture;
+use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
 use quoin_base::telemetry::metrics::Metrics;
 use quoin_proto::{
@@ -26,14 +25,13 @@ use quoin_raft::Leadership;
 use quoin_state::moving::Moving;
 use quoin_state::{
     agreement::{Agreement, Quarantine},
-    alarm::Alarms,
-    cluster::{Cluster, Reconfiguration},
+    cluster::Reconfiguration,
     lease::{Lessor, RenewError},
     proposal::{Proposer, ReadError, ReadGate},
+    replica::{Replica, Tag},
 };
 use tokio::{
-    runtime::Handle,
-    sync::{oneshot, watch},
+    sync::watch,
     time::{error::Elapsed, timeout},
 };
 
@@ -43,19 +41,6 @@ use crate::service::{
     offload::beside::{self, Lane},
     status,
 };
-
-/// Kind byte of a renewal.
-const KEEP_ALIVE: u8 = 1;
-/// Kind byte of a question for the remaining time.
-const TIME_TO_LIVE: u8 = 2;
-/// Kind byte of a change of the membership.
-const RECONFIGURE: u8 = 3;
-/// Kind byte of a question for the recent digests.
-const DIGESTS: u8 = 4;
-/// Kind byte of a question for a hash of everything stored.
-const HASH: u8 = 5;
-/// Kind byte of an admission; 6, 7 and 9 belong to `top`, to moves and to upgrades.
-const ADMIT: u8 = 8;
 
 /// How long a renewal waits until entries are applied: little beside the shortest lease.
 const APPLY_PATIENCE: Duration = Duration::from_millis(200);
@@ -83,31 +68,18 @@ pub(crate) enum LeaderCall {
 impl LeaderCall {
     /// The bytes sent to the leader.
     pub(crate) fn encode(&self) -> Bytes {
-        let mut buffer = BytesMut::new();
         match self {
-            Self::KeepAlive(request) => {
-                buffer.put_u8(KEEP_ALIVE);
-                request.encode_raw(&mut buffer);
-            }
-            Self::TimeToLive(request) => {
-                buffer.put_u8(TIME_TO_LIVE);
-                request.encode_raw(&mut buffer);
-            }
+            Self::KeepAlive(request) => Tag::KeepAlive.call(&request.encode_to_vec()),
+            Self::TimeToLive(request) => Tag::TimeToLive.call(&request.encode_to_vec()),
             Self::Reconfigure(call) => {
-                buffer.put_u8(RECONFIGURE);
-                call.encode(&mut buffer);
+                let mut body = BytesMut::new();
+                call.encode(&mut body);
+                Tag::Reconfigure.call(&body)
             }
-            Self::Admit(applicant) => {
-                buffer.put_u8(ADMIT);
-                applicant.encode_raw(&mut buffer);
-            }
-            Self::Digests => buffer.put_u8(DIGESTS),
-            Self::Hash(index) => {
-                buffer.put_u8(HASH);
-                buffer.put_u64_le(*index);
-            }
+            Self::Admit(applicant) => Tag::Admit.call(&applicant.encode_to_vec()),
+            Self::Digests => Tag::Digests.call(&[]),
+            Self::Hash(index) => Tag::Hash.call(&index.to_le_bytes()),
         }
-        buffer.freeze()
     }
 
     /// The same call, made again after its answer was lost.
@@ -126,20 +98,20 @@ impl LeaderCall {
         let kind = payload.split_to(1);
         let malformed =
             |error: prost::DecodeError| format!("malformed call to the leader: {error}");
-        match kind.first() {
-            Some(&KEEP_ALIVE) => LeaseKeepAliveRequest::decode(payload)
+        match Tag::of(&kind) {
+            Some(Tag::KeepAlive) => LeaseKeepAliveRequest::decode(payload)
                 .map(Self::KeepAlive)
                 .map_err(malformed),
-            Some(&TIME_TO_LIVE) => LeaseTimeToLiveRequest::decode(payload)
+            Some(Tag::TimeToLive) => LeaseTimeToLiveRequest::decode(payload)
                 .map(Self::TimeToLive)
                 .map_err(malformed),
-            Some(&ADMIT) => Member::decode(payload).map(Self::Admit).map_err(malformed),
-            Some(&DIGESTS) if payload.is_empty() => Ok(Self::Digests),
-            Some(&HASH) => match payload.try_get_u64_le() {
+            Some(Tag::Admit) => Member::decode(payload).map(Self::Admit).map_err(malformed),
+            Some(Tag::Digests) if payload.is_empty() => Ok(Self::Digests),
+            Some(Tag::Hash) => match payload.try_get_u64_le() {
                 Ok(index) => Ok(Self::Hash(index)),
                 Err(_short) => Err("malformed call to the leader: no index".to_owned()),
             },
-            Some(&RECONFIGURE) => ReconfigureCall::decode(payload).map(Self::Reconfigure),
+            Some(Tag::Reconfigure) => ReconfigureCall::decode(payload).map(Self::Reconfigure),
             other => Err(format!("call to the leader is of unknown kind {other:?}")),
         }
     }
@@ -149,19 +121,11 @@ impl LeaderCall {
 #[derive(Debug, Clone)]
 pub(crate) struct LeaderCalls {
     lessor: Lessor,
-    cluster: Cluster,
-    alarms: Alarms,
-    leading: Arc<OnceLock<Leading>>,
-    reconfigurer: Arc<OnceLock<Reconfigurer>>,
+    /// `None` in tests without Raft.
+    reconfigurer: Option<Reconfigurer>,
     agreement: Agreement,
     quarantine: Quarantine,
-    runtime: Handle,
     metrics: Arc<Metrics>,
-}
-
-/// What an answer needs beside the lessor.
-#[derive(Debug)]
-struct Leading {
     gate: ReadGate,
     /// Proves the leadership alone.
     leadership_gate: ReadGate,
@@ -170,7 +134,26 @@ struct Leading {
     moving: Moving,
 }
 
-impl Leading {
+impl LeaderCalls {
+    pub(crate) fn new(
+        replica: &Replica,
+        reconfigurer: Reconfigurer,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        Self {
+            lessor: replica.lessor.clone(),
+            reconfigurer: Some(reconfigurer),
+            agreement: replica.agreement.clone(),
+            quarantine: replica.quarantine.clone(),
+            metrics,
+            gate: replica.gate.clone(),
+            leadership_gate: replica.gate.of_leadership(),
+            leadership: replica.node.watch_leader(),
+            proposer: replica.proposer.clone(),
+            moving: replica.moving.clone(),
+        }
+    }
+
     /// The term in which this member leads.
     fn term(&self) -> Result<u64, String> {
         let now = *self.leadership.borrow();
@@ -194,77 +177,22 @@ impl Leading {
             false => Err(NOT_PRIMARY.to_owned()),
         }
     }
-}
-
-impl LeaderCalls {
-    /// Answers from `lessor`, on `runtime`, once [`Self::open`] was called, and
-    /// from `cluster` at once.
-    pub(crate) fn new(
-        lessor: Lessor,
-        cluster: Cluster,
-        alarms: Alarms,
-        runtime: Handle,
-        agreement: Agreement,
-        quarantine: Quarantine,
-        metrics: Arc<Metrics>,
-    ) -> Self {
-        Self {
-            lessor,
-            cluster,
-            alarms,
-            leading: Arc::default(),
-            reconfigurer: Arc::default(),
-            agreement,
-            quarantine,
-            runtime,
-            metrics,
-        }
-    }
-
-    /// Supplies the proof of leadership; calls before this are refused.
-    pub(crate) fn open(
-        &self,
-        gate: ReadGate,
-        leadership: watch::Receiver<Leadership>,
-        proposer: Proposer,
-        moving: Moving,
-    ) {
-        // A second call would bring the same parts.
-        let _ = self.leading.set(Leading {
-            leadership_gate: gate.of_leadership(),
-            gate,
-            leadership,
-            proposer,
-            moving,
-        });
-    }
-
-    /// Supplies what changes the membership; such calls before this are refused.
-    pub(crate) fn open_membership(&self, reconfigurer: Reconfigurer) {
-        // As above.
-        let _ = self.reconfigurer.set(reconfigurer);
-    }
 
     /// Returns once a quorum has confirmed the leader, and this member has applied what was
     /// committed before. That can take seconds, in which a lease would run out whose client
     /// renews it in time: if it is known here, the leader is enough. Source: etcd 3.7.
-    async fn pass(
-        &self,
-        leading: &Leading,
-        call: &LeaderCall,
-        term: u64,
-    ) -> Result<Result<(), ReadError>, Elapsed> {
+    async fn pass(&self, call: &LeaderCall, term: u64) -> Result<Result<(), ReadError>, Elapsed> {
         // As long as a client may wait: a change of the membership must not come back to
         // life with a quorum that was away.
-        let limit = leading.proposer.timeout();
-        let mut passed = pin!(leading.gate.pass());
+        let limit = self.proposer.timeout();
+        let mut passed = pin!(self.gate.pass());
         let LeaderCall::KeepAlive(request) = call else {
             return timeout(limit, passed).await;
         };
         // Renewals are many, and nearly all end here: with one timer, and without a look
         // at the leases. Those of one stream come one after another: if each of them
         // waited, the last ones would be too late.
-        if !leading.gate.is_late(APPLY_PATIENCE) {
+        if !self.gate.is_late(APPLY_PATIENCE) {
             let soon = timeout(APPLY_PATIENCE, passed.as_mut()).await;
             if soon.is_ok() {
                 return soon;
@@ -272,7 +200,7 @@ impl LeaderCalls {
         }
         if self.lessor.leads_in(term) && self.lessor.contains(request.id) {
             // On a long link the first round is only late, and ends before a new one would.
-            let confirmed = pin!(leading.leadership_gate.pass());
+            let confirmed = pin!(self.leadership_gate.pass());
             let first = futures_util::future::select(passed, confirmed);
             Ok(timeout(limit, first).await?.factor_first().0)
         } else {
@@ -280,38 +208,37 @@ impl LeaderCalls {
         }
     }
 
-    async fn answer(&self, payload: Bytes) -> Result<Bytes, String> {
+    pub(crate) async fn answer(&self, payload: Bytes) -> Result<Bytes, String> {
         let call = LeaderCall::decode(payload)?;
-        let leading = self.leading.get().ok_or_else(|| NOT_PRIMARY.to_owned())?;
         if self.quarantine.is_active() {
             // On its way out: it must not promise anything from its state.
             return Err(NOT_PRIMARY.to_owned());
         }
-        let turn = match (&call, self.reconfigurer.get()) {
+        let turn = match (&call, &self.reconfigurer) {
             (LeaderCall::Reconfigure(_) | LeaderCall::Admit(_), Some(reconfigurer)) => {
                 Some(reconfigurer.turn().await?)
             }
             _ => None,
         };
-        let term = leading.term()?;
+        let term = self.term()?;
         // A quorum confirms that this member still leads: a deposed leader
         // must not promise time that its successor does not know of. The gate
         // asks whoever leads, so it must have been this member all along.
-        let passed = self.pass(leading, &call, term).await;
+        let passed = self.pass(&call, term).await;
         let passed = passed.map_err(|_elapsed| NOT_PRIMARY.to_owned())?;
         passed.map_err(|error| error.to_string())?;
-        if leading.term()? != term {
+        if self.term()? != term {
             return Err(NOT_PRIMARY.to_owned());
         }
         Ok(match call {
             LeaderCall::KeepAlive(request) => {
-                if !self.lessor.leads_in(term) || !leading.moving.takes_writes() {
+                if !self.lessor.leads_in(term) || !self.moving.takes_writes() {
                     // What other leaders revoked meanwhile may not be applied yet.
                     return Err(NOT_PRIMARY.to_owned());
                 }
                 let (response, clears_checkpoint) = self.keep_alive(&request)?;
                 if clears_checkpoint {
-                    let clear = leading.clear_checkpoint(request.id, term);
+                    let clear = self.clear_checkpoint(request.id, term);
                     if !self
                         .lessor
                         .clear_checkpoint(request.id, term, clear)
@@ -419,31 +346,6 @@ impl LeaderCalls {
             }),
             Err(error) => Err(error.to_string()),
         }
-    }
-}
-
-impl quoin_raft::LeaderHandler for LeaderCalls {
-    fn handle(&self, payload: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let (reply, answered) = oneshot::channel();
-        let calls = self.clone();
-        // Detached: bounded by the calls in flight, ends with its answer.
-        self.runtime.spawn(async move {
-            // The caller may have left.
-            let _ = reply.send(calls.answer(payload).await);
-        });
-        Box::pin(async move {
-            answered
-                .await
-                .unwrap_or_else(|_| Err("the leader is stopping".to_owned()))
-        })
-    }
-
-    fn published_name(&self, member: u64) -> Option<String> {
-        self.cluster.published_name(member)
-    }
-
-    fn is_unfit(&self, member: u64) -> bool {
-        self.alarms.is_corrupt(member)
     }
 }
 

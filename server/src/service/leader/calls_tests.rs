@@ -66,16 +66,18 @@ fn leader(after: Leadership, committed: u64) -> (LeaderCalls, Proposed) {
     let (proposer, task) = Proposer::new(registry.clone(), pool, propose, view, limits);
     tokio::spawn(task);
     tokio::spawn(registry.fan_out());
-    let calls = LeaderCalls::new(
+    let calls = LeaderCalls {
         lessor,
-        Cluster::default(),
-        Alarms::default(),
-        Handle::current(),
-        Agreement::new(0, Digest::default()),
-        Quarantine::open(std::path::Path::new("none")).unwrap(),
-        Arc::new(Metrics::new(false).unwrap()),
-    );
-    calls.open(gate, now, proposer, Moving::default());
+        reconfigurer: None,
+        agreement: Agreement::new(0, Digest::default()),
+        quarantine: Quarantine::open(std::path::Path::new("none")).unwrap(),
+        metrics: Arc::new(Metrics::new(false).unwrap()),
+        leadership_gate: gate.of_leadership(),
+        gate,
+        leadership: now,
+        proposer,
+        moving: Moving::default(),
+    };
     (calls, proposed)
 }
 

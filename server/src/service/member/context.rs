@@ -5,23 +5,16 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use quoin_base::telemetry::metrics::{Metrics, OutcomeDurations};
 use quoin_proto::{
-    etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, Member, alarm_request::AlarmAction},
+    etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, alarm_request::AlarmAction},
     quoinpb::command::Request as CommandRequest,
 };
-use quoin_raft::{Node, Quorums};
 use quoin_state::{
-    agreement::{Agreement, Quarantine, Ring},
-    alarm::Alarms,
-    apply::{Brief, CompactionWatch},
-    auth::AuthStore,
-    cluster::Cluster,
-    lease::Lessor,
-    proposal::{
-        LeaderView, Outcome, ProposalError, Proposer, ReadGate, Reply, RequestStages, Times,
-    },
+    apply::Brief,
+    cluster::Feature,
+    proposal::{Outcome, ProposalError, Reply, RequestStages, Times},
+    replica::{CallError, LEADER_RETRY_PAUSE, Replica},
 };
-use quoin_store::{backend::Backend, mvcc::Store};
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
@@ -29,9 +22,6 @@ use crate::service::{
     Call, HeaderSource, LeaseIds, Meter, Observers, SlowLog, leader::calls::LeaderCall,
     notes::Effect, observers::sinks::Observed, status,
 };
-
-/// Pause before a member looks for the leader again. Source: etcd 3.7.
-const LEADER_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Limits on requests, from the flags.
 #[derive(Debug, Clone, Copy)]
@@ -49,26 +39,13 @@ pub(crate) struct RequestLimits {
 /// The parts of a running member that answer requests. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Context {
+    pub(crate) replica: Arc<Replica>,
     /// One permit for each snapshot that may be sent to clients at once.
     pub(crate) snapshot_places: Arc<tokio::sync::Semaphore>,
     pub(crate) header: HeaderSource,
     pub(crate) limits: RequestLimits,
     pub(crate) meter: Meter,
-    pub(crate) store: Store,
-    pub(crate) backend: Backend,
-    pub(crate) lessor: Lessor,
-    pub(crate) cluster: Cluster,
-    pub(crate) alarms: Alarms,
-    pub(crate) auth: AuthStore,
-    pub(crate) moving: quoin_state::moving::Moving,
     pub(crate) mover: quoin_follow::Mover,
-    pub(crate) agreement: Agreement,
-    pub(crate) quarantine: Quarantine,
-    pub(crate) proposer: Proposer,
-    pub(crate) gate: ReadGate,
-    pub(crate) node: Node,
-    pub(crate) leader: watch::Receiver<LeaderView>,
-    pub(crate) compaction: CompactionWatch,
     pub(crate) lease_ids: Arc<LeaseIds>,
     pub(crate) metrics: Arc<Metrics>,
     /// Says which requests took too long.
@@ -77,6 +54,14 @@ pub(crate) struct Context {
     /// Cancelled when the member stops: streams without an end of their own
     /// end then.
     pub(crate) closing: CancellationToken,
+}
+
+impl std::ops::Deref for Context {
+    type Target = Replica;
+
+    fn deref(&self) -> &Replica {
+        &self.replica
+    }
 }
 
 impl Context {
@@ -231,27 +216,12 @@ impl Context {
         }
     }
 
-    /// The recent digests of the leader.
-    ///
-    /// # Errors
-    /// As [`Self::ask_leader`], or the answer makes no sense.
-    pub(crate) async fn leaders_ring(&self) -> Result<Ring, Status> {
-        let answer = self.ask_leader(&LeaderCall::Digests).await?;
-        Ring::decode(answer).map_err(|reason| status::malformed_answer(reason.to_owned()))
-    }
-
-    /// The leader's hash of everything stored as of an entry; `None` if it has none.
-    ///
-    /// # Errors
-    /// As [`Self::ask_leader`], or the answer makes no sense.
-    pub(crate) async fn leaders_hash(&self, index: u64) -> Result<Option<u128>, Status> {
-        let answer = self.ask_leader(&LeaderCall::Hash(index)).await?;
-        if answer.is_empty() {
-            return Ok(None);
+    /// The status of a failed call to the leader that changes nothing.
+    pub(crate) fn failed_call(&self, error: CallError) -> Status {
+        match error {
+            CallError::Unanswered => unanswered(&LeaderCall::Digests, self.has_leader()),
+            CallError::Malformed(reason) => status::malformed_answer(reason.to_owned()),
         }
-        let hash = <[u8; 16]>::try_from(&answer[..]);
-        let hash = hash.map_err(|_| status::malformed_answer("no hash".to_owned()))?;
-        Ok(Some(u128::from_le_bytes(hash)))
     }
 
     /// Waits until this member has removed what compaction at `revision`
@@ -276,13 +246,14 @@ impl Context {
         self.header.with_revision(self.store.revision())
     }
 
-    /// The members as clients see them. Those of the state that answers reads: the node knows
-    /// of an installed snapshot a moment after whoever waited for it goes on.
-    pub(crate) fn members(&self) -> Vec<Member> {
-        let membership = self.backend.read().membership();
-        let known = membership.and_then(|encoded| Quorums::decode(&encoded).ok());
-        let members = known.map_or_else(|| self.node.membership(), |known| known.members);
-        self.cluster.members(members)
+    /// Succeeds if every member can apply commands that use `feature`.
+    ///
+    /// # Errors
+    /// The read barrier fails, or the status names the members to upgrade.
+    pub(crate) async fn require_feature(&self, feature: Feature) -> Result<(), Status> {
+        self.linearize().await?;
+        self.require(feature)
+            .map_err(|members| status::members_outdated(feature, &members))
     }
 
     /// Active alarms in words.

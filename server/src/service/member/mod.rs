@@ -3,7 +3,6 @@
 mod admission;
 mod authorization;
 pub(crate) mod context;
-mod features;
 mod following;
 pub(crate) mod header;
 pub(crate) mod lease_id;

@@ -98,12 +98,6 @@ impl Cluster {
             || self.has(&upgrade_mark())
     }
 
-    /// The first of `members` that [`Self::lacks`] `feature`.
-    pub fn first_without(&self, members: Vec<quoin_raft::Member>, feature: Feature) -> Option<u64> {
-        let mut members = self.members(members).into_iter();
-        members.find(|it| self.lacks(it, feature)).map(|it| it.id)
-    }
-
     /// Whether `member` has joined the cluster on a release without `feature`, and has not been
     /// upgraded since. A member that has never started lacks nothing.
     pub fn lacks(&self, member: &Member, feature: Feature) -> bool {

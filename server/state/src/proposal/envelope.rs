@@ -99,6 +99,16 @@ impl Envelope {
         }
     }
 
+    /// The step, if this is a command of the archive.
+    pub fn archive_step(&self) -> Option<&crate::cluster::ArchiveStep> {
+        self.archive.as_ref()?.step.as_ref()
+    }
+
+    /// The step, if this is a command of a move.
+    pub fn move_step(&self) -> Option<&crate::moving::MoveStep> {
+        self.moving.as_ref()?.step.as_ref()
+    }
+
     /// A step of the archive.
     pub fn archive(command: ArchiveCommand) -> Self {
         Self {

@@ -1,19 +1,21 @@
 //! A running member as its background tasks see it, and the one way to run a task while it leads.
 
+mod calls;
 mod terms;
 
 use std::ops::Deref;
 
 use quoin_base::task_set::TaskSet;
-use quoin_proto::quoinapipb::MovePhase;
-use quoin_raft::Node;
+use quoin_proto::{etcdserverpb::Member, quoinapipb::MovePhase};
+use quoin_raft::{Node, Quorums};
 use tokio::sync::watch;
 
 use crate::agreement::Quarantine;
 use crate::apply::{CompactionWatch, State};
 use crate::cluster::Feature;
 use crate::proposal::{Applied, LeaderView, Proposer, ReadGate};
-pub use terms::{Phases, Terms};
+pub use calls::{CallError, LEADER_RETRY_PAUSE, Tag};
+pub use terms::{Phases, TaskResult, Terms};
 
 /// The parts of a running member. Cheap to clone, and dereferences to its [`State`].
 #[derive(Clone, Debug)]
@@ -75,12 +77,22 @@ impl Replica {
         Some(self.phase()).filter(|phase| !matches!(phase, MovePhase::None | MovePhase::Open))
     }
 
+    /// The members as clients see them. Those of the state that answers reads: the node knows
+    /// of an installed snapshot a moment after its readers go on.
+    pub fn members(&self) -> Vec<Member> {
+        let membership = self.backend.read().membership();
+        let known = membership.and_then(|encoded| Quorums::decode(&encoded).ok());
+        let members = known.map_or_else(|| self.node.membership(), |known| known.members);
+        self.cluster.members(members)
+    }
+
     /// Succeeds if every member can apply commands that use `feature`.
     ///
     /// # Errors
-    /// The id of a member whose release lacks it.
-    pub fn require(&self, feature: Feature) -> Result<(), u64> {
-        let outdated = self.cluster.first_without(self.node.membership(), feature);
-        outdated.map_or(Ok(()), Err)
+    /// The members whose release lacks it, at least one.
+    pub fn require(&self, feature: Feature) -> Result<(), Vec<Member>> {
+        let mut outdated = self.members();
+        outdated.retain(|member| self.cluster.lacks(member, feature));
+        outdated.is_empty().then_some(()).ok_or(outdated)
     }
 }

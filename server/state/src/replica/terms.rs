@@ -3,13 +3,20 @@
 //! A dropped task may have proposed a command that is applied later. So its commands must do no
 //! harm then, or carry the term, which apply compares.
 
-use std::future::pending;
+use std::{future::pending, time::Duration};
 
+use quoin_base::{backoff::Backoff, error_chain::error_chain};
 use quoin_proto::quoinapipb::MovePhase;
 use tokio::sync::watch;
 
 use super::Replica;
 use crate::proposal::LeaderView;
+
+/// The pauses before a task that has failed starts again.
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
+
+/// `Ok` if the task has nothing more to do in its term.
+pub type TaskResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
 /// The phases of a move in which a task runs. There is no default, because a standby's leader must
 /// leave most of a leader's work to its source.
@@ -61,14 +68,24 @@ impl Terms {
         }
     }
 
-    /// Starts `task` with each term that this member leads. Runs until dropped.
-    pub async fn while_leading<F: Future<Output = ()>>(&self, mut task: impl FnMut(u64) -> F) {
-        self.under_each_leader(|leader, term| {
-            let work = (leader == Some(self.member_id)).then(|| task(term));
-            async move {
-                if let Some(work) = work {
-                    work.await;
+    /// Starts `task` with each term that this member leads, and again after each failure, which is
+    /// logged under `name` unless it repeats the last one. Runs until dropped.
+    pub async fn while_leading<F>(&self, name: &str, task: impl Fn(u64) -> F)
+    where
+        F: Future<Output = TaskResult>,
+    {
+        let task = &task;
+        self.under_each_leader(|leader, term| async move {
+            let (mut backoff, mut last_error) = (RETRIES, String::new());
+            while leader == Some(self.member_id)
+                && let Err(error) = task(term).await
+            {
+                let error = error_chain(&*error);
+                if error != last_error {
+                    tracing::warn!(task = name, error, "a task of the leader failed; retrying");
+                    last_error = error;
                 }
+                tokio::time::sleep(backoff.next_pause()).await;
             }
         })
         .await;
@@ -159,7 +176,7 @@ mod tests {
     fn a_task_lives_for_one_term() {
         let (leader, views) = watch::channel(LeaderView::default());
         let (terms, trace) = (Terms::new(1, views), RefCell::new(Vec::new()));
-        let mut running = pin!(terms.while_leading(|term| {
+        let mut running = pin!(terms.while_leading("test", |term| {
             trace.borrow_mut().push(format!("start {term}"));
             let running = Running(&trace, term);
             async move {
@@ -167,6 +184,7 @@ mod tests {
                 if term < 5 {
                     pending::<()>().await;
                 }
+                Ok(())
             }
         }));
         for (id, term, expected) in [
@@ -189,6 +207,24 @@ mod tests {
         drop(leader);
         assert!((&mut running).now_or_never().is_none());
         assert_eq!(trace.take(), ["start 3", "drop 3"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_task_that_fails_starts_again_after_growing_pauses_until_it_succeeds() {
+        let (_leader, views) = watch::channel(LeaderView {
+            leader: Some(1),
+            ..LeaderView::default()
+        });
+        let (terms, began) = (Terms::new(1, views), tokio::time::Instant::now());
+        let starts = RefCell::new(Vec::new());
+        let running = terms.while_leading("test", |_term| async {
+            starts.borrow_mut().push(began.elapsed().as_millis());
+            (starts.borrow().len() == 4)
+                .then_some(())
+                .ok_or("failed".into())
+        });
+        let _ = tokio::time::timeout(Duration::from_secs(60), running).await;
+        assert_eq!(starts.take(), [0, 100, 300, 700]);
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! `quoinapipb.Quoin`: the calls that etcd does not have.
 
 mod past;
-mod peer_calls;
 mod revert;
 mod top;
 
@@ -10,7 +9,7 @@ use tonic::{Request, Response, Status};
 
 use crate::service::{Call, Context, status};
 
-pub(crate) use self::{peer_calls::PeerCalls, top::Top};
+pub(crate) use self::top::Top;
 
 type Answer<T> = Result<Response<T>, Status>;
 

@@ -4,12 +4,14 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use prost::Message;
 use quoin_base::key_range::KeyRange;
 use quoin_proto::{
     etcdserverpb::Member,
     quoinapipb::{LaggingWatcher, Load, MemberLoad, StoredPrefix, TopRequest, TopResponse},
 };
 use quoin_state::{
+    replica::Tag,
     top::{DEPTHS, NAME_BYTES_MAX, Sketch, WINDOW, groups_of, keep_highest},
     watch::Hub,
 };
@@ -17,7 +19,7 @@ use quoin_store::mvcc::{Store, record};
 use tokio::{sync::Mutex, time::Instant};
 use tonic::Status;
 
-use super::{count_within, peer_calls};
+use super::count_within;
 use crate::service::{
     Context,
     offload::beside::{self, Lane},
@@ -42,6 +44,21 @@ pub(crate) struct Top {
     hub: Hub,
     /// Locked while it is renewed, so that callers share one reading.
     stored: Arc<Mutex<Option<(Instant, Stored)>>>,
+}
+
+/// The report of `member`, or why there is none.
+async fn ask(
+    node: &quoin_raft::Node,
+    member: u64,
+    request: TopRequest,
+) -> Result<TopResponse, String> {
+    let payload = Tag::Top.call(&request.encode_to_vec());
+    let answer = node.request_member(member, payload).await;
+    let answer = answer.map_err(|error| match error {
+        quoin_raft::ForwardError::Handler(_) => "it is starting, or of an older release".to_owned(),
+        _ => "unreachable".to_owned(),
+    })?;
+    TopResponse::decode(answer).map_err(|error| error.to_string())
 }
 
 impl Top {
@@ -107,7 +124,7 @@ impl Top {
     }
 
     /// This member's own report, with as many rows as a sum may need.
-    pub(super) async fn own(&self, request: TopRequest) -> Result<TopResponse, Status> {
+    pub(crate) async fn own(&self, request: TopRequest) -> Result<TopResponse, Status> {
         let mut report = TopResponse::default();
         if !request.members_only {
             let (top, grouping) = (self.clone(), grouping_of(&request)?);
@@ -141,7 +158,7 @@ impl Top {
         let answer = if member.id == self.context.header.member_id {
             (self.own(request).await).map_err(|status| status.message().to_owned())
         } else {
-            let asked = peer_calls::ask(&self.context.node, member.id, request);
+            let asked = ask(&self.context.node, member.id, request);
             let answer = tokio::time::timeout(PEER_TIMEOUT, asked).await;
             answer.unwrap_or_else(|_elapsed| Err("no answer within a second".to_owned()))
         };
