@@ -33,6 +33,8 @@ mod simulated;
 mod start_error;
 mod stores;
 mod tls;
+#[cfg(test)]
+mod trace_tests;
 mod voters;
 mod witness;
 
