@@ -1,7 +1,7 @@
 //! Clients of a simulated cluster: what they share, and their clock.
 //!
 //! Their calls enter any member through its method table. What they
-//! ask is in `asking` (keys), `leases`, `watching`, `tenants`, `reverts` and `foreign`; what they
+//! ask is in `asking` (keys), `leases`, `watching`, `tenants` and `reverts`; what they
 //! were told is judged at the end of the run (`judge`), and some of it at once (`oracle`).
 
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 
+use super::Plant;
 use super::asking::Asker;
 use super::hosts::Hosts;
 use super::leases::{Holder, LeaseRun};
@@ -22,7 +23,6 @@ use super::reverts::Reverter;
 use super::stepped::SteppedRuntime;
 use super::tenants::Tenants;
 use super::watching::{Watched, Watcher};
-use super::{Plant, foreign, process};
 use crate::checker::operation::{Key, Operation};
 
 /// All clients, on a runtime of their own.
@@ -62,7 +62,6 @@ pub(super) struct Shared {
 pub(super) struct Workloads {
     pub(super) has_tenants: bool,
     pub(super) has_reverts: bool,
-    pub(super) has_foreign: bool,
 }
 
 impl Workloads {
@@ -70,7 +69,6 @@ impl Workloads {
         Self {
             has_tenants: seed % AUTHENTICATED_SEEDS == 1,
             has_reverts: seed % REVERTING_SEEDS == 1,
-            has_foreign: (5..9).contains(&(seed % FOREIGN_SEEDS)),
         }
     }
 }
@@ -150,10 +148,6 @@ impl Clients {
             let (shared, random) = (Arc::clone(&shared), random.fork());
             askers.push(tasks.spawn(Reverter { shared, random }.run()));
         }
-        // Outside a process that simulates, these long entries would be applied on real threads.
-        if workloads.has_foreign && process::time().is_some() {
-            askers.push(tasks.spawn(foreign::run(Arc::clone(&shared), random.fork())));
-        }
         Ok(Self {
             runtime,
             askers,
@@ -207,5 +201,3 @@ impl Clients {
 const AUTHENTICATED_SEEDS: u64 = 3;
 /// One seed in so many reads the past and reverts (`reverts`).
 const REVERTING_SEEDS: u64 = 2;
-/// Four of so many seeds apply foreign changes (`foreign`); two of those have an archive.
-const FOREIGN_SEEDS: u64 = 11;

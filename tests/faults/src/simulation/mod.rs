@@ -24,7 +24,6 @@ mod disk;
 #[cfg(test)]
 mod failover;
 mod field;
-mod foreign;
 mod histories;
 mod hosts;
 mod image;

@@ -12,7 +12,7 @@ const MISDIRECTED: u64 = 176;
 const WITH_USERS: u64 = 1;
 /// A seed with encryption in which a revert meets a change.
 const WITH_REVERTS: u64 = 9;
-/// A seed with foreign changes, and an archive whose storage fails and whose objects expire.
+/// A seed with an archive whose storage fails and whose objects expire.
 const WITH_ARCHIVE: u64 = 5;
 /// A seed in which unnoticed lost frames stall a follower. Few seeds do, and each takes seconds.
 const STALLS: u64 = 45;
@@ -203,9 +203,7 @@ fn an_archive_on_a_failing_storage_restores_and_its_planted_bugs_are_seen() {
     let has = |kind| outcome.by_kind.contains_key(kind);
     assert!(has("archive-down") || has("archive-refused"), "{outcome:?}");
     assert!(
-        ["archive-restore", "archive-expiry", "foreign-applied"]
-            .into_iter()
-            .all(has),
+        ["archive-restore", "archive-expiry"].into_iter().all(has),
         "{outcome:?}"
     );
     for (bug, first) in [

@@ -94,7 +94,7 @@ impl Totals {
 const MOVE: &str = "move-";
 
 /// Kinds of events that are no faults.
-const ORDINARY: [&str; 41] = [
+const ORDINARY: [&str; 39] = [
     "apply",
     "archive",
     "archive-expiry",
@@ -109,8 +109,6 @@ const ORDINARY: [&str; 41] = [
     "delete",
     "disk",
     "encrypted",
-    "foreign-applied",
-    "foreign-refused",
     "grant",
     "heal",
     "install",
