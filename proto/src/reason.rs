@@ -26,7 +26,8 @@ pub enum Reason {
     NoTimeMark,
 }
 
-/// Each reason, its name, and the words by which releases up to 0.8.1 tell it. The first match wins.
+/// Each reason, its name, and the words by which releases up to 0.8.1 tell it.
+/// The first match wins.
 const TABLE: [(Reason, &str, &str); 7] = [
     (Reason::Standby, "standby", "this standby serves only"),
     (Reason::Seeding, "seeding", "is copying its source"),

@@ -35,6 +35,7 @@ impl AppendStream {
         });
         let mut results = Box::pin(core.raft.stream_append(input));
         let (mut acknowledged, mut committed) = (None, None);
+        let log = &core.log_store;
         let reason = loop {
             tokio::select! {
                 biased;
@@ -45,8 +46,8 @@ impl AppendStream {
                         acknowledged = result.unwrap_or(acknowledged);
                         // The leader commits on this answer, and this member on the next notice.
                         debug_assert!(
-                            acknowledged.is_none_or(|it| it.index < core.log_store.durable().index())
-                                || core.log_store.latest_term() > self.vote.leader_id.term,
+                            acknowledged.is_none_or(|it| it.index < log.durable().index())
+                                || log.latest_term() > self.vote.leader_id.term,
                             "an entry was acknowledged before it was synced"
                         );
                     }
@@ -57,7 +58,7 @@ impl AppendStream {
             }
             let notice = *self.notices.borrow_and_update();
             let commit = notice.commit(self.vote.leader_id.term, acknowledged);
-            if commit > committed && commit > core.log_store.committed() {
+            if commit > committed && commit > log.committed() {
                 committed = commit;
                 tell(&core, rpc::empty_append(self.vote, commit));
             }

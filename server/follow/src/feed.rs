@@ -39,7 +39,7 @@ pub(crate) async fn open(
     if matches!(local.phase(), MovePhase::Seeding | MovePhase::Deposed) {
         return Err(Error::Superseded);
     }
-    let tail = Tail::open(&local.state.store, after)?;
+    let tail = Tail::open(&local.store, after)?;
     let sender = Sender {
         local,
         tail,
@@ -113,7 +113,7 @@ pub(crate) async fn hear(local: &Local, standby: AnnounceRequest) -> Result<Anno
     let mark = local.mark();
     // Apply publishes the mark before the writes of the same entry.
     confirm(local).await?;
-    let position = local.state.store.read().position();
+    let position = local.store.read().position();
     Ok(AnnounceResponse {
         instance: mark.instance,
         phase: mark.phase,

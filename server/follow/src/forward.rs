@@ -99,7 +99,6 @@ impl Forwarder {
         let known = local.revision();
         while let Some((mark, etcd)) = self.connect(Access::Write, deadline).await? {
             local
-                .state
                 .authorize(identity.into(), false, request)
                 .map_err(Refusal::Auth)?;
             step(|| {
@@ -170,7 +169,7 @@ impl Forwarder {
         while let Some((mark, etcd)) = self.connect(Access::Lease, deadline).await? {
             tokio::select! {
                 biased;
-                () = self.local.state.moving.wait_for(|now| now.cuts_count != mark.cuts_count) => {}
+                () = self.local.moving.wait_for(|now| now.cuts_count != mark.cuts_count) => {}
                 reply = etcd.call_encoded(path, message.clone(), ATTEMPT_TIMEOUT) => match reply {
                     Ok(reply) => return Ok(Some(reply)),
                     Err(_) => self.pause(&mark, deadline).await?,
@@ -236,7 +235,6 @@ impl Forwarder {
 
     async fn changed(&self, mark: &MoveMark) {
         self.local
-            .state
             .moving
             .wait_for(|now| (now.epoch, now.phase) != (mark.epoch, mark.phase))
             .await;
@@ -315,7 +313,6 @@ impl Forwarder {
             // A cut was under way. Its `Open` has the lease, or `Following` takes it again.
             Err(ProposalError::Apply(ApplyError::LeaseNotFound)) => {
                 local
-                    .state
                     .moving
                     .wait_for(|mark| mark.phase() != MovePhase::Cutting)
                     .await;

@@ -48,7 +48,6 @@ async fn lead(local: &Arc<Local>, term: u64, work: &watch::Sender<Work>) -> Infa
     local.report(None);
     loop {
         local
-            .state
             .moving
             .wait_for(|mark| mark.source.kind() != SourceKind::None || local.link.is_some())
             .await;
@@ -160,9 +159,5 @@ fn duty(local: &Local) -> Duty {
 }
 
 async fn duty_ends(local: &Local, current: Duty) {
-    local
-        .state
-        .moving
-        .wait_for(|_| duty(local) != current)
-        .await;
+    local.moving.wait_for(|_| duty(local) != current).await;
 }

@@ -1,6 +1,6 @@
 //! A member with its source, and the figures that its leader publishes.
 
-use std::{ops::Deref, time::Duration};
+use std::{collections::BTreeMap, ops::Deref, time::Duration};
 
 use quoin_base::{budget::Client, error_chain::error_chain};
 use quoin_state::moving::{MoveCommand, MoveMark, MoveStep};
@@ -66,11 +66,18 @@ impl Local {
     }
 
     pub(crate) fn mark(&self) -> std::sync::Arc<MoveMark> {
-        self.state.moving.mark()
+        self.moving.mark()
     }
 
     pub(crate) fn revision(&self) -> i64 {
-        self.state.store.revision()
+        self.store.revision()
+    }
+
+    /// The granted TTL of each lease, by its id.
+    pub(crate) fn lease_ttls(&self) -> BTreeMap<i64, i64> {
+        let ids = self.lessor.ids().into_iter();
+        ids.filter_map(|id| Some((id, self.lessor.ttl(id)?)))
+            .collect()
     }
 
     pub(crate) async fn reached(&self, revision: i64) {

@@ -295,7 +295,6 @@ impl Mover {
         let local = &self.local;
         loop {
             local
-                .state
                 .moving
                 .wait_for(|_| local.link.is_some() || local.needs_source())
                 .await;
@@ -346,7 +345,7 @@ impl Mover {
                 // Another member's client can end the wait for a seed, without a change of the
                 // mark.
                 MovePhase::Seeding => local.applied.wait_until(has_changed).await,
-                _ => local.state.moving.wait_for(|_| has_changed()).await,
+                _ => local.moving.wait_for(|_| has_changed()).await,
             }
         }
     }

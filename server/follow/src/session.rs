@@ -7,7 +7,7 @@
 use std::{ops::Deref, sync::Arc};
 
 use quoin_proto::quoinapipb::{AnnounceRequest, AnnounceResponse, MovePhase};
-use quoin_state::moving::{MoveCommand, MoveStep};
+use quoin_state::moving::{MoveCommand, MoveMark, MoveStep};
 use quoin_state::proposal::ProposalError;
 use tokio_util::sync::CancellationToken;
 
@@ -67,6 +67,14 @@ impl Session {
                 step: Some(step),
             })
             .await
+    }
+
+    /// Records that the source has no fence left of the cut or the return before `mark`.
+    pub(crate) async fn settle(&self, mark: &MoveMark) -> Result<()> {
+        match mark.unsettled() {
+            MovePhase::None => Ok(()),
+            _ => self.commit(MoveStep::Settled(())).await,
+        }
     }
 
     /// Checks with a quorum that no later session has begun.

@@ -1,7 +1,8 @@
 //! The subset of CBOR (RFC 8949) that Kubernetes writes.
 //!
 //! Lengths are definite, and keys are strings. Text is written as a byte string; real bytes carry
-//! the tag that asks for base64.
+//! the tag that asks for base64. It is decoded here because each item must pass the `Budget` before
+//! it takes memory.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;

@@ -49,7 +49,7 @@ pub use export::StateExport;
 pub use founder::Founder;
 pub use place::discard_log_made_for;
 pub use plan::{Plan, Source};
-pub use progress::Progress;
+pub use progress::{Progress, Told};
 pub use recover::Recovery;
 pub use restarted::Restarted;
 pub use set_aside::{set_aside_in, set_aside_log_of};

@@ -14,7 +14,7 @@ pub struct Progress {
 }
 
 /// Where progress goes.
-pub(crate) type Told<'a> = &'a mut dyn FnMut(&Progress);
+pub type Told<'a> = &'a mut dyn FnMut(&Progress);
 
 impl Progress {
     /// The beginning of a step.

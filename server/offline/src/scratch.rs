@@ -98,14 +98,26 @@ impl Scratch {
         Ok(Backend::open(config, Arc::new(backend::Unlogged)).map_err(OfflineError::from)?)
     }
 
+    /// Seals what `save` writes into the file at `path`, in this directory.
+    pub(crate) fn seal<T, E: From<OfflineError>>(
+        &self,
+        path: &Path,
+        save: impl FnOnce(&mut BackupWriter<BufWriter<File>>) -> Result<T, E>,
+    ) -> Result<(), E> {
+        let out = File::create(path)
+            .and_then(|file| BackupWriter::new(BufWriter::new(file), Some(&self.key)));
+        let mut out = out.map_err(OfflineError::io("create", path))?;
+        save(&mut out)?;
+        out.finish().map_err(OfflineError::io("write", path))?;
+        Ok(())
+    }
+
     /// Writes `export` as a sealed file and opens that. The result may outlive this directory.
     pub(crate) fn pack(&self, export: &Export) -> Result<EtcdSource, EtcdError> {
-        let path = self.directory.path().join("packed.db");
-        let file = File::create(&path).map_err(OfflineError::io("create", &path))?;
-        let out = BackupWriter::new(BufWriter::new(file), Some(&self.key));
-        let mut out = out.map_err(OfflineError::io("write", &path))?;
-        export.save(&mut out).map_err(OfflineError::state(&path))?;
-        out.finish().map_err(OfflineError::io("write", &path))?;
+        let path = self.path_of("packed.db");
+        self.seal(&path, |out| {
+            export.save(out).map_err(OfflineError::state(&path))
+        })?;
         let key = Some(&self.key);
         Ok(EtcdSource::open_with(&path, HashCheck::Required, key)?)
     }

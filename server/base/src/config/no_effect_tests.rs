@@ -128,7 +128,7 @@ fn consumers(path: &Path) -> String {
 
 fn server_code() -> String {
     let server = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let crates = [".", "base", "store", "state", "offline"];
+    let crates = [".", "base", "store", "state", "offline", "duties"];
     crates
         .map(|name| consumers(&server.join(name).join("src")))
         .concat()

@@ -96,9 +96,7 @@ async fn greet(session: &Session, source: &Connection) -> Result<SourceId> {
         source.revision().await?
     } else {
         let reply = session.announce(source).await?;
-        if mark.unsettled() != MovePhase::None {
-            session.commit(MoveStep::Settled(())).await?;
-        }
+        session.settle(&mark).await?;
         id.instance = reply.instance;
         reply.revision
     };
@@ -155,7 +153,6 @@ fn check_overlap(session: &Session, revision: i64, changes: &[Change]) -> Result
         return Ok(());
     };
     match session
-        .state
         .store
         .read()
         .key_value(record::key_of(theirs), revision)?

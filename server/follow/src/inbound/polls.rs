@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::{StreamExt, stream};
 use quoin_failpoint::failpoint;
 use quoin_proto::{etcdserverpb::AlarmType, quoinapipb::MovePhase};
-use quoin_state::moving::{MoveStep, Rows};
+use quoin_state::moving::Rows;
 use quoin_state::{apply::PLACEHOLDER_TTL, lease::LeaseRow};
 use quoin_store::mvcc::change_set::Row;
 
@@ -60,7 +60,7 @@ impl Polls {
 
     async fn sync_users(&self) -> Result<()> {
         let (session, link) = (&self.session, self.session.link()?);
-        let is_current = || has_same_auth(link, &self.etcd, &session.state.auth);
+        let is_current = || has_same_auth(link, &self.etcd, &session.auth);
         if !is_current().await? {
             // Only a snapshot has the password hashes.
             let snapshot = Snapshot::download(session, &self.etcd).await?;
@@ -86,16 +86,11 @@ impl Polls {
     pub(crate) async fn differences(&mut self, asks_every_ttl: bool) -> Result<(Rows, bool)> {
         // Read before etcd's list, so that a lease granted meanwhile is not taken for a revoked
         // one.
-        let lessor = &self.session.state.lessor;
-        let own = lessor
-            .ids()
-            .into_iter()
-            .filter_map(|id| Some((id, lessor.ttl(id)?)))
-            .collect();
+        let own = self.session.lease_ttls();
         // This is a linearizable read, so the member's list is current after it.
         let compacted = self
             .etcd
-            .compact_revision_above(self.session.state.store.compact_revision())
+            .compact_revision_above(self.session.store.compact_revision())
             .await?;
         let (rows, is_exact) = self.lease_rows(own, asks_every_ttl).await?;
         let compact_revision = compacted.filter(|revision| *revision <= self.session.revision());
@@ -170,9 +165,7 @@ pub(super) async fn lift_abandoned_fences(session: &Session) -> Result<bool> {
         fence::lift(&etcd, &abandoned).await?;
         tracing::info!("lifted this cluster's fence from etcd");
     }
-    if mark.unsettled() != MovePhase::None {
-        session.commit(MoveStep::Settled(())).await?;
-    }
+    session.settle(&mark).await?;
     Ok(others
         .iter()
         .any(|alarm| alarm.alarm() == AlarmType::Corrupt))

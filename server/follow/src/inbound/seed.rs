@@ -33,7 +33,7 @@ pub(super) async fn load(session: &Session, source: &Connection, id: SourceId) -
         )));
     }
     let activity = session.begin("loading the snapshot");
-    let (view, shared) = (session.state.store.read(), Arc::clone(&snapshot));
+    let (view, shared) = (session.store.read(), Arc::clone(&snapshot));
     let tombstones = blocking::spawn(move || superseded::tombstones(&view, &shared)).await??;
     let is_seed = session.phase() == MovePhase::Seeding || image.compact_revision > Some(after);
     if is_seed {
@@ -62,7 +62,7 @@ pub(super) async fn load(session: &Session, source: &Connection, id: SourceId) -
             "loading the snapshot: revision {} of {}, {} keys",
             session.revision(),
             image.revision,
-            session.state.store.keys_count()
+            session.store.keys_count()
         ));
     }
     reader.await??;

@@ -59,7 +59,7 @@ impl Snapshot {
         let activity = local.begin("downloading a snapshot");
         let settings = &local.link()?.source;
         let (folder, key_file) = (settings.scratch.clone(), settings.key_file.clone());
-        let backend = local.state.backend.clone();
+        let backend = local.backend.clone();
         let create = move || {
             fs::DirBuilder::new()
                 .recursive(true)
@@ -128,7 +128,7 @@ impl Snapshot {
 
     /// The rows that make this cluster's `tables` equal to the snapshot's.
     pub(super) fn differences(&self, local: &Local, tables: &[Table]) -> Rows {
-        let (view, mut rows) = (local.state.backend.read(), Vec::new());
+        let (view, mut rows) = (local.backend.read(), Vec::new());
         for ((table, key), value) in &self.image.rows {
             if tables.contains(table) && view.row(*table, key).as_ref() != Some(value) {
                 rows.push(Row::new(*table, key.clone(), Some(value.clone())));

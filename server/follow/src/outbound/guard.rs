@@ -3,7 +3,7 @@
 //! Each round makes sure that the fence stands and that etcd has made no revision of its own.
 //! While the way back is open it then writes the new changes, and in `Returning` it hands over.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 use std::{collections::VecDeque, convert::Infallible, time::Duration};
 
 use quoin_failpoint::failpoint;
@@ -12,8 +12,9 @@ use quoin_state::{apply::PLACEHOLDER_TTL, cluster::unix_milliseconds, moving::Mo
 use quoin_store::mvcc::change_set::Effect;
 use tokio::time::{Instant, timeout};
 
-use super::window::{Guarding, Window};
-use super::{mirror::Mirror, renewals::Renewals};
+use super::mirror::{Mirror, Progress};
+use super::renewals::Renewals;
+use super::window::{Guarding, Steering, Window};
 use crate::error::{Error, Result, within};
 use crate::member::{TICK, step};
 use crate::source::{Connection, Spool, fence, has_same_auth};
@@ -26,18 +27,18 @@ const COMPARE_BYTES: usize = 1 << 20;
 pub(crate) async fn run(guarding: &Guarding) -> Infallible {
     let (session, renewals) = (&guarding.session, &Renewals::default());
     let revision = session.mark().mirrored_revision;
-    let tail = Tail::open(&session.state.store, Some(revision)).ok();
+    let tail = Tail::open(&session.store, Some(revision)).ok();
     let mut mirror = Mirror {
         guarding,
         renewals,
         revision,
         tail,
         window: Window::default(),
+        knows_leases: false,
     };
     let rounds = async {
-        let mut knows_leases = false;
         loop {
-            let result = Box::pin(mirror.round(&mut knows_leases)).await;
+            let result = Box::pin(mirror.round()).await;
             // Without a way back, the operator is meant to stop etcd.
             session.report(
                 result
@@ -45,7 +46,7 @@ pub(crate) async fn run(guarding: &Guarding) -> Infallible {
                     .err()
                     .filter(|_| session.mark().has_way_back()),
             );
-            if !matches!(result, Ok(false)) {
+            if !matches!(result, Ok(Progress::Behind)) {
                 let _ = timeout(TICK, guarding.wake.notified()).await;
             }
         }
@@ -58,8 +59,7 @@ pub(crate) async fn run(guarding: &Guarding) -> Infallible {
 }
 
 impl Mirror<'_> {
-    /// Returns whether etcd is as current as it is meant to be.
-    async fn round(&mut self, knows_leases: &mut bool) -> Result<bool> {
+    async fn round(&mut self) -> Result<Progress> {
         let session = &self.guarding.session;
         if (1..=unix_milliseconds()).contains(&session.mark().way_back_until) {
             session.commit(MoveStep::Close(String::new())).await?;
@@ -70,18 +70,15 @@ impl Mirror<'_> {
             self.tail = None;
             checked?;
             session.note_current(began);
-            return Ok(true);
+            return Ok(Progress::Current);
         }
         let etcd = checked?;
-        if !*knows_leases {
+        if !self.knows_leases {
             for id in etcd.lease_ids().await? {
-                self.renewals.insert(
-                    id,
-                    session.state.lessor.ttl(id).unwrap_or(PLACEHOLDER_TTL),
-                    None,
-                );
+                self.renewals
+                    .insert(id, session.lessor.ttl(id).unwrap_or(PLACEHOLDER_TTL), None);
             }
-            *knows_leases = true;
+            self.knows_leases = true;
             // The quiet time counts from here.
             let _ = self.window.check_quiet(session).await;
         }
@@ -98,28 +95,23 @@ impl Mirror<'_> {
             ) => {
                 self.close(&error.to_string()).await?;
             }
-            Ok(true) if is_returning => self.hand_over(&etcd).await?,
-            Ok(true) => {
-                if self.guarding.is_rehearsing.load(Ordering::Relaxed) {
+            Ok(Progress::Current) if is_returning => self.hand_over(&etcd).await?,
+            Ok(Progress::Current) => {
+                if matches!(*self.guarding.steering.lock(), Steering::Rehearsing { .. }) {
                     self.renewals.renew_all(session).await?;
                 }
                 session.note_current(began);
             }
             behind => return behind,
         }
-        Ok(true)
+        Ok(Progress::Current)
     }
 
-    async fn write_all(&mut self, etcd: &Arc<Connection>, is_returning: bool) -> Result<bool> {
+    async fn write_all(&mut self, etcd: &Arc<Connection>, is_returning: bool) -> Result<Progress> {
         let session = &self.guarding.session;
-        let is_current = self.write(etcd, session.applied.index()).await?;
-        if is_current && is_returning {
-            let lessor = &session.state.lessor;
-            let leases = lessor
-                .ids()
-                .into_iter()
-                .filter_map(|id| Some((id, lessor.ttl(id)?)))
-                .collect();
+        let progress = self.write(etcd, session.applied.index()).await?;
+        if progress == Progress::Current && is_returning {
+            let leases = session.lease_ttls();
             self.set_leases(etcd, &leases).await?;
 
             if let Some((id, _)) = leases
@@ -129,7 +121,7 @@ impl Mirror<'_> {
                 return Err(Error::ShortLease(id));
             }
         }
-        Ok(is_current)
+        Ok(progress)
     }
 
     /// etcd is fenced now, and the next session lifts the fence once `Following` is committed.
@@ -153,19 +145,8 @@ impl Mirror<'_> {
     async fn check(&mut self) -> Result<Arc<Connection>> {
         let Guarding { session, fence, .. } = self.guarding;
         let etcd = session.link()?.shared().await?;
-        let standing = fence.standing(&etcd).await?;
-        if standing.is_empty() {
-            let theirs = etcd.revision().await?;
-            if theirs < session.mark().cut_revision {
-                let reason = format!(
-                    "etcd was restored or founded anew at revision {theirs}, and is not fenced"
-                );
-                session.commit(MoveStep::Halt(reason)).await?;
-                return Err(Error::Superseded);
-            }
-            session.confirm().await?;
-            fence.raise(&etcd).await?;
-            tracing::warn!("etcd was not fenced; raised the alarm CORRUPT there again");
+        if fence.standing(&etcd).await?.is_empty() {
+            self.fence_again(&etcd).await?;
         }
         let (theirs, known_stray) = (etcd.revision().await?, session.mark().stray_revision);
         session.note_source_revision(theirs);
@@ -199,12 +180,28 @@ impl Mirror<'_> {
             if theirs < self.revision {
                 self.close(&format!("etcd is back at revision {theirs}"))
                     .await?;
-            } else if !has_same_auth(session.link()?, &etcd, &session.state.auth).await? {
+            } else if !has_same_auth(session.link()?, &etcd, &session.auth).await? {
                 // Under an alarm, etcd 3.4 and 3.5 let any client change them.
                 self.close("etcd's users or roles have changed").await?;
             }
         }
         Ok(etcd)
+    }
+
+    async fn fence_again(&self, etcd: &Connection) -> Result<()> {
+        let Guarding { session, fence, .. } = self.guarding;
+        let theirs = etcd.revision().await?;
+        if theirs < session.mark().cut_revision {
+            let reason = format!(
+                "etcd was restored or founded anew at revision {theirs}, and is not fenced"
+            );
+            session.commit(MoveStep::Halt(reason)).await?;
+            return Err(Error::Superseded);
+        }
+        session.confirm().await?;
+        fence.raise(etcd).await?;
+        tracing::warn!("etcd was not fenced; raised the alarm CORRUPT there again");
+        Ok(())
     }
 
     async fn close(&self, reason: &str) -> Result<()> {
@@ -224,7 +221,7 @@ impl Mirror<'_> {
         let mut tail = self
             .tail
             .clone()
-            .map_or_else(|| Tail::open(&session.state.store, Some(after)), Ok)?;
+            .map_or_else(|| Tail::open(&session.store, Some(after)), Ok)?;
         let mut spool = Spool::open(etcd, Some(after), session.link()?.source.spool_bytes).await?;
         let mut own = VecDeque::new();
         while self.revision < end {

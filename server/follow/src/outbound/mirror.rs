@@ -32,15 +32,28 @@ pub(super) struct Mirror<'a> {
     /// At or before `revision`; `None` without a way back.
     pub(super) tail: Option<Tail>,
     pub(super) window: Window,
+    /// `renewals` has the leases that etcd had when this session began.
+    pub(super) knows_leases: bool,
+}
+
+/// Where a round has left etcd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// It has all that it is meant to have.
+    Current,
+    Behind,
 }
 
 impl Mirror<'_> {
-    /// Writes for about a second. Returns whether etcd then has the state at the log `index`.
-    pub(super) async fn write(&mut self, etcd: &Arc<Connection>, index: u64) -> Result<bool> {
+    /// Brings etcd towards the state at the log `index`, for about a second.
+    pub(super) async fn write(&mut self, etcd: &Arc<Connection>, index: u64) -> Result<Progress> {
         loop {
             let tail = self.tail.as_ref().ok_or(Error::Compacted(self.revision))?;
-            if tail.index >= index || self.window.opened.is_some_and(|at| at.elapsed() > TICK) {
-                return Ok(tail.index >= index);
+            if tail.index >= index {
+                return Ok(Progress::Current);
+            }
+            if self.window.opened.is_some_and(|at| at.elapsed() > TICK) {
+                return Ok(Progress::Behind);
             }
             let (changes, next) = tail.next(BATCH_BYTES).await?;
             for group in changes.chunk_by(|one, next| one.position == next.position) {
@@ -102,7 +115,7 @@ impl Mirror<'_> {
             }
         }
         for id in records.iter().map(Record::lease) {
-            let ttl = self.guarding.session.state.lessor.ttl(id);
+            let ttl = self.guarding.session.lessor.ttl(id);
             self.grant(etcd, id, ttl.unwrap_or(PLACEHOLDER_TTL)).await?;
         }
         self.open(etcd).await?;

@@ -7,4 +7,4 @@ mod transaction;
 mod window;
 
 pub(crate) use guard::run;
-pub(crate) use window::Guarding;
+pub(crate) use window::{Guarding, Steering};

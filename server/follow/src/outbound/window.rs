@@ -3,9 +3,8 @@
 //! etcd has no fence that lets one client through. So the fence is down only while revisions are
 //! written, and it stays up while etcd has a watch stream or has lately refused a write.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::MovePhase;
 use tokio::{sync::Notify, time::Instant};
@@ -21,11 +20,22 @@ pub(crate) struct Guarding {
     pub(crate) session: Session,
     /// Begins the next round now.
     pub(crate) wake: Notify,
-    /// The operator has accepted the risk of etcd's other clients.
-    pub(crate) is_forced: AtomicBool,
-    /// Each round also renews every lease, so that it takes as long as the last one will.
-    pub(crate) is_rehearsing: AtomicBool,
+    pub(crate) steering: Mutex<Steering>,
     pub(super) fence: Fence,
+}
+
+/// The step that `move back` has reached. If it `is_forced`, the operator has accepted the risk of
+/// etcd's other clients.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Steering {
+    Idle,
+    CatchingUp {
+        is_forced: bool,
+    },
+    /// Each round also renews every lease, so that it takes as long as the last one will.
+    Rehearsing {
+        is_forced: bool,
+    },
 }
 
 #[derive(Debug, Default)]
@@ -42,8 +52,7 @@ impl Guarding {
             fence: Fence::of(&session.mark()),
             session,
             wake: Notify::new(),
-            is_forced: false.into(),
-            is_rehearsing: false.into(),
+            steering: Steering::Idle.into(),
         }
     }
 }
@@ -51,8 +60,12 @@ impl Guarding {
 impl Window {
     pub(super) async fn open(&mut self, guarding: &Guarding, etcd: &Connection) -> Result<()> {
         let session = &guarding.session;
+        let is_forced = match *guarding.steering.lock() {
+            Steering::Idle => false,
+            Steering::CatchingUp { is_forced } | Steering::Rehearsing { is_forced } => is_forced,
+        };
         // `move back` has looked for clients before it held the writes.
-        if !guarding.is_forced.load(Ordering::Relaxed) && session.phase() != MovePhase::Returning {
+        if !is_forced && session.phase() != MovePhase::Returning {
             self.check_quiet(session).await?;
         }
         step(|| {

@@ -1,6 +1,5 @@
 //! The return to etcd: hold the writes, let the mirror finish, and follow again.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quoin_failpoint::failpoint;
@@ -12,20 +11,19 @@ use tokio::time::{Instant, timeout};
 use super::verb::Verb;
 use crate::error::{Error, Result};
 use crate::member::{TICK, step};
-use crate::outbound::Guarding;
+use crate::outbound::{Guarding, Steering};
 
 /// How long etcd's lag may fail to shrink, beyond the quiet time that precedes the first write.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Each round leaves a smaller backlog for the pause, if etcd keeps up.
 const ROUNDS_MAX: usize = 3;
 
-/// Resets the mirror's switches when the verb ends.
-struct Steering<'a>(&'a Guarding);
+/// Resets the mirror's steering when the verb ends.
+struct SteeringGuard<'a>(&'a Guarding);
 
-impl Drop for Steering<'_> {
+impl Drop for SteeringGuard<'_> {
     fn drop(&mut self) {
-        self.0.is_forced.store(false, Ordering::Relaxed);
-        self.0.is_rehearsing.store(false, Ordering::Relaxed);
+        *self.0.steering.lock() = Steering::Idle;
     }
 }
 
@@ -39,20 +37,19 @@ impl Verb {
         if !self.may_go_on() {
             return Ok(());
         }
-        let _steering = Steering(&guarding);
-        guarding
-            .is_forced
-            .store(self.request.force && !is_rehearsal, Ordering::Relaxed);
+        let _steering = SteeringGuard(&guarding);
+        let is_forced = self.request.force && !is_rehearsal;
+        *guarding.steering.lock() = Steering::CatchingUp { is_forced };
         catch_up(&guarding).await?;
         self.check_hash(None).await?;
-        guarding.is_rehearsing.store(true, Ordering::Relaxed);
+        *guarding.steering.lock() = Steering::Rehearsing { is_forced };
         let mut pause = Duration::MAX;
         for _ in 0..ROUNDS_MAX {
             if pause > self.pause_max() / 10 {
                 pause = catch_up(&guarding).await?;
             }
         }
-        guarding.is_rehearsing.store(false, Ordering::Relaxed);
+        *guarding.steering.lock() = Steering::CatchingUp { is_forced };
         self.estimate_pause(pause);
         match is_rehearsal || !self.may_go_on() {
             true => Ok(()),
@@ -71,7 +68,6 @@ impl Verb {
         session.commit(MoveStep::Hold(())).await?;
         guarding.wake.notify_one();
         let decided = session
-            .state
             .moving
             .wait_for(|mark| mark.phase() != MovePhase::Returning);
         let _ = timeout(self.pause_max(), decided).await;

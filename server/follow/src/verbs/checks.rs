@@ -52,7 +52,7 @@ impl Verb {
                 ),
             );
         }
-        for alarm in local.state.alarms.list(0) {
+        for alarm in local.alarms.list(0) {
             self.note(
                 Kind::Obstacle,
                 format!(
@@ -67,7 +67,7 @@ impl Verb {
     /// A follower takes its source's data beyond its own quota, and would refuse writes once open.
     pub(super) async fn check_quotas(&mut self, source: &Connection) -> Result<()> {
         let is_tight = |bytes: u64, quota: u64| quota > 0 && bytes > quota / 10 * 9;
-        let bytes = self.local.state.backend.sizes().allocated_bytes;
+        let bytes = self.local.backend.sizes().allocated_bytes;
         if let Some(quota) = self
             .local
             .quota_bytes
@@ -130,7 +130,7 @@ impl Verb {
 
     pub(super) async fn check_hash(&mut self, following: Option<&Following>) -> Result<()> {
         let local = self.local.clone();
-        let (store, _activity) = (&local.state.store, local.begin("comparing hashes"));
+        let (store, _activity) = (&local.store, local.begin("comparing hashes"));
         let source = self.idle_member(following).await?;
         source.revision().await?;
         for _ in 0..HASH_ATTEMPTS {

@@ -40,7 +40,7 @@ impl Verb {
         self.check_alarms(source).await?;
         self.check_quotas(source).await?;
         self.check_hash(Some(&following)).await?;
-        if session.state.auth.is_enforced()
+        if session.auth.is_enforced()
             && ["3.4.", "3.5."]
                 .iter()
                 .any(|old| source.version.starts_with(old))
@@ -176,7 +176,7 @@ impl Verb {
 
     /// Waits until the source has no fence of this cluster.
     pub(super) async fn await_settled(&mut self) -> Result<()> {
-        let settled = self.local.state.moving.wait_for(|mark| {
+        let settled = self.local.moving.wait_for(|mark| {
             mark.phase() != MovePhase::Cutting && mark.unsettled() == MovePhase::None
         });
         within(
@@ -226,7 +226,7 @@ async fn dry_run(following: &Following) -> Result<Duration> {
     catch_up(following).await?;
     if let Some(polls) = &mut polls {
         polls.differences(false).await?;
-        has_same_auth(session.link()?, source, &session.state.auth).await?;
+        has_same_auth(session.link()?, source, &session.auth).await?;
         fence::alarms(source).await?;
         source.revision().await?;
     }
@@ -255,7 +255,7 @@ async fn drain_etcd(
         failpoint!("move-before-check");
     })
     .await;
-    if !has_same_auth(session.link()?, source, &session.state.auth).await? {
+    if !has_same_auth(session.link()?, source, &session.auth).await? {
         return Err(Error::Fence("etcd's users or roles have changed"));
     }
     let alarms = fence::alarms(source).await?;

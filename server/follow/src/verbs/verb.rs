@@ -120,7 +120,6 @@ impl Verb {
         session.ended.cancel();
         let decided = self
             .local
-            .state
             .moving
             .wait_for(|mark| mark.session > session.number);
         within(

@@ -5,13 +5,11 @@ use std::{collections::BTreeMap, ops::ControlFlow};
 use bytes::Bytes;
 use quoin_base::key_range::KeyRange;
 use quoin_proto::mvccpb::KeyValue;
+use quoin_store::etcd_file::LivePairs;
 use quoin_store::mvcc::record::{self, Record};
 
 use super::{error::ArchiveError, past::Past};
 use crate::progress::Told;
-
-/// Most memory that the pairs of one answer may take; the same as for a backup file.
-pub(super) const PAIRS_BYTES_MAX: usize = 1 << 30;
 
 impl Past<'_> {
     /// The live pairs in `range`. Blocks.
@@ -23,25 +21,17 @@ impl Past<'_> {
         range: &KeyRange,
         told: Told<'_>,
     ) -> Result<BTreeMap<Bytes, KeyValue>, ArchiveError> {
-        let (mut pairs, mut bytes) = (BTreeMap::new(), 0);
+        let (mut pairs, mut flow) = (LivePairs::default(), ControlFlow::Continue(()));
         self.for_each_record("collecting the keys", told, &mut |_, encoded| {
             if range.contains(record::key_of(encoded))
                 && let Some(pair) = copy_of(encoded)
             {
-                bytes -= pairs.remove(&pair.key).as_ref().map_or(0, weight);
-                if pair.version > 0 {
-                    bytes += weight(&pair);
-                    pairs.insert(pair.key.clone(), pair);
-                }
+                flow = pairs.set(record::key_of(encoded), (pair.version > 0).then_some(pair));
             }
-            if bytes > PAIRS_BYTES_MAX {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
+            flow
         })?;
-        (bytes <= PAIRS_BYTES_MAX)
-            .then_some(pairs)
+        flow.is_continue()
+            .then(|| pairs.into_map())
             .ok_or(ArchiveError::TooLarge)
     }
 }
@@ -54,8 +44,4 @@ pub(super) fn copy_of(encoded: &[u8]) -> Option<KeyValue> {
             .ok()?
             .to_pair(),
     )
-}
-
-pub(super) fn weight(pair: &KeyValue) -> usize {
-    size_of::<KeyValue>() + pair.key.len() + pair.value.len()
 }

@@ -1,13 +1,13 @@
 //! A point of an archive as the file that a restore makes a member from.
 
-use std::{fs::File, io::BufWriter, path::Path};
+use std::path::Path;
 
-use quoin_store::{encryption::BackupWriter, etcd_file::ExportError};
+use quoin_store::etcd_file::ExportError;
 
 use super::{error::ArchiveError, past::Past};
 use crate::etcd::{EtcdSource, HashCheck};
 use crate::progress::{Progress, Told};
-use crate::{error::OfflineError, scratch::Scratch};
+use crate::scratch::Scratch;
 
 impl Past<'_> {
     /// Writes the state below `work_directory`, sealed with a key that exists only in this process,
@@ -24,10 +24,7 @@ impl Past<'_> {
     ) -> Result<EtcdSource, ArchiveError> {
         let scratch = Scratch::create(work_directory)?;
         let (path, key) = (scratch.path_of(name), Some(scratch.key()));
-        let out = File::create(&path).and_then(|file| BackupWriter::new(BufWriter::new(file), key));
-        let mut out = out.map_err(OfflineError::io("create", &path))?;
-        self.save(&mut out, told)?;
-        out.finish().map_err(OfflineError::io("write", &path))?;
+        scratch.seal(&path, |out| self.save(out, told))?;
         told(&Progress::new("making the member".to_owned(), 0, "bytes"));
         // The seal authenticates every chunk, so a pass for the SHA-256 would add nothing.
         Ok(EtcdSource::open_with(&path, HashCheck::Skipped, key).map_err(ExportError::from)?)

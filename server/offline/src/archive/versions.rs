@@ -8,10 +8,11 @@ use std::{collections::BTreeMap, ops::ControlFlow};
 
 use quoin_archive::{Object, chain};
 use quoin_proto::quoinapipb::Version;
+use quoin_store::etcd_file::LivePairs;
 use quoin_store::mvcc::change_set::{Effect, Position};
 use quoin_store::mvcc::record;
 
-use super::pairs::{PAIRS_BYTES_MAX, copy_of, weight};
+use super::pairs::copy_of;
 use super::reader::{DOWNLOADS_MAX, Reader};
 use super::{catalog::Catalog, error::ArchiveError};
 use crate::progress::{Progress, Told};
@@ -73,7 +74,7 @@ impl Versions {
                 search.base(&span.first, earlier_end, told)?;
             }
         }
-        if search.found_bytes > PAIRS_BYTES_MAX {
+        if search.found_bytes > LivePairs::BYTES_MAX {
             return Err(ArchiveError::TooLarge);
         }
         Ok(Self {
@@ -85,7 +86,7 @@ impl Versions {
 
 impl Search<'_> {
     fn is_done(&self) -> bool {
-        self.found.len() >= self.count_max || self.found_bytes > PAIRS_BYTES_MAX
+        self.found.len() >= self.count_max || self.found_bytes > LivePairs::BYTES_MAX
     }
 
     fn segments(&mut self, segments: &[Object], told: Told<'_>) -> Result<(), ArchiveError> {
@@ -149,10 +150,10 @@ impl Search<'_> {
 
     fn take(&mut self, encoded: &[u8], time: i64, unmarked: bool) {
         if record::key_of(encoded) == self.key
-            && self.found_bytes <= PAIRS_BYTES_MAX
+            && self.found_bytes <= LivePairs::BYTES_MAX
             && let Some(pair) = copy_of(encoded).filter(|pair| pair.mod_revision <= self.last)
         {
-            self.found_bytes += weight(&pair);
+            self.found_bytes += LivePairs::weight(&pair);
             let (revision, deleted) = (pair.mod_revision, pair.version == 0);
             self.found.insert(
                 revision,
@@ -166,7 +167,7 @@ impl Search<'_> {
             if self.found.len() > self.count_max
                 && let Some((_, oldest)) = self.found.pop_first()
             {
-                self.found_bytes -= oldest.kv.as_ref().map_or(0, weight);
+                self.found_bytes -= oldest.kv.as_ref().map_or(0, LivePairs::weight);
             }
         }
     }

@@ -1,4 +1,6 @@
 //! The gRPC calls of v3 discovery: one connection to one endpoint, with TLS and a login.
+//!
+//! A move's client does not serve here: it needs a member's state, which discovery precedes.
 
 use std::future::Future;
 use std::time::Duration;

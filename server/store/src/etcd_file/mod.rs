@@ -40,6 +40,7 @@ pub use import::{Changes, Import};
 pub use log::{EtcdLog, FIELDS_WITHOUT_EFFECT, TailEntry};
 pub use members::{Description, release_of};
 pub use membership::Membership;
+pub use pairs::LivePairs;
 pub use provenance::Provenance;
 pub use status::FileStatus;
 pub use trailer::has_right_hash;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use quoin_archive::{Cause, Error, Storage, Timeline, storage};
 use quoin_base::{config::ArchiveUrl, error_chain::error_chain};
 use quoin_offline::KeyFile;
+pub(super) use quoin_offline::Told;
 use quoin_offline::archive::{ArchiveError, Catalog, Fault, Reader, Role, Target, choose};
 
 use crate::command::{encryption, etcd_file::failure};
@@ -212,9 +213,6 @@ impl Source {
         }
     }
 }
-
-/// Takes the reports of a long step.
-pub(super) type Told<'a> = &'a mut dyn FnMut(&quoin_offline::Progress);
 
 /// Whether the object's key is not in the key file.
 pub(super) fn lacks_key(fault: &Fault) -> bool {

@@ -1,6 +1,7 @@
 //! Resolves a bucket's settings from its URL, then AWS's variables, then AWS's files.
 //!
 //! Nothing here touches the network, and files are read through a function of the caller.
+//! `object_store` reads no profile files, and AWS's own crate would bring its SDK along.
 
 use std::io::{self, Read};
 use std::{collections::BTreeMap, fmt, fs::File};
