@@ -13,6 +13,12 @@
 //! names. Anything else that goes wrong, another sender and another snapshot end
 //! the transfer: the leader starts a new one, and nothing stays of the old. What a
 //! process held of a transfer does not outlive it.
+//!
+//! The log after a pinned state is kept for its receivers: beyond `--wal-kept-bytes` only for one
+//! that makes progress, bounded by the snapshot's size and by free space (`retention`). The size of
+//! the log also triggers checkpoints, so that the log can be purged in time. A second thread syncs
+//! the receiver's file while it grows (`backend/engine/write_behind`). The receiver installs the
+//! state before it tells openraft (`core/install`), so it goes on voting.
 
 mod cursor;
 mod off_thread;

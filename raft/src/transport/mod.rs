@@ -5,6 +5,15 @@
 //! every implementation exercises the same code. A member dials one
 //! connection per peer and `Class`, lazily; answers come back on the
 //! connection the request went out on. A peer that cannot be dialled is asked to call back.
+//!
+//! Every member probes every other one (`leadership/probes`) for its round trip, sync time and
+//! priority (`conditions`). A peer that cannot be dialled calls back (`callback`). Pings carry
+//! frame counts, so a link notices lost frames (`meter`), and every request has a deadline
+//! (`pending`); either ends in a new connection. A member that applies a removal closes that peer's
+//! connections and refuses the next, which stops the peer.
+//!
+//! A connection begins with introductions (`introductions`), which reveal a forked history or a
+//! second process of one member (`core/presence`).
 
 mod admission;
 mod callback;

@@ -5,6 +5,17 @@
 //! `verbs` run beside them. Every member decides in `forward` where a client's call goes. This
 //! crate opens no socket: it reaches the `source` through [`Dial`]. Reasons:
 //! docs/decisions/0009-live-move.md.
+//!
+//! Apply refuses clients' writes unless the phase is open (`apply/moving`), and lease expiry and
+//! automatic compaction pause (`Phases` in `replica/terms`).
+//!
+//! 1. The leader's session (`lead`) opens a stream of the source's changes (`source/spool`): a
+//!    watch of an etcd, or a Quoin's `feed`. It commits a snapshot's records (`inbound/seed`), and
+//!    then the stream. It polls an etcd for leases and users (`inbound/polls`).
+//! 2. Each member sends its clients' writes to etcd, and waits for their revisions in its own log
+//!    (`forward`).
+//! 3. `verbs/cut` commits the intent, fences and drains the source, and commits `Open`.
+//! 4. `outbound/guard` keeps etcd fenced, and `outbound/mirror` writes each later revision back.
 
 mod error;
 mod source;

@@ -7,6 +7,18 @@
 //! whether anything acknowledged can be missing, and makes a new cluster of it.
 //! [`EtcdPlan`] does the same for what an etcd cluster left, and [`adopt_etcd_data`] converts
 //! one etcd's directory in place. Used by `quoinctl` and `main`; everything blocks.
+//!
+//! Restore, import and recovery make a directory with a state from a snapshot stream, and a log
+//! that begins after it (`directory`). Recovery reads the old directories without changing them
+//! (`plan`): it reads each log up to any damage (`wal::Examination`), applies it to a copy of the
+//! state, and derives from the quorum size which writes can be missing (`verdict`, whose one rule
+//! serves import and adoption too). Every working copy is an `scratch`: private, sealed, and
+//! removed on a signal too (`unfinished`).
+//!
+//! `adopt` converts an etcd's directory before the member starts; renaming etcd's `member` is the
+//! commit point. `etcd_replay` applies the tail of etcd's log (`etcd_file/log`) with the members'
+//! applier, and `etcd_plan` picks the freshest of several sources. `etcd_file/history` derives
+//! etcd's voters from its Raft snapshot and log.
 
 mod adopt;
 pub mod archive;

@@ -5,6 +5,9 @@
 //! backend, mvcc, lessor and small stores, Raft, duties, services. The
 //! client port is served once the member has published itself, which takes a
 //! leader and a quorum.
+//!
+//! A stop ends watches and connections, hands leadership over, stops the tasks and Raft, and writes
+//! a last checkpoint.
 
 mod archive;
 mod backend_upkeep;

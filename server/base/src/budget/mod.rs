@@ -3,6 +3,23 @@
 //! A [`Budget`] has two lanes, so that small charges never queue behind large ones. `lane` has
 //! the rules of each. A task must not wait for a budget while it holds a charge of that budget:
 //! two such tasks could wait for each other.
+//!
+//! docs/overload.md is the contract. `config/memory` derives the sizes from `--memory-limit`, and
+//! `service/grpc/meter` decides what a call is charged and how long it waits.
+//!
+//! - A request is admitted by its length prefix (`service/grpc/unary`), and a write queues fairly
+//!   (`proposal/fair_queue`). A charge that is attached to a reply's bytes returns when h2 has
+//!   written them.
+//! - Messages on streams are charged and timed while they arrive (`service/grpc/request_body`). A
+//!   WebSocket's payload passes in pieces to the JSON splitter (`gateway/frames`).
+//! - `listener/schedule` limits the work in one poll of a connection's task, and queues busy
+//!   connections behind Raft. A connection whose upload holds a charge gets priority, because
+//!   others wait for that charge (`base/connection`).
+//! - Queued watch events are evicted from stalled streams (`watch/eviction`). A large response
+//!   leaves in pieces (`watch/transfer`), which equal watchers share (`watch/loader`).
+//! - Apply waits while the backend is a quarter above its hot limit (`StateMachine::backpressure`),
+//!   and entries stay in the log meanwhile. `duties/lagging_leader` hands over if such a member is
+//!   elected.
 
 mod lane;
 #[cfg(test)]

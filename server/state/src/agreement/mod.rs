@@ -4,6 +4,23 @@
 //! both in log order. What follows from it is worked out beside apply, by the
 //! duty that calls [`Agreement::review`], and never changes replicated state
 //! except through the log.
+//!
+//! Every applied batch is folded into a 128-bit digest (`backend/format/digest`), which is stored
+//! with the applied index. It depends only on the entries, not on checkpoints, restarts or
+//! snapshots.
+//!
+//! - The leader's `duties/agreement` proposes its digest at intervals. On applying that entry, each
+//!   member compares its own digest at the same index (`ring` keeps recent ones) and proposes an
+//!   objection if it differs. `ballots` finds the majority's digest. Replicated state changes only
+//!   through commands.
+//! - Hashes of the stored records (`hashes`, `duties/hashing`) are compared in the same way, over a
+//!   view that every member pins at the same entry.
+//! - A diverged member enters quarantine (`quarantine`). It writes a marker file, refuses clients,
+//!   sends no snapshots, and campaigns only if no other member can win
+//!   (`raft/leadership/election`). Its alarm is marked as concerning that member alone, so the
+//!   others keep serving.
+//! - `service/handlers/repair` pauses apply and replaces the member's state with the leader's
+//!   (`raft/core/repair`). The log and the vote stay.
 
 mod ballots;
 mod hashes;

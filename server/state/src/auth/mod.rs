@@ -4,6 +4,8 @@
 //! permission checks take no lock. Apply checks every replicated command against the state at
 //! its log position; services check local reads against the newest state. Both derive the
 //! required permissions from a request through [`Accesses`].
+//!
+//! bcrypt runs on at most half of the processors, behind a bounded queue (`password`).
 
 mod access;
 mod change;

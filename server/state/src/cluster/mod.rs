@@ -4,6 +4,31 @@
 //! membership alone; here are the attributes that members publish of
 //! themselves, and the feature level of the cluster. Both change through
 //! apply only.
+//!
+//! The membership changes like this:
+//!
+//! - Any member takes a change (`service/handlers/cluster`) and asks the leader for it.
+//! - The leader's `service/leader/reconfigurer` makes one change at a time. When it is a change's
+//!   turn, the leader proves that it leads and has applied everything committed, `reconfiguration`
+//!   decides whether etcd's rules allow the change, and `raft/core/membership` proposes it. A call
+//!   repeated after a lost answer succeeds if the change is there already. A leader that is to go
+//!   hands over first; the next one removes it.
+//! - Every new member starts without a vote. The leader's task in `raft/core/membership` promotes a
+//!   future voter once it has caught up, and finishes changes that an earlier leader left half
+//!   done.
+//! - A founder takes its peers from `--initial-cluster`, from DNS (`bootstrap/discovery`), or from
+//!   a registry (`bootstrap/registry`).
+//! - Founders store a fingerprint of their first state (`origin`), joiners inherit it, and the
+//!   handshake refuses a peer with another one. `peer/etcd` recognises an etcd.
+//! - A joiner (`bootstrap/join`) asks the peers of `--initial-cluster` for the member list
+//!   (`raft/transport/roster`), finds itself in it by its peer URLs, writes both ids to
+//!   `identity.json` and waits for the leader to make contact.
+//! - With `--manage-membership`, `bootstrap/enrolment` makes the identity before the usual start.
+//!   Its `bootstrap/managed/applicant` surveys the peers, and founds or asks to join;
+//!   `service/leader/admission` checks a replacement (docs/decisions/0010-managed-membership.md).
+//! - A removed member stops when it applies its removal. If it was away, the first member that it
+//!   dials refuses it at the handshake; the ids survive restarts and snapshots. A joiner that no
+//!   leader has reached yet asks for the member list again, which has those ids.
 
 mod archive_mark;
 pub mod archive_note;

@@ -4,6 +4,10 @@
 //! entries and engine rows. Neither key encrypts anything itself: each writer derives an
 //! AES-256-GCM key from a new random salt and counts its nonces in memory (`secret`), so no nonce
 //! depends on what a crash or a truncation left on disk. Bytes: docs/formats/encryption.md.
+//!
+//! With encryption, one `raft::Cipher` (`keyring`) seals entries on their way to the WAL
+//! (`raft/log_store/cipher`) and rows on their way to any engine (`backend/engine/sealed`).
+//! Everything above, peers and snapshots included, sees plain bytes.
 
 mod backup;
 mod backup_stream;

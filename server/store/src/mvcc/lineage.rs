@@ -4,6 +4,15 @@
 //! revisions. But every such fork begins with an election. So the entries of each term form an
 //! [`Epoch`] with a random id, and the state lists its last epochs. A copy remembers a [`Point`],
 //! and [`Lineage::ancestry`] places that point. Bytes: docs/formats/backend.md.
+//!
+//! Epochs begin when a cluster is finalized (docs/decisions/0011-epochs.md). These callers ask, and
+//! act on a fork:
+//!
+//! - `duties/archive/fork` begins a timeline, and `offline/archive/catalog` leaves the objects out.
+//! - `raft/history`, through `bootstrap/witness`, stops a forked member as a peer connects.
+//! - `service/handlers/ancestry` tells a client that the cluster does not continue its copy.
+//! - `offline/redundancy` keeps the data that a removed member has set aside.
+//! - `offline/fork` keeps a recovery from mixing directories.
 
 use bytes::Bytes;
 use prost::Message as _;

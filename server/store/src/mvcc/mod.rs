@@ -7,6 +7,11 @@
 //! lease. It knows no clock, no task and no network: same calls, same state.
 //!
 //! Entry points: [`Store`], [`ReadTransaction`], [`WriteTransaction`].
+//!
+//! A start scans the key rows with read-ahead (`backend/engine/read_ahead`), and then sorts and
+//! merges them into the index on several threads (`index_builder`). A compaction enters only the
+//! subtrees that can lose a change, and combines its hash from kept checksums (`live_checksums`). A
+//! large delete's tombstones stay packed until the checkpoint (`backend/view/tombstone_run`).
 
 pub mod change_set;
 mod error;

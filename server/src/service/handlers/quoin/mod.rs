@@ -1,4 +1,9 @@
 //! `quoinapipb.Quoin`: the calls that etcd does not have.
+//!
+//! History and diffs come from the index, which has every uncompacted change (`mvcc/past`). A
+//! revert is one command that names two revisions; every member derives the changes and checks them
+//! for conflicts at its place in the log (`apply/revert`). The leader ties revisions to its clock
+//! (`cluster/time_marks`).
 
 mod past;
 mod revert;

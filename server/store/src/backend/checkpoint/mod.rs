@@ -2,6 +2,26 @@
 //!
 //! `thread` decides what runs next, and `checkpointer` writes one checkpoint. Between checkpoints
 //! the same thread runs `collect`, `recycle`, `defragment` and `scrub`.
+//!
+//! 1. Applied records stay in memory (`view/segment`). `thread` starts a checkpoint by their size
+//!    and age, or when `raft/core/applier` asks for one because the log has grown (through
+//!    `raft/run` and `apply/snapshot`; openraft calls this building a snapshot).
+//! 2. `checkpointer` pins a view. Its neighbours `block_writer` and `page` pack the records into
+//!    blocks (`format/block`) and the small tables into pages.
+//! 3. It waits until the local WAL holds the applied position durably (`raft/log_store/durable`).
+//!    Then the engine, by default `engine/redb`, commits blocks, pages and that position
+//!    (`format/meta`) atomically.
+//! 4. Reads now find those records through `view/cold`. After a checkpoint that Raft asked for,
+//!    `raft/core/purge` drops old log entries.
+//!
+//! Each checkpoint carries counts and checksums of its rows, which a start compares with what it
+//! reads (`inventory`). Between checkpoints their thread reads the state back from disk (`scrub`).
+//!
+//! Space comes back in two steps, both on that thread and bounded in their I/O (`collect`,
+//! `recycle`): checkpoints also repack blocks that are mostly empty, and when the engine's files
+//! are much larger than the blocks, these are copied into a new engine, to which the next
+//! checkpoint goes. Readers and snapshots keep the engine that their view knows. The old files are
+//! freed gradually (`engine/removal`).
 
 pub(crate) mod block_writer;
 pub(crate) mod checkpointer;
