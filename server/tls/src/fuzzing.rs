@@ -7,7 +7,7 @@ use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerifica
 
 use crate::error::Side;
 use crate::material::Authorities;
-use crate::path::{Fault, Fields, Search};
+use crate::path::{Fields, Search};
 
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
@@ -48,7 +48,7 @@ pub fn verify(trusted: &[&[u8]], sent: &[&[u8]], now: i64) -> Result<(), String>
     let algorithms: Vec<Algorithm> = CREDULOUS.iter().map(|it| it as Algorithm).collect();
     let sent = sent.iter().map(|it| Fields::parse(it));
     let sent = sent.collect::<Result<Vec<_>, _>>();
-    let sent = sent.map_err(|malformed| Fault::from(malformed).to_string())?;
+    let sent = sent.map_err(|malformed| malformed.to_string())?;
     let (leaf, sent) = sent.split_first().ok_or("no certificate")?;
     // The verifier reads the names before it trusts them.
     let _ = (leaf.names().mismatch("a.test"), leaf.is_valid_for("a.test"));
