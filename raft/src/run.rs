@@ -89,17 +89,13 @@ pub(crate) async fn run<S: StateMachine>(start: Start<S>) {
     let control = Arc::new(ApplierControl::default());
     let applied = state_machine.applied().log_id.as_ref().and_then(hidden);
     let pins = Arc::new(Pins::new(log_store.clone()));
-    let pace = CheckpointPace {
-        entries: config.snapshot_count,
-        bytes: (config.kept_bytes_max / CHECKPOINTS_PER_KEPT_BYTES).max(CHECKPOINT_BYTES_MIN),
-    };
     let applier = Applier::new(
         state_machine,
         Arc::clone(&shared),
         Arc::clone(&control),
         log_store.clone(),
         Arc::clone(&pins),
-        pace,
+        checkpoint_pace(&config),
         config.blocking.clone(),
     );
     let transfers = Arc::new(Transfers::new(
@@ -309,6 +305,13 @@ impl<S: StateMachine> Core<S> {
             *current = leadership;
             is_new
         });
+    }
+}
+
+fn checkpoint_pace(config: &Config) -> CheckpointPace {
+    CheckpointPace {
+        entries: config.snapshot_count,
+        bytes: (config.kept_bytes_max / CHECKPOINTS_PER_KEPT_BYTES).max(CHECKPOINT_BYTES_MIN),
     }
 }
 
