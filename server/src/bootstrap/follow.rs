@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quoin_base::config::ServerConfig;
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
 use quoin_follow::{Mover, Source};
@@ -83,8 +84,12 @@ pub(super) fn remove_download(config: &ServerConfig) {
 }
 
 pub(super) fn export_metrics(metrics: &Metrics, mover: &Mover) {
+    let (status, read_status) = (Arc::new(Mutex::default()), mover.weak_status());
     for (name, help, read) in FAMILIES {
-        let status = mover.weak_status();
-        metrics.add_source(SourceKind::Gauge, name, help, &[], move || read(&status()));
+        let status = Arc::clone(&status);
+        metrics.add_source(SourceKind::Gauge, name, help, &[], move || {
+            read(&status.lock())
+        });
     }
+    metrics.on_scrape(move |_| *status.lock() = read_status());
 }
