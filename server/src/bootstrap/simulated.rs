@@ -266,6 +266,14 @@ impl SimulatedMember {
         ids.into_iter().filter_map(info).collect()
     }
 
+    /// Forgets the leases' remaining times, so that its next term gives each its whole TTL, as a
+    /// new leader of etcd does.
+    pub fn forget_lease_checkpoints(&self) {
+        for id in self.stores.lessor.ids() {
+            let _ = self.stores.lessor.checkpoint(id, 0);
+        }
+    }
+
     /// Active alarms in words.
     #[must_use]
     pub fn alarms(&self) -> Vec<String> {

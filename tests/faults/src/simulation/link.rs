@@ -70,6 +70,8 @@ pub(super) struct Dialer {
 
 #[derive(Clone, Debug)]
 struct Connection {
+    /// All members of the called cluster.
+    hosts: Hosts,
     link: Arc<Link>,
     id: u64,
     runtime: Handle,
@@ -146,6 +148,7 @@ impl Dial for Dialer {
             let host = host.ok_or(io::ErrorKind::ConnectionRefused)?;
             Ok(Box::new(Connection {
                 link: Arc::clone(&self.link),
+                hosts: self.hosts.clone(),
                 id: host.id,
                 runtime: host.runtime,
                 member: Arc::downgrade(&host.member),
@@ -229,6 +232,11 @@ impl Connection {
         }
         if call.path == "/etcdserverpb.Maintenance/Snapshot" {
             return snapshot(&member);
+        }
+        if self.link.is_to_etcd && call.path.ends_with("/MoveLeader") {
+            for host in self.hosts.all() {
+                host.member.forget_lease_checkpoints();
+            }
         }
         let (client, request) = (member.client(Some("root")), Opaque(call.message));
         let replies = client.stream(call.path, stream::iter([request])).await?;
