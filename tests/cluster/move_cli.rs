@@ -247,6 +247,10 @@ async fn a_promoted_cluster_reports_a_source_that_has_forgotten_it_and_takes_wri
     let (mut source, standby) = pair(Options::new(1)).await;
     source.kill(0).unwrap();
     says(&standby, "move promote --yes", 0, &[]);
+    // The promoted cluster keeps watching a source that it has deposed.
+    source.start_all().unwrap();
+    crate::managed::wait_logged(&source, "Deposed").await;
+    source.kill(0).unwrap();
     std::fs::remove_dir_all(&source.member(0).unwrap().data).unwrap();
     source.start_all().unwrap();
     source.wait_ready().await.unwrap();

@@ -18,6 +18,9 @@ use crate::{inbound, session::Session, source::path, verbs::Work};
 /// The pause after a failed session doubles from this, up to a tick.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
+/// The pause between two looks at a source that has given the writes up.
+const WATCH_PAUSE: Duration = Duration::from_secs(2);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Duty {
     None,
@@ -101,15 +104,19 @@ async fn run_session(
                 work.send_replace(Work::Guarding(Arc::clone(&guarding)));
                 Ok(outbound::run(&guarding).await)
             }
-            Duty::Release => {
+            Duty::Release => loop {
                 while let Err(error) = release(&session).await {
                     session.report(Some(&error));
                     sleep(TICK).await;
                 }
                 session.report(None);
                 work.send_replace(Work::Released(session.clone()));
-                pending().await
-            }
+                // The source can return on an older or an empty volume.
+                sleep(WATCH_PAUSE).await;
+                while !is_source_open(&session).await.unwrap_or(false) {
+                    sleep(WATCH_PAUSE).await;
+                }
+            },
         }
     };
     let Err(error) = tokio::select! {
@@ -133,8 +140,7 @@ async fn release(session: &Session) -> Result<()> {
             Ok(reply) => Ok(is_promoted && reply.phase() != MovePhase::Deposed),
             // It was emptied to become a standby, or is back on volumes that never knew this one.
             Err(error) if error.status().and_then(Reason::of) == Some(Reason::Refounded) => {
-                let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await?;
-                Ok(matches!(status.phase(), MovePhase::None | MovePhase::Open))
+                is_source_open(session).await
             }
             Err(error) => Err(error),
         }
@@ -144,6 +150,12 @@ async fn release(session: &Session) -> Result<()> {
         Ok(true) => Err(Error::NotDeposed),
         Err(error) => Err(Error::NotReleased(error.into())),
     }
+}
+
+async fn is_source_open(session: &Session) -> Result<bool> {
+    let source = session.link()?.shared().await?;
+    let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await?;
+    Ok(matches!(status.phase(), MovePhase::None | MovePhase::Open))
 }
 
 fn duty(local: &Local) -> Duty {

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, ops::Deref, time::Duration};
 
 use quoin_base::{budget::Client, error_chain::error_chain};
+use quoin_proto::reason::Reason;
 use quoin_state::moving::{MoveCommand, MoveMark, MoveStep};
 use quoin_state::proposal::{Envelope, ProposalError};
 use quoin_state::{cluster::Feature, replica::Replica};
@@ -138,7 +139,12 @@ impl Local {
 
     /// Publishes the leader's problem, or that it has none. Logs each new one.
     pub(crate) fn report(&self, error: Option<&Error>) {
-        let problem = error.map(|error| error_chain(error)).unwrap_or_default();
+        let mut problem = error.map(|error| error_chain(error)).unwrap_or_default();
+        // The source's own advice cannot change, because released standbys match its text.
+        if error.and_then(Error::status).and_then(Reason::of) == Some(Reason::Refounded) {
+            let first = "this standby may have the only copy, so check the source's volumes first";
+            problem = format!("{first}: {problem}");
+        }
         if !problem.is_empty() && self.figures.borrow().problem != problem {
             tracing::warn!(
                 problem,
