@@ -34,7 +34,7 @@ use crate::leadership::{
 use crate::log_store::LogStore;
 use crate::protocol::conversions::is_learner;
 use crate::protocol::quorum::reached_by_quorum;
-use crate::protocol::types::{LogId, PeerNode, TypeConfig, hidden};
+use crate::protocol::types::{LogId, PeerNode, TypeConfig, hidden, shown};
 use crate::replication::followers::Followers;
 use crate::replication::network::Network;
 use crate::requests::forward::{Command, Proposal};
@@ -173,7 +173,7 @@ async fn start_raft<S: StateMachine>(
     applier: Applier<S>,
     applied: Option<LogId>,
 ) -> Result<Raft<TypeConfig, Applier<S>>, Error> {
-    log_store.check_reaches(applied)?;
+    log_store.check_fits(config, applied.as_ref().map(shown))?;
     if let Some(applied) = applied {
         log_store.agree_with(applied)?;
     }

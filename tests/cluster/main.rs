@@ -40,6 +40,7 @@ mod forks;
 mod gateway;
 mod install_page;
 mod last_copy;
+mod late_volumes;
 mod leaks;
 mod limits;
 mod links;

@@ -31,8 +31,8 @@ pub(crate) async fn watch<S: StateMachine>(core: Arc<Core<S>>) {
                 );
             })
         } else if has_resigned && resigned_looks.is_multiple_of(RETRY_LOOKS) {
-            // openraft cannot take a transfer back, and its leader cannot campaign. Any voter's
-            // campaign raises the term, which frees this member.
+            // openraft cannot take a transfer back, and only its own timer lets a leader campaign.
+            // Any voter's campaign raises the term, which frees this member.
             let is_reached = |id: &u64| core.shared.conditions.report(*id).is_some();
             let reached: Vec<u64> = stored.voter_ids().filter(is_reached).collect();
             let turn = (resigned_looks / RETRY_LOOKS).checked_rem(reached.len());

@@ -15,6 +15,7 @@ mod cipher;
 mod durable;
 pub(crate) mod entry_cache;
 mod examination;
+mod fit;
 mod forced;
 mod invariants;
 mod reader;

@@ -9,11 +9,10 @@ use std::sync::Arc;
 use openraft::LogState;
 use openraft::alias::VoteOf;
 use openraft::storage::{IOFlushed, RaftLogStorage};
-use quoin_failpoint::{failpoint, planted};
+use quoin_failpoint::failpoint;
 use quoin_wal::Position;
 
 use super::{LogStore, cipher, invariants};
-use crate::error::Error;
 use crate::protocol::entry_codec;
 use crate::protocol::types::{Entry, LogId, TypeConfig};
 
@@ -142,63 +141,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 }
 
 impl LogStore {
-    /// Makes the log agree with a state machine that was found at `applied`.
-    ///
-    /// A snapshot is installed before the truncation and the purge that go with
-    /// it are durable. After a crash in between the log may end before the
-    /// snapshot or hold other entries in its place; openraft refuses to start
-    /// on these. What is applied is committed, so the log gives way.
-    pub(crate) fn agree_with(&self, applied: LogId) -> Result<(), Error> {
-        let (purged, last) = {
-            let state = self.shared.state.lock();
-            (state.purged, state.last)
-        };
-        if planted!("raft-log-cut-at-start") && last > Some(applied) {
-            self.shared.wal.truncate_after(Some(applied.index));
-            self.shared.state.lock().last = Some(applied);
-        }
-        let is_behind = |end: Option<LogId>| end.is_none_or(|end| end.index < applied.index);
-        if !is_behind(purged) {
-            return Ok(());
-        }
-        if !is_behind(last) {
-            let at = applied.index;
-            let found = self.shared.wal.read(at..at.saturating_add(1), 1)?;
-            if found
-                .first()
-                .is_some_and(|entry| entry.term == applied.leader_id.term)
-            {
-                return Ok(());
-            }
-            self.shared.wal.truncate_after(None);
-            self.shared.state.lock().last = purged;
-        }
-        failpoint!("raft-agree-before-purge");
-        tracing::info!(
-            applied = applied.index + 1,
-            "the log gives way to an installed snapshot"
-        );
-        self.purge_to(applied);
-        Ok(())
-    }
-
-    /// Refuses a state that lacks entries which the log has purged. openraft would start
-    /// on it, serve it, and panic at the next entry.
-    pub(crate) fn check_reaches(&self, applied: Option<LogId>) -> Result<(), Error> {
-        let count = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
-        let (applied, purged) = (count(applied), count(self.shared.state.lock().purged));
-        if applied >= purged {
-            return Ok(());
-        }
-        Err(Error::Corrupt {
-            what: "state",
-            reason: format!(
-                "it ends at entry {applied}, but the log begins after entry {purged}; put back \
-                 the backend directory that belongs to this log, or replace the member"
-            ),
-        })
-    }
-
     pub(super) fn purge_to(&self, upto: LogId) {
         {
             let mut state = self.shared.state.lock();

@@ -186,8 +186,11 @@ impl OfflineError {
         let path = path.into();
         move |source| Self::Io {
             operation,
+            // A mount over the directory makes its files vanish.
+            source: quoin_raft::storage::check_anchors(&path)
+                .err()
+                .unwrap_or(source),
             path,
-            source,
         }
     }
 }

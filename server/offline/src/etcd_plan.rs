@@ -176,6 +176,8 @@ pub(crate) fn prove(chosen: &EtcdMember, others: &[EtcdMember]) -> Result<String
     }
     let logs = others.iter().chain([chosen]);
     let logs = logs.filter_map(|member| member.whole_log().ok());
+    // etcd writes its founders in term 1. A log with nothing else may stand in for a lost volume.
+    let logs = logs.filter(|log| log.end().term != 1 || chosen.end().term <= 1);
     let witnesses = Witnesses::new(logs.map(|log| (log.member_id, log.term)));
     // The last voters first: messages name them unless only earlier ones fall short.
     let voters = membership.members.iter().filter(|it| !it.is_learner);

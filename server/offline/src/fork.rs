@@ -10,6 +10,7 @@ use quoin_store::mvcc::lineage::{Ancestry, Point};
 
 use crate::set_aside::is_set_aside;
 use crate::survivor::Survivor;
+use crate::{Report, state::State};
 
 /// Names two directories whose histories have forked. Uncommitted entries that a later leader has
 /// replaced are no fork, if their member is still in `newest`, the last membership. A forced
@@ -23,6 +24,7 @@ pub(crate) fn find(survivors: &[Survivor], newest: Option<&Quorums>) -> Option<S
         !std::ptr::eq(*fresher, *older)
             && fresher.report.last >= older.report.last
             && (lacks_committed(fresher, older)
+                || lacks_finalization(fresher, older)
                 || differ_within_a_term(fresher, older)
                 || is_former(older) && has_all(fresher, older) == Some(false))
     })?;
@@ -130,4 +132,40 @@ fn content(survivor: &Survivor, index: u64) -> Option<Bytes> {
         Payload::Blank => Bytes::new(),
         Payload::Normal(encoded) | Payload::Membership { encoded, .. } => encoded,
     })
+}
+
+/// A cluster that was bootstrapped again without all its founders has no epochs, also beyond the
+/// entry at which the first one had them.
+fn lacks_finalization(fresher: &Survivor, older: &Survivor) -> bool {
+    let committed = older.history.as_ref().and_then(|it| it.committed);
+    let (report, index) = (&fresher.report, committed.map(|it| it.position.index));
+    fresher.history.is_none()
+        && report.is_usable
+        && report.damage.is_empty()
+        && index.is_some_and(|index| (1..=report.last.index).contains(&index))
+}
+
+/// A log that ends before its state proves nothing, unless a leader's snapshot can explain that.
+pub(crate) fn doubt_short_log(report: &mut Report, state: &State) {
+    let newest = state.memberships.newest.as_ref();
+    let is_alone = newest.is_some_and(|it| it.members.len() == 1);
+    if is_alone || report.vote_term < state.checkpoint.term {
+        report.is_log_sound = false;
+        let text = "its log does not lead up to its state, so it may be an older copy";
+        report.damage.push(text.to_owned());
+    }
+}
+
+/// A member that starts on a new volume has its old id, and none of the entries that it has
+/// acknowledged. It shows in a state in which that member has never served.
+pub(crate) fn doubt_new_volumes(survivors: &mut [Survivor]) {
+    let served = survivors.iter().filter(|it| !it.report.name.is_empty());
+    let end = served.map(|it| it.report.last).max();
+    for Survivor { report, .. } in survivors {
+        if report.is_usable && report.name.is_empty() && Some(report.last) < end {
+            report.is_log_sound = false;
+            let text = "its member has never served from it, so it may stand in for a lost volume";
+            report.damage.push(text.to_owned());
+        }
+    }
 }

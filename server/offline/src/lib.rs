@@ -36,6 +36,7 @@ mod fork;
 mod founder;
 pub mod identity;
 pub mod identity_error;
+pub mod pairing;
 mod place;
 mod plan;
 mod progress;

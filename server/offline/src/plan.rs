@@ -113,6 +113,7 @@ impl Plan {
             chosen = Some((*position, state?));
         }
         compare_states(&mut survivors);
+        fork::doubt_new_volumes(&mut survivors);
         Ok(Self::judge(survivors, chosen, &memberships, fork))
     }
 
@@ -398,6 +399,7 @@ fn read_state(
         ));
     }
     if state.is_log_overruled || state.checkpoint.index > report.last.index {
+        fork::doubt_short_log(report, &state);
         // A snapshot was installed, and the log had not given way yet.
         report.last = state.checkpoint;
     }

@@ -126,6 +126,10 @@ impl Survivor {
         let log = open_log(&source.data_directory, &wal, &mut damage)?;
         let log = log.map(|log| log.with_cipher(cipher.clone()));
         let ids = who(&member, log.as_ref(), &mut damage)?;
+        if log.is_some() {
+            crate::pairing::check(&member, &wal)
+                .map_err(|it| OfflineError::Sources(it.to_string()))?;
+        }
         let mut size_bytes = disk_bytes(&member);
         if !wal.starts_with(&member) {
             size_bytes += disk_bytes(&wal);

@@ -123,7 +123,8 @@ pub(super) fn prepare(
     store.start_journal(target.journal_bytes);
     let urls = texts(&config.advertise_peer_urls);
     let mut archive = Archive::new(settings, target, config.force_new_cluster, urls);
-    archive.cannot_restore = config.extended().manages_membership && !can_restore_log(config);
+    archive.is_managed = config.extended().manages_membership;
+    archive.cannot_restore = archive.is_managed && !can_restore_log(config);
     if archive.cannot_restore {
         tracing::warn!(
             "this member could not restore itself from the archive; give it a --wal-dir that \

@@ -9,7 +9,7 @@ use quoin_raft::transport::Transport;
 use quoin_state::cluster::origin;
 
 use super::managed::cleanup::{self, Examined};
-use super::managed::{Applicant, Directory, Waiting, rejoin_delay, restore};
+use super::managed::{Applicant, Directory, Waiting, rejoin_delay, restore, watch_archive};
 use super::{encryption::Encryption, log_mark::check_finished, start_error::StartError, tls::Tls};
 use crate::listener::{self, Serving};
 use crate::peer::PeerNetwork;
@@ -82,7 +82,7 @@ pub(super) async fn enrol(config: &Arc<ServerConfig>) -> Result<Option<Examined>
 
 async fn make_identity(
     config: &Arc<ServerConfig>,
-    applicant: &Applicant,
+    applicant: &Arc<Applicant>,
     member_id: u64,
     transport: &dyn Transport,
     waiting: &Arc<Waiting>,
@@ -95,6 +95,7 @@ async fn make_identity(
         let enrolment = tokio::select! {
             biased;
             error = volume_arrives(&directory) => return Err(failed(error)),
+            never = watch_archive(config, applicant) => match never {},
             enrolment = applicant.decide(transport, &report) => enrolment,
         };
         directory.check_still_empty().map_err(failed)?;
@@ -108,8 +109,9 @@ async fn make_identity(
             break (enrolment, ids);
         }
         let (config, reporter) = (Arc::clone(config), Arc::clone(waiting));
-        let founders = enrolment.founders.clone();
-        let restored = blocking::spawn(move || restore(&config, ids, founders, &reporter)).await;
+        let (founders, applicant) = (enrolment.founders.clone(), Arc::clone(applicant));
+        let restored =
+            blocking::spawn(move || restore(&config, ids, founders, &applicant, &reporter)).await;
         match restored.map_err(|error| failed(error.into()))? {
             Ok(true) => return Ok(()),
             Ok(false) => break (enrolment, ids),

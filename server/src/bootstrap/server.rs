@@ -161,6 +161,7 @@ async fn open_and_start(
         metrics: metrics_listeners,
     } = listener::bind_all(&config)?;
     check_finished(&config)?;
+    stores::check_pairing(&config)?;
     match config.force_new_cluster {
         true => forced::check_has_member(&config)?,
         false => Halt::of(&config).check()?,
@@ -220,6 +221,7 @@ async fn open_and_start(
         }
         Halt::of(&config).lift()?;
     }
+    stores::pair(&config, &raft_config, &log_store, &stores.backend)?;
     let attributes = witness::attributes(&config, identity.member_id);
     raft_config.witness = Some(witness::of(&config, &stores, attributes));
     let plan = Plan::new(

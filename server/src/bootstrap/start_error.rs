@@ -62,6 +62,9 @@ pub enum StartError {
         /// The directory of the log.
         path: String,
     },
+    /// The state and the log are not of one history.
+    #[error(transparent)]
+    ForeignLog(io::Error),
     /// A state has neither its log nor the file that names it.
     #[error(
         "{path} holds a state, but its file CURRENT and the log are missing; put both back, or \
@@ -186,7 +189,9 @@ impl StartError {
             Self::Identity(_) | Self::Removed => "discovery failed",
             Self::Bind(_) | Self::Serve { .. } => "failed to listen",
             Self::Tls(_) => "failed to load TLS files",
-            Self::Raft(_) | Self::LogMissing { .. } => "failed to open the write-ahead log",
+            Self::Raft(_) | Self::ForeignLog(_) | Self::LogMissing { .. } => {
+                "failed to open the write-ahead log"
+            }
             Self::Backend(_) | Self::Store(_) | Self::SmallState(_) => "failed to load the state",
             Self::NotForced { .. } => "failed to force a new cluster",
             Self::Encryption(_) | Self::NotEncrypted { .. } => "failed to set up encryption",

@@ -6,6 +6,7 @@ use quoin_base::{
     config::{FeatureGate, ServerConfig},
     telemetry::metrics::DiskMetrics,
 };
+use quoin_offline::pairing;
 use quoin_state::{agreement::Quarantine, apply::State, auth::AuthStore, lease};
 use quoin_store::{
     backend::{self, Backend, Durability},
@@ -93,9 +94,33 @@ pub(super) fn check_log_exists(
     log: &quoin_raft::LogStore,
     backend: &Backend,
 ) -> Result<(), StartError> {
-    if log.is_new() && backend.recovered().applied.is_some() {
+    let has_run = backend.recovered().applied.is_some()
+        || pairing::has_log_elsewhere(&config.member_directory(), &config.wal_directory);
+    if log.is_new() && has_run {
         let path = config.wal_directory.display().to_string();
         return Err(StartError::LogMissing { path });
+    }
+    Ok(())
+}
+
+/// Refuses a separate log of another history, before either is changed.
+pub(super) fn check_pairing(config: &ServerConfig) -> Result<(), StartError> {
+    pairing::check(&config.member_directory(), &config.wal_directory)
+        .map_err(StartError::ForeignLog)
+}
+
+/// Ties state and log together if they fit. Comes just before Raft writes to them.
+pub(super) fn pair(
+    config: &ServerConfig,
+    raft: &quoin_raft::Config,
+    log: &quoin_raft::LogStore,
+    backend: &Backend,
+) -> Result<(), StartError> {
+    log.check_fits(raft, quoin_state::apply::applied(backend).log_id)?;
+    let (member, id) = (config.member_directory(), rand::random());
+    // A full disk must not keep the member from freeing its space.
+    if let Err(error) = pairing::record(&member, &config.wal_directory, id) {
+        tracing::warn!(%error, "cannot record this start beside the log");
     }
     Ok(())
 }

@@ -68,7 +68,16 @@ impl Witness for MemberWitness {
             // A corrupt member may have another revision at the same entry, which is no fork.
             position: Position { revision: 0, index },
         };
-        matches!(self.store.read().ancestry(point), Ancestry::Forked { .. })
+        let view = self.store.read();
+        // A cluster that was bootstrapped again records no epochs until all its founders have
+        // started. The same history would have the peer's epoch once it has passed the point.
+        let has_passed = (1..=view.position().index).contains(&index);
+        match view.ancestry(point) {
+            Ancestry::Ancestor => false,
+            Ancestry::Forked { .. } => true,
+            Ancestry::Ahead => has_passed,
+            Ancestry::Unknown => has_passed && view.point().is_none(),
+        }
     }
 
     fn advertises(&self, peer_urls: &[String]) -> bool {

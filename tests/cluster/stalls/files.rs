@@ -1,6 +1,6 @@
 //! The files of a running member are deleted, moved or replaced.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::Path};
 
 use futures_util::future::join_all;
 use quoin_tests::{
@@ -155,15 +155,8 @@ async fn a_managed_member_that_waits_stops_when_its_volume_arrives() {
 #[tokio::test]
 async fn a_relative_data_directory_is_the_one_that_its_path_named_at_the_start() {
     let folder = tempfile::tempdir().unwrap();
-    let (mount, wrapper) = (folder.path().join("mount"), folder.path().join("in-mount"));
-    fs::create_dir(&mount).unwrap();
-    let server = quoin_tests::binaries::quoin().unwrap();
-    let script = format!("#!/bin/sh\ncd {mount:?} && exec {server:?} \"$@\"\n");
-    let mut writer = Command::new("sh");
-    // Another process writes it: a file that this one has open cannot be run by a parallel test.
-    let writes = "printf %s \"$1\" >\"$2\" && chmod +x \"$2\"";
-    writer.args(["-c", writes, "-", &script]).arg(&wrapper);
-    assert!(writer.status().unwrap().success());
+    let mount = folder.path().join("mount");
+    let wrapper = crate::support::server_in(&mount);
     let options = Options::new(1).binary(Some(wrapper));
     let mut cluster = Cluster::start(options.flags(["--data-dir=relative"]))
         .await

@@ -21,6 +21,8 @@ pub struct Figures {
     pub is_check_failing: bool,
     /// One cause of that: this member's key file lacks the leader's key.
     pub lacks_key: bool,
+    /// Another: this member does not find the leader's uploads.
+    pub is_out_of_reach: bool,
     /// No base has closed the last gap yet.
     pub is_in_gap: bool,
     /// Bases uploaded.

@@ -37,6 +37,7 @@ mod hold;
 mod monitor;
 mod notes;
 mod ownership;
+mod reach;
 mod rounds;
 mod shared;
 mod source;

@@ -108,7 +108,7 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
         );
     }
     figures.lacks_key = lacks_key;
-    figures.is_check_failing = (checked.is_failing || lacks_key)
+    figures.is_check_failing = (checked.is_failing || lacks_key || figures.is_out_of_reach)
         && archive.config.check_interval.is_some()
         || matches!(standing, Standing::Shared | Standing::Guest)
         || is_file_rejected

@@ -54,6 +54,8 @@ pub struct Archive {
     pub(super) must_branch: AtomicBool,
     /// The peer URLs of this process's flags.
     pub(super) peer_urls: Vec<String>,
+    /// This member has `--manage-membership`, and so may restore the archive.
+    pub is_managed: bool,
     /// This member's flags keep it from restoring itself.
     pub cannot_restore: bool,
 }
@@ -74,6 +76,7 @@ impl Archive {
             wake: Notify::new(),
             must_branch: must_branch.into(),
             peer_urls,
+            is_managed: false,
             cannot_restore: false,
         }
     }

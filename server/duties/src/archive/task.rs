@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{archivist::Archivist, hold, monitor, rounds, shared::Archive, worker::Worker};
-use super::{bases, check, expiry, ownership};
+use super::{bases, check, expiry, ownership, reach};
 
 /// Runs until dropped. `archive` is `None` without `--archive`.
 pub(crate) async fn run(replica: Replica, archive: Option<Arc<Archive>>) {
@@ -18,7 +18,11 @@ pub(crate) async fn run(replica: Replica, archive: Option<Arc<Archive>>) {
         };
         let terms = member.terms(Phases::Seeded);
         let leading = terms.while_leading("archive", |term| lead(&member, archive, term));
-        tokio::join!(monitor::run(&member, archive), leading)
+        tokio::join!(
+            monitor::run(&member, archive),
+            reach::run(&member, archive),
+            leading
+        )
     };
     tokio::join!(hold::run(&member, archive.as_deref()), archiving);
 }

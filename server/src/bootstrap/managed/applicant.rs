@@ -49,6 +49,10 @@ pub struct Applicant {
     listed: Vec<InitialMember>,
     settings: u64,
     veto: Option<String>,
+    /// See [`Reply::Empty`].
+    pub(super) archived: Mutex<Option<i64>>,
+    /// The highest of those among the founders of the last decision.
+    pub(super) archived_at_peers: Mutex<Option<i64>>,
     promise: Mutex<Promise>,
     /// Locked after `promise`.
     callers: Mutex<Callers>,
@@ -92,6 +96,8 @@ impl Applicant {
             listed,
             settings: settings_fingerprint(config),
             veto: veto.map(str::to_owned),
+            archived: Mutex::default(),
+            archived_at_peers: Mutex::default(),
             promise: Mutex::default(),
             // After a silent crash, a peer probes within one election timeout, and dials again
             // only when its old connection has been silent for more than two.
@@ -175,6 +181,7 @@ impl Applicant {
             member_id: self.id,
             settings: self.settings,
             veto: self.veto.clone().or_else(called),
+            archived: *self.archived.lock(),
         }
     }
 
@@ -203,6 +210,11 @@ impl Applicant {
         if self.founders(&self.survey(transport).await)? != founders {
             return Err("a member has changed its disk during the survey".into());
         }
+        let archived = survey.iter().filter_map(|peer| match peer.reply {
+            Reply::Empty { archived, .. } if peer.member.name != self.name => archived,
+            _ => None,
+        });
+        *self.archived_at_peers.lock() = archived.max();
         Ok(Enrolment {
             cluster_id: config::cluster_id(&Vec::from_iter(founders.iter().map(|it| it.id))),
             origin: origin::empty().fingerprint,

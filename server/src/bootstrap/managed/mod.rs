@@ -14,5 +14,5 @@ mod waiting;
 
 pub use applicant::{Applicant, Enrolment};
 pub(super) use directory::Directory;
-pub(super) use restore::restore;
+pub(super) use restore::{restore, watch_archive};
 pub(super) use waiting::Waiting;

@@ -42,6 +42,9 @@ pub(crate) enum Reply {
         settings: u64,
         /// Its reason to forbid a new cluster.
         veto: Option<String>,
+        /// The highest revision that it finds in its `--archive`, if there is a history.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        archived: Option<i64>,
     },
     /// It runs as a member.
     Member {

@@ -1,0 +1,174 @@
+//! A member starts without one of its volumes, and so derives its old ids for new data.
+
+use std::{fs, path::Path};
+
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::{http, wait};
+
+use crate::forks::{QUICK, stop};
+use crate::managed::{MANAGED, separate_log, start, wait_logged};
+use crate::recover::{contents, plan, refusal};
+use crate::support::{get, put};
+use crate::wrong_data::{assert_refused, copy};
+
+/// Exchanges a directory with its other version, as a mount or an unmount does.
+fn swap(path: &Path) {
+    let [other, between] = ["other", "between"].map(|it| path.with_added_extension(it));
+    fs::create_dir_all(&other).unwrap();
+    for (from, to) in [(path, &*between), (&other, path), (&between, &other)] {
+        fs::rename(from, to).unwrap();
+    }
+}
+
+fn with_separate_log() -> Cluster {
+    let mut cluster = Cluster::prepare(Options::new(1)).unwrap();
+    cluster.set_flags(0, &[&separate_log(&cluster, 0)]).unwrap();
+    cluster
+}
+
+#[tokio::test]
+async fn a_state_and_a_log_of_two_bootstraps_are_not_paired() {
+    let mut cluster = with_separate_log();
+    let data = cluster.member(0).unwrap().data.clone();
+    let log = data.with_extension("wal");
+    for value in ["good", "stray"] {
+        start(&mut cluster, &[0]).await;
+        put(&cluster, 0, "key", value).await;
+        cluster.kill(0).unwrap();
+        swap(&data);
+        swap(&log);
+    }
+    for late in [&data, &log] {
+        swap(late);
+        let before = (contents(&data), contents(&log));
+        assert_refused(&mut cluster, 0, &["has last run with another log"]).await;
+        let both = format!("{}={}", data.display(), log.display());
+        assert!(refusal(&["recover", "--plan", &both]).contains("another log"));
+        assert!((contents(&data), contents(&log)) == before);
+        swap(late);
+    }
+    start(&mut cluster, &[0]).await;
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "good");
+}
+
+#[tokio::test]
+async fn a_log_from_an_older_snapshot_is_refused_until_the_right_one_returns() {
+    let mut cluster = with_separate_log();
+    let data = cluster.member(0).unwrap().data.clone();
+    let log = data.with_extension("wal");
+    start(&mut cluster, &[0]).await;
+    cluster.process(0).unwrap().pause().unwrap();
+    copy(&log, &log.with_added_extension("other"));
+    cluster.process(0).unwrap().resume().unwrap();
+    for _ in 0..5 {
+        put(&cluster, 0, "key", "today").await;
+    }
+    stop(&mut cluster).await;
+    swap(&log);
+    assert_refused(&mut cluster, 0, &["although this member led"]).await;
+    let both = format!("{}={}", data.display(), log.display());
+    assert_eq!(plan(&[Path::new(&both)])["missing"]["verdict"], "unproven");
+    swap(&log);
+    start(&mut cluster, &[0]).await;
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "today");
+}
+
+#[tokio::test]
+async fn a_volume_that_was_bootstrapped_again_proves_no_recovery_complete() {
+    let mut cluster = Cluster::start(Options::new(3).flags(QUICK)).await.unwrap();
+    let [kept, lost] = [0, 2].map(|it| cluster.member(it).unwrap().data.clone());
+    cluster.kill_all().unwrap();
+    assert_eq!(plan(&[&kept, &lost])["missing"]["verdict"], "complete");
+    swap(&lost);
+    cluster.start_member(2).unwrap();
+    wait_logged(&cluster, "no leader yet").await;
+    cluster.kill(2).unwrap();
+    let plan = plan(&[&kept, &lost]);
+    assert_eq!(plan["missing"]["verdict"], "unproven");
+    assert!(plan.to_string().contains("stand in for a lost volume"));
+}
+
+#[tokio::test]
+async fn a_survivor_halts_beside_a_cluster_that_was_bootstrapped_again_and_has_purged_its_log() {
+    let short_log = ["--snapshot-count=10", "--snapshot-catchup-entries=5"];
+    let mut cluster = Cluster::prepare(Options::new(3).flags(QUICK).flags(short_log)).unwrap();
+    // The same two members elect both times, so that terms and leaders tell nothing.
+    start(&mut cluster, &[0, 1]).await;
+    start(&mut cluster, &[2]).await;
+    put(&cluster, 2, "key", "good").await;
+    cluster.terminate(2).await.unwrap();
+    cluster.kill_all().unwrap();
+    let data = [0, 1, 2].map(|it| cluster.member(it).unwrap().data.clone());
+    data[..2].iter().for_each(|it| swap(it));
+    start(&mut cluster, &[0, 1]).await;
+    for _ in 0..200 {
+        put(&cluster, 0, "key", "stray").await;
+    }
+    assert_refused(&mut cluster, 2, &["contradicts what this member has"]).await;
+    cluster.kill_all().unwrap();
+    assert!(
+        plan(&[&data[0], &data[2]])
+            .to_string()
+            .contains("have forked")
+    );
+}
+
+#[tokio::test]
+async fn a_member_without_the_archives_mount_alerts_and_founds_no_empty_cluster() {
+    // Each member has a working directory of its own, so one URL can name two directories.
+    let root = tempfile::tempdir().unwrap();
+    let flags = [
+        MANAGED,
+        "--archive=file:///proc/self/cwd/archive",
+        "--archive-interval=100ms",
+    ];
+    let mut cluster = Cluster::prepare(Options::new(2).flags(QUICK).flags(flags)).unwrap();
+    let (shared, home) = (root.path().join("shared"), |it| {
+        root.path().join(format!("{it}"))
+    });
+    fs::create_dir(&shared).unwrap();
+    for position in 0..2 {
+        let binary = crate::support::server_in(&home(position));
+        cluster.set_member_binary(position, Some(binary)).unwrap();
+        std::os::unix::fs::symlink(&shared, home(position).join("archive")).unwrap();
+    }
+    let founder = (0..2)
+        .min_by_key(|it| cluster.member(*it).unwrap().peer_url())
+        .unwrap();
+    let (mount, port) = (
+        home(founder).join("archive"),
+        cluster.member(founder).unwrap().client_port,
+    );
+    let shows = async |name: &str, value: f64| {
+        let shown = wait::until(name, wait::DEADLINE, async || {
+            match http::metric(port, name).await {
+                Ok(found) if found == value => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        });
+        shown.await.unwrap();
+    };
+    cluster
+        .set_flags(founder, &["--leader-priority=0"])
+        .unwrap();
+    start(&mut cluster, &[0, 1]).await;
+    shows("etcd_server_is_leader", 0.0).await;
+    put(&cluster, 0, "key", "good").await;
+    shows(
+        "quoin_archive_revision",
+        crate::support::revision(&cluster, 0).await as f64,
+    )
+    .await;
+    shows("quoin_archive_owner", 1.0).await;
+    shows("quoin_archive_check_failing", 0.0).await;
+    swap(&mount);
+    shows("quoin_archive_check_failing", 1.0).await;
+
+    cluster.kill_all().unwrap();
+    (0..2).for_each(|it| swap(&cluster.member(it).unwrap().data));
+    cluster.start_all().unwrap();
+    wait_logged(&cluster, "mount the same archive").await;
+    swap(&mount);
+    cluster.wait_ready().await.unwrap();
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "good");
+}
