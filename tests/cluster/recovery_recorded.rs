@@ -82,6 +82,24 @@ async fn a_member_that_was_told_of_its_removal_stays_out() {
     wait_logged(&cluster, "a peer has told this member that it was removed").await;
 }
 
+/// A member with `--wal-dir` started twice. Its log was copied in between.
+#[tokio::test]
+async fn a_recorded_state_knows_its_separate_log() {
+    let folder = recording("v8-separate-log");
+    let flag = |name| format!("--wal-dir={}", folder.path().join(name).display());
+    let mut cluster = Cluster::prepare(Options::new(1)).unwrap();
+    copy(
+        &folder.path().join("data"),
+        &cluster.member(0).unwrap().data,
+    );
+    cluster.set_flags(0, &[&flag("earlier-log")]).unwrap();
+    assert_refused(&mut cluster, 0, &["has last run with another log"]).await;
+    cluster.set_flags(0, &[&flag("log")]).unwrap();
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "recorded");
+}
+
 /// A member restored itself with a clock that was ten minutes slow.
 #[test]
 fn a_recorded_timeline_knows_that_its_clock_was_slow() {

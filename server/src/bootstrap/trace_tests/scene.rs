@@ -41,7 +41,7 @@ impl Scene {
         let began = Instant::now();
         tokio::select! {
             () = self.execute(command) => {}
-            () = until(|| began.elapsed() > WAIT_MAX) => panic!("{command} hangs: {:?}", self.trace),
+            () = until(|| began.elapsed() > WAIT_MAX) => panic!("{command} hung: {:?}", self.trace),
         }
     }
 
