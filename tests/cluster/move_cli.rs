@@ -252,11 +252,65 @@ async fn a_promoted_cluster_reports_a_source_that_has_forgotten_it_and_takes_wri
     crate::managed::wait_logged(&source, "Deposed").await;
     source.kill(0).unwrap();
     std::fs::remove_dir_all(&source.member(0).unwrap().data).unwrap();
+    assert_reported_open(&mut source, &standby).await;
+}
+
+#[tokio::test]
+async fn a_source_that_reopens_after_a_cut_is_reported_with_its_old_id_or_a_new_one() {
+    for is_rolled_back in [true, false] {
+        let (mut source, standby) = pair(Options::new(1)).await;
+        let data = source.member(0).unwrap().data.clone();
+        source.process(0).unwrap().pause().unwrap();
+        crate::wrong_data::copy(&data, &data.with_extension("old"));
+        source.process(0).unwrap().resume().unwrap();
+        says(&standby, "move cut --yes", 0, &[]);
+        source.kill(0).unwrap();
+        std::fs::remove_dir_all(&data).unwrap();
+        match is_rolled_back {
+            true => std::fs::rename(data.with_extension("old"), &data).unwrap(),
+            false => source.set_flags(0, &[crate::managed::MANAGED]).unwrap(),
+        }
+        assert_reported_open(&mut source, &standby).await;
+    }
+}
+
+#[tokio::test]
+async fn a_reopened_source_stays_open_when_a_cut_from_the_promoted_cluster_falls_back() {
+    let (mut source, mut standby) = pair(Options::new(1)).await;
+    source.kill(0).unwrap();
+    says(&standby, "move promote --yes", 0, &[]);
+    source.start_all().unwrap();
+    crate::managed::wait_logged(&source, "Deposed").await;
+    says(&source, "move abort --force", 0, &[]);
+    let mut third = moving::start_follower(Options::new(1), &standby.urls())
+        .await
+        .unwrap();
+    arm(&third, "move-before-open", "pause").await;
+    let _cut = spawn(&third, "move cut --yes");
+    crate::managed::wait_logged(&standby, "Fenced").await;
+    third.kill(0).unwrap();
+    third.start_all().unwrap();
+    third.wait_ready().await.unwrap();
+    let reopened = wait::until_true("the fall-back", moving::DEADLINE, || {
+        finish(&mut command(&aimed_at(&standby, "put k promoted")), "").0 == 0
+    });
+    reopened.await.unwrap();
+    // The restart clears the earlier report.
+    standby.kill(0).unwrap();
+    standby.start_all().unwrap();
+    wait_reported_open(&standby).await;
+    put_once(&source, 0, "k", "reopened").await;
+}
+
+async fn assert_reported_open(source: &mut Cluster, standby: &Cluster) {
     source.start_all().unwrap();
     source.wait_ready().await.unwrap();
+    wait_reported_open(standby).await;
+}
 
+async fn wait_reported_open(standby: &Cluster) {
     let reported = wait::until("the problem", moving::DEADLINE, async || {
-        match finish(&mut command(&aimed_at(&standby, "move status")), "") {
+        match finish(&mut command(&aimed_at(standby, "move status")), "") {
             (_, output, _) if output.contains("takes writes too") => Ok(()),
             (_, output, _) => Err(output),
         }

@@ -101,7 +101,10 @@ pub(crate) async fn hear(local: &Local, standby: AnnounceRequest) -> Result<Anno
     if standby.instance != 0 && standby.source_instance != mark.instance {
         return Err(Error::Refounded);
     }
-    if mark.phase() == MovePhase::None || mark.is_news(&standby) {
+    // A promoted cluster's own moves raise its epoch, and must not depose a reopened source again.
+    let is_promotion = |it: &AnnounceRequest| it.instance == standby.instance && it.is_promoted;
+    let is_repeated = standby.is_promoted && mark.standbys.iter().any(is_promotion);
+    if mark.phase() == MovePhase::None || mark.is_news(&standby) && !is_repeated {
         if mark.phase() == MovePhase::None {
             local.check_releases()?;
         }

@@ -133,29 +133,33 @@ async fn run_session(
 }
 
 async fn release(session: &Session) -> Result<()> {
-    let is_promoted = session.mark().is_promoted;
-    let takes_writes = async {
-        let source = session.link()?.shared().await?;
-        match session.announce(&source).await {
-            Ok(reply) => Ok(is_promoted && reply.phase() != MovePhase::Deposed),
-            // It was emptied to become a standby, or is back on volumes that never knew this one.
-            Err(error) if error.status().and_then(Reason::of) == Some(Reason::Refounded) => {
-                is_source_open(session).await
-            }
-            Err(error) => Err(error),
-        }
+    let announced = async { session.announce(&*session.link()?.shared().await?).await };
+    let takes_writes = match announced.await {
+        Ok(reply) if session.mark().is_promoted => reply.phase() != MovePhase::Deposed,
+        Ok(reply) => is_open(reply.phase()),
+        Err(error) => match is_source_open(session).await {
+            Ok(true) => true,
+            // It was emptied to become a standby.
+            Ok(false) if error.status().and_then(Reason::of) == Some(Reason::Refounded) => false,
+            _ => return Err(Error::NotReleased(error.into())),
+        },
     };
-    match takes_writes.await {
-        Ok(false) => Ok(()),
-        Ok(true) => Err(Error::NotDeposed),
-        Err(error) => Err(Error::NotReleased(error.into())),
-    }
+    (!takes_writes).then_some(()).ok_or(Error::NotDeposed)
 }
 
 async fn is_source_open(session: &Session) -> Result<bool> {
-    let source = session.link()?.shared().await?;
+    let link = session.link()?;
+    let source = match link.shared().await {
+        Ok(source) => source,
+        // A source that has restored itself has a new cluster id, and its old clients.
+        Err(error) => link.connect_successor().await.ok_or(error)?.into(),
+    };
     let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await?;
-    Ok(matches!(status.phase(), MovePhase::None | MovePhase::Open))
+    Ok(is_open(status.phase()))
+}
+
+fn is_open(phase: MovePhase) -> bool {
+    matches!(phase, MovePhase::None | MovePhase::Open)
 }
 
 fn duty(local: &Local) -> Duty {

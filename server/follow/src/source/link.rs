@@ -142,7 +142,20 @@ impl Link {
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
-    async fn dial(&self, position: usize) -> Result<Connection> {
+    /// A connection to a third cluster that answers in the source's place.
+    pub(crate) async fn connect_successor(&self) -> Option<Connection> {
+        let greetings = (0..self.source.endpoints.len()).map(|position| self.greet(position));
+        let greeted = futures_util::future::join_all(greetings)
+            .await
+            .into_iter()
+            .flatten();
+        greeted
+            .map(|(connection, _)| connection)
+            .find(|it| !self.is_source(it))
+    }
+
+    /// Connects to any cluster but this one. The flag says that a voter with a leader answers.
+    async fn greet(&self, position: usize) -> Result<(Connection, bool)> {
         let wire = self
             .reach(position, self.source.dial.connect(position))
             .await?;
@@ -167,13 +180,18 @@ impl Link {
                  another --initial-cluster-token",
             ));
         }
+        Ok((connection, !status.is_learner && status.leader != 0))
+    }
+
+    async fn dial(&self, position: usize) -> Result<Connection> {
+        let (mut connection, serves) = self.greet(position).await?;
         if !self.is_source(&connection) {
             return Err(Error::OtherCluster {
                 endpoint: connection.endpoint,
-                found: header.cluster_id,
+                found: connection.source.cluster_id,
             });
         }
-        if status.is_learner || status.leader == 0 {
+        if !serves {
             return Err(connection.not_sent("it is a learner, or has no leader"));
         }
         let kind = match self.moving.mark().source.kind() {
