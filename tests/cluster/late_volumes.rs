@@ -65,7 +65,11 @@ async fn a_log_from_an_older_snapshot_is_refused_until_the_right_one_returns() {
     }
     stop(&mut cluster).await;
     swap(&log);
-    assert_refused(&mut cluster, 0, &["although this member led"]).await;
+    let flags = [&separate_log(&cluster, 0), "--force-new-cluster"];
+    for flags in [&flags[..], &flags[..1]] {
+        cluster.set_flags(0, flags).unwrap();
+        assert_refused(&mut cluster, 0, &["although this member led"]).await;
+    }
     let both = format!("{}={}", data.display(), log.display());
     assert_eq!(plan(&[Path::new(&both)])["missing"]["verdict"], "unproven");
     swap(&log);
@@ -83,6 +87,7 @@ async fn a_volume_that_was_bootstrapped_again_proves_no_recovery_complete() {
     cluster.start_member(2).unwrap();
     wait_logged(&cluster, "no leader yet").await;
     cluster.kill(2).unwrap();
+    assert!(plan(&[&lost]).to_string().contains("has never served"));
     let plan = plan(&[&kept, &lost]);
     assert_eq!(plan["missing"]["verdict"], "unproven");
     assert!(plan.to_string().contains("stand in for a lost volume"));
@@ -90,21 +95,77 @@ async fn a_volume_that_was_bootstrapped_again_proves_no_recovery_complete() {
 
 #[tokio::test]
 async fn a_survivor_halts_beside_a_cluster_that_was_bootstrapped_again_and_has_purged_its_log() {
+    meet_second_bootstrap(1, 200).await;
+}
+
+#[tokio::test]
+async fn a_survivor_with_a_later_term_overwrites_no_cluster_that_was_bootstrapped_again() {
+    meet_second_bootstrap(200, 40).await;
+}
+
+fn with_short_logs() -> Cluster {
     let short_log = ["--snapshot-count=10", "--snapshot-catchup-entries=5"];
-    let mut cluster = Cluster::prepare(Options::new(3).flags(QUICK).flags(short_log)).unwrap();
+    Cluster::prepare(Options::new(3).flags(QUICK).flags(short_log)).unwrap()
+}
+
+/// Restarts `members` until they are past `term`, then writes enough to purge their logs, and stops
+/// them. Returns their term.
+async fn go_past(cluster: &mut Cluster, members: &[usize], term: u64, value: &str) -> u64 {
+    start(cluster, members).await;
+    while cluster.status(0).await.unwrap().raft_term <= term {
+        stop(cluster).await;
+        start(cluster, members).await;
+    }
+    for _ in 0..20 * members.len() {
+        put(cluster, members[0], "key", value).await;
+    }
+    let reached = cluster.status(0).await.unwrap().raft_term;
+    stop(cluster).await;
+    reached
+}
+
+#[tokio::test]
+async fn a_survivor_overwrites_no_volumes_that_went_on_from_before_the_finalization() {
+    let mut cluster = with_short_logs();
+    let data = [0, 1].map(|it| cluster.member(it).unwrap().data.clone());
+    go_past(&mut cluster, &[0, 1], 0, "early").await;
+    for path in &data {
+        copy(path, &path.with_added_extension("other"));
+    }
+    let mut term = 0;
+    for (members, value) in [(&[2, 0, 1][..], "finalized"), (&[0, 1], "stray")] {
+        term = go_past(&mut cluster, members, term, value).await;
+        data.iter().for_each(|it| swap(it));
+    }
+    go_past(&mut cluster, &[2, 0, 1], term + 4, "good").await;
+    data.iter().for_each(|it| swap(it));
+    start(&mut cluster, &[0, 1]).await;
+    assert_refused(&mut cluster, 2, &["contradicts what this member has"]).await;
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "stray");
+}
+
+async fn meet_second_bootstrap(first_puts_count: usize, second_puts_count: usize) {
+    let mut cluster = with_short_logs();
     // The same two members elect both times, so that terms and leaders tell nothing.
     start(&mut cluster, &[0, 1]).await;
     start(&mut cluster, &[2]).await;
-    put(&cluster, 2, "key", "good").await;
+    for count in 0..first_puts_count {
+        if count == 100 {
+            stop(&mut cluster).await;
+            start(&mut cluster, &[0, 1, 2]).await;
+        }
+        put(&cluster, 2, "key", "good").await;
+    }
     cluster.terminate(2).await.unwrap();
     cluster.kill_all().unwrap();
     let data = [0, 1, 2].map(|it| cluster.member(it).unwrap().data.clone());
     data[..2].iter().for_each(|it| swap(it));
     start(&mut cluster, &[0, 1]).await;
-    for _ in 0..200 {
+    for _ in 0..second_puts_count {
         put(&cluster, 0, "key", "stray").await;
     }
     assert_refused(&mut cluster, 2, &["contradicts what this member has"]).await;
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "stray");
     cluster.kill_all().unwrap();
     assert!(
         plan(&[&data[0], &data[2]])

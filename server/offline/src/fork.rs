@@ -5,11 +5,11 @@
 
 use bytes::Bytes;
 use quoin_base::markers::{HALTED, TOLD_REMOVED};
-use quoin_raft::{Applied, LogId, Payload, Quorums};
+use quoin_raft::{Applied, LogExamination, LogId, Payload, Quorums};
 use quoin_store::mvcc::lineage::{Ancestry, Point};
 
 use crate::set_aside::is_set_aside;
-use crate::survivor::Survivor;
+use crate::survivor::{History, Survivor};
 use crate::{Report, state::State};
 
 /// Names two directories whose histories have forked. Uncommitted entries that a later leader has
@@ -24,7 +24,12 @@ pub(crate) fn find(survivors: &[Survivor], newest: Option<&Quorums>) -> Option<S
         !std::ptr::eq(*fresher, *older)
             && fresher.report.last >= older.report.last
             && (lacks_committed(fresher, older)
+                || fresher
+                    .founding
+                    .zip(older.founding)
+                    .is_some_and(|(one, other)| one != other)
                 || lacks_finalization(fresher, older)
+                || lacks_finalization(older, fresher)
                 || differ_within_a_term(fresher, older)
                 || is_former(older) && has_all(fresher, older) == Some(false))
     })?;
@@ -134,22 +139,39 @@ fn content(survivor: &Survivor, index: u64) -> Option<Bytes> {
     })
 }
 
-/// A cluster that was bootstrapped again without all its founders has no epochs, also beyond the
-/// entry at which the first one had them.
-fn lacks_finalization(fresher: &Survivor, older: &Survivor) -> bool {
-    let committed = older.history.as_ref().and_then(|it| it.committed);
-    let (report, index) = (&fresher.report, committed.map(|it| it.position.index));
-    fresher.history.is_none()
-        && report.is_usable
-        && report.damage.is_empty()
-        && index.is_some_and(|index| (1..=report.last.index).contains(&index))
+/// Whether `one` has no epochs at an entry at which `other` had them. Its volumes were empty, or
+/// copies from before the finalization.
+fn lacks_finalization(one: &Survivor, other: &Survivor) -> bool {
+    let (
+        None,
+        Some(History {
+            lineage,
+            committed: Some(point),
+            ..
+        }),
+    ) = (&one.history, &other.history)
+    else {
+        return false;
+    };
+    let report = &one.report;
+    let committed_term = one.term_at(report.committed_index);
+    let has_passed = committed_term.is_some_and(|term| lineage.began_before(term))
+        || report.last >= other.report.last
+            && (1..=report.last.index).contains(&point.position.index);
+    report.is_usable && report.damage.is_empty() && has_passed
 }
 
 /// A log that ends before its state proves nothing, unless a leader's snapshot can explain that.
-pub(crate) fn doubt_short_log(report: &mut Report, state: &State) {
+pub(crate) fn doubt_short_log(report: &mut Report, state: &State, log: &LogExamination) {
     let newest = state.memberships.newest.as_ref();
     let is_alone = newest.is_some_and(|it| it.members.len() == 1);
-    if is_alone || report.vote_term < state.checkpoint.term {
+    let is_committed = log
+        .committed()
+        .is_some_and(|it| it.index >= state.checkpoint.index);
+    if is_alone
+        || is_committed && state.is_log_overruled
+        || report.vote_term < state.checkpoint.term
+    {
         report.is_log_sound = false;
         let text = "its log does not lead up to its state, so it may be an older copy";
         report.damage.push(text.to_owned());
@@ -162,7 +184,10 @@ pub(crate) fn doubt_new_volumes(survivors: &mut [Survivor]) {
     let served = survivors.iter().filter(|it| !it.report.name.is_empty());
     let end = served.map(|it| it.report.last).max();
     for Survivor { report, .. } in survivors {
-        if report.is_usable && report.name.is_empty() && Some(report.last) < end {
+        // A bootstrap writes one entry by itself.
+        let is_behind =
+            Some(report.last) < end || report.last.index <= 1 && report.applied_index == 0;
+        if report.is_usable && report.name.is_empty() && is_behind {
             report.is_log_sound = false;
             let text = "its member has never served from it, so it may stand in for a lost volume";
             report.damage.push(text.to_owned());

@@ -11,11 +11,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use quoin_base::{atomic_file, volume::if_present};
+use quoin_store::backend::engine_in;
+
+use crate::restarted::has_segments;
 
 /// In the member's directory.
 const LAST_START: &str = "START";
 /// In the log's directory, the newest first.
 const STARTS: &str = "STARTS";
+/// The id of a state that an earlier release or a restore has made.
+const UNRECORDED: &str = "0000000000000000\n";
 const STARTS_MAX: usize = 1000;
 const FILE_BYTES_MAX: u64 = 32 << 10;
 
@@ -24,22 +29,21 @@ const FILE_BYTES_MAX: u64 = 32 << 10;
 /// # Errors
 /// The text says what to do.
 pub fn check(member: &Path, log: &Path) -> io::Result<()> {
-    let last = member.join(LAST_START);
-    match (ids_in(&last)?.first(), ids_in(&log.join(STARTS))?) {
-        // Earlier releases wrote neither file, and an operator may have copied only the segments.
-        (Some(id), known) if !known.is_empty() && !known.contains(id) => {
-            Err(io::Error::other(format!(
-                "the state in {} has last run with another log than that in {}, and both are left \
-                 as they are. A volume is not mounted, or is back from an older copy: put the \
-                 right one in place. If it is lost, replace the member, or delete {} and read \
-                 what is left with `quoinctl recover --plan`",
-                member.display(),
-                log.display(),
-                last.display()
-            )))
-        }
-        _ => Ok(()),
+    let known = ids_in(&log.join(STARTS))?;
+    let belongs = |id: String| {
+        known.contains(&id) || known.is_empty() && (id == UNRECORDED || !has_state(member))
+    };
+    if !has_segments(log) || last_start(member)?.is_none_or(belongs) {
+        return Ok(());
     }
+    Err(io::Error::other(format!(
+        "the state in {} has last run with another log than that in {}, and both are left as they \
+         are. A volume is not mounted or is an older copy, or --wal-dir is wrong: put the right \
+         one in place, with its file {STARTS}. If the log is lost, replace the member, or read the \
+         state alone with `quoinctl recover --plan DATA_DIR=EMPTY_DIR`",
+        member.display(),
+        log.display()
+    )))
 }
 
 /// Whether `member` has run with a log of which the directory `log` has no trace. Blocks.
@@ -47,28 +51,45 @@ pub fn has_log_elsewhere(member: &Path, log: &Path) -> bool {
     member.join(LAST_START).exists() && !log.join(STARTS).exists()
 }
 
-/// Records the start with the random `id`, unless the log lies with the state. The caller has
-/// locked the log, and found that it fits the state. Blocks.
+/// Records the start with the random `id`, unless the log has always lain with the state. The
+/// caller has locked the log, and found that it fits the state. Blocks.
 ///
 /// # Errors
-/// A file cannot be written. The two still belong together then.
+/// A file cannot be written, and the two would no longer belong together.
 pub fn record(member: &Path, log: &Path, id: u64) -> io::Result<()> {
-    if log.canonicalize()?.starts_with(member.canonicalize()?)
-        && log.metadata()?.dev() == member.metadata()?.dev()
-    {
-        return Ok(());
-    }
     let (last, starts, id) = (
         member.join(LAST_START),
         log.join(STARTS),
         format!("{id:016x}\n"),
     );
+    let is_inside = log.canonicalize()?.starts_with(member.canonicalize()?)
+        && log.metadata()?.dev() == member.metadata()?.dev();
+    if is_inside && !starts.exists() {
+        return Ok(());
+    }
     // The state's id stays near the top, however many starts end between the two writes.
-    let (own, mut others) = (ids_in(&last)?, ids_in(&starts)?);
-    others.retain(|it| !own.contains(it));
-    let ids = [id.clone()].into_iter().chain(own).chain(others);
-    atomic_file::write(&starts, String::from_iter(ids.take(STARTS_MAX)).as_bytes())?;
-    atomic_file::write(&last, id.as_bytes())
+    let (own, mut others) = (last_start(member)?, ids_in(&starts)?);
+    others.retain(|it| own.as_ref() != Some(it));
+    let ids = [id.clone()].into_iter().chain(own.clone()).chain(others);
+    let listed = atomic_file::write(&starts, String::from_iter(ids.take(STARTS_MAX)).as_bytes());
+    match listed.and_then(|()| atomic_file::write(&last, id.as_bytes())) {
+        // A full disk must not keep the member from freeing its space.
+        Err(error) if has_state(member) => {
+            tracing::warn!(%error, "cannot record this start beside the log");
+            Ok(())
+        }
+        written => written,
+    }
+}
+
+/// `None` for a directory that has no state yet, which any log can build.
+fn last_start(member: &Path) -> io::Result<Option<String>> {
+    let recorded = ids_in(&member.join(LAST_START))?.into_iter().next();
+    Ok(recorded.or_else(|| has_state(member).then(|| UNRECORDED.to_owned())))
+}
+
+fn has_state(member: &Path) -> bool {
+    !matches!(engine_in(&member.join("backend")), Ok(None))
 }
 
 /// The lines of a file, with their ends; none if it is absent.
@@ -86,9 +107,37 @@ mod tests {
 
     use super::*;
 
+    fn folders() -> [tempfile::TempDir; 4] {
+        let folders = [(); 4].map(|()| tempfile::tempdir().unwrap());
+        for folder in &folders {
+            fs::write(folder.path().join("1.wal"), "").unwrap();
+        }
+        folders
+    }
+
+    #[test]
+    fn the_volumes_of_an_earlier_release_belong_to_no_new_bootstrap() {
+        let folders = folders();
+        let [state, log, new_state, new_log] = folders.each_ref().map(|it| it.path());
+        record(new_state, new_log, 1).unwrap();
+        check(new_state, log).unwrap();
+        for member in [state, new_state] {
+            fs::create_dir(member.join("backend")).unwrap();
+            fs::write(member.join("backend/CURRENT"), "").unwrap();
+        }
+        check(state, new_log).unwrap_err();
+        check(new_state, log).unwrap_err();
+        check(state, log).unwrap();
+
+        // The member's first start ends between its two writes.
+        record(state, log, 2).unwrap();
+        fs::remove_file(state.join(LAST_START)).unwrap();
+        check(state, log).unwrap();
+    }
+
     #[test]
     fn a_state_belongs_to_every_later_copy_of_its_log_and_to_no_other() {
-        let folders = [(); 4].map(|()| tempfile::tempdir().unwrap());
+        let folders = folders();
         let [state, log, old_state, old_log] = folders.each_ref().map(|it| it.path());
         record(state, log, 1).unwrap();
         assert!(has_log_elsewhere(state, old_log) && !has_log_elsewhere(state, log));

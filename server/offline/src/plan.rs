@@ -386,6 +386,7 @@ fn read_state(
             end,
             committed: state.committed,
         });
+    survivor.founding = quoin_store::mvcc::lineage::founding(view.backend());
     drop(view);
     report.committed_index = report.committed_index.max(state.checkpoint.index);
     if let Some(cut) = state.cut.take() {
@@ -399,7 +400,7 @@ fn read_state(
         ));
     }
     if state.is_log_overruled || state.checkpoint.index > report.last.index {
-        fork::doubt_short_log(report, &state);
+        fork::doubt_short_log(report, &state, log);
         // A snapshot was installed, and the log had not given way yet.
         report.last = state.checkpoint;
     }

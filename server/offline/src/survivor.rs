@@ -94,6 +94,8 @@ pub(crate) struct Survivor {
     pub(crate) backend_directory: PathBuf,
     /// Known once its state has been read, unless that has no lineage.
     pub(crate) history: Option<History>,
+    /// See `lineage::founding`.
+    pub(crate) founding: Option<u64>,
     pub(crate) is_quarantined: bool,
     /// Opens log and state, if they are encrypted.
     pub(crate) cipher: Option<Arc<dyn Cipher>>,
@@ -126,7 +128,7 @@ impl Survivor {
         let log = open_log(&source.data_directory, &wal, &mut damage)?;
         let log = log.map(|log| log.with_cipher(cipher.clone()));
         let ids = who(&member, log.as_ref(), &mut damage)?;
-        if log.is_some() {
+        if log.as_ref().is_some_and(|log| log.last().is_some()) {
             crate::pairing::check(&member, &wal)
                 .map_err(|it| OfflineError::Sources(it.to_string()))?;
         }
@@ -178,6 +180,7 @@ impl Survivor {
             log,
             member_directory: member,
             history: None,
+            founding: None,
             is_quarantined: false,
         })
     }
@@ -262,6 +265,10 @@ fn open_log(
         }),
         Err(error) => {
             damage.push(error.to_string());
+            if !wal.exists() {
+                let text = "name a separate log as DIR=WAL_DIR, or an empty WAL_DIR if it is lost";
+                damage.push(text.to_owned());
+            }
             Ok(None)
         }
     }

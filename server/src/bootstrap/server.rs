@@ -204,6 +204,8 @@ async fn open_and_start(
     raft_config.stands = !stores.quarantine.is_active();
     mixed_up::check(&config, &identity, &stores)?;
     raft_config.origin = open_origin(&config, &stores.backend.recovered(), log_store.last())?;
+    let applied = quoin_state::apply::applied(&stores.backend);
+    log_store.check_fits(&raft_config, applied.log_id)?;
     if config.force_new_cluster && !log_store.is_new() {
         raft_config.refused_members = forced::force(
             &config,
@@ -221,7 +223,7 @@ async fn open_and_start(
         }
         Halt::of(&config).lift()?;
     }
-    stores::pair(&config, &raft_config, &log_store, &stores.backend)?;
+    stores::pair(&config)?;
     let attributes = witness::attributes(&config, identity.member_id);
     raft_config.witness = Some(witness::of(&config, &stores, attributes));
     let plan = Plan::new(

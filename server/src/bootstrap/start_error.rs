@@ -62,9 +62,9 @@ pub enum StartError {
         /// The directory of the log.
         path: String,
     },
-    /// The state and the log are not of one history.
+    /// The state and the log are not of one history, or that cannot be recorded.
     #[error(transparent)]
-    ForeignLog(io::Error),
+    Pairing(io::Error),
     /// A state has neither its log nor the file that names it.
     #[error(
         "{path} holds a state, but its file CURRENT and the log are missing; put both back, or \
@@ -189,7 +189,7 @@ impl StartError {
             Self::Identity(_) | Self::Removed => "discovery failed",
             Self::Bind(_) | Self::Serve { .. } => "failed to listen",
             Self::Tls(_) => "failed to load TLS files",
-            Self::Raft(_) | Self::ForeignLog(_) | Self::LogMissing { .. } => {
+            Self::Raft(_) | Self::Pairing(_) | Self::LogMissing { .. } => {
                 "failed to open the write-ahead log"
             }
             Self::Backend(_) | Self::Store(_) | Self::SmallState(_) => "failed to load the state",

@@ -105,24 +105,20 @@ pub(super) fn check_log_exists(
 
 /// Refuses a separate log of another history, before either is changed.
 pub(super) fn check_pairing(config: &ServerConfig) -> Result<(), StartError> {
-    pairing::check(&config.member_directory(), &config.wal_directory)
-        .map_err(StartError::ForeignLog)
+    pairing::check(&config.member_directory(), &config.wal_directory).map_err(StartError::Pairing)
 }
 
-/// Ties state and log together if they fit. Comes just before Raft writes to them.
-pub(super) fn pair(
-    config: &ServerConfig,
-    raft: &quoin_raft::Config,
-    log: &quoin_raft::LogStore,
-    backend: &Backend,
-) -> Result<(), StartError> {
-    log.check_fits(raft, quoin_state::apply::applied(backend).log_id)?;
-    let (member, id) = (config.member_directory(), rand::random());
-    // A full disk must not keep the member from freeing its space.
-    if let Err(error) = pairing::record(&member, &config.wal_directory, id) {
-        tracing::warn!(%error, "cannot record this start beside the log");
-    }
-    Ok(())
+/// Ties state and log together. Comes just before Raft writes to them.
+pub(super) fn pair(config: &ServerConfig) -> Result<(), StartError> {
+    let (member, log) = (config.member_directory(), &config.wal_directory);
+    pairing::record(&member, log, rand::random()).map_err(|error| {
+        let text = format!(
+            "cannot record this start in {} and {}: {error}",
+            member.display(),
+            log.display()
+        );
+        StartError::Pairing(std::io::Error::other(text))
+    })
 }
 
 /// Refuses a new log beside a state that has lost its `CURRENT`, as in an incomplete copy. The

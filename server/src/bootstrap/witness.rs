@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use quoin_base::config::{ServerConfig, Url};
 use quoin_proto::quoinpb::MemberAttributes;
 use quoin_raft::Witness;
@@ -10,7 +10,7 @@ use quoin_state::cluster::Cluster;
 use quoin_store::mvcc::{
     Store,
     change_set::Position,
-    lineage::{Ancestry, EpochId, Point},
+    lineage::{Ancestry, EpochId, Point, founding},
 };
 
 use super::stores::Stores;
@@ -52,25 +52,36 @@ pub(super) fn texts(urls: &[Url]) -> Vec<String> {
 
 impl Witness for MemberWitness {
     fn point(&self) -> Bytes {
-        let Some(Point { epoch, position }) = self.store.read().point() else {
-            return Bytes::new();
+        let view = self.store.read();
+        let point = match view.point() {
+            Some(Point { epoch, position }) => vec![epoch.term, epoch.nonce, position.index],
+            None => vec![view.backend().applied().map_or(0, |at| at.term)],
         };
-        let fields = [epoch.term, epoch.nonce, position.index].map(u64::to_le_bytes);
-        Bytes::copy_from_slice(fields.as_flattened())
+        let fields = point.into_iter().chain(founding(view.backend()));
+        fields.flat_map(u64::to_le_bytes).collect()
     }
 
-    fn is_forked(&self, mut point: &[u8]) -> bool {
-        let [Ok(term), Ok(nonce), Ok(index)] = [(); 3].map(|()| point.try_get_u64_le()) else {
-            return false;
+    fn is_forked(&self, point: &[u8]) -> bool {
+        let view = self.store.read();
+        let fields = Vec::from_iter(point.as_chunks().0.iter().map(|it| u64::from_le_bytes(*it)));
+        if let [_, theirs] | [_, _, _, theirs, ..] = fields[..]
+            && founding(view.backend()).is_some_and(|own| own != theirs)
+        {
+            return true;
+        }
+        let [term, nonce, index, ..] = fields[..] else {
+            // The peer has no epochs, as on a volume from before the finalization.
+            return fields
+                .first()
+                .is_some_and(|term| view.lineage().began_before(*term));
         };
         let point = Point {
             epoch: EpochId { term, nonce },
             // A corrupt member may have another revision at the same entry, which is no fork.
             position: Position { revision: 0, index },
         };
-        let view = self.store.read();
-        // A cluster that was bootstrapped again records no epochs until all its founders have
-        // started. The same history would have the peer's epoch once it has passed the point.
+        // A cluster from before 0.8.2 names no founding. But the same history would have the
+        // peer's epoch once it has passed the point.
         let has_passed = (1..=view.position().index).contains(&index);
         match view.ancestry(point) {
             Ancestry::Ancestor => false,

@@ -20,7 +20,7 @@ use quoin_state::cluster::origin;
 use tokio::time::Instant;
 
 use super::callers::Callers;
-use crate::service::enrolment_call::{Reply, Request, encode};
+use crate::service::enrolment_call::{Archived, Reply, Request, encode};
 
 const ROSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -50,9 +50,9 @@ pub struct Applicant {
     settings: u64,
     veto: Option<String>,
     /// See [`Reply::Empty`].
-    pub(super) archived: Mutex<Option<i64>>,
-    /// The highest of those among the founders of the last decision.
-    pub(super) archived_at_peers: Mutex<Option<i64>>,
+    pub(super) archived: Mutex<Option<Archived>>,
+    /// The same of the other founders of the last decision, with their names.
+    pub(super) archived_at_peers: Mutex<Vec<(String, Archived)>>,
     promise: Mutex<Promise>,
     /// Locked after `promise`.
     callers: Mutex<Callers>,
@@ -181,7 +181,7 @@ impl Applicant {
             member_id: self.id,
             settings: self.settings,
             veto: self.veto.clone().or_else(called),
-            archived: *self.archived.lock(),
+            archived: self.archived.lock().clone(),
         }
     }
 
@@ -210,11 +210,13 @@ impl Applicant {
         if self.founders(&self.survey(transport).await)? != founders {
             return Err("a member has changed its disk during the survey".into());
         }
-        let archived = survey.iter().filter_map(|peer| match peer.reply {
-            Reply::Empty { archived, .. } if peer.member.name != self.name => archived,
+        let archived = survey.into_iter().filter_map(|peer| match peer.reply {
+            Reply::Empty { archived, .. } if peer.member.name != self.name => {
+                Some((peer.member.name.clone(), archived?))
+            }
             _ => None,
         });
-        *self.archived_at_peers.lock() = archived.max();
+        *self.archived_at_peers.lock() = archived.collect();
         Ok(Enrolment {
             cluster_id: config::cluster_id(&Vec::from_iter(founders.iter().map(|it| it.id))),
             origin: origin::empty().fingerprint,

@@ -4,6 +4,7 @@
 //! it too. docs/decisions/0010-managed-membership.md argues why its rules hold.
 
 mod applicant;
+mod archive_views;
 mod callers;
 pub(super) mod cleanup;
 mod directory;
@@ -14,5 +15,5 @@ mod waiting;
 
 pub use applicant::{Applicant, Enrolment};
 pub(super) use directory::Directory;
-pub(super) use restore::{restore, watch_archive};
 pub(super) use waiting::Waiting;
+pub(super) use {archive_views::watch_archive, restore::restore};

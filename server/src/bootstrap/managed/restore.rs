@@ -1,10 +1,7 @@
 //! The founder's choice between an archive and an empty state.
 
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use quoin_archive::Timeline;
-use quoin_base::blocking;
 use quoin_base::config::{ArchiveUrl, ServerConfig};
 use quoin_base::error_chain::error_chain;
 use quoin_offline::Progress;
@@ -13,10 +10,10 @@ use quoin_offline::identity::Ids;
 use quoin_raft::Member;
 
 use super::applicant::Applicant;
+use super::archive_views;
 use super::directory::Directory;
 use super::waiting::Waiting;
 
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Makes the member from an archive, or returns false if the cluster is to start empty. Blocks.
@@ -30,15 +27,9 @@ pub(crate) fn restore(
     applicant: &Applicant,
     waiting: &Waiting,
 ) -> Result<bool, String> {
-    let (found, at_peers) = (find(config)?, *applicant.archived_at_peers.lock());
-    if let (Some(revision), Some(archive)) = (at_peers, &config.extended().archive)
-        && last_archived(&archive.url) < at_peers
-    {
-        return Err(format!(
-            "another member finds revision {revision} in {}, and this one does not; mount the same \
-             archive on all members",
-            archive.url
-        ));
+    let found = find(config)?;
+    if let Some(archive) = &config.extended().archive {
+        archive_views::check(&archive.url, applicant)?;
     }
     let Some((url, history)) = found else {
         if let Some(archive) = &config.extended().archive {
@@ -85,25 +76,6 @@ pub(crate) fn restore(
         "restored the archive; writes after its revision are lost"
     );
     Ok(true)
-}
-
-/// Keeps the applicant's replies on its archive current, so that a founder without its mount does
-/// not start the cluster empty, or from a stale copy. Runs until dropped.
-pub(crate) async fn watch_archive(config: &ServerConfig, applicant: &Applicant) -> Infallible {
-    while let Some(archive) = &config.extended().archive {
-        let url = archive.url.clone();
-        let found = blocking::run_at_low_priority("archive", move || last_archived(&url)).await;
-        *applicant.archived.lock() = found.flatten();
-        tokio::time::sleep(LOOK_INTERVAL).await;
-    }
-    std::future::pending().await
-}
-
-/// The highest revision in a head of the archive that can be read. Blocks.
-fn last_archived(url: &ArchiveUrl) -> Option<i64> {
-    let timelines = Timeline::all(&quoin_archive::storage::open(url).ok()?).ok()?;
-    let ends = timelines.iter().filter_map(|it| it.head().ok()??.end);
-    ends.map(|end| end.revision).max()
 }
 
 /// The cluster's own archive is newer than the one that it was first founded from.

@@ -1,6 +1,6 @@
 //! The messages between an empty managed member and its peers (docs/formats/peer_wire.md).
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use quoin_raft::transport::{Transport, enrolment};
@@ -42,9 +42,9 @@ pub(crate) enum Reply {
         settings: u64,
         /// Its reason to forbid a new cluster.
         veto: Option<String>,
-        /// The highest revision that it finds in its `--archive`, if there is a history.
+        /// What it finds in its `--archive`; `None` also from a release before 0.8.2.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        archived: Option<i64>,
+        archived: Option<Archived>,
     },
     /// It runs as a member.
     Member {
@@ -61,6 +61,16 @@ pub(crate) enum Reply {
     },
     /// A reason to ask again later.
     Refused(String),
+}
+
+/// An empty member's view of its archive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Archived {
+    /// The read has failed, or has not ended yet.
+    Unread,
+    /// The last revision of each of the newest timelines.
+    Ends(BTreeMap<String, i64>),
 }
 
 impl Request {

@@ -487,6 +487,13 @@ impl Applier {
     }
 
     fn decide_version(&self, context: &mut EntryContext<'_>, decided: ClusterVersion) -> Reply {
+        if context
+            .tx
+            .row(Table::Cluster, cluster::VERSION_ROW)
+            .is_none()
+        {
+            epochs::found(context);
+        }
         context.tx.put_row(
             Table::Cluster,
             cluster::VERSION_ROW,

@@ -4,7 +4,10 @@
 //! whose number each process draws at random.
 
 use quoin_store::backend::{LEVEL_ROW, Table, level_of};
-use quoin_store::mvcc::{WriteTransaction, lineage::EpochId};
+use quoin_store::mvcc::{
+    WriteTransaction,
+    lineage::{self, EpochId},
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{State, applier::EntryContext};
@@ -19,13 +22,22 @@ pub(super) fn enter(tx: &mut WriteTransaction, term: u64, batch: Option<BatchId>
     }
     let mut lineage = before.clone();
     lineage.end(tx.position_before());
-    if let Some(BatchId { origin, number }) = batch {
-        let nonce = xxh3_64([origin, number].map(u64::to_le_bytes).as_flattened());
+    if let Some(nonce) = batch.map(nonce) {
         lineage.begin(EpochId { term, nonce });
     }
     if lineage != before {
         tx.set_lineage(&lineage);
     }
+}
+
+/// Records that this entry is the first to set the cluster version, which one entry of each
+/// history does.
+pub(super) fn found(context: &mut EntryContext<'_>) {
+    lineage::set_founding(context.tx, context.index, nonce(context.batch));
+}
+
+fn nonce(BatchId { origin, number }: BatchId) -> u64 {
+    xxh3_64([origin, number].map(u64::to_le_bytes).as_flattened())
 }
 
 /// Raises the level of the formats to that of `command`.

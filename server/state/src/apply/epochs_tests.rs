@@ -1,6 +1,6 @@
 //! Epochs as apply derives them.
 
-use quoin_store::mvcc::lineage::{Ancestry, Point};
+use quoin_store::mvcc::lineage::{Ancestry, Point, founding};
 
 use super::*;
 
@@ -50,6 +50,21 @@ fn the_finalization_begins_the_first_epoch_and_a_second_one_changes_nothing() {
     let rows = bed.limit.backend.read().rows(meta);
     bed.batch(2, 4, Envelope::finalize(None));
     assert_eq!(bed.limit.backend.read().rows(meta), rows);
+}
+
+#[test]
+fn two_bootstraps_have_one_digest_and_keep_different_foundings() {
+    let [one, other] = [1, 2].map(|first| {
+        let mut bed = Bed::new();
+        for number in [first, 3] {
+            let request = Request::ClusterVersion(quoin_proto::quoinpb::ClusterVersion::default());
+            bed.batch(1, number, Envelope::internal(request));
+        }
+        let view = bed.limit.backend.read();
+        (view.digest(), founding(&view).unwrap())
+    });
+    assert_eq!(one.0, other.0);
+    assert_ne!(one.1, other.1);
 }
 
 #[test]

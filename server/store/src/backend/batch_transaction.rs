@@ -106,7 +106,9 @@ impl BatchTransaction {
 
     /// Sets a row of a small table.
     pub fn put_row(&mut self, table: Table, key: &[u8], value: &[u8]) {
-        self.effects.row(table, key, Some(value));
+        if (table, key) != (Table::Meta, super::FOUNDING_ROW) {
+            self.effects.row(table, key, Some(value));
+        }
         // Copied: the caller's bytes may be a slice of something much larger.
         let key = Bytes::copy_from_slice(key);
         let value = Bytes::copy_from_slice(value);

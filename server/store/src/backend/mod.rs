@@ -42,7 +42,7 @@ pub use self::error::Error;
 pub use self::error::is_full;
 pub use self::file_check::FileCheck;
 pub use self::format::digest::Digest;
-pub(crate) use self::format::level::LINEAGE_ROW;
+pub(crate) use self::format::level::{FOUNDING_ROW, LINEAGE_ROW};
 pub use self::format::level::{LEVEL_ROW, RELEASE_LEVEL, level_of};
 pub use self::format::meta::Identity;
 pub use self::format::position::{Applied, Recovered};

@@ -14,12 +14,12 @@
 //! - `offline/redundancy` keeps the data that a removed member has set aside.
 //! - `offline/fork` keeps a recovery from mixing directories.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
-use super::change_set::Position;
-use crate::backend::{self, LINEAGE_ROW, Table};
+use super::{WriteTransaction, change_set::Position};
+use crate::backend::{self, FOUNDING_ROW, LINEAGE_ROW, Table};
 
 /// The epochs in a list. The row is rewritten at each election, and takes about 4 KiB when full.
 pub const EPOCHS_MAX: usize = 128;
@@ -94,6 +94,21 @@ pub fn reached(view: &backend::ReadTransaction) -> Position {
     }
 }
 
+/// A nonce that differs between two bootstraps with the same flags. The second one has no epochs
+/// while a founder is missing. `None` if an earlier release applied the first entries.
+pub fn founding(view: &backend::ReadTransaction) -> Option<u64> {
+    let mut row = view.row(Table::Meta, FOUNDING_ROW)?;
+    let (index, nonce) = (row.try_get_u64().ok()?, row.try_get_u64().ok()?);
+    // A recovery copies the former cluster's row, but begins its digest at a later index.
+    (index > view.digest().base?).then_some(nonce)
+}
+
+/// Records the [`founding`] in the entry `index`.
+pub fn set_founding(tx: &mut WriteTransaction, index: u64, nonce: u64) {
+    let row = [index, nonce].map(u64::to_be_bytes);
+    tx.put_row(Table::Meta, FOUNDING_ROW, row.as_flattened());
+}
+
 impl Lineage {
     /// The list of the state in `view`, which stands at [`reached`].
     pub fn read(view: &backend::ReadTransaction) -> Self {
@@ -124,6 +139,13 @@ impl Lineage {
             self.dropped_term = self.dropped_term.max(dropped.id.term);
         }
         self.epochs.push(Epoch { id, end: None });
+    }
+
+    /// Whether every state of this history has epochs once it has applied an entry of `term`.
+    pub fn began_before(&self, term: u64) -> bool {
+        self.epochs
+            .first()
+            .is_some_and(|first| first.id.term < term)
     }
 
     /// The newest epoch.

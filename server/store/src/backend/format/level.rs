@@ -15,6 +15,10 @@ pub(crate) const LINEAGE_ROW: &[u8] = b"quoinLineage";
 /// digest or hash, so founders whose directories were made by different releases still agree.
 pub(crate) const IMPORTED_ROW: &[u8] = b"quoinImported";
 
+/// The log index and the nonce of the entry that set the cluster version: 8 bytes each, big-endian.
+/// It is in no digest or hash, because members of earlier releases do not write it.
+pub(crate) const FOUNDING_ROW: &[u8] = b"quoinFounding";
+
 /// Decodes [`LEVEL_ROW`].
 pub fn level_of(row: Option<&[u8]>) -> u32 {
     let bytes = row.and_then(|row| row.try_into().ok());
