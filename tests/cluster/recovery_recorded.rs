@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use crate::client_tls::{command, succeed};
 use crate::forks::wait_left;
 use crate::managed::{MANAGED, wait_logged};
-use crate::recover::recovered;
+use crate::recover::{plan, recovered};
 use crate::support::get;
 use crate::wrong_data::{assert_refused, copy};
 
@@ -98,6 +98,14 @@ async fn a_recorded_state_knows_its_separate_log() {
     cluster.start_all().unwrap();
     cluster.wait_ready().await.unwrap();
     assert_eq!(get(&cluster, 0, "key").await.unwrap(), "recorded");
+}
+
+/// Two of three founders were bootstrapped twice. The logs do not overlap, and have no epochs.
+#[test]
+fn two_recorded_foundings_are_told_apart() {
+    let folder = recording("v8-foundings");
+    let plan = plan(&[&folder.path().join("first"), &folder.path().join("second")]);
+    assert!(plan.to_string().contains("have forked"), "{plan}");
 }
 
 /// A member restored itself with a clock that was ten minutes slow.
