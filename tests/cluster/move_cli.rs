@@ -290,7 +290,6 @@ async fn a_reopened_source_stays_open_when_a_cut_from_the_promoted_cluster_falls
     crate::managed::wait_logged(&standby, "Fenced").await;
     third.kill(0).unwrap();
     third.start_all().unwrap();
-    third.wait_ready().await.unwrap();
     let reopened = wait::until_true("the fall-back", moving::DEADLINE, || {
         finish(&mut command(&aimed_at(&standby, "put k promoted")), "").0 == 0
     });
