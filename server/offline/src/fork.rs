@@ -183,11 +183,13 @@ pub(crate) fn doubt_short_log(report: &mut Report, state: &State, log: &LogExami
 pub(crate) fn doubt_new_volumes(survivors: &mut [Survivor]) {
     let served = survivors.iter().filter(|it| !it.report.name.is_empty());
     let end = served.map(|it| it.report.last).max();
+    // A script may have restored each of them again.
+    let are_all_new = end.is_none() && survivors.len() > 1;
     for Survivor { report, .. } in survivors {
         // A bootstrap writes one entry by itself.
         let is_behind =
             Some(report.last) < end || report.last.index <= 1 && report.applied_index == 0;
-        if report.is_usable && report.name.is_empty() && is_behind {
+        if report.is_usable && report.name.is_empty() && (is_behind || are_all_new) {
             report.is_log_sound = false;
             let text = "its member has never served from it, so it may stand in for a lost volume";
             report.damage.push(text.to_owned());

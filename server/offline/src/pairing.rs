@@ -64,15 +64,24 @@ pub fn record(member: &Path, log: &Path, id: u64) -> io::Result<()> {
     );
     let is_inside = log.canonicalize()?.starts_with(member.canonicalize()?)
         && log.metadata()?.dev() == member.metadata()?.dev();
-    if is_inside && !starts.exists() {
+    if is_inside && !starts.exists() && !last.exists() {
         return Ok(());
     }
     // The state's id stays near the top, however many starts end between the two writes.
     let (own, mut others) = (last_start(member)?, ids_in(&starts)?);
     others.retain(|it| own.as_ref() != Some(it));
-    let ids = [id.clone()].into_iter().chain(own.clone()).chain(others);
-    let listed = atomic_file::write(&starts, String::from_iter(ids.take(STARTS_MAX)).as_bytes());
-    match listed.and_then(|()| atomic_file::write(&last, id.as_bytes())) {
+    let ids = [id.clone()].into_iter().chain(own).chain(others);
+    let ids = String::from_iter(ids.take(STARTS_MAX));
+    let write = || {
+        atomic_file::write(&starts, ids.as_bytes())?;
+        atomic_file::write(&last, id.as_bytes())?;
+        // Other states have that id too, so it is listed only until this one has its own.
+        match ids.contains(UNRECORDED) {
+            true => atomic_file::write(&starts, ids.replace(UNRECORDED, "").as_bytes()),
+            false => Ok(()),
+        }
+    };
+    match write() {
         // A full disk must not keep the member from freeing its space.
         Err(error) if has_state(member) => {
             tracing::warn!(%error, "cannot record this start beside the log");
@@ -130,9 +139,22 @@ mod tests {
         check(state, log).unwrap();
 
         // The member's first start ends between its two writes.
-        record(state, log, 2).unwrap();
-        fs::remove_file(state.join(LAST_START)).unwrap();
+        fs::write(log.join(STARTS), format!("{:016x}\n{UNRECORDED}", 2)).unwrap();
         check(state, log).unwrap();
+        record(state, log, 3).unwrap();
+        check(state, log).unwrap();
+        fs::remove_file(new_state.join(LAST_START)).unwrap();
+        check(new_state, log).unwrap_err();
+    }
+
+    #[test]
+    fn a_start_with_an_inner_log_parts_the_state_from_its_separate_one() {
+        let [state, log, ..] = folders();
+        let (state, log, inner) = (state.path(), log.path(), state.path().join("wal"));
+        fs::create_dir(&inner).unwrap();
+        record(state, log, 1).unwrap();
+        record(state, &inner, 2).unwrap();
+        check(state, log).unwrap_err();
     }
 
     #[test]

@@ -297,6 +297,22 @@ fn a_log_whose_copy_was_broken_off_proves_nothing() {
 }
 
 #[test]
+fn restored_directories_that_never_served_prove_nothing_together() {
+    let root = tempfile::tempdir().unwrap();
+    let sources = [0, 1].map(|it| {
+        let data = root.path().join(format!("m{it}"));
+        let url = format!("--initial-advertise-peer-urls=http://127.0.0.1:{}", it + 1);
+        let flags = [format!("--name=m{it}"), url];
+        let mut new = NewDirectory::create(founder(&data, "redb", &flags)).unwrap();
+        new.write_all(state().snapshot(), &mut |_| {}).unwrap();
+        new.finish(POSITION).unwrap();
+        Source::parse(data.to_str().unwrap())
+    });
+    let plan = Plan::make(&sources, root.path(), &mut |_| {}).unwrap();
+    assert!(!plan.verdict().is_complete());
+}
+
+#[test]
 fn directories_of_different_origins_are_not_planned_together() {
     let root = tempfile::tempdir().unwrap();
     let (one, other) = (root.path().join("m0"), root.path().join("m1"));
