@@ -58,15 +58,27 @@ fn doubt(own: &Ends, theirs: &Archived) -> Option<String> {
 fn ends(url: &ArchiveUrl, count: usize) -> Option<Ends> {
     let timelines = Timeline::all(&quoin_archive::storage::open(url).ok()?).ok()?;
     let ends = timelines.iter().rev().take(count).map(|timeline| {
-        let end = timeline.head().ok()?.and_then(|head| head.end);
-        Some((timeline.id().to_owned(), end.map_or(0, |it| it.revision)))
+        // A timeline in cold storage must not hide the others, and still forbids an empty start.
+        let end = timeline.head().ok().flatten().and_then(|head| head.end);
+        (timeline.id().to_owned(), end.map_or(0, |it| it.revision))
     });
-    ends.collect()
+    Some(ends.collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_timeline_that_cannot_be_read_is_listed_without_a_revision() {
+        let (root, id) = (
+            tempfile::tempdir().unwrap(),
+            "20261229T161327.026Z-7036fd0c",
+        );
+        std::fs::create_dir_all(root.path().join(id).join("timeline.json")).unwrap();
+        let url = format!("file://{}", root.path().display()).parse().unwrap();
+        assert_eq!(ends(&url, 1), Some(Ends::from([(id.into(), 0)])));
+    }
 
     #[test]
     fn a_founder_waits_for_what_a_peer_finds_and_starts_empty_only_with_its_consent() {
