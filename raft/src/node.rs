@@ -98,6 +98,7 @@ impl Node {
             queues: Queues {
                 proposals: proposals_queue,
                 reads: reads_queue,
+                own_reads: reads.clone(),
                 commands: commands_queue,
             },
             shutdown: shutdown_requested,

@@ -62,6 +62,8 @@ pub(crate) struct Start<S> {
 pub(crate) struct Queues {
     pub(crate) proposals: mpsc::Receiver<Proposal>,
     pub(crate) reads: mpsc::Receiver<ReadRequest>,
+    /// For the reads that the thread makes itself.
+    pub(crate) own_reads: mpsc::Sender<ReadRequest>,
     pub(crate) commands: mpsc::Receiver<Command>,
 }
 
@@ -84,7 +86,7 @@ pub(crate) async fn run<S: StateMachine>(start: Start<S>) {
         shutdown,
         ready,
     } = start;
-    let history = history(&config, &log_store, &shared);
+    let history = history(&config, &log_store, &shared, &queues);
     let peers = connect_peers(&config, &log_store, transport, &shared, &handler, &history);
     let control = Arc::new(ApplierControl::default());
     let applied = state_machine.applied().log_id.as_ref().and_then(hidden);
@@ -319,12 +321,18 @@ fn is_not_allowed(error: &openraft::errors::InitializeError<TypeConfig>) -> bool
     matches!(error, openraft::errors::InitializeError::NotAllowed(_))
 }
 
-fn history(config: &Config, log_store: &LogStore, shared: &Arc<Shared>) -> Arc<History> {
+fn history(
+    config: &Config,
+    log_store: &LogStore,
+    shared: &Arc<Shared>,
+    queues: &Queues,
+) -> Arc<History> {
     Arc::new(History::new(
         config,
         log_store.clone(),
         Arc::clone(&shared.applied_terms),
         Arc::<Shared>::clone(shared),
+        queues.own_reads.clone(),
     ))
 }
 

@@ -4,8 +4,7 @@ use bytes::Bytes;
 
 /// Knows what the log cannot tell. Called on the raft thread, so no call may wait for a disk.
 pub trait Witness: std::fmt::Debug + Send + Sync + 'static {
-    /// Names the applied state for [`Self::is_forked`] of a peer, in at most 255 bytes. Empty if
-    /// the state records no ancestry.
+    /// Names the applied state for [`Self::is_forked`] of a peer, in at most 255 bytes.
     fn point(&self) -> Bytes;
 
     /// Whether the applied state proves that a peer's [`Self::point`] is of another history.

@@ -8,12 +8,13 @@ use std::time::Duration;
 use futures_util::future::join;
 use openraft::RaftLogReader;
 use quoin_failpoint::planted;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::forks::{Forks, outvotes};
 use super::terms::AppliedTerms;
 use crate::config::Config;
+use crate::core::ReadRequest;
 use crate::error::StopReason;
 use crate::log_store::LogStore;
 use crate::protocol::introduction::{Claim, Objection};
@@ -48,6 +49,7 @@ pub(crate) struct History {
     start_term: u64,
     reads: Arc<Semaphore>,
     read_timeout: Duration,
+    read_index: mpsc::Sender<ReadRequest>,
     side: Arc<dyn Side>,
     /// Tasks outlive a stop for a moment, and must take nothing from a leader in it.
     has_stopped: AtomicBool,
@@ -59,6 +61,7 @@ impl History {
         log: LogStore,
         applied: Arc<AppliedTerms>,
         side: Arc<dyn Side>,
+        read_index: mpsc::Sender<ReadRequest>,
     ) -> Self {
         Self {
             member_id: config.member_id,
@@ -68,6 +71,7 @@ impl History {
             witness: config.witness.clone(),
             reads: Arc::new(Semaphore::new(READS_MAX)),
             read_timeout: config.election_timeout / 4,
+            read_index,
             side,
             has_stopped: AtomicBool::new(false),
         }
@@ -120,11 +124,35 @@ impl History {
             || (self.witness.as_ref()).is_some_and(|witness| witness.is_forked(&claim.point))
     }
 
-    /// The same, or the two logs have different entries under one id (Log Matching).
+    /// The same, with the proofs that take time: different entries under one id (Log Matching), and
+    /// [`Self::reads_without`].
     pub(crate) async fn contradicts_in_full(&self, claim: &Claim) -> bool {
-        let mut pairs = self.checksums(claim).await.into_iter().zip(claim.checksums);
+        let (checksums, is_missed) = join(self.checksums(claim), self.reads_without(claim)).await;
+        let mut pairs = checksums.into_iter().zip(claim.checksums);
         pairs.any(|(own, theirs)| own != theirs && own != 0 && theirs != 0)
+            || is_missed
             || self.contradicts(claim)
+    }
+
+    /// Whether a linearizable read misses an entry that the peer committed before it began.
+    ///
+    /// A peer with a later term is about to depose this member's leader. That leader is merely
+    /// stale if its quorum has moved on too, and has another history if a quorum still confirms it.
+    /// The proof needs neither epochs nor logs that overlap.
+    async fn reads_without(&self, claim: &Claim) -> bool {
+        let would_depose = claim.term > self.term() && self.side.leader().is_some();
+        let lacked = claim.committed.filter(|id| Some(*id) > self.committed());
+        let Some(committed) = lacked.filter(|_| would_depose).as_ref().map(shown) else {
+            return false;
+        };
+        let (reply, read) = oneshot::channel();
+        let request = ReadRequest {
+            reply,
+            readers_count: 0,
+        };
+        let read = timeout(self.read_timeout, join(self.read_index.send(request), read));
+        let misses = |read: ShownLogId| read.index < committed.index || read.term < committed.term;
+        read.await.is_ok_and(|(_, read)| read.is_ok_and(misses))
     }
 
     /// Whether this member was elected without an entry that the peer has committed (Leader

@@ -93,7 +93,8 @@ impl LogStore {
             what: "state",
             reason: format!(
                 "it ends at entry {applied}, but the log begins after entry {purged}; put back \
-                 the backend directory that belongs to this log, or replace the member"
+                 the backend directory that belongs to this log, whose volume may not be mounted, \
+                 or replace the member"
             ),
         })
     }

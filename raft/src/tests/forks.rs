@@ -166,6 +166,25 @@ async fn a_snapshot_does_not_overwrite_a_survivor_when_both_logs_are_purged() {
 }
 
 #[tokio::test]
+async fn a_survivor_whose_log_begins_after_the_other_history_ends_overwrites_nothing() {
+    let mut accident = Accident::prepare(3, purging).await;
+    accident.elect(0..3, 3).await;
+    within(async {
+        let store = accident.cluster.members[2].store.as_ref().unwrap();
+        while store.purged_index() < 60 {
+            accident.write("today", 20).await;
+        }
+    })
+    .await;
+    // The proof is a read, which gets a quarter of this.
+    let patient = |config: &mut Config| config.election_timeout = Duration::from_secs(2);
+    let mut survivors = accident.roll_back(patient).await;
+    accident.write("other", 3).await;
+    restart(&mut survivors[0]).await;
+    accident.assert_both_are_kept(survivors).await;
+}
+
+#[tokio::test]
 async fn two_running_survivors_of_five_with_a_higher_term_overwrite_nothing() {
     let mut accident = Accident::prepare(5, |_| {}).await;
     accident.elect(0..5, 3).await;
