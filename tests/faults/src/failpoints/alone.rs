@@ -63,6 +63,9 @@ pub(super) async fn founding(own: &mut OwnCluster, case: &Case) -> Result<Played
     let cluster = own.prepare(options)?;
     let began = Instant::now();
     cluster.start_member_with(0, &armed(case))?;
+    if case.point.name.starts_with("wal-extend-") {
+        outgrow_first_segment(cluster).await?;
+    }
     let mut counters = Counters::start(&cluster.urls(), VALUE_BYTES);
     wait_struck(cluster, 0, case, began).await?;
     let struck_after = began.elapsed();
@@ -82,6 +85,20 @@ pub(super) async fn founding(own: &mut OwnCluster, case: &Case) -> Result<Played
         struck_after,
         recovery,
     })
+}
+
+/// Writes more than the first segment holds, before the log has asked for the next one. With small
+/// writes, the writer extends a segment only if it outruns the preallocator.
+async fn outgrow_first_segment(cluster: &mut Cluster) -> Result<()> {
+    cluster.wait_ready().await?;
+    let put = PutRequest {
+        key: "large".into(),
+        value: vec![0; 1 << 20].into(),
+        ..PutRequest::default()
+    };
+    // The failpoint may end the member before it answers.
+    let _ = cluster.kv(0)?.put(put).await;
+    Ok(())
 }
 
 /// A member of three that lost the others goes on alone.
