@@ -173,7 +173,8 @@ pub(crate) fn doubt_short_log(report: &mut Report, state: &State, log: &LogExami
         || report.vote_term < state.checkpoint.term
     {
         report.is_log_sound = false;
-        let text = "its log does not lead up to its state, so it may be an older copy";
+        let text = "its log does not lead up to its state, as with an older copy or an \
+            interrupted bump of the revision";
         report.damage.push(text.to_owned());
     }
 }

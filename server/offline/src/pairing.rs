@@ -1,4 +1,4 @@
-//! Ties a data directory to a log on another volume (docs/formats/identity.md).
+//! Ties a data directory to its log, which may be on another volume (docs/formats/identity.md).
 //!
 //! The ids of cluster and member do not: a member that starts without its volumes derives the same
 //! ones again, and a disk snapshot keeps them. So each start draws an id. The log lists those of
@@ -7,7 +7,6 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use quoin_base::{atomic_file, volume::if_present};
@@ -40,7 +39,8 @@ pub fn check(member: &Path, log: &Path) -> io::Result<()> {
         "the state in {} has last run with another log than that in {}, and both are left as they \
          are. A volume is not mounted or is an older copy, or --wal-dir is wrong: put the right \
          one in place, with its file {STARTS}. If the log is lost, replace the member, or read the \
-         state alone with `quoinctl recover --plan DATA_DIR=EMPTY_DIR`",
+         state alone with `quoinctl recover --plan DATA_DIR=EMPTY_DIR`. If the two have last run \
+         together, and only {LAST_START} or {STARTS} was lost or left over, delete both files",
         member.display(),
         log.display()
     )))
@@ -51,8 +51,8 @@ pub fn has_log_elsewhere(member: &Path, log: &Path) -> bool {
     member.join(LAST_START).exists() && !log.join(STARTS).exists()
 }
 
-/// Records the start with the random `id`, unless the log has always lain with the state. The
-/// caller has locked the log, and found that it fits the state. Blocks.
+/// Records the start with the random `id`. An inner log gets it too, because it may be the copy
+/// that a move has left behind. The caller has locked the log, and found that it fits. Blocks.
 ///
 /// # Errors
 /// A file cannot be written, and the two would no longer belong together.
@@ -62,11 +62,6 @@ pub fn record(member: &Path, log: &Path, id: u64) -> io::Result<()> {
         log.join(STARTS),
         format!("{id:016x}\n"),
     );
-    let is_inside = log.canonicalize()?.starts_with(member.canonicalize()?)
-        && log.metadata()?.dev() == member.metadata()?.dev();
-    if is_inside && !starts.exists() && !last.exists() {
-        return Ok(());
-    }
     // The state's id stays near the top, however many starts end between the two writes.
     let (own, mut others) = (last_start(member)?, ids_in(&starts)?);
     others.retain(|it| own.as_ref() != Some(it));
@@ -152,7 +147,9 @@ mod tests {
         let [state, log, ..] = folders();
         let (state, log, inner) = (state.path(), log.path(), state.path().join("wal"));
         fs::create_dir(&inner).unwrap();
-        record(state, log, 1).unwrap();
+        fs::create_dir(state.join("backend")).unwrap();
+        fs::write(state.join("backend/CURRENT"), "").unwrap();
+        check(state, log).unwrap();
         record(state, &inner, 2).unwrap();
         check(state, log).unwrap_err();
     }
