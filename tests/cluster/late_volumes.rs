@@ -200,15 +200,7 @@ async fn a_member_without_the_archives_mount_alerts_and_founds_no_empty_cluster(
         home(founder).join("archive"),
         cluster.member(founder).unwrap().client_port,
     );
-    let shows = async |name: &str, value: f64| {
-        let shown = wait::until(name, wait::DEADLINE, async || {
-            match http::metric(port, name).await {
-                Ok(found) if found == value => Ok(()),
-                other => Err(format!("{other:?}")),
-            }
-        });
-        shown.await.unwrap();
-    };
+    let shows = async |name: &str, value: f64| wait_metric(port, name, value).await;
     cluster
         .set_flags(founder, &["--leader-priority=0"])
         .unwrap();
@@ -232,4 +224,31 @@ async fn a_member_without_the_archives_mount_alerts_and_founds_no_empty_cluster(
     swap(&mount);
     cluster.wait_ready().await.unwrap();
     assert_eq!(get(&cluster, 0, "key").await.unwrap(), "good");
+}
+
+#[tokio::test]
+async fn members_whose_flags_would_keep_them_from_restoring_alert() {
+    let root = tempfile::tempdir().unwrap();
+    let archive = format!("--archive=file://{}", root.path().display());
+    let flags = [MANAGED, &archive, "--archive-interval=100ms"];
+    let options = Options::new(2).flags(QUICK).flags(flags);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    let port = cluster.member(0).unwrap().client_port;
+    for (flags, failing) in [(&["--restore-from=file:///seed"][..], 1.0), (&[], 0.0)] {
+        cluster.terminate(1).await.unwrap();
+        cluster.set_flags(1, flags).unwrap();
+        start(&mut cluster, &[1]).await;
+        wait_metric(port, "quoin_archive_check_failing", failing).await;
+    }
+    wait_logged(&cluster, "could not restore the archive together").await;
+}
+
+async fn wait_metric(port: u16, name: &str, value: f64) {
+    let shown = wait::until(name, wait::DEADLINE, async || {
+        match http::metric(port, name).await {
+            Ok(found) if found == value => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    shown.await.unwrap();
 }

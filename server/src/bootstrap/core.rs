@@ -162,6 +162,7 @@ impl Plan {
             cluster: stores.cluster.clone(),
             cluster_id: self.parts.cluster_id,
             token: config.initial_cluster_token.as_str().into(),
+            restore_flags: super::managed::restore_flags::fingerprint(config),
         };
         let failure = spawn_compactions(config, &context, &tasks);
         quoin_duties::spawn(&context, config, &context.metrics, self.archive.clone());

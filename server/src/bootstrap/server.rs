@@ -205,6 +205,7 @@ async fn open_and_start(
     mixed_up::check(&config, &identity, &stores)?;
     raft_config.origin = open_origin(&config, &stores.backend.recovered(), log_store.last())?;
     let applied = quoin_state::apply::applied(&stores.backend);
+    // Raft checks this too, but only after the steps below have changed log and state.
     log_store.check_fits(&raft_config, applied.log_id)?;
     if config.force_new_cluster && !log_store.is_new() {
         raft_config.refused_members = forced::force(
@@ -251,7 +252,8 @@ async fn open_and_start(
         identity.member_id,
         &mixed_up::members(&identity, &stores),
     );
-    let core = plan.assemble(&config, &stores, &node, peers, source);
+    let core = plan.assemble(&config, &stores, &node, peers.clone(), source);
+    super::managed::restore_flags::spawn_check(&config, &core.context, core.archive.clone(), peers);
     let files = file_check::run(log, stores.backend.clone(), core.failure.clone());
     core.context.tasks.spawn_until_stopped("file check", files);
     if let Some(encryption) = encryption {

@@ -23,6 +23,8 @@ pub struct Figures {
     pub lacks_key: bool,
     /// Another: this member does not find the leader's uploads.
     pub is_out_of_reach: bool,
+    /// Another: a peer would restore with other flags.
+    pub has_other_flags: bool,
     /// No base has closed the last gap yet.
     pub is_in_gap: bool,
     /// Bases uploaded.

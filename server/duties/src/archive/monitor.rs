@@ -112,6 +112,7 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
         && archive.config.check_interval.is_some()
         || matches!(standing, Standing::Shared | Standing::Guest)
         || is_file_rejected
+        || figures.has_other_flags
         || archive.cannot_restore;
 }
 

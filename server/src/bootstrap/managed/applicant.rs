@@ -419,19 +419,11 @@ fn only_cluster(survey: &[Surveyed<'_>]) -> Result<Option<u64>, String> {
 
 /// A founder that lacked the others' archive would start them on an empty state.
 fn settings_fingerprint(config: &ServerConfig) -> u64 {
-    let extended = config.extended();
-    let archives = extended
-        .archive
-        .iter()
-        .map(|it| &it.url)
-        .chain(&extended.restore_from);
     let members = config
         .initial_cluster
         .iter()
         .flat_map(InitialMember::peer_url_texts);
-    let urls = Vec::from_iter(
-        members.chain(archives.map(|url| url.to_string().trim_end_matches('/').to_owned())),
-    );
+    let urls = Vec::from_iter(members.chain(super::restore_flags::archive_urls(config)));
     config::member_id(&urls, &config.initial_cluster_token, None)
 }
 

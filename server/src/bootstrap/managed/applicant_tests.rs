@@ -41,6 +41,7 @@ fn member(has_sender: bool) -> Reply {
         has_sender,
         leader: Some(2),
         refused: vec![3],
+        restore_flags: None,
     }
 }
 
@@ -110,6 +111,7 @@ async fn a_removed_member_is_another_cluster_only_while_it_leads() {
             has_sender: false,
             leader,
             refused: Vec::new(),
+            restore_flags: None,
         };
         let survey = [member(false), removed].map(|reply| Surveyed {
             member: &applicant.listed[0],

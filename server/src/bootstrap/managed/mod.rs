@@ -11,6 +11,7 @@ mod directory;
 pub(super) mod rejoin_delay;
 mod removed;
 mod restore;
+pub(super) mod restore_flags;
 mod waiting;
 
 pub use applicant::{Applicant, Enrolment};

@@ -27,12 +27,13 @@ pub(crate) fn restore(
     applicant: &Applicant,
     waiting: &Waiting,
 ) -> Result<bool, String> {
+    // A mount may arrive at any time, so the look that decides follows the one that is compared.
+    let own = config.extended().archive.as_ref();
+    let agreement = own.map_or(Ok(()), |it| archive_views::check(&it.url, applicant));
     let found = find(config)?;
-    if let Some(archive) = &config.extended().archive {
-        archive_views::check(&archive.url, applicant)?;
-    }
+    agreement?;
     let Some((url, history)) = found else {
-        if let Some(archive) = &config.extended().archive {
+        if let Some(archive) = own {
             tracing::warn!(archive = %archive.url, "the archive has no history; starting empty");
         }
         return Ok(false);
@@ -57,11 +58,7 @@ pub(crate) fn restore(
     let make = || {
         let staging = directory.begin_restore()?;
         let revision = history.restore(config, &staging, ids, founders, &mut report)?;
-        let is_own = config
-            .extended()
-            .archive
-            .as_ref()
-            .is_some_and(|it| it.url == *url);
+        let is_own = own.is_some_and(|it| it.url == *url);
         // A bucket that refuses writes must not prevent the recovery. The cluster then alerts.
         if is_own && let Err(error) = history.take_over(ids.cluster_id) {
             tracing::warn!(error = error_chain(&error), "cannot take the archive over");

@@ -22,6 +22,7 @@ pub(crate) struct EnrolmentService {
     pub(crate) cluster_id: u64,
     /// This member's `--initial-cluster-token`.
     pub(crate) token: Arc<str>,
+    pub(crate) restore_flags: u64,
 }
 
 impl EnrolmentService {
@@ -65,6 +66,7 @@ impl EnrolmentService {
             has_sender,
             leader: self.node.status().leader,
             refused: self.node.refused_peers().take(REFUSED_COUNT_MAX).collect(),
+            restore_flags: Some(self.restore_flags),
         })
     }
 

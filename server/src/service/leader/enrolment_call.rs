@@ -58,6 +58,9 @@ pub(crate) enum Reply {
         /// The peers that it refuses, because they have another history or were removed.
         #[serde(default)]
         refused: Vec<u64>,
+        /// A fingerprint of the flags with which it would restore; `None` from an earlier release.
+        #[serde(default)]
+        restore_flags: Option<u64>,
     },
     /// A reason to ask again later.
     Refused(String),

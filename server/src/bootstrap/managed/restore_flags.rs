@@ -1,0 +1,85 @@
+//! Compares the flags that founders must share while the cluster still runs, because a difference
+//! would otherwise show only when it keeps the members from restoring.
+
+use std::sync::{Arc, Weak};
+
+use futures_util::future::join_all;
+use quoin_base::config::{self, ServerConfig};
+use quoin_duties::archive::Archive;
+use quoin_proto::etcdserverpb::Member;
+use quoin_raft::transport::Transport;
+
+use crate::service::Context;
+use crate::service::enrolment_call::{Reply, Request};
+
+/// Intervals of the archive between two comparisons, each of which dials every peer.
+const PAUSE_INTERVALS: u32 = 10;
+
+/// The archives that this member would restore.
+pub(super) fn archive_urls(config: &ServerConfig) -> impl Iterator<Item = String> {
+    let own = config.extended().archive.iter().map(|it| &it.url);
+    let urls = own.chain(&config.extended().restore_from);
+    urls.map(|url| url.to_string().trim_end_matches('/').to_owned())
+}
+
+/// 0 for a member that is not managed. `--initial-cluster` is left out, because operators change it
+/// without a restart.
+pub(crate) fn fingerprint(config: &ServerConfig) -> u64 {
+    let urls = Vec::from_iter(archive_urls(config));
+    match config.extended().manages_membership {
+        true => config::member_id(&urls, &config.initial_cluster_token, None),
+        false => 0,
+    }
+}
+
+/// Starts the comparisons, if this member restores by itself and checks its archive.
+pub(crate) fn spawn_check(
+    config: &ServerConfig,
+    context: &Context,
+    archive: Option<Arc<Archive>>,
+    transport: Weak<dyn Transport>,
+) {
+    let settings = config.extended().archive.as_ref();
+    let settings = settings.filter(|it| it.check_interval.is_some());
+    let Some((settings, archive)) = settings.zip(archive.filter(|it| it.is_managed)) else {
+        return;
+    };
+    let (own, pause) = (fingerprint(config), settings.interval * PAUSE_INTERVALS);
+    let (tasks, context) = (&context.tasks, context.clone());
+    tasks.spawn_until_stopped("restore flags check", async move {
+        loop {
+            tokio::time::sleep(pause).await;
+            let Some(transport) = transport.upgrade() else {
+                return;
+            };
+            let mut peers = context.cluster.members(context.node.membership());
+            peers.retain(|it| it.id != context.header.member_id && !it.is_learner);
+            let found = join_all(peers.iter().map(|it| ask(&*transport, it))).await;
+            let mut found = peers.iter().zip(found);
+            let other = found.find(|(_, theirs)| theirs.is_some_and(|it| it != own));
+            let mut figures = archive.figures.lock();
+            if let Some((peer, _)) = other.filter(|_| !figures.has_other_flags) {
+                tracing::warn!(
+                    peer = peer.name,
+                    "the members could not restore the archive together; give all the same \
+                     --manage-membership, --initial-cluster-token, --archive and --restore-from"
+                );
+            }
+            figures.has_other_flags = other.is_some();
+        }
+    });
+}
+
+/// The peer's [`fingerprint`]; `None` if it is down, or of a release that names none.
+async fn ask(transport: &dyn Transport, peer: &Member) -> Option<u64> {
+    let survey = Request::Survey {
+        member_id: 0,
+        is_founder: false,
+    };
+    for url in &peer.peer_urls {
+        if let Reply::Member { restore_flags, .. } = survey.send(transport, url).await {
+            return restore_flags;
+        }
+    }
+    None
+}
