@@ -194,6 +194,10 @@ impl Side for Shared {
         self.leadership.borrow().leader
     }
 
+    fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.leadership.subscribe()
+    }
+
     fn voters(&self) -> BTreeSet<u64> {
         self.membership.read().voter_ids().collect()
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join;
 use openraft::RaftLogReader;
 use quoin_failpoint::planted;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use super::forks::{Forks, outvotes};
@@ -20,6 +20,7 @@ use crate::log_store::LogStore;
 use crate::protocol::introduction::{Claim, Objection};
 use crate::protocol::rpc::{AppendRequest, is_one_log};
 use crate::protocol::types::{LogId, Tag, Vote, hidden, shown};
+use crate::shared::Leadership;
 use crate::state_machine::LogId as ShownLogId;
 use crate::witness::Witness;
 
@@ -32,11 +33,16 @@ const NO_COMMAND: u32 = 1;
 pub(crate) trait Side: Send + Sync {
     /// The leader that is in contact.
     fn leader(&self) -> Option<u64>;
+    fn leadership(&self) -> watch::Receiver<Leadership>;
     /// The voters of the newest membership.
     fn voters(&self) -> BTreeSet<u64>;
     fn has_removed(&self, member: u64) -> bool;
     fn forks(&self) -> &Forks;
     fn stop(&self, reason: StopReason);
+}
+
+fn term_of(id: Option<LogId>) -> u64 {
+    id.map_or(0, |id| id.leader_id.term)
 }
 
 /// This member's side of every comparison.
@@ -48,7 +54,7 @@ pub(crate) struct History {
     /// If an earlier process led this term, its crash may have lost entries that followers have.
     start_term: u64,
     reads: Arc<Semaphore>,
-    read_timeout: Duration,
+    election_timeout: Duration,
     read_index: mpsc::Sender<ReadRequest>,
     side: Arc<dyn Side>,
     /// Tasks outlive a stop for a moment, and must take nothing from a leader in it.
@@ -70,7 +76,7 @@ impl History {
             applied,
             witness: config.witness.clone(),
             reads: Arc::new(Semaphore::new(READS_MAX)),
-            read_timeout: config.election_timeout / 4,
+            election_timeout: config.election_timeout,
             read_index,
             side,
             has_stopped: AtomicBool::new(false),
@@ -88,8 +94,7 @@ impl History {
 
     /// Every leader from this term on has the entries that are committed here.
     fn term(&self) -> u64 {
-        let committed = self.committed().map_or(0, |id| id.leader_id.term);
-        self.log.latest_term().max(committed)
+        self.log.latest_term().max(term_of(self.committed()))
     }
 
     fn admits(&self, id: LogId) -> bool {
@@ -118,20 +123,26 @@ impl History {
     }
 
     /// Whether a peer's claim proves a fork. The claim may be of any age.
-    pub(crate) fn contradicts(&self, claim: &Claim) -> bool {
+    pub(crate) fn contradicts(&self, peer: u64, claim: &Claim) -> bool {
         claim.committed.is_some_and(|id| !self.admits(id))
             || self.leads_without(claim)
+            || self.was_missed(peer, claim)
             || (self.witness.as_ref()).is_some_and(|witness| witness.is_forked(&claim.point))
     }
 
     /// The same, with the proofs that take time: different entries under one id (Log Matching), and
     /// [`Self::reads_without`].
-    pub(crate) async fn contradicts_in_full(&self, claim: &Claim) -> bool {
+    pub(crate) async fn contradicts_in_full(&self, peer: u64, claim: &Claim) -> bool {
         let (checksums, is_missed) = join(self.checksums(claim), self.reads_without(claim)).await;
+        if is_missed {
+            self.side
+                .forks()
+                .note_missed_term(peer, term_of(claim.committed));
+        }
         let mut pairs = checksums.into_iter().zip(claim.checksums);
         pairs.any(|(own, theirs)| own != theirs && own != 0 && theirs != 0)
             || is_missed
-            || self.contradicts(claim)
+            || self.contradicts(peer, claim)
     }
 
     /// Whether a linearizable read misses an entry that the peer committed before it began.
@@ -140,9 +151,10 @@ impl History {
     /// stale if its quorum has moved on too, and has another history if a quorum still confirms it.
     /// The proof needs neither epochs nor logs that overlap.
     async fn reads_without(&self, claim: &Claim) -> bool {
-        let would_depose = claim.term > self.term() && self.side.leader().is_some();
-        let lacked = claim.committed.filter(|id| Some(*id) > self.committed());
-        let Some(committed) = lacked.filter(|_| would_depose).as_ref().map(shown) else {
+        let would_depose = |now: &Leadership| claim.term > now.term && now.leader.is_some();
+        let mut leadership = self.side.leadership();
+        let is_due = claim.committed > self.committed() && would_depose(&leadership.borrow());
+        let Some(committed) = claim.committed.filter(|_| is_due).as_ref().map(shown) else {
             return false;
         };
         let (reply, read) = oneshot::channel();
@@ -150,9 +162,21 @@ impl History {
             reply,
             readers_count: 0,
         };
-        let read = timeout(self.read_timeout, join(self.read_index.send(request), read));
         let misses = |read: ShownLogId| read.index < committed.index || read.term < committed.term;
-        read.await.is_ok_and(|(_, read)| read.is_ok_and(misses))
+        tokio::select! {
+            biased;
+            (_, read) = join(self.read_index.send(request), read) => read.is_ok_and(misses),
+            _ = leadership.wait_for(|now| !would_depose(now)) => false,
+            // The peer closes a connection that is silent for two election timeouts.
+            () = tokio::time::sleep(self.election_timeout * 3 / 2) => false,
+        }
+    }
+
+    /// Whether `peer` still has the term that a read has missed, and this member still lacks it.
+    /// The proof cannot be repeated once this side has lost its leader.
+    fn was_missed(&self, peer: u64, claim: &Claim) -> bool {
+        let (own, theirs) = (term_of(self.committed()), term_of(claim.committed));
+        self.side.forks().keep_missed_term(peer, own + 1..=theirs)
     }
 
     /// Whether this member was elected without an entry that the peer has committed (Leader
@@ -174,7 +198,7 @@ impl History {
     /// The checksums of this log's entries with the ids of `claim`.
     async fn checksums(&self, claim: &Claim) -> [u32; 2] {
         let of = async |id| {
-            let read = timeout(self.read_timeout, self.checksum(id)).await;
+            let read = timeout(self.election_timeout / 4, self.checksum(id)).await;
             read.ok().flatten().unwrap_or(0)
         };
         join(of(claim.committed), of(claim.last)).await.into()

@@ -1,6 +1,7 @@
 //! Remembers the peers that have another history, and weighs their side against this member's.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -18,6 +19,8 @@ pub(crate) const PROOF_LIFETIME: Duration = Duration::from_secs(15);
 pub(crate) struct Forks {
     /// The voters that each peer named in its last introduction.
     voters: Mutex<BTreeMap<u64, BTreeSet<u64>>>,
+    /// The term of the committed entry of each peer that a read on this side has missed.
+    missed_terms: Mutex<BTreeMap<u64, u64>>,
     proven_at: Mutex<BTreeMap<u64, Instant>>,
     logged_at: Mutex<Option<Instant>>,
 }
@@ -37,6 +40,17 @@ impl Forks {
 
     pub(super) fn voters_of(&self, peer: u64) -> Option<BTreeSet<u64>> {
         self.voters.lock().get(&peer).cloned()
+    }
+
+    pub(super) fn note_missed_term(&self, peer: u64, term: u64) {
+        insert(&self.missed_terms, peer, term);
+    }
+
+    /// Whether the missed term of `peer` is among `terms`. Forgets it otherwise.
+    pub(super) fn keep_missed_term(&self, peer: u64, terms: RangeInclusive<u64>) -> bool {
+        let mut missed = self.missed_terms.lock();
+        missed.retain(|id, term| *id != peer || terms.contains(term));
+        missed.contains_key(&peer)
     }
 
     /// Records a proof that `peer` has another history, and logs its `cause`.

@@ -165,8 +165,8 @@ async fn a_snapshot_does_not_overwrite_a_survivor_when_both_logs_are_purged() {
     accident.assert_both_are_kept(survivors).await;
 }
 
-#[tokio::test]
-async fn a_survivor_whose_log_begins_after_the_other_history_ends_overwrites_nothing() {
+/// The survivor has a later term, and its log begins after the other history ends.
+async fn without_overlap() -> (Accident, Vec<TestMember>) {
     let mut accident = Accident::prepare(3, purging).await;
     accident.elect(0..3, 3).await;
     within(async {
@@ -176,11 +176,38 @@ async fn a_survivor_whose_log_begins_after_the_other_history_ends_overwrites_not
         }
     })
     .await;
-    // The proof is a read, which gets a quarter of this.
-    let patient = |config: &mut Config| config.election_timeout = Duration::from_secs(2);
+    // The proof needs a leader, which a busy machine must not depose.
+    let patient = |config: &mut Config| config.election_timeout = Duration::from_secs(1);
     let mut survivors = accident.roll_back(patient).await;
     accident.write("other", 3).await;
     restart(&mut survivors[0]).await;
+    (accident, survivors)
+}
+
+#[tokio::test]
+async fn a_survivor_whose_log_begins_after_the_other_history_ends_overwrites_nothing() {
+    let (accident, survivors) = without_overlap().await;
+    accident.assert_both_are_kept(survivors).await;
+}
+
+#[tokio::test]
+async fn a_follower_remembers_a_fork_that_only_its_lost_leader_could_prove() {
+    let (mut accident, mut survivors) = without_overlap().await;
+    let leader = accident.cluster.leader().await;
+    let members = &accident.cluster.members;
+    survivors[0].stop().await;
+    accident.network.heal();
+    (accident.network).cut(&members[leader].address, &survivors[0].address);
+    let is_refused =
+        |it: &TestMember| format!("{:?}", it.node().links()).contains("different histories");
+    survivors[0].start().await;
+    until(|| is_refused(&survivors[0])).await;
+    survivors[0].stop().await;
+    accident.stop(leader..leader + 1).await;
+    survivors[0].start().await;
+    until(|| is_refused(&survivors[0])).await;
+    accident.start(leader..leader + 1).await;
+    accident.write("other", 1).await;
     accident.assert_both_are_kept(survivors).await;
 }
 

@@ -80,7 +80,7 @@ impl Requester {
             let theirs = requester
                 .ask(framed, history.full_claim().await, None)
                 .await?;
-            let is_forked = history.contradicts_in_full(&theirs.claim).await;
+            let is_forked = history.contradicts_in_full(peer, &theirs.claim).await;
             if is_forked && theirs.objection.is_none() {
                 // The peer may stop before it answers.
                 let objection = Some(Objection::Forked);
@@ -136,7 +136,11 @@ impl Requester {
         let needs_one = |it: &OutFrame| matches!(it.kind, Kind::PreVote | Kind::SnapshotBegin);
         if std::mem::replace(&mut *self.vote.lock(), vote) != vote || frames.iter().any(needs_one) {
             // The exchange on the next connection tells the peer, and decides who stops.
-            history.settle(self.peer, false, history.contradicts(&self.claim.lock()))?;
+            history.settle(
+                self.peer,
+                false,
+                history.contradicts(self.peer, &self.claim.lock()),
+            )?;
             frames.insert(
                 0,
                 frame(&self.shared, Kind::Introduce, history.claim(), None),
@@ -154,7 +158,7 @@ impl Requester {
             return Ok(Some(frame));
         };
         let theirs = Introduction::decode(frame.payload)?;
-        let is_forked = history.contradicts(&theirs.claim);
+        let is_forked = history.contradicts(self.peer, &theirs.claim);
         self.settle(history, theirs, is_forked)?;
         Ok(None)
     }
@@ -188,10 +192,13 @@ impl<'a> Responder<'a> {
         let is_first = std::mem::replace(&mut self.process, theirs.process) == UNNAMED;
         let (is_forked, claim) = match is_first {
             true => tokio::join!(
-                history.contradicts_in_full(&theirs.claim),
+                history.contradicts_in_full(self.peer, &theirs.claim),
                 history.full_claim()
             ),
-            false => (history.contradicts(&theirs.claim), history.claim()),
+            false => (
+                history.contradicts(self.peer, &theirs.claim),
+                history.claim(),
+            ),
         };
         let is_forked = is_forked || theirs.objection == Some(Objection::Forked);
         // A clone's history must not stop a member.
