@@ -10,7 +10,7 @@ use quoin_tests::{
 use tokio::{io::AsyncWriteExt as _, net::TcpStream};
 
 use crate::{
-    connections::{OPENING, call, frame},
+    connections::{OPENING, RANGE, call, frame},
     support::{get, put, put_request},
 };
 
@@ -106,4 +106,26 @@ async fn an_upload_that_stalls_gives_its_room_to_one_that_waits() {
     cluster.kv(0).unwrap().put(large_put(0)).await.unwrap();
     assert!(used_bytes(&cluster, "requests").await < f64::from(40 << 16));
     assert_eq!(get(&cluster, 0, "k").await.unwrap(), "small");
+}
+
+#[tokio::test]
+async fn a_client_that_takes_no_replies_loses_its_connection_and_its_room() {
+    let options = Options::new(1).flags([SMALL_MEMBER, "--client-stall-timeout=12s"]);
+    let cluster = Cluster::start(options).await.unwrap();
+    put(&cluster, 0, "k", &"v".repeat(20_000)).await;
+    let mut socket = connect_without_window(&cluster).await;
+    let calls = (0..200).flat_map(|number| call(1 + 2 * number, "a", "KV/Range", RANGE));
+    socket.write_all(&Vec::from_iter(calls)).await.unwrap();
+    let mut sink = tokio::io::sink();
+    let closed = tokio::time::timeout(DEADLINE, tokio::io::copy(&mut socket, &mut sink));
+    let _end_or_reset = closed.await.unwrap();
+    let freed = wait::until(
+        "the replies are freed",
+        DEADLINE,
+        async || match used_bytes(&cluster, "replies").await {
+            0.0 => Ok(()),
+            bytes => Err(format!("{bytes}")),
+        },
+    );
+    freed.await.unwrap();
 }
