@@ -56,10 +56,19 @@ async fn check_list(listed: Vec<InitialMember>, context: Context) {
             || listed.iter().any(|it| it.name == member.name)
             || urls.any(|url| member.peer_urls.contains(&url))
     };
-    let mut reported = String::new();
+    let (mut reported, mut reported_former) = (String::new(), String::new());
     loop {
         tokio::time::sleep(LIST_CHECK_INTERVAL).await;
         let mut members = context.cluster.members(context.node.membership());
+        let former = former_members(&listed, &members);
+        if !former.is_empty() && former != reported_former {
+            tracing::warn!(
+                former,
+                "--initial-cluster names hosts that are no members; unless they are to join, take \
+                 them off all lists, or after the loss of all disks the others wait for them"
+            );
+        }
+        reported_former = former;
         members.retain(|it| !it.is_learner && !it.name.is_empty() && !is_listed(it));
         let entries = members
             .iter()
@@ -74,6 +83,17 @@ async fn check_list(listed: Vec<InitialMember>, context: Context) {
         }
         reported = missing;
     }
+}
+
+/// The names in `listed` that none of `members` has, by name or by URL.
+fn former_members(listed: &[InitialMember], members: &[Member]) -> String {
+    let is_member = |host: &InitialMember| {
+        let urls = host.peer_url_texts();
+        let has_url = |member: &Member| member.peer_urls.iter().any(|url| urls.contains(url));
+        members.iter().any(|it| it.name == host.name || has_url(it))
+    };
+    let former = listed.iter().filter(|host| !is_member(host));
+    Vec::from_iter(former.map(|it| it.name.as_str())).join(",")
 }
 
 #[cfg(test)]

@@ -107,6 +107,12 @@ impl History {
         }
     }
 
+    /// Whether the owner's cluster was alive after the timeline `id` began.
+    #[doc(hidden)]
+    pub fn has_seen(&self, id: &str) -> bool {
+        self.newest.has_seen(id)
+    }
+
     /// Makes `member` in the empty `directory` from the newest state, and returns that state's
     /// revision. The member starts [`REVISION_BUMP`] after every timeline and without history, so
     /// that clients which saw lost revisions must list again. Blocks.

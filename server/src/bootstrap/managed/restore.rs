@@ -10,7 +10,7 @@ use quoin_offline::identity::Ids;
 use quoin_raft::Member;
 
 use super::applicant::Applicant;
-use super::archive_views;
+use super::archive_views::Views;
 use super::directory::Directory;
 use super::waiting::Waiting;
 
@@ -27,11 +27,21 @@ pub(crate) fn restore(
     applicant: &Applicant,
     waiting: &Waiting,
 ) -> Result<bool, String> {
-    // A mount may arrive at any time, so the look that decides follows the one that is compared.
     let own = config.extended().archive.as_ref();
-    let agreement = own.map_or(Ok(()), |it| archive_views::check(&it.url, applicant));
+    // A mount may arrive at any time, so the look that decides follows the one that is compared.
+    let views = own.map(|archive| {
+        waiting.report(format!("reading {}", archive.url));
+        (&archive.url, Views::take(&archive.url, applicant))
+    });
     let found = find(config)?;
-    agreement?;
+    if let Some((url, views)) = views {
+        let history = found.as_ref().filter(|(at, _)| *at == url);
+        if let Some(doubt) = views.doubt(history.map(|(_, it)| it)) {
+            return Err(format!(
+                "{url}: {doubt}; mount the same archive on all members, and check their credentials"
+            ));
+        }
+    }
     let Some((url, history)) = found else {
         if let Some(archive) = own {
             tracing::warn!(archive = %archive.url, "the archive has no history; starting empty");

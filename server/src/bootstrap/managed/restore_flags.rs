@@ -45,6 +45,7 @@ pub(crate) fn spawn_check(
         return;
     };
     let (own, pause) = (fingerprint(config), settings.interval * PAUSE_INTERVALS);
+    let listed = Vec::from_iter(config.initial_cluster.iter().map(|it| it.name.clone()));
     let (tasks, context) = (&context.tasks, context.clone());
     tasks.spawn_until_stopped("restore flags check", async move {
         loop {
@@ -53,8 +54,12 @@ pub(crate) fn spawn_check(
                 return;
             };
             let mut peers = context.cluster.members(context.node.membership());
-            peers.retain(|it| it.id != context.header.member_id && !it.is_learner);
-            let found = join_all(peers.iter().map(|it| ask(&*transport, it))).await;
+            // Only the voters' lists say whether a learner is among the founders.
+            let is_founder = |it: &Member| !it.is_learner || listed.contains(&it.name);
+            let votes = !context.node.is_learner();
+            peers.retain(|it| votes && it.id != context.header.member_id && is_founder(it));
+            let cluster_id = context.header.cluster_id;
+            let found = join_all(peers.iter().map(|it| ask(&*transport, cluster_id, it))).await;
             let mut found = peers.iter().zip(found);
             let other = found.find(|(_, theirs)| theirs.is_some_and(|it| it != own));
             let mut figures = archive.figures.lock();
@@ -71,14 +76,19 @@ pub(crate) fn spawn_check(
 }
 
 /// The peer's [`fingerprint`]; `None` if it is down, or of a release that names none.
-async fn ask(transport: &dyn Transport, peer: &Member) -> Option<u64> {
+async fn ask(transport: &dyn Transport, own_cluster_id: u64, peer: &Member) -> Option<u64> {
     let survey = Request::Survey {
         member_id: 0,
         is_founder: false,
     };
     for url in &peer.peer_urls {
-        if let Reply::Member { restore_flags, .. } = survey.send(transport, url).await {
-            return restore_flags;
+        if let Reply::Member {
+            cluster_id,
+            restore_flags,
+            ..
+        } = survey.send(transport, url).await
+        {
+            return restore_flags.filter(|_| cluster_id == own_cluster_id);
         }
     }
     None
