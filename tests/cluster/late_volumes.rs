@@ -78,6 +78,31 @@ async fn a_log_from_an_older_snapshot_is_refused_until_the_right_one_returns() {
 }
 
 #[tokio::test]
+async fn a_start_before_the_log_is_moved_leaves_no_segment_in_its_way() {
+    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    put(&cluster, 0, "key", "good").await;
+    stop(&mut cluster).await;
+    cluster.set_flags(0, &[&separate_log(&cluster, 0)]).unwrap();
+    assert_refused(&mut cluster, 0, &["put the log back"]).await;
+    // This fails if the target has a file.
+    fs::rename(data.join("member/wal"), data.with_extension("wal")).unwrap();
+    start(&mut cluster, &[0]).await;
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "good");
+}
+
+#[tokio::test]
+async fn a_damaged_record_of_starts_costs_a_recovery_only_that_directory() {
+    let mut cluster = Cluster::start(Options::new(3).flags(QUICK)).await.unwrap();
+    let [one, two, damaged] = [0, 1, 2].map(|it| cluster.member(it).unwrap().data.clone());
+    cluster.kill_all().unwrap();
+    fs::write(damaged.join("member/START"), "damaged").unwrap();
+    let verdict = |paths: &[&Path]| plan(paths)["missing"]["verdict"].clone();
+    assert_eq!(verdict(&[&one, &two, &damaged]), "complete");
+    assert_eq!(verdict(&[&one, &damaged]), "unproven");
+}
+
+#[tokio::test]
 async fn a_volume_that_was_bootstrapped_again_proves_no_recovery_complete() {
     let mut cluster = Cluster::start(Options::new(3).flags(QUICK)).await.unwrap();
     let [kept, lost] = [0, 2].map(|it| cluster.member(it).unwrap().data.clone());
@@ -241,6 +266,14 @@ async fn members_whose_flags_would_keep_them_from_restoring_alert() {
         wait_metric(port, "quoin_archive_check_failing", failing).await;
     }
     wait_logged(&cluster, "could not restore the archive together").await;
+
+    let mut list = cluster.founding_flags(1).unwrap();
+    list.retain(|it| it.starts_with("--initial-cluster="));
+    let longer = format!("{},gone=http://127.0.0.1:1", list[0]);
+    cluster.terminate(1).await.unwrap();
+    cluster.set_flags(1, &[&longer]).unwrap();
+    start(&mut cluster, &[1]).await;
+    wait_logged(&cluster, "names hosts that are no members").await;
 }
 
 async fn wait_metric(port: u16, name: &str, value: f64) {

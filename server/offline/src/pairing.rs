@@ -12,7 +12,7 @@ use std::path::Path;
 use quoin_base::{atomic_file, volume::if_present};
 use quoin_store::backend::engine_in;
 
-use crate::restarted::has_segments;
+pub use crate::restarted::has_segments;
 
 /// In the member's directory.
 const LAST_START: &str = "START";
@@ -39,11 +39,29 @@ pub fn check(member: &Path, log: &Path) -> io::Result<()> {
         "the state in {} has last run with another log than that in {}, and both are left as they \
          are. A volume is not mounted or is an older copy, or --wal-dir is wrong: put the right \
          one in place, with its file {STARTS}. If the log is lost, replace the member, or read the \
-         state alone with `quoinctl recover --plan DATA_DIR=EMPTY_DIR`. If the two have last run \
-         together, and only {LAST_START} or {STARTS} was lost or left over, delete both files",
+         state alone with `quoinctl recover --plan DATA_DIR=EMPTY_DIR`{}",
         member.display(),
-        log.display()
+        log.display(),
+        hint(member, &known)?
     )))
+}
+
+/// Offers to drop the records only where they prove nothing, because that can splice two histories.
+fn hint(member: &Path, known: &[String]) -> io::Result<&'static str> {
+    let own = ids_in(&member.join(LAST_START))?;
+    let inner = ids_in(&member.join("wal").join(STARTS))?;
+    let is_id = |id: &String| {
+        id.len() == UNRECORDED.len() && u64::from_str_radix(id.trim_end(), 16).is_ok()
+    };
+    let is_whole = |ids: &[String]| ids.first().is_some_and(is_id);
+    Ok(if own.first().is_some_and(|id| inner.contains(id)) {
+        ". It has last run with member/wal; docs/storage.md says how to read the other log"
+    } else if is_whole(&own) && is_whole(known) {
+        ""
+    } else {
+        ". START or STARTS is missing or damaged. Only if you know that the two have last run \
+         together, keep a copy of both directories, and delete both files"
+    })
 }
 
 /// Whether `member` has run with a log of which the directory `log` has no trace. Blocks.
@@ -64,8 +82,11 @@ pub fn record(member: &Path, log: &Path, id: u64) -> io::Result<()> {
     );
     // The state's id stays near the top, however many starts end between the two writes.
     let (own, mut others) = (last_start(member)?, ids_in(&starts)?);
-    others.retain(|it| own.as_ref() != Some(it));
-    let ids = [id.clone()].into_iter().chain(own).chain(others);
+    let has_run = own.is_some();
+    // After a crash between the writes, an earlier release may make the first state.
+    let own = own.unwrap_or_else(|| UNRECORDED.to_owned());
+    others.retain(|it| *it != own);
+    let ids = [id.clone(), own].into_iter().chain(others);
     let ids = String::from_iter(ids.take(STARTS_MAX));
     let write = || {
         atomic_file::write(&starts, ids.as_bytes())?;
@@ -78,7 +99,7 @@ pub fn record(member: &Path, log: &Path, id: u64) -> io::Result<()> {
     };
     match write() {
         // A full disk must not keep the member from freeing its space.
-        Err(error) if has_state(member) => {
+        Err(error) if has_run => {
             tracing::warn!(%error, "cannot record this start beside the log");
             Ok(())
         }
@@ -151,7 +172,10 @@ mod tests {
         fs::write(state.join("backend/CURRENT"), "").unwrap();
         check(state, log).unwrap();
         record(state, &inner, 2).unwrap();
-        check(state, log).unwrap_err();
+        let says = |text| check(state, log).unwrap_err().to_string().contains(text);
+        assert!(says("has last run with member/wal") && !says("delete"));
+        fs::write(state.join(LAST_START), "damaged").unwrap();
+        assert!(says("delete both files"));
     }
 
     #[test]

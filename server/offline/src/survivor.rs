@@ -126,11 +126,17 @@ impl Survivor {
             opened => opened?,
         };
         let log = open_log(&source.data_directory, &wal, &mut damage)?;
-        let log = log.map(|log| log.with_cipher(cipher.clone()));
+        let mut log = log.map(|log| log.with_cipher(cipher.clone()));
         let ids = who(&member, log.as_ref(), &mut damage)?;
-        if log.as_ref().is_some_and(|log| log.last().is_some()) {
-            crate::pairing::check(&member, &wal)
-                .map_err(|it| OfflineError::Sources(it.to_string()))?;
+        if log.as_ref().is_some_and(|log| log.last().is_some())
+            && let Err(error) = crate::pairing::check(&member, &wal)
+        {
+            // A pair that the operator has named is a mistake; damage must not hide the others.
+            if source.wal_directory.is_some() {
+                return Err(OfflineError::Sources(error.to_string()));
+            }
+            damage.push(error.to_string());
+            log = None;
         }
         let mut size_bytes = disk_bytes(&member);
         if !wal.starts_with(&member) {

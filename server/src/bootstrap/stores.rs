@@ -103,7 +103,18 @@ pub(super) fn check_log_exists(
     Ok(())
 }
 
-/// Refuses a separate log of another history, before either is changed.
+/// The same from the record of the starts, before a first segment is made, which would spoil the
+/// real log once the operator has moved it there.
+pub(super) fn check_log_is_here(config: &ServerConfig) -> Result<(), StartError> {
+    let log = &config.wal_directory;
+    if pairing::has_log_elsewhere(&config.member_directory(), log) && !pairing::has_segments(log) {
+        let path = log.display().to_string();
+        return Err(StartError::LogMissing { path });
+    }
+    Ok(())
+}
+
+/// Refuses a log of another history, before either is changed.
 pub(super) fn check_pairing(config: &ServerConfig) -> Result<(), StartError> {
     pairing::check(&config.member_directory(), &config.wal_directory).map_err(StartError::Pairing)
 }
