@@ -45,6 +45,11 @@ fn term_of(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.leader_id.term)
 }
 
+/// Whether a log that ends at `last` can have the entry `id`.
+fn reaches(last: Option<LogId>, id: LogId) -> bool {
+    last.is_some_and(|last| last.leader_id.term >= id.leader_id.term && last.index >= id.index)
+}
+
 /// This member's side of every comparison.
 pub(crate) struct History {
     member_id: u64,
@@ -134,15 +139,13 @@ impl History {
     /// [`Self::reads_without`].
     pub(crate) async fn contradicts_in_full(&self, peer: u64, claim: &Claim) -> bool {
         let (checksums, is_missed) = join(self.checksums(claim), self.reads_without(claim)).await;
-        if is_missed {
-            self.side
-                .forks()
-                .note_missed_term(peer, term_of(claim.committed));
-        }
         let mut pairs = checksums.into_iter().zip(claim.checksums);
-        pairs.any(|(own, theirs)| own != theirs && own != 0 && theirs != 0)
-            || is_missed
-            || self.contradicts(peer, claim)
+        let is_proven = pairs.any(|(own, theirs)| own != theirs && own != 0 && theirs != 0)
+            || self.contradicts(peer, claim);
+        if let Some(id) = claim.committed.filter(|_| is_missed && !is_proven) {
+            self.side.forks().note_missed(peer, id);
+        }
+        is_proven || is_missed
     }
 
     /// Whether a linearizable read misses an entry that the peer committed before it began.
@@ -172,11 +175,16 @@ impl History {
         }
     }
 
-    /// Whether `peer` still has the term that a read has missed, and this member still lacks it.
-    /// The proof cannot be repeated once this side has lost its leader.
+    /// Whether `peer` has an entry that a read has missed, and that this member still lacks. The
+    /// proof cannot be repeated once this side has lost its leader.
     fn was_missed(&self, peer: u64, claim: &Claim) -> bool {
-        let (own, theirs) = (term_of(self.committed()), term_of(claim.committed));
-        self.side.forks().keep_missed_term(peer, own + 1..=theirs)
+        self.side.forks().missed().into_iter().any(|(owner, id)| {
+            let term = id.leader_id.term;
+            // Another survivor stands in the same term. So may this side, after an election.
+            let is_suspect =
+                owner == peer || term_of(claim.committed) == term && self.term() < term;
+            is_suspect && reaches(claim.last, id) && !reaches(self.log.last_id(), id)
+        })
     }
 
     /// Whether this member was elected without an entry that the peer has committed (Leader

@@ -1,11 +1,12 @@
 //! Remembers the peers that have another history, and weighs their side against this member's.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use crate::protocol::types::LogId;
 
 /// Bounds each table, because a dialling peer chooses its own id.
 const PEERS_MAX: usize = 1024;
@@ -19,8 +20,8 @@ pub(crate) const PROOF_LIFETIME: Duration = Duration::from_secs(15);
 pub(crate) struct Forks {
     /// The voters that each peer named in its last introduction.
     voters: Mutex<BTreeMap<u64, BTreeSet<u64>>>,
-    /// The term of the committed entry of each peer that a read on this side has missed.
-    missed_terms: Mutex<BTreeMap<u64, u64>>,
+    /// The committed entry of each peer that a read on this side has missed.
+    missed: Mutex<BTreeMap<u64, LogId>>,
     proven_at: Mutex<BTreeMap<u64, Instant>>,
     logged_at: Mutex<Option<Instant>>,
 }
@@ -42,15 +43,12 @@ impl Forks {
         self.voters.lock().get(&peer).cloned()
     }
 
-    pub(super) fn note_missed_term(&self, peer: u64, term: u64) {
-        insert(&self.missed_terms, peer, term);
+    pub(super) fn note_missed(&self, peer: u64, id: LogId) {
+        insert(&self.missed, peer, id);
     }
 
-    /// Whether the missed term of `peer` is among `terms`. Forgets it otherwise.
-    pub(super) fn keep_missed_term(&self, peer: u64, terms: RangeInclusive<u64>) -> bool {
-        let mut missed = self.missed_terms.lock();
-        missed.retain(|id, term| *id != peer || terms.contains(term));
-        missed.contains_key(&peer)
+    pub(super) fn missed(&self) -> BTreeMap<u64, LogId> {
+        self.missed.lock().clone()
     }
 
     /// Records a proof that `peer` has another history, and logs its `cause`.
@@ -70,6 +68,7 @@ impl Forks {
 
     pub(super) fn clear(&self, peer: u64) {
         self.proven_at.lock().remove(&peer);
+        self.missed.lock().remove(&peer);
     }
 
     /// The forked peers. A member also counts while it is down: the fork may have halted it.
