@@ -85,6 +85,11 @@ async fn a_start_before_the_log_is_moved_leaves_no_segment_in_its_way() {
     stop(&mut cluster).await;
     cluster.set_flags(0, &[&separate_log(&cluster, 0)]).unwrap();
     assert_refused(&mut cluster, 0, &["put the log back"]).await;
+    // As 0.8.1 leaves the directory.
+    for record in ["member/START", "member/wal/STARTS"] {
+        fs::remove_file(data.join(record)).unwrap();
+    }
+    assert_refused(&mut cluster, 0, &["put the log back"]).await;
     // This fails if the target has a file.
     fs::rename(data.join("member/wal"), data.with_extension("wal")).unwrap();
     start(&mut cluster, &[0]).await;
@@ -92,14 +97,16 @@ async fn a_start_before_the_log_is_moved_leaves_no_segment_in_its_way() {
 }
 
 #[tokio::test]
-async fn a_damaged_record_of_starts_costs_a_recovery_only_that_directory() {
+async fn a_damaged_record_of_starts_leaves_a_recovery_unproven_until_that_state_is_read() {
     let mut cluster = Cluster::start(Options::new(3).flags(QUICK)).await.unwrap();
     let [one, two, damaged] = [0, 1, 2].map(|it| cluster.member(it).unwrap().data.clone());
     cluster.kill_all().unwrap();
     fs::write(damaged.join("member/START"), "damaged").unwrap();
     let verdict = |paths: &[&Path]| plan(paths)["missing"]["verdict"].clone();
-    assert_eq!(verdict(&[&one, &two, &damaged]), "complete");
-    assert_eq!(verdict(&[&one, &damaged]), "unproven");
+    assert_eq!(verdict(&[&one, &two, &damaged]), "unproven");
+    let empty = tempfile::tempdir().unwrap();
+    let alone = format!("{}={}", damaged.display(), empty.path().display());
+    assert_eq!(verdict(&[&one, &two, Path::new(&alone)]), "complete");
 }
 
 #[tokio::test]

@@ -55,6 +55,12 @@ pub(crate) fn doubt(
                 "{path} was halted as a fork or a clone, so its cluster has gone on without it"
             ));
         }
+        if survivor.log.is_none() && survivor.backend_directory.exists() {
+            return Some(format!(
+                "the state in {path} was not compared, and may have gone on alone; name its log as \
+                 DIR=WAL_DIR, or an empty WAL_DIR if it is lost"
+            ));
+        }
         if is_in(newest, survivor) {
             let directory = &survivor.member_directory;
             return (is_set_aside(directory) || directory.join(TOLD_REMOVED).exists()).then(|| {

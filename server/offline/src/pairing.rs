@@ -12,7 +12,7 @@ use std::path::Path;
 use quoin_base::{atomic_file, volume::if_present};
 use quoin_store::backend::engine_in;
 
-pub use crate::restarted::has_segments;
+use crate::restarted::has_segments;
 
 /// In the member's directory.
 const LAST_START: &str = "START";
@@ -62,6 +62,11 @@ fn hint(member: &Path, known: &[String]) -> io::Result<&'static str> {
         ". START or STARTS is missing or damaged. Only if you know that the two have last run \
          together, keep a copy of both directories, and delete both files"
     })
+}
+
+/// Whether `member` has run with a log, and the directory `log` has none. Blocks.
+pub fn lacks_log(member: &Path, log: &Path) -> bool {
+    !has_segments(log) && (member.join(LAST_START).exists() || has_state(member))
 }
 
 /// Whether `member` has run with a log of which the directory `log` has no trace. Blocks.

@@ -102,8 +102,7 @@ impl Restarted {
 /// Length of segments that are made, which nothing is written to.
 const NEW_SEGMENT_BYTES: u64 = 64 << 10;
 
-/// Whether the directory `wal` has a segment of a log. Blocks.
-pub fn has_segments(wal: &Path) -> bool {
+pub(crate) fn has_segments(wal: &Path) -> bool {
     let entries = std::fs::read_dir(wal).into_iter().flatten().flatten();
     let mut names = entries.map(|entry| entry.path());
     names.any(|path| path.extension().is_some_and(|suffix| suffix == "wal"))

@@ -103,11 +103,11 @@ pub(super) fn check_log_exists(
     Ok(())
 }
 
-/// The same from the record of the starts, before a first segment is made, which would spoil the
-/// real log once the operator has moved it there.
+/// The same before a first segment is made, which would spoil the real log once the operator has
+/// moved it there.
 pub(super) fn check_log_is_here(config: &ServerConfig) -> Result<(), StartError> {
     let log = &config.wal_directory;
-    if pairing::has_log_elsewhere(&config.member_directory(), log) && !pairing::has_segments(log) {
+    if pairing::lacks_log(&config.member_directory(), log) {
         let path = log.display().to_string();
         return Err(StartError::LogMissing { path });
     }
