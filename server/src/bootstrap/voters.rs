@@ -12,6 +12,7 @@ use crate::service::Context;
 /// The leader promotes a member within a heartbeat interval of its catching up.
 const VOTE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const LIST_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const EQUAL_CHECKS_COUNT: u64 = 2;
 
 /// Whether this member is no learner, and yet does not count for the quorum.
 pub(super) fn lacks_vote(context: &Context) -> bool {
@@ -43,32 +44,39 @@ pub(super) fn spawn_list_check(config: &ServerConfig, context: &Context, tasks: 
     // An unmanaged member asks any other listed member whether it has run before.
     let is_alone = config.initial_cluster.len() == 1 && !config.discovers();
     let may_found = config.initial_cluster_state == ClusterState::New;
-    if config.extended().manages_membership || is_alone && may_found {
-        let check = check_list(config.initial_cluster.clone(), context.clone());
+    let is_managed = config.extended().manages_membership;
+    if is_managed || is_alone && may_found {
+        let check = check_list(config.initial_cluster.clone(), is_managed, context.clone());
         tasks.spawn_until_stopped("member list check", check);
     }
 }
 
-async fn check_list(listed: Vec<InitialMember>, context: Context) {
+async fn check_list(listed: Vec<InitialMember>, is_managed: bool, context: Context) {
     let is_listed = |member: &Member| {
         let mut urls = listed.iter().flat_map(InitialMember::peer_url_texts);
         member.id == context.header.member_id
             || listed.iter().any(|it| it.name == member.name)
             || urls.any(|url| member.peer_urls.contains(&url))
     };
-    let (mut reported, mut reported_former) = (String::new(), String::new());
+    let (mut reported, mut last_former, mut equal_count) = (String::new(), String::new(), 0);
     loop {
         tokio::time::sleep(LIST_CHECK_INTERVAL).await;
         let mut members = context.cluster.members(context.node.membership());
-        let former = former_members(&listed, &members);
-        if !former.is_empty() && former != reported_former {
+        let former = former_members(if is_managed { &listed } else { &[] }, &members);
+        // A member that is being replaced is missing for a moment.
+        equal_count = if former == last_former {
+            equal_count + 1
+        } else {
+            0
+        };
+        if !former.is_empty() && equal_count == EQUAL_CHECKS_COUNT {
             tracing::warn!(
                 former,
-                "--initial-cluster names hosts that are no members; unless they are to join, take \
-                 them off all lists, or after the loss of all disks the others wait for them"
+                "--initial-cluster names hosts that are no members; unless they are to join, \
+                 correct all lists, or after the loss of all disks the others wait for them"
             );
         }
-        reported_former = former;
+        last_former = former;
         members.retain(|it| !it.is_learner && !it.name.is_empty() && !is_listed(it));
         let entries = members
             .iter()
@@ -85,12 +93,12 @@ async fn check_list(listed: Vec<InitialMember>, context: Context) {
     }
 }
 
-/// The names in `listed` that none of `members` has, by name or by URL.
+/// The names in `listed` whose URLs none of `members` has.
 fn former_members(listed: &[InitialMember], members: &[Member]) -> String {
     let is_member = |host: &InitialMember| {
         let urls = host.peer_url_texts();
         let has_url = |member: &Member| member.peer_urls.iter().any(|url| urls.contains(url));
-        members.iter().any(|it| it.name == host.name || has_url(it))
+        members.iter().any(has_url)
     };
     let former = listed.iter().filter(|host| !is_member(host));
     Vec::from_iter(former.map(|it| it.name.as_str())).join(",")

@@ -48,6 +48,14 @@ pub enum FoundingError {
     OwnerMissing(String),
 }
 
+impl FoundingError {
+    /// Whether this member's access may be at fault, and not the archive's content.
+    #[doc(hidden)]
+    pub fn is_unreadable(&self) -> bool {
+        matches!(self, Self::Storage(_) | Self::Listing(_))
+    }
+}
+
 /// The timeline that owns an archive.
 #[derive(Debug)]
 pub struct History {
@@ -105,12 +113,6 @@ impl History {
             Err(ArchiveError::Empty) => Ok(None),
             Err(error) => Err(error.into()),
         }
-    }
-
-    /// Whether the owner's cluster was alive after the timeline `id` began.
-    #[doc(hidden)]
-    pub fn has_seen(&self, id: &str) -> bool {
-        self.newest.has_seen(id)
     }
 
     /// Makes `member` in the empty `directory` from the newest state, and returns that state's

@@ -20,7 +20,7 @@ use quoin_state::cluster::origin;
 use tokio::time::Instant;
 
 use super::callers::Callers;
-use crate::service::enrolment_call::{Archived, Reply, Request, encode};
+use crate::service::enrolment_call::{ArchiveView, Reply, Request, encode};
 
 const ROSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -50,9 +50,9 @@ pub struct Applicant {
     settings: u64,
     veto: Option<String>,
     /// See [`Reply::Empty`].
-    pub(super) archived: Mutex<Option<Archived>>,
+    pub(super) view: Mutex<Option<ArchiveView>>,
     /// The same of the other founders of the last decision, with their names.
-    pub(super) archived_at_peers: Mutex<Vec<(String, Archived)>>,
+    pub(super) views_of_peers: Mutex<Vec<(String, ArchiveView)>>,
     promise: Mutex<Promise>,
     /// Locked after `promise`.
     callers: Mutex<Callers>,
@@ -96,8 +96,8 @@ impl Applicant {
             listed,
             settings: settings_fingerprint(config),
             veto: veto.map(str::to_owned),
-            archived: Mutex::default(),
-            archived_at_peers: Mutex::default(),
+            view: Mutex::default(),
+            views_of_peers: Mutex::default(),
             promise: Mutex::default(),
             // After a silent crash, a peer probes within one election timeout, and dials again
             // only when its old connection has been silent for more than two.
@@ -181,11 +181,11 @@ impl Applicant {
             member_id: self.id,
             settings: self.settings,
             veto: self.veto.clone().or_else(called),
-            archived: self.archived.lock().clone(),
+            view: self.view.lock().clone(),
         }
     }
 
-    fn founder_name(&self) -> &str {
+    pub(super) fn founder_name(&self) -> &str {
         self.listed.first().map_or("", |founder| &founder.name)
     }
 
@@ -210,13 +210,13 @@ impl Applicant {
         if self.founders(&self.survey(transport).await)? != founders {
             return Err("a member has changed its disk during the survey".into());
         }
-        let archived = survey.into_iter().filter_map(|peer| match peer.reply {
-            Reply::Empty { archived, .. } if peer.member.name != self.name => {
-                Some((peer.member.name.clone(), archived?))
+        let views = survey.into_iter().filter_map(|peer| match peer.reply {
+            Reply::Empty { view, .. } if peer.member.name != self.name => {
+                Some((peer.member.name.clone(), view?))
             }
             _ => None,
         });
-        *self.archived_at_peers.lock() = archived.collect();
+        *self.views_of_peers.lock() = views.collect();
         Ok(Enrolment {
             cluster_id: config::cluster_id(&Vec::from_iter(founders.iter().map(|it| it.id))),
             origin: origin::empty().fingerprint,

@@ -1,147 +1,154 @@
-//! Compares what the empty members find in the archive, so that a founder without its mount does
-//! not start the cluster empty, or from a stale copy.
+//! Every empty member chooses what it would restore, and the founder compares the choices. So one
+//! without its mount does not start the cluster empty, or from a stale copy.
 
-use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use quoin_archive::Timeline;
 use quoin_base::blocking;
 use quoin_base::config::{ArchiveUrl, ServerConfig};
-use quoin_offline::archive::History;
+use quoin_offline::archive::{FoundingError, History};
 
 use super::applicant::Applicant;
-use crate::service::enrolment_call::Archived;
+use crate::service::enrolment_call::ArchiveView;
 
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// The timelines in a reply, each of which costs a request at every look.
-const TIMELINES_MAX: usize = 8;
-/// The end of a timeline whose head cannot be read.
-const UNREADABLE: i64 = 0;
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// A look lists the whole archive, so looks get only a small share of the time.
+const PAUSE_FACTOR: u32 = 20;
 
-type Ends = BTreeMap<String, i64>;
+/// A history, and where it is.
+pub(super) struct Found<'a> {
+    pub(super) url: &'a ArchiveUrl,
+    /// It is in `--archive`, not in `--restore-from`.
+    pub(super) is_own: bool,
+    pub(super) history: History,
+}
 
-/// Keeps the applicant's replies current. Runs until dropped.
-pub(crate) async fn watch_archive(config: &ServerConfig, applicant: &Applicant) -> Infallible {
-    while let Some(archive) = &config.extended().archive {
-        applicant.archived.lock().get_or_insert(Archived::Unread);
-        let url = archive.url.clone();
-        let found =
-            blocking::run_at_low_priority("archive", move || ends(&url, TIMELINES_MAX)).await;
-        *applicant.archived.lock() = Some(found.flatten().map_or(Archived::Unread, Archived::Ends));
-        tokio::time::sleep(LOOK_INTERVAL).await;
+/// The cluster's own archive comes first, because it is newer than the one it was founded from.
+pub(super) fn archives(config: &ServerConfig) -> impl Iterator<Item = (&ArchiveUrl, bool)> {
+    let own = config.extended().archive.iter().map(|it| (&it.url, true));
+    own.chain(config.extended().restore_from.iter().map(|it| (it, false)))
+}
+
+/// What this member would restore. Blocks.
+pub(super) fn find(
+    config: &ServerConfig,
+) -> Result<Option<Found<'_>>, (&ArchiveUrl, Box<FoundingError>)> {
+    for (url, is_own) in archives(config) {
+        let find = || History::find(quoin_archive::storage::open(url)?);
+        if let Some(history) = find().map_err(|error| (url, error.into()))? {
+            return Ok(Some(Found {
+                url,
+                is_own,
+                history,
+            }));
+        }
+    }
+    Ok(None)
+}
+
+pub(super) fn view_of(found: Option<&Found<'_>>) -> ArchiveView {
+    found.map_or(ArchiveView::Nothing, |it| ArchiveView::History {
+        is_own: it.is_own,
+        timeline: it.history.newest.timeline.id().to_owned(),
+        end: it.history.newest.end(),
+    })
+}
+
+/// Keeps the applicant's replies to the founder current. Runs until dropped.
+pub(crate) async fn watch_archive(config: &Arc<ServerConfig>, applicant: &Applicant) -> Infallible {
+    while archives(config).next().is_some() && applicant.founder_name() != config.name {
+        applicant.view.lock().get_or_insert(ArchiveView::Unread);
+        let (config, began) = (Arc::clone(config), Instant::now());
+        let look = move || match find(&config) {
+            Ok(found) => view_of(found.as_ref()),
+            Err((_, error)) if error.is_unreadable() => ArchiveView::Unread,
+            Err(_) => ArchiveView::Disputed,
+        };
+        let view = blocking::run_at_low_priority("archive", look).await;
+        *applicant.view.lock() = Some(view.unwrap_or(ArchiveView::Unread));
+        tokio::time::sleep((began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
     std::future::pending().await
 }
 
-/// What the founder and its peers find in the archive.
-pub(super) struct Views {
-    own: Ends,
-    peers: Vec<(String, Archived)>,
-}
-
-impl Views {
-    /// Blocks.
-    pub(super) fn take(url: &ArchiveUrl, applicant: &Applicant) -> Self {
-        Self {
-            own: ends(url, usize::MAX).unwrap_or_default(),
-            peers: applicant.archived_at_peers.lock().clone(),
+/// The founder's reason to wait, if one of its `peers` may know better. They have looked before it,
+/// so an archive that still grows is no reason.
+pub(super) fn doubt(own: &ArchiveView, peers: &[(String, ArchiveView)]) -> Option<String> {
+    let mut blind = Vec::new();
+    for (name, theirs) in peers {
+        match theirs {
+            ArchiveView::Unread => blind.push(name.as_str()),
+            ArchiveView::Disputed => {
+                return Some(format!("{name} finds timelines that it would not restore"));
+            }
+            ArchiveView::History { timeline, end, .. } if !covers(own, theirs) => {
+                return Some(format!(
+                    "{name} would restore timeline {timeline} up to {}.{}, and this member not",
+                    end.revision, end.index
+                ));
+            }
+            // An operator may have put the archive on the founder's disk alone.
+            ArchiveView::Nothing | ArchiveView::History { .. } => {}
         }
     }
-
-    /// The reason to wait, if a peer may know better than the founder, which has found `history`.
-    pub(super) fn doubt(&self, history: Option<&History>) -> Option<String> {
-        let is_superseded = |id: &str| history.is_some_and(|it| it.has_seen(id));
-        let chosen = history.map(|it| it.newest.timeline.id());
-        self.ahead(is_superseded).or_else(|| self.blind(chosen))
-    }
-
-    fn ahead(&self, is_superseded: impl Fn(&str) -> bool) -> Option<String> {
-        let lacks = |(id, end): &(&String, &i64)| match self.own.get(*id) {
-            Some(&UNREADABLE) if is_superseded(id) => false,
-            own => own < Some(end),
-        };
-        self.peers.iter().find_map(|(name, theirs)| {
-            let Archived::Ends(theirs) = theirs else {
-                return None;
-            };
-            let (id, end) = theirs.iter().find(lacks)?;
-            Some(format!(
-                "{name} finds revision {end} of timeline {id}, and this member does not"
-            ))
-        })
-    }
-
-    /// A minority's bad credentials prevent no restore of the timeline `chosen`, but every peer
-    /// must confirm that there is none.
-    fn blind(&self, chosen: Option<&str>) -> Option<String> {
-        let is_unreadable = |ends: &Ends| chosen.and_then(|id| ends.get(id)) == Some(&UNREADABLE);
-        let blind = self.peers.iter().filter(|(_, theirs)| match theirs {
-            Archived::Unread => true,
-            Archived::Ends(theirs) => is_unreadable(theirs) && !is_unreadable(&self.own),
-        });
-        let names = Vec::from_iter(blind.map(|(name, _)| name.as_str()));
-        let tolerated_count = chosen.map_or(0, |_| self.peers.len().div_ceil(2));
-        (names.len() > tolerated_count).then(|| format!("{} cannot read it yet", names.join(", ")))
-    }
+    // A minority's bad credentials prevent no restore, but an empty start needs every member.
+    let tolerated_count = match own {
+        ArchiveView::Nothing => 0,
+        _ => peers.len() / 2,
+    };
+    (blind.len() > tolerated_count).then(|| format!("{} cannot read it yet", blind.join(", ")))
 }
 
-/// Reads the heads of the newest `count` timelines. Blocks.
-fn ends(url: &ArchiveUrl, count: usize) -> Option<Ends> {
-    let timelines = Timeline::all(&quoin_archive::storage::open(url).ok()?).ok()?;
-    let ends = timelines.iter().rev().take(count).map(|timeline| {
-        // A timeline in cold storage must not hide the others, and still forbids an empty start.
-        let end = timeline.head().ok().flatten().and_then(|head| head.end);
+/// Whether a restore of `own` loses nothing that one of `theirs` would have.
+fn covers(own: &ArchiveView, theirs: &ArchiveView) -> bool {
+    use ArchiveView::History;
+    match (own, theirs) {
+        (History { is_own: true, .. }, History { is_own: false, .. }) => true,
         (
-            timeline.id().to_owned(),
-            end.map_or(UNREADABLE, |it| it.revision),
-        )
-    });
-    Some(ends.collect())
+            History { timeline, end, .. },
+            History {
+                timeline: other,
+                end: other_end,
+                ..
+            },
+        ) => timeline == other && end >= other_end,
+        _ => false,
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use quoin_store::mvcc::change_set::Position;
+
+    use super::ArchiveView::{Disputed, Nothing, Unread};
     use super::*;
 
     #[test]
-    fn a_timeline_that_cannot_be_read_is_listed_without_a_revision() {
-        let (root, id) = (
-            tempfile::tempdir().unwrap(),
-            "20261229T161327.026Z-7036fd0c",
-        );
-        std::fs::create_dir_all(root.path().join(id).join("timeline.json")).unwrap();
-        let url = format!("file://{}", root.path().display()).parse().unwrap();
-        assert_eq!(ends(&url, 1), Some(Ends::from([(id.into(), 0)])));
-    }
-
-    #[test]
     fn a_founder_waits_for_what_a_peer_finds_and_starts_empty_only_with_its_consent() {
-        // A drill's revisions are far above those of production.
-        let at = |end| Ends::from([("production".into(), end), ("drill".into(), 1 << 30)]);
-        let (sees, unread) = (|end| Archived::Ends(at(end)), || Archived::Unread);
-        let (nothing, restores) = (|| Archived::Ends(Ends::new()), Some("production"));
-        let cold_drill = Ends::from([("production".into(), 6), ("drill".into(), UNREADABLE)]);
-        for (own, chosen, theirs, waits) in [
-            (at(5), restores, [sees(5), sees(6)], true),
-            (at(6), restores, [sees(6), unread()], false),
-            (at(6), restores, [nothing(), nothing()], false),
-            (at(6), restores, [sees(UNREADABLE), unread()], true),
-            (at(UNREADABLE), restores, [sees(6), sees(6)], true),
-            (
-                at(UNREADABLE),
-                restores,
-                [sees(UNREADABLE), unread()],
-                false,
-            ),
-            (cold_drill, restores, [sees(6), sees(6)], false),
-            (at(UNREADABLE), None, [nothing(), unread()], true),
-            (Ends::new(), None, [nothing(), sees(6)], true),
-            (Ends::new(), None, [nothing(), nothing()], false),
+        // A change of a user moves the index alone.
+        let of = |timeline: &str, index| ArchiveView::History {
+            is_own: timeline != "seed",
+            timeline: timeline.into(),
+            end: Position { revision: 5, index },
+        };
+        let (at, seed) = (|index| of("production", index), |index| of("seed", index));
+        for (own, theirs, waits) in [
+            (at(5), [at(5), at(6)], true),
+            (at(6), [at(5), Unread], false),
+            (at(6), [Nothing, seed(9)], false),
+            (at(6), [Unread, Unread], true),
+            (at(6), [at(6), Disputed], true),
+            (at(6), [at(6), of("next owner", 1)], true),
+            (seed(5), [seed(5), seed(6)], true),
+            (seed(9), [seed(9), at(1)], true),
+            (Nothing, [Nothing, Unread], true),
+            (Nothing, [Nothing, at(6)], true),
+            (Nothing, [Nothing, Nothing], false),
         ] {
-            let case = format!("{own:?} {theirs:?}");
-            let peers = theirs.map(|it| (String::new(), it)).into();
-            let views = Views { own, peers };
-            let doubt = views.ahead(|id| id == "drill").or(views.blind(chosen));
-            assert_eq!(doubt.is_some(), waits, "{case}");
+            let peers = theirs.map(|it| (String::new(), it));
+            assert_eq!(doubt(&own, &peers).is_some(), waits, "{own:?} {peers:?}");
         }
     }
 }

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use quoin_base::config::{ArchiveUrl, ServerConfig};
 use quoin_base::error_chain::error_chain;
 use quoin_offline::Progress;
-use quoin_offline::archive::{ArchiveError, FoundingError, History};
+use quoin_offline::archive::{ArchiveError, FoundingError};
 use quoin_offline::identity::Ids;
 use quoin_raft::Member;
 
 use super::applicant::Applicant;
-use super::archive_views::Views;
+use super::archive_views::{Found, archives, doubt, find, view_of};
 use super::directory::Directory;
 use super::waiting::Waiting;
 
@@ -27,25 +27,12 @@ pub(crate) fn restore(
     applicant: &Applicant,
     waiting: &Waiting,
 ) -> Result<bool, String> {
-    let own = config.extended().archive.as_ref();
-    // A mount may arrive at any time, so the look that decides follows the one that is compared.
-    let views = own.map(|archive| {
-        waiting.report(format!("reading {}", archive.url));
-        (&archive.url, Views::take(&archive.url, applicant))
-    });
-    let found = find(config)?;
-    if let Some((url, views)) = views {
-        let history = found.as_ref().filter(|(at, _)| *at == url);
-        if let Some(doubt) = views.doubt(history.map(|(_, it)| it)) {
-            return Err(format!(
-                "{url}: {doubt}; mount the same archive on all members, and check their credentials"
-            ));
-        }
-    }
-    let Some((url, history)) = found else {
-        if let Some(archive) = own {
-            tracing::warn!(archive = %archive.url, "the archive has no history; starting empty");
-        }
+    let Some(Found {
+        url,
+        is_own,
+        history,
+    }) = choose(config, applicant, waiting)?
+    else {
         return Ok(false);
     };
     if config.extended().follow.is_some() {
@@ -68,7 +55,6 @@ pub(crate) fn restore(
     let make = || {
         let staging = directory.begin_restore()?;
         let revision = history.restore(config, &staging, ids, founders, &mut report)?;
-        let is_own = own.is_some_and(|it| it.url == *url);
         // A bucket that refuses writes must not prevent the recovery. The cluster then alerts.
         if is_own && let Err(error) = history.take_over(ids.cluster_id) {
             tracing::warn!(error = error_chain(&error), "cannot take the archive over");
@@ -85,20 +71,33 @@ pub(crate) fn restore(
     Ok(true)
 }
 
-/// The cluster's own archive is newer than the one that it was first founded from.
-fn find(config: &ServerConfig) -> Result<Option<(&ArchiveUrl, History)>, String> {
-    let (own, other) = (&config.extended().archive, &config.extended().restore_from);
-    for url in own.iter().map(|archive| &archive.url).chain(other) {
-        let find = || History::find(quoin_archive::storage::open(url)?);
-        if let Some(history) = find().map_err(|error| failure(url, &error))? {
-            return Ok(Some((url, history)));
-        }
+/// What the founder is to restore, once its peers do not contradict it.
+fn choose<'a>(
+    config: &'a ServerConfig,
+    applicant: &Applicant,
+    waiting: &Waiting,
+) -> Result<Option<Found<'a>>, String> {
+    let Some((first, _)) = archives(config).next() else {
+        return Ok(None);
+    };
+    waiting.report(format!("reading {first}"));
+    let found = find(config).map_err(|(url, error)| failure(url, &error))?;
+    if let Some(doubt) = doubt(&view_of(found.as_ref()), &applicant.views_of_peers.lock()) {
+        let url = found.map_or(first, |it| it.url);
+        return Err(format!(
+            "{url}: {doubt}; mount the same archive on all members, and check their credentials"
+        ));
     }
-    other.as_ref().map_or(Ok(None), |url| {
-        Err(format!(
+    match (found, &config.extended().restore_from) {
+        (None, Some(url)) => Err(format!(
             "--restore-from: {url} has no archive; correct the URL, or omit the flag"
-        ))
-    })
+        )),
+        (None, None) => {
+            tracing::warn!(archive = %first, "the archive has no history; starting empty");
+            Ok(None)
+        }
+        (found, _) => Ok(found),
+    }
 }
 
 fn failure(url: &ArchiveUrl, error: &FoundingError) -> String {

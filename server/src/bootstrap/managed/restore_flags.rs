@@ -9,6 +9,7 @@ use quoin_duties::archive::Archive;
 use quoin_proto::etcdserverpb::Member;
 use quoin_raft::transport::Transport;
 
+use super::archive_views::archives;
 use crate::service::Context;
 use crate::service::enrolment_call::{Reply, Request};
 
@@ -17,15 +18,14 @@ const PAUSE_INTERVALS: u32 = 10;
 
 /// The archives that this member would restore.
 pub(super) fn archive_urls(config: &ServerConfig) -> impl Iterator<Item = String> {
-    let own = config.extended().archive.iter().map(|it| &it.url);
-    let urls = own.chain(&config.extended().restore_from);
-    urls.map(|url| url.to_string().trim_end_matches('/').to_owned())
+    archives(config).map(|(url, _)| url.to_string().trim_end_matches('/').to_owned())
 }
 
 /// 0 for a member that is not managed. `--initial-cluster` is left out, because operators change it
 /// without a restart.
 pub(crate) fn fingerprint(config: &ServerConfig) -> u64 {
-    let urls = Vec::from_iter(archive_urls(config));
+    let urls = archive_urls(config).zip(archives(config));
+    let urls = Vec::from_iter(urls.map(|(url, (_, is_own))| format!("{is_own} {url}")));
     match config.extended().manages_membership {
         true => config::member_id(&urls, &config.initial_cluster_token, None),
         false => 0,

@@ -1,9 +1,10 @@
 //! The messages between an empty managed member and its peers (docs/formats/peer_wire.md).
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quoin_raft::transport::{Transport, enrolment};
+use quoin_store::mvcc::change_set::Position;
 use serde::{Deserialize, Serialize};
 
 /// Covers DNS, TCP, TLS and the exchange on a long link.
@@ -42,9 +43,9 @@ pub(crate) enum Reply {
         settings: u64,
         /// Its reason to forbid a new cluster.
         veto: Option<String>,
-        /// What it finds in its `--archive`; `None` also from a release before 0.8.2.
+        /// What it would restore; `None` without an archive, or from a release before 0.8.3.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        archived: Option<Archived>,
+        view: Option<ArchiveView>,
     },
     /// It runs as a member.
     Member {
@@ -58,7 +59,7 @@ pub(crate) enum Reply {
         /// The peers that it refuses, because they have another history or were removed.
         #[serde(default)]
         refused: Vec<u64>,
-        /// A fingerprint of the flags with which it would restore; `None` from an earlier release.
+        /// A fingerprint of the flags with which it would restore; `None` before 0.8.3.
         #[serde(default)]
         restore_flags: Option<u64>,
     },
@@ -69,11 +70,20 @@ pub(crate) enum Reply {
 /// An empty member's view of its archive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Archived {
+pub(crate) enum ArchiveView {
     /// The read has failed, or has not ended yet.
     Unread,
-    /// The last revision of each of the newest timelines.
-    Ends(BTreeMap<String, i64>),
+    /// It would start empty.
+    Nothing,
+    /// It would wait for the operator's choice.
+    Disputed,
+    /// It would restore this.
+    History {
+        /// It is in `--archive`, not in `--restore-from`.
+        is_own: bool,
+        timeline: String,
+        end: Position,
+    },
 }
 
 impl Request {
