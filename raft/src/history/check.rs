@@ -41,10 +41,6 @@ pub(crate) trait Side: Send + Sync {
     fn stop(&self, reason: StopReason);
 }
 
-fn term_of(id: Option<LogId>) -> u64 {
-    id.map_or(0, |id| id.leader_id.term)
-}
-
 /// Whether a log that ends at `last` can have the entry `id`.
 fn reaches(last: Option<LogId>, id: LogId) -> bool {
     last.is_some_and(|last| last.leader_id.term >= id.leader_id.term && last.index >= id.index)
@@ -99,7 +95,8 @@ impl History {
 
     /// Every leader from this term on has the entries that are committed here.
     fn term(&self) -> u64 {
-        self.log.latest_term().max(term_of(self.committed()))
+        let committed = self.committed().map_or(0, |id| id.leader_id.term);
+        self.log.latest_term().max(committed)
     }
 
     fn admits(&self, id: LogId) -> bool {
@@ -176,15 +173,11 @@ impl History {
     }
 
     /// Whether `peer` has an entry that a read has missed, and that this member still lacks. The
-    /// proof cannot be repeated once this side has lost its leader.
+    /// proof cannot be repeated once this side has lost its leader. It says nothing about other
+    /// peers, because this side can reach the same term and index by itself.
     fn was_missed(&self, peer: u64, claim: &Claim) -> bool {
-        self.side.forks().missed().into_iter().any(|(owner, id)| {
-            let term = id.leader_id.term;
-            // Another survivor stands in the same term. So may this side, after an election.
-            let is_suspect =
-                owner == peer || term_of(claim.committed) == term && self.term() < term;
-            is_suspect && reaches(claim.last, id) && !reaches(self.log.last_id(), id)
-        })
+        let missed = self.side.forks().missed(peer);
+        missed.is_some_and(|id| reaches(claim.last, id) && !reaches(self.log.last_id(), id))
     }
 
     /// Whether this member was elected without an entry that the peer has committed (Leader

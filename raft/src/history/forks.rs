@@ -47,8 +47,8 @@ impl Forks {
         insert(&self.missed, peer, id);
     }
 
-    pub(super) fn missed(&self) -> BTreeMap<u64, LogId> {
-        self.missed.lock().clone()
+    pub(super) fn missed(&self, peer: u64) -> Option<LogId> {
+        self.missed.lock().get(&peer).copied()
     }
 
     /// Records a proof that `peer` has another history, and logs its `cause`.
