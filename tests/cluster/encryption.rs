@@ -76,6 +76,11 @@ async fn a_wrong_start_leaves_no_plain_text_behind_and_hides_no_missing_file() {
             assert!(!keyring.exists());
         } else {
             cluster.kill(0).unwrap();
+            assert_refused(&mut cluster, &[&key, &elsewhere], "unmounted").await;
+            // A directory of 0.8.1 does not show that it has run.
+            for record in ["member/START", "member/wal/STARTS"] {
+                fs::remove_file(data.join(record)).unwrap();
+            }
             cluster.set_flags(0, &[&key, &elsewhere]).unwrap();
             cluster.start_member(0).unwrap();
             let process = cluster.process(0).unwrap();

@@ -55,10 +55,11 @@ pub(crate) fn doubt(
                 "{path} was halted as a fork or a clone, so its cluster has gone on without it"
             ));
         }
-        if survivor.log.is_none() && survivor.backend_directory.exists() {
+        if !(survivor.report.is_usable || survivor.report.is_log_sound || survivor.is_quarantined) {
             return Some(format!(
-                "the state in {path} was not compared, and may have gone on alone; name its log as \
-                 DIR=WAL_DIR, or an empty WAL_DIR if it is lost"
+                "{path} could not be compared, and may have gone on alone; name its log as \
+                 DIR=WAL_DIR, or an empty WAL_DIR if it is lost, or leave it out if it was never \
+                 forced"
             ));
         }
         if is_in(newest, survivor) {

@@ -66,7 +66,8 @@ fn hint(member: &Path, known: &[String]) -> io::Result<&'static str> {
 
 /// Whether `member` has run with a log, and the directory `log` has none. Blocks.
 pub fn lacks_log(member: &Path, log: &Path) -> bool {
-    !has_segments(log) && (member.join(LAST_START).exists() || has_state(member))
+    let has_checkpoint = matches!(engine_in(&member.join("backend")), Ok(Some(_)));
+    !has_segments(log) && (member.join(LAST_START).exists() || has_checkpoint)
 }
 
 /// Whether `member` has run with a log of which the directory `log` has no trace. Blocks.

@@ -56,7 +56,7 @@ pub enum StartError {
     #[error(
         "{path} is empty, but the backend beside it holds a state; put the log back, or move \
          the data directory aside and add the member anew. Keep it: `quoinctl export` and \
-         `quoinctl recover` can still read its state"
+         `quoinctl recover` can still read its state. First check the mount and --wal-dir"
     )]
     LogMissing {
         /// The directory of the log.
