@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use quoin_archive::Timeline;
+use quoin_archive::{Timeline, storage::Storage};
 use quoin_base::{blocking, error_chain::error_chain};
-use quoin_offline::archive::{FoundingError, History};
+use quoin_offline::archive::{ArchiveError, FoundingError, History};
 use tokio::time::Instant;
 
 use super::{archivist::Archivist, shared::Archive};
@@ -16,6 +16,8 @@ use super::{archivist::Archivist, shared::Archive};
 const PAUSE_INTERVALS: u32 = 5;
 /// Misses in a row that count. A single one may be a throttled request, or a late head.
 const MISSES_MAX: u32 = 2;
+/// The pause grows up to this factor while attempts fail, because each may list the archive.
+const BACKOFF_MAX: u32 = 12;
 
 /// Runs until dropped; returns at once if this member never restores, or the checks are off.
 pub(super) async fn run(member: &Archivist, archive: &Archive) {
@@ -23,7 +25,8 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
     while let Some(check_interval) = archive.config.check_interval.filter(|_| archive.is_managed) {
         // Read before the pause, so that a cache of a network file system has caught up.
         let mark = member.mark();
-        tokio::time::sleep(archive.config.interval * PAUSE_INTERVALS).await;
+        let backoff = (misses_count / MISSES_MAX).clamp(1, BACKOFF_MAX);
+        tokio::time::sleep(archive.config.interval * PAUSE_INTERVALS * backoff).await;
         if mark.archived.is_none() {
             continue;
         }
@@ -35,7 +38,10 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
             _ => Some("the cluster's last uploads are not there".to_owned()),
         };
         if miss.is_none() && listed_at.is_none_or(|at| at.elapsed() >= check_interval) {
-            miss = failure_to_list(archive).await;
+            let storage = Arc::clone(&archive.target.storage);
+            let tried =
+                blocking::run_at_low_priority("archive", move || try_restore(storage)).await;
+            miss = tried.and_then(Result::err).map(|it| error_chain(&it));
             listed_at = miss.is_none().then(Instant::now);
         }
         misses_count = miss.as_ref().map_or(0, |_| misses_count.saturating_add(1));
@@ -51,11 +57,25 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
     }
 }
 
-/// A restore begins with listings, which need other permissions than a read. The leader's check
-/// judges what they show.
-async fn failure_to_list(archive: &Archive) -> Option<String> {
-    let storage = Arc::clone(&archive.target.storage);
-    let found = blocking::run_at_low_priority("archive", move || History::find(storage).err());
-    let error = found.await?.filter(FoundingError::is_unreadable)?;
-    Some(error_chain(&error))
+/// Takes the first steps of a restore, which need other permissions than the head. Blocks.
+fn try_restore(storage: Arc<dyn Storage>) -> Result<(), FoundingError> {
+    let newest = match History::find(storage) {
+        Ok(Some(history)) => history.newest,
+        // A copy that only this member cannot read may look like a rival to it.
+        Err(error @ FoundingError::Archive(ArchiveError::Ambiguous(_))) => return Err(error),
+        Err(error) if error.is_unreadable() => return Err(error),
+        // The leader's check judges the content.
+        _ => return Ok(()),
+    };
+    let timeline = &newest.timeline;
+    for object in newest
+        .bases
+        .last()
+        .into_iter()
+        .chain(newest.segments.last())
+    {
+        let mut reader = timeline.storage().open(&timeline.name_of(object), 0)?;
+        reader.read_exact(&mut [0])?;
+    }
+    Ok(())
 }

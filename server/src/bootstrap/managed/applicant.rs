@@ -20,7 +20,7 @@ use quoin_state::cluster::origin;
 use tokio::time::Instant;
 
 use super::callers::Callers;
-use crate::service::enrolment_call::{ArchiveView, Reply, Request, encode};
+use crate::service::enrolment_call::{ArchiveView, Archived, Reply, Request, encode};
 
 const ROSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -177,11 +177,13 @@ impl Applicant {
 
     fn empty(&self) -> Reply {
         let called = || self.callers.lock().veto(Instant::now());
+        let view = self.view.lock().clone();
         Reply::Empty {
             member_id: self.id,
             settings: self.settings,
             veto: self.veto.clone().or_else(called),
-            view: self.view.lock().clone(),
+            archived: view.as_ref().map(Archived::of),
+            view,
         }
     }
 
@@ -211,7 +213,8 @@ impl Applicant {
             return Err("a member has changed its disk during the survey".into());
         }
         let views = survey.into_iter().filter_map(|peer| match peer.reply {
-            Reply::Empty { view, .. } if peer.member.name != self.name => {
+            Reply::Empty { view, archived, .. } if peer.member.name != self.name => {
+                let view = view.or_else(|| archived.map(Archived::into_view));
                 Some((peer.member.name.clone(), view?))
             }
             _ => None,

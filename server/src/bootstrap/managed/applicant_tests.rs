@@ -31,6 +31,7 @@ fn empty(member_id: u64, settings: u64) -> Reply {
         settings,
         veto: None,
         view: None,
+        archived: None,
     }
 }
 

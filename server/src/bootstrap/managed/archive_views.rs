@@ -5,8 +5,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quoin_base::blocking;
 use quoin_base::config::{ArchiveUrl, ServerConfig};
+use quoin_base::{blocking, error_chain::error_chain};
 use quoin_offline::archive::{FoundingError, History};
 
 use super::applicant::Applicant;
@@ -56,18 +56,33 @@ pub(super) fn view_of(found: Option<&Found<'_>>) -> ArchiveView {
     })
 }
 
+/// This member's view, and the error behind it. Blocks.
+fn look(config: &ServerConfig) -> (ArchiveView, Option<String>) {
+    let (url, error) = match find(config) {
+        Ok(found) => return (view_of(found.as_ref()), None),
+        Err(failure) => failure,
+    };
+    let view = match error.is_unreadable() {
+        true if archives(config).next() == Some((url, true)) => ArchiveView::Unread,
+        // Only the founder needs access to `--restore-from`.
+        true => ArchiveView::Nothing,
+        false => ArchiveView::Disputed,
+    };
+    (view, Some(format!("{url}: {}", error_chain(&error))))
+}
+
 /// Keeps the applicant's replies to the founder current. Runs until dropped.
 pub(crate) async fn watch_archive(config: &Arc<ServerConfig>, applicant: &Applicant) -> Infallible {
+    let mut has_failed = false;
     while archives(config).next().is_some() && applicant.founder_name() != config.name {
         applicant.view.lock().get_or_insert(ArchiveView::Unread);
         let (config, began) = (Arc::clone(config), Instant::now());
-        let look = move || match find(&config) {
-            Ok(found) => view_of(found.as_ref()),
-            Err((_, error)) if error.is_unreadable() => ArchiveView::Unread,
-            Err(_) => ArchiveView::Disputed,
-        };
-        let view = blocking::run_at_low_priority("archive", look).await;
-        *applicant.view.lock() = Some(view.unwrap_or(ArchiveView::Unread));
+        let looked = blocking::run_at_low_priority("archive", move || look(&config)).await;
+        let (view, error) = looked.unwrap_or((ArchiveView::Unread, None));
+        *applicant.view.lock() = Some(view);
+        if !std::mem::replace(&mut has_failed, error.is_some()) && has_failed {
+            tracing::warn!(error, "this member could not restore the archive");
+        }
         tokio::time::sleep((began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
     std::future::pending().await
@@ -80,32 +95,41 @@ pub(super) fn doubt(own: &ArchiveView, peers: &[(String, ArchiveView)]) -> Optio
     for (name, theirs) in peers {
         match theirs {
             ArchiveView::Unread => blind.push(name.as_str()),
-            ArchiveView::Disputed => {
-                return Some(format!("{name} finds timelines that it would not restore"));
-            }
-            ArchiveView::History { timeline, end, .. } if !covers(own, theirs) => {
+            _ if covers(own, theirs) => {}
+            _ => {
+                let (own, theirs) = (describe(own), describe(theirs));
                 return Some(format!(
-                    "{name} would restore timeline {timeline} up to {}.{}, and this member not",
-                    end.revision, end.index
+                    "the members disagree: {name} finds {theirs}, and this one {own}"
                 ));
             }
-            // An operator may have put the archive on the founder's disk alone.
-            ArchiveView::Nothing | ArchiveView::History { .. } => {}
         }
     }
-    // A minority's bad credentials prevent no restore, but an empty start needs every member.
+    // A minority's bad credentials prevent no restore, but all must find that `--archive` is empty.
     let tolerated_count = match own {
-        ArchiveView::Nothing => 0,
-        _ => peers.len() / 2,
+        ArchiveView::History { is_own: true, .. } => peers.len() / 2,
+        _ => 0,
     };
     (blind.len() > tolerated_count).then(|| format!("{} cannot read it yet", blind.join(", ")))
 }
 
+fn describe(view: &ArchiveView) -> String {
+    match view {
+        ArchiveView::Unread | ArchiveView::Nothing => "nothing".into(),
+        ArchiveView::Disputed => "timelines that it would not restore".into(),
+        ArchiveView::Something => "timelines".into(),
+        ArchiveView::History { timeline, end, .. } => {
+            format!("timeline {timeline} up to {}.{}", end.revision, end.index)
+        }
+    }
+}
+
 /// Whether a restore of `own` loses nothing that one of `theirs` would have.
 fn covers(own: &ArchiveView, theirs: &ArchiveView) -> bool {
-    use ArchiveView::History;
+    use ArchiveView::{History, Nothing, Something};
     match (own, theirs) {
-        (History { is_own: true, .. }, History { is_own: false, .. }) => true,
+        // An operator may have put the archive on the founder's disk alone.
+        (_, Nothing)
+        | (History { is_own: true, .. }, History { is_own: false, .. } | Something) => true,
         (
             History { timeline, end, .. },
             History {
@@ -122,7 +146,7 @@ fn covers(own: &ArchiveView, theirs: &ArchiveView) -> bool {
 mod tests {
     use quoin_store::mvcc::change_set::Position;
 
-    use super::ArchiveView::{Disputed, Nothing, Unread};
+    use super::ArchiveView::{Disputed, Nothing, Something, Unread};
     use super::*;
 
     #[test]
@@ -143,6 +167,9 @@ mod tests {
             (at(6), [at(6), of("next owner", 1)], true),
             (seed(5), [seed(5), seed(6)], true),
             (seed(9), [seed(9), at(1)], true),
+            (seed(9), [seed(9), Unread], true),
+            (at(6), [Something, Something], false),
+            (Nothing, [Nothing, Something], true),
             (Nothing, [Nothing, Unread], true),
             (Nothing, [Nothing, at(6)], true),
             (Nothing, [Nothing, Nothing], false),

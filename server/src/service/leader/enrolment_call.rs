@@ -1,6 +1,6 @@
 //! The messages between an empty managed member and its peers (docs/formats/peer_wire.md).
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use quoin_raft::transport::{Transport, enrolment};
@@ -46,6 +46,9 @@ pub(crate) enum Reply {
         /// What it would restore; `None` without an archive, or from a release before 0.8.3.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         view: Option<ArchiveView>,
+        /// The same between this release and 0.8.2.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        archived: Option<Archived>,
     },
     /// It runs as a member.
     Member {
@@ -77,6 +80,8 @@ pub(crate) enum ArchiveView {
     Nothing,
     /// It would wait for the operator's choice.
     Disputed,
+    /// It runs 0.8.2, and finds timelines in `--archive`.
+    Something,
     /// It would restore this.
     History {
         /// It is in `--archive`, not in `--restore-from`.
@@ -84,6 +89,33 @@ pub(crate) enum ArchiveView {
         timeline: String,
         end: Position,
     },
+}
+
+/// The view that 0.8.2 sends and reads. It only keeps a founder from starting empty.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Archived {
+    Unread,
+    Ends(BTreeMap<String, i64>),
+}
+
+impl Archived {
+    pub(crate) fn of(view: &ArchiveView) -> Self {
+        match view {
+            ArchiveView::Nothing | ArchiveView::History { is_own: false, .. } => {
+                Self::Ends(BTreeMap::new())
+            }
+            _ => Self::Unread,
+        }
+    }
+
+    pub(crate) fn into_view(self) -> ArchiveView {
+        match self {
+            Self::Unread => ArchiveView::Unread,
+            Self::Ends(ends) if ends.is_empty() => ArchiveView::Nothing,
+            Self::Ends(_) => ArchiveView::Something,
+        }
+    }
 }
 
 impl Request {
