@@ -31,6 +31,9 @@ impl AppendStream {
         let input = stream::unfold(feed, |(core, mut requests)| async move {
             let request = requests.recv().await?;
             core.stages.appends_allowed().await;
+            // A snapshot of another history may have been installed since the request was checked.
+            let leader = request.vote.leader_id.voted_for;
+            core.history.check_append(leader, &request).ok()?;
             Some((without_commit_if_paused(&core, request), (core, requests)))
         });
         let mut results = Box::pin(core.raft.stream_append(input));

@@ -2,11 +2,13 @@
 //! cluster whose upgrade is not finalized.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::storage::RaftLogStorage;
 
 use super::harness::{Cluster, Net, TestMember, until, within};
+use super::installs::Held;
 use crate::protocol::types::log_id;
 use crate::transport::memory::MemoryNetwork;
 use crate::{Config, LogStore, StopReason};
@@ -209,6 +211,40 @@ async fn a_follower_remembers_a_fork_that_only_its_lost_leader_could_prove() {
     accident.start(leader..leader + 1).await;
     accident.write("other", 1).await;
     accident.assert_both_are_kept(survivors).await;
+}
+
+#[tokio::test]
+async fn entries_that_have_waited_behind_a_snapshot_of_another_history_are_refused() {
+    let mut accident = Accident::prepare(3, purging).await;
+    until(|| {
+        accident.cluster.members[2]
+            .store
+            .as_ref()
+            .unwrap()
+            .purged_index()
+            > 10
+    })
+    .await;
+    accident.stop(0..3).await;
+    let copies = std::mem::take(&mut accident.copies);
+    accident.cluster.members.splice(0..2, copies);
+    accident.cluster.members[1].config.stands = false;
+    let held = Held(accident.cluster.members[1].disk.clone());
+    held.0.holds_installs.store(true, Ordering::Release);
+    accident.start(1..3).await;
+    until(|| held.0.gate.is_reached.load(Ordering::Acquire)).await;
+    accident.stop(2..3).await;
+    accident.start(0..1).await;
+    let [leader, installer] = [0, 1].map(|it| accident.cluster.members[it].node().clone());
+    until(|| installer.status().leader == Some(leader.status().member_id)).await;
+    // The leader's first entry waits behind the install, and so does this read.
+    let read = tokio::time::timeout(Duration::from_millis(200), leader.read_index(1));
+    read.await.unwrap_err();
+    drop(held);
+    let reason = within(installer.stopped()).await;
+    assert!(matches!(reason, StopReason::Forked { .. }), "{reason}");
+    assert_eq!(accident.cluster.members[1].value("k").unwrap(), "today");
+    accident.cluster.stop().await;
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ const VALUE_BYTES: usize = 1000;
 const KEPT_BYTES: u64 = 100_000;
 
 /// Opens the gate also when a test fails, so that the member can end.
-struct Held(Disk);
+pub(super) struct Held(pub(super) Disk);
 
 impl Drop for Held {
     fn drop(&mut self) {
