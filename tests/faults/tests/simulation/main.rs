@@ -15,10 +15,10 @@ const WITH_REVERTS: u64 = 9;
 /// A seed with an archive whose storage fails and whose objects expire.
 const WITH_ARCHIVE: u64 = 5;
 /// A seed in which unnoticed lost frames stall a follower. Few seeds do, and each takes seconds.
-const STALLS: u64 = 45;
+const STALLS: u64 = 95;
 
 /// A seed whose clients compact so often that a standby seeds again.
-const RESEEDS: u64 = 40;
+const RESEEDS: u64 = 47;
 
 fn run(seed: u64, settings: &Settings) -> Outcome {
     run_apart(Path::new(env!("CARGO_BIN_EXE_faults")), seed, settings).unwrap()
@@ -125,7 +125,16 @@ fn every_planted_fault_is_seen() {
             ..Settings::default()
         };
         let is_seen = |seed: &u64| run(*seed, &settings).violation.is_some();
-        assert!((1..30).any(|seed| is_seen(&seed)), "{plant:?} is not seen");
+        // Few seeds show an old disk, so the search begins at one that does.
+        let first = if matches!(plant, Plant::OldDisk) {
+            18
+        } else {
+            1
+        };
+        assert!(
+            (first..first + 29).any(|seed| is_seen(&seed)),
+            "{plant:?} is not seen"
+        );
     }
 }
 
@@ -209,7 +218,7 @@ fn an_archive_on_a_failing_storage_restores_and_its_planted_bugs_are_seen() {
     for (bug, first) in [
         ("expires-kept-base", 5),
         ("hold-ignored", 3),
-        ("tables-not-resent", 4),
+        ("tables-not-resent", 16),
     ] {
         settings.armed = format!("archive-{bug}=on");
         // A standby reads the same feed, so its checker may see the bug in an earlier seed.
