@@ -16,8 +16,8 @@ use super::{archivist::Archivist, shared::Archive};
 const PAUSE_INTERVALS: u32 = 5;
 /// Misses in a row that count. A single one may be a throttled request, or a late head.
 const MISSES_MAX: u32 = 2;
-/// The pause grows up to this factor while attempts fail, because each may list the archive.
-const BACKOFF_MAX: u32 = 12;
+/// The pause is this much longer while each attempt lists the archive.
+const BACKOFF: u32 = 4;
 
 /// Runs until dropped; returns at once if this member never restores, or the checks are off.
 pub(super) async fn run(member: &Archivist, archive: &Archive) {
@@ -25,7 +25,8 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
     while let Some(check_interval) = archive.config.check_interval.filter(|_| archive.is_managed) {
         // Read before the pause, so that a cache of a network file system has caught up.
         let mark = member.mark();
-        let backoff = (misses_count / MISSES_MAX).clamp(1, BACKOFF_MAX);
+        let has_listing_failed = listed_at.is_none() && misses_count >= MISSES_MAX;
+        let backoff = if has_listing_failed { BACKOFF } else { 1 };
         tokio::time::sleep(archive.config.interval * PAUSE_INTERVALS * backoff).await;
         if mark.archived.is_none() {
             continue;
@@ -50,7 +51,7 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
                 url = %archive.config.url,
                 error = miss,
                 "this member could not restore the archive; check its --archive, mount and \
-                 credentials"
+                 credentials, and that no other cluster uploads to it"
             );
         }
         archive.figures.lock().is_out_of_reach = misses_count >= MISSES_MAX;
@@ -67,15 +68,19 @@ fn try_restore(storage: Arc<dyn Storage>) -> Result<(), FoundingError> {
         // The leader's check judges the content.
         _ => return Ok(()),
     };
-    let timeline = &newest.timeline;
-    for object in newest
-        .bases
-        .last()
+    let (timeline, base) = (&newest.timeline, newest.bases.last());
+    let segment = newest.segments.last();
+    let segment = segment.filter(|it| Some(it.to) > base.map(|base| base.to));
+    for name in base
         .into_iter()
-        .chain(newest.segments.last())
+        .chain(segment)
+        .map(|it| timeline.name_of(it))
     {
-        let mut reader = timeline.storage().open(&timeline.name_of(object), 0)?;
-        reader.read_exact(&mut [0])?;
+        let read = timeline
+            .storage()
+            .open(&name, 0)
+            .and_then(|mut it| it.read(&mut [0]));
+        read.map_err(|error| std::io::Error::other(format!("{name}: {error}")))?;
     }
     Ok(())
 }

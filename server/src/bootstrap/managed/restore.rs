@@ -83,7 +83,7 @@ fn choose<'a>(
     waiting.report(format!("reading {first}"));
     let found = find(config).map_err(|(url, error)| failure(url, &error))?;
     if let Some(doubt) = doubt(&view_of(found.as_ref()), &applicant.views_of_peers.lock()) {
-        let url = found.map_or(first, |it| it.url);
+        let url = Vec::from_iter(archives(config).map(|(url, _)| url.to_string())).join(" or ");
         return Err(format!(
             "{url}: {doubt}; mount the same archive on all members, and check their credentials"
         ));
