@@ -176,6 +176,18 @@ async fn a_survivor_overwrites_no_volumes_that_went_on_from_before_the_finalizat
     assert_eq!(get(&cluster, 0, "key").await.unwrap(), "stray");
 }
 
+#[tokio::test]
+async fn a_log_without_a_state_proves_nothing_where_the_freshest_log_is_purged() {
+    let mut cluster = with_short_logs();
+    let [one, two, old] = [0, 1, 2].map(|it| cluster.member(it).unwrap().data.clone());
+    let term = go_past(&mut cluster, &[2, 0, 1], 0, "early").await;
+    go_past(&mut cluster, &[0, 1], term, "late").await;
+    let verdict = || plan(&[&one, &two, &old])["missing"]["verdict"].clone();
+    assert_eq!(verdict(), "complete");
+    fs::write(old.join("member/backend/CURRENT"), "damaged").unwrap();
+    assert_eq!(verdict(), "unproven");
+}
+
 async fn meet_second_bootstrap(first_puts_count: usize, second_puts_count: usize) {
     let mut cluster = with_short_logs();
     // The same two members elect both times, so that terms and leaders tell nothing.

@@ -55,11 +55,13 @@ pub(crate) fn doubt(
                 "{path} was halted as a fork or a clone, so its cluster has gone on without it"
             ));
         }
-        if !(survivor.report.is_usable || survivor.report.is_log_sound || survivor.is_quarantined) {
+        if !is_compared(freshest, survivor) {
+            let advice = match survivor.log {
+                None => "name its log as DIR=WAL_DIR, or an empty WAL_DIR if it is lost",
+                Some(_) => "leave it out if it was never forced",
+            };
             return Some(format!(
-                "{path} could not be compared, and may have gone on alone; name its log as \
-                 DIR=WAL_DIR, or an empty WAL_DIR if it is lost, or leave it out if it was never \
-                 forced"
+                "{path} could not be compared, and may have gone on alone; {advice}"
             ));
         }
         if is_in(newest, survivor) {
@@ -74,6 +76,13 @@ pub(crate) fn doubt(
             )
         })
     })
+}
+
+/// Whether [`find`] has had the state of `survivor`, or a whole log that overlaps the freshest.
+fn is_compared(freshest: &Survivor, survivor: &Survivor) -> bool {
+    let report = &survivor.report;
+    let has_state = report.is_usable || survivor.history.is_some();
+    has_state || report.is_log_sound && has_all(freshest, survivor).is_some()
 }
 
 fn is_in(membership: &Quorums, survivor: &Survivor) -> bool {

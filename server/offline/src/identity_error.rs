@@ -29,7 +29,7 @@ pub enum IdentityError {
     /// and the entries acknowledged in it.
     #[error(
         "{path} holds no log, but the cluster knows that member {member_id:x} has run; put the \
-         log back, or remove the member and add it anew"
+         log back, or remove the member and add it anew. First check the mount and --wal-dir"
     )]
     LogMissing {
         /// The directory of the log.

@@ -66,7 +66,7 @@ fn hint(member: &Path, known: &[String]) -> io::Result<&'static str> {
 
 /// Whether `member` has run with a log, and the directory `log` has none. Blocks.
 pub fn lacks_log(member: &Path, log: &Path) -> bool {
-    let has_checkpoint = matches!(engine_in(&member.join("backend")), Ok(Some(_)));
+    let has_checkpoint = member.join("backend").is_dir() && has_state(member);
     !has_segments(log) && (member.join(LAST_START).exists() || has_checkpoint)
 }
 

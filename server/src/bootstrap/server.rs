@@ -177,8 +177,7 @@ async fn open_and_start(
     let keyring = encryption.as_ref().map(|it| Arc::clone(&it.keyring));
     let observers = Observers::open(&config, keyring).map_err(StartError::Observers)?;
     LogStore::finish_rewrite(&config.wal_directory)?;
-    let mut identity = Identity::open(&config, &network).await?;
-    stores::check_log_is_here(&config)?;
+    let mut identity = stores::open_identity(&config, &network).await?;
     let (mut log_store, mut stores) =
         open_data(&config, &identity, encryption.as_ref(), &metrics).await?;
     // A first start has only now created the log's directory.

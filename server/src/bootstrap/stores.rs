@@ -14,6 +14,7 @@ use quoin_store::{
 };
 
 use super::{identity::Identity, start_error::StartError};
+use crate::peer::PeerNetwork;
 
 /// Everything that is rebuilt from the backend.
 #[derive(Debug, Clone)]
@@ -103,15 +104,22 @@ pub(super) fn check_log_exists(
     Ok(())
 }
 
-/// The same before a first segment is made, which would spoil the real log once the operator has
-/// moved it there.
-pub(super) fn check_log_is_here(config: &ServerConfig) -> Result<(), StartError> {
-    let log = &config.wal_directory;
-    if pairing::lacks_log(&config.member_directory(), log) {
-        let path = log.display().to_string();
-        return Err(StartError::LogMissing { path });
+/// Opens the identity, and refuses a missing log before a new identity or a first segment is made.
+/// Either would spoil the real log once the operator has put it back.
+pub(super) async fn open_identity(
+    config: &ServerConfig,
+    network: &PeerNetwork,
+) -> Result<Identity, StartError> {
+    let (member, log) = (config.member_directory(), &config.wal_directory);
+    if !pairing::lacks_log(&member, log) {
+        return Ok(Identity::open(config, network).await?);
     }
-    Ok(())
+    if member.join(quoin_offline::identity::FILE_NAME).exists() {
+        // Running peers give a more exact reason.
+        Identity::open(config, network).await?;
+    }
+    let path = log.display().to_string();
+    Err(StartError::LogMissing { path })
 }
 
 /// Refuses a log of another history, before either is changed.
