@@ -22,11 +22,13 @@ const BACKOFF: u32 = 4;
 /// Runs until dropped; returns at once if this member never restores, or the checks are off.
 pub(super) async fn run(member: &Archivist, archive: &Archive) {
     let (mut misses_count, mut listed_at) = (0_u32, None::<Instant>);
+    // `untried_after` is the archive's end at an attempt that had no segment to open.
+    let (mut has_listing_failed, mut untried_after) = (false, None);
     while let Some(check_interval) = archive.config.check_interval.filter(|_| archive.is_managed) {
         // Read before the pause, so that a cache of a network file system has caught up.
         let mark = member.mark();
-        let has_listing_failed = listed_at.is_none() && misses_count >= MISSES_MAX;
-        let backoff = if has_listing_failed { BACKOFF } else { 1 };
+        let is_slowed = has_listing_failed && misses_count >= MISSES_MAX;
+        let backoff = if is_slowed { BACKOFF } else { 1 };
         tokio::time::sleep(archive.config.interval * PAUSE_INTERVALS * backoff).await;
         if mark.archived.is_none() {
             continue;
@@ -38,11 +40,15 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
             Some(Err(error)) => Some(error_chain(&error)),
             _ => Some("the cluster's last uploads are not there".to_owned()),
         };
-        if miss.is_none() && listed_at.is_none_or(|at| at.elapsed() >= check_interval) {
+        let is_due = listed_at.is_none_or(|at| at.elapsed() >= check_interval)
+            || untried_after.is_some_and(|end| Some(end) != mark.archived);
+        if miss.is_none() && is_due {
             let storage = Arc::clone(&archive.target.storage);
             let tried =
                 blocking::run_at_low_priority("archive", move || try_restore(storage)).await;
+            untried_after = mark.archived.filter(|_| matches!(tried, Some(Ok(true))));
             miss = tried.and_then(Result::err).map(|it| error_chain(&it));
+            has_listing_failed = miss.is_some();
             listed_at = miss.is_none().then(Instant::now);
         }
         misses_count = miss.as_ref().map_or(0, |_| misses_count.saturating_add(1));
@@ -58,15 +64,16 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
     }
 }
 
-/// Takes the first steps of a restore, which need other permissions than the head. Blocks.
-fn try_restore(storage: Arc<dyn Storage>) -> Result<(), FoundingError> {
+/// Takes the first steps of a restore, which need other permissions than the head. Returns whether
+/// a segment is still to be tried, because none follows the base. Blocks.
+fn try_restore(storage: Arc<dyn Storage>) -> Result<bool, FoundingError> {
     let newest = match History::find(storage) {
         Ok(Some(history)) => history.newest,
         // A copy that only this member cannot read may look like a rival to it.
         Err(error @ FoundingError::Archive(ArchiveError::Ambiguous(_))) => return Err(error),
         Err(error) if error.is_unreadable() => return Err(error),
         // The leader's check judges the content.
-        _ => return Ok(()),
+        _ => return Ok(false),
     };
     let (timeline, base) = (&newest.timeline, newest.bases.last());
     let segment = newest.segments.last();
@@ -82,5 +89,5 @@ fn try_restore(storage: Arc<dyn Storage>) -> Result<(), FoundingError> {
             .and_then(|mut it| it.read(&mut [0]));
         read.map_err(|error| std::io::Error::other(format!("{name}: {error}")))?;
     }
-    Ok(())
+    Ok(segment.is_none())
 }
