@@ -90,8 +90,28 @@ async fn a_start_before_the_log_is_moved_leaves_no_segment_in_its_way() {
         fs::remove_file(data.join(record)).unwrap();
     }
     assert_refused(&mut cluster, 0, &["put the log back"]).await;
+    let (current, away) = (data.join("member/backend/CURRENT"), data.join("away"));
+    fs::rename(&current, &away).unwrap();
+    assert_refused(&mut cluster, 0, &["put both back"]).await;
+    fs::rename(away, current).unwrap();
     // This fails if the target has a file.
     fs::rename(data.join("member/wal"), data.with_extension("wal")).unwrap();
+    start(&mut cluster, &[0]).await;
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "good");
+}
+
+#[tokio::test]
+async fn wrong_flags_leave_no_identity_in_place_of_a_lost_one() {
+    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    put(&cluster, 0, "key", "good").await;
+    stop(&mut cluster).await;
+    fs::remove_file(data.join("member/identity.json")).unwrap();
+    cluster
+        .set_flags(0, &["--initial-cluster-token=other"])
+        .unwrap();
+    assert_refused(&mut cluster, 0, &["write-ahead log"]).await;
+    cluster.set_flags(0, &[]).unwrap();
     start(&mut cluster, &[0]).await;
     assert_eq!(get(&cluster, 0, "key").await.unwrap(), "good");
 }

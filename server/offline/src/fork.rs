@@ -58,7 +58,9 @@ pub(crate) fn doubt(
         if !is_compared(freshest, survivor) {
             let advice = match survivor.log {
                 None => "name its log as DIR=WAL_DIR, or an empty WAL_DIR if it is lost",
-                Some(_) => "leave it out if it was never forced",
+                Some(_) => {
+                    "leave it out only if it was never forced and no volume is an older copy"
+                }
             };
             return Some(format!(
                 "{path} could not be compared, and may have gone on alone; {advice}"
@@ -78,11 +80,14 @@ pub(crate) fn doubt(
     })
 }
 
-/// Whether [`find`] has had the state of `survivor`, or a whole log that overlaps the freshest.
+/// Whether epochs or a whole log have placed `survivor` in the freshest history. Before the
+/// finalization there are no epochs, and a state that can be read must do.
 fn is_compared(freshest: &Survivor, survivor: &Survivor) -> bool {
-    let report = &survivor.report;
-    let has_state = report.is_usable || survivor.history.is_some();
-    has_state || report.is_log_sound && has_all(freshest, survivor).is_some()
+    let (report, is_placed) = (&survivor.report, has_all(freshest, survivor).is_some());
+    match survivor.history {
+        Some(_) => is_placed,
+        None => report.is_usable || report.is_log_sound && is_placed,
+    }
 }
 
 fn is_in(membership: &Quorums, survivor: &Survivor) -> bool {

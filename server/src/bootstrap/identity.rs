@@ -185,7 +185,7 @@ async fn joined(
 }
 
 /// Whether there is a log in a directory: a new disk is not empty either.
-fn has_log(directory: &Path) -> bool {
+pub(super) fn has_log(directory: &Path) -> bool {
     let is_segment = |path: &Path| path.extension().is_some_and(|suffix| suffix == "wal");
     match fs::read_dir(directory) {
         Ok(entries) => entries.flatten().any(|entry| is_segment(&entry.path())),

@@ -276,7 +276,9 @@ async fn open_data(
     raft.wal.cipher = encryption.map(Encryption::cipher);
     let mut log = LogStore::open(&raft)?;
     adopt_log(&config.wal_directory)?;
-    stores::check_no_orphan(config, &log)?;
+    if log.is_new() {
+        stores::check_no_orphan(config)?;
+    }
     if let Some(encryption) = encryption {
         log = encryption.convert(config, identity, &raft, log).await?;
     }

@@ -6,14 +6,19 @@ use quoin_base::{
     config::{FeatureGate, ServerConfig},
     telemetry::metrics::DiskMetrics,
 };
+use quoin_offline::identity::FILE_NAME;
 use quoin_offline::pairing;
+use quoin_raft::LogExamination;
 use quoin_state::{agreement::Quarantine, apply::State, auth::AuthStore, lease};
 use quoin_store::{
     backend::{self, Backend, Durability},
     mvcc::Store,
 };
 
-use super::{identity::Identity, start_error::StartError};
+use super::{
+    identity::{Identity, has_log},
+    start_error::StartError,
+};
 use crate::peer::PeerNetwork;
 
 /// Everything that is rebuilt from the backend.
@@ -111,15 +116,26 @@ pub(super) async fn open_identity(
     network: &PeerNetwork,
 ) -> Result<Identity, StartError> {
     let (member, log) = (config.member_directory(), &config.wal_directory);
-    if !pairing::lacks_log(&member, log) {
-        return Ok(Identity::open(config, network).await?);
+    let file = member.join(FILE_NAME);
+    let (is_stored, path) = (file.exists(), log.display().to_string());
+    if pairing::lacks_log(&member, log) {
+        if is_stored {
+            // Running peers give a more exact reason.
+            Identity::open(config, network).await?;
+        }
+        return Err(StartError::LogMissing { path });
     }
-    if member.join(quoin_offline::identity::FILE_NAME).exists() {
-        // Running peers give a more exact reason.
-        Identity::open(config, network).await?;
+    let identity = Identity::open(config, network).await?;
+    if !has_log(log) && backend_directory(config).is_dir() {
+        check_no_orphan(config)?;
     }
-    let path = log.display().to_string();
-    Err(StartError::LogMissing { path })
+    let of_log = || LogExamination::open(log).ok()?.identity();
+    let ids = (identity.cluster_id, identity.member_id);
+    if !is_stored && has_log(log) && of_log().is_some_and(|it| it != ids) {
+        // The log is about to refuse these ids, and the file would overrule corrected flags.
+        let _ = std::fs::remove_file(file);
+    }
+    Ok(identity)
 }
 
 /// Refuses a log of another history, before either is changed.
@@ -142,15 +158,9 @@ pub(super) fn pair(config: &ServerConfig) -> Result<(), StartError> {
 
 /// Refuses a new log beside a state that has lost its `CURRENT`, as in an incomplete copy. The
 /// backend would delete that state, and expect the log to rebuild it.
-pub(super) fn check_no_orphan(
-    config: &ServerConfig,
-    log: &quoin_raft::LogStore,
-) -> Result<(), StartError> {
+pub(super) fn check_no_orphan(config: &ServerConfig) -> Result<(), StartError> {
     let directory = backend_directory(config);
-    if log.is_new()
-        && backend::engine_in(&directory)?.is_none()
-        && backend::disk_bytes(&directory) > 0
-    {
+    if backend::engine_in(&directory)?.is_none() && backend::disk_bytes(&directory) > 0 {
         let path = directory.display().to_string();
         return Err(StartError::Incomplete { path });
     }
