@@ -90,12 +90,16 @@ impl Estate {
         }
     }
 
-    /// Leaves the members an empty directory.
-    fn unmount_archive(&mut self) {
-        // The archive may have been back, and rightly green, only since the oracle's last look.
+    /// The archive may have been whole, and rightly green, only since the oracle's last look.
+    fn look_before_mount_changes(&mut self) {
         if let Err(error) = self.check_latest() {
             self.record.violated(|| format!("archive: {error}"));
         }
+    }
+
+    /// Leaves the members an empty directory.
+    fn unmount_archive(&mut self) {
+        self.look_before_mount_changes();
         let (present, until) = (
             &self.bucket.failing.present,
             self.record.now() + self.random.between(500, 6000),
@@ -115,6 +119,7 @@ impl Estate {
             self.member(volume).wall_offset = 0;
         }
         if let Some((_, mut old)) = self.conditions.hidden.take_if(|(until, _)| *until <= now) {
+            self.look_before_mount_changes();
             let (mut present, way) = (
                 self.bucket.failing.present.objects.lock(),
                 self.random.below(3),
