@@ -18,6 +18,7 @@ mod error;
 pub mod fuzzing;
 mod history;
 mod leader_handler;
+mod leader_view;
 mod leadership;
 mod log_store;
 mod member;

@@ -18,12 +18,13 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::conditions::Links;
 use crate::config::{Config, Placement};
-use crate::core::{DataMetrics, ReadRequest};
+use crate::core::DataMetrics;
 use crate::error::{
     Error, ForwardError, MembershipError, ProposeError, ReadIndexError, ReplaceError, StopReason,
     TransferError,
 };
 use crate::leader_handler::LeaderHandler;
+use crate::leader_view::ReadRequest;
 use crate::log_store::LogStore;
 use crate::member::{Member, MembershipChange};
 use crate::metrics::Metrics;

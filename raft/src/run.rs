@@ -24,10 +24,11 @@ use crate::core::applier::{Applier, ApplierControl, CheckpointPace};
 use crate::core::contact::Contact;
 use crate::core::purge::purge_loop;
 use crate::core::repair::Repair;
-use crate::core::{Core, DataMetrics, ReadRequest, ServerMetrics, membership, presence};
+use crate::core::{Core, DataMetrics, ServerMetrics, membership, presence};
 use crate::error::{Error, StopReason};
 use crate::history::History;
 use crate::leader_handler::LeaderHandler;
+use crate::leader_view::ReadRequest;
 use crate::leadership::{
     announce, disk_watch, election, heartbeats, priority, probes, rivals, stall,
 };

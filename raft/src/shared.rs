@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::conditions::Conditions;
 use crate::error::StopReason;
 use crate::history::{AppliedTerms, Forks, Side};
+pub use crate::leader_view::Leadership;
 use crate::metrics::Metrics;
 use crate::protocol::conversions::{members_of, removed_between};
 use crate::protocol::types::Membership;
@@ -213,15 +214,4 @@ impl Side for Shared {
     fn stop(&self, reason: StopReason) {
         self.set_stopped(reason);
     }
-}
-
-/// Who leads, as far as this member knows.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Leadership {
-    /// The leader.
-    pub leader: Option<u64>,
-    /// The term this member is in.
-    pub term: u64,
-    /// True while this member leads.
-    pub is_leader: bool,
 }

@@ -13,7 +13,7 @@ pub(crate) mod repair;
 use std::sync::Arc;
 
 use openraft::Raft;
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{Semaphore, watch};
 
 use crate::config::Config;
 use crate::core::applier::Applier;
@@ -28,7 +28,7 @@ use crate::protocol::types::TypeConfig;
 use crate::replication::followers::Followers;
 use crate::shared::{Leadership, Shared};
 use crate::snapshot::{Pins, Stages, Transfers};
-use crate::state_machine::{LogId, SnapshotSink, StateMachine};
+use crate::state_machine::{SnapshotSink, StateMachine};
 use crate::transport::{Class, Link, Peers};
 
 /// What the tasks of a member share.
@@ -93,11 +93,4 @@ impl<S: StateMachine> Core<S> {
             .with_state_machine(|applier: &mut Applier<S>| applier.receive());
         sink.await.map_err(|error| error.to_string())?
     }
-}
-
-/// Readers that wait for one index together.
-pub(crate) struct ReadRequest {
-    pub(crate) reply: oneshot::Sender<LogId>,
-    /// How many they are.
-    pub(crate) readers_count: u32,
 }

@@ -14,13 +14,12 @@ use tokio::time::timeout;
 use super::forks::{Forks, outvotes};
 use super::terms::AppliedTerms;
 use crate::config::Config;
-use crate::core::ReadRequest;
 use crate::error::StopReason;
+use crate::leader_view::{Leadership, ReadRequest};
 use crate::log_store::LogStore;
 use crate::protocol::introduction::{Claim, Objection};
 use crate::protocol::rpc::{AppendRequest, is_one_log};
 use crate::protocol::types::{LogId, Tag, Vote, hidden, shown};
-use crate::shared::Leadership;
 use crate::state_machine::LogId as ShownLogId;
 use crate::witness::Witness;
 

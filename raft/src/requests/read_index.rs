@@ -15,7 +15,8 @@ use tokio::{sync::mpsc, time::timeout};
 
 use super::forward::RETRY_MIN;
 use crate::{
-    core::{Core, ReadRequest},
+    core::Core,
+    leader_view::ReadRequest,
     protocol::{
         entry_codec::Reader,
         rpc::Forwarded,

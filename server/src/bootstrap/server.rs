@@ -171,7 +171,7 @@ async fn open_and_start(
     let target = super::archive::target(&config, encryption.as_ref())?;
     let source = super::follow::source(&config)?;
     let network = PeerNetwork::new(peer, tls.peer(&[]));
-    create_directories(&config)?;
+    stores::create_directories(&config)?;
     let directories = [config.member_directory(), config.wal_directory.clone()];
     let mut anchors = Vec::from(directories.map(|it| Anchor::new(&it)));
     let keyring = encryption.as_ref().map(|it| Arc::clone(&it.keyring));
@@ -293,20 +293,6 @@ async fn open_data(
         encryption.confirm(&stores.backend)?;
     }
     Ok((log, stores))
-}
-
-fn create_directories(config: &ServerConfig) -> Result<(), StartError> {
-    let (member, snapshots) = (config.member_directory(), config.snapshot_directory());
-    // Each before what is in it: the last one makes durable what the others hold too.
-    for path in [config.data_directory.clone(), member, snapshots] {
-        let created = create_directory(&path, 0o700);
-        let failed = |source| StartError::Directory {
-            path: path.display().to_string(),
-            source,
-        };
-        created.map_err(failed)?;
-    }
-    Ok(())
 }
 
 fn raft_config(config: &ServerConfig, identity: &Identity) -> quoin_raft::Config {

@@ -8,7 +8,7 @@ use quoin_base::{
 };
 use quoin_offline::identity::FILE_NAME;
 use quoin_offline::pairing;
-use quoin_raft::LogExamination;
+use quoin_raft::{LogExamination, storage::create_directory};
 use quoin_state::{agreement::Quarantine, apply::State, auth::AuthStore, lease};
 use quoin_store::{
     backend::{self, Backend, Durability},
@@ -88,6 +88,20 @@ pub(super) fn backend_config(
     settings.hot_bytes_max = size(config.backend.hot_bytes_max);
     settings.block_cache_bytes_max = size(config.backend.cache_bytes_max);
     Ok(settings)
+}
+
+pub(super) fn create_directories(config: &ServerConfig) -> Result<(), StartError> {
+    let (member, snapshots) = (config.member_directory(), config.snapshot_directory());
+    // Each before what is in it: the last one makes durable what the others hold too.
+    for path in [config.data_directory.clone(), member, snapshots] {
+        let created = create_directory(&path, 0o700);
+        let failed = |source| StartError::Directory {
+            path: path.display().to_string(),
+            source,
+        };
+        created.map_err(failed)?;
+    }
+    Ok(())
 }
 
 pub(super) fn backend_directory(config: &ServerConfig) -> PathBuf {
