@@ -1,4 +1,4 @@
-//! What a member knows of its leader, and the request that confirms it for a read.
+//! [`Leadership`] is what a member knows of its leader; a [`ReadRequest`] has a quorum confirm it.
 
 use tokio::sync::oneshot;
 

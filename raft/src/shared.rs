@@ -191,10 +191,6 @@ impl Shared {
 }
 
 impl Side for Shared {
-    fn leader(&self) -> Option<u64> {
-        self.leadership.borrow().leader
-    }
-
     fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
     }

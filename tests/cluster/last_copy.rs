@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quoin_proto::etcdserverpb::{MoveLeaderRequest, maintenance_client::MaintenanceClient};
 use quoin_tests::cluster::{Cluster, Options, files_under};
 
 use crate::managed::{MANAGED, separate_log, start, wait_ended, wait_logged};
@@ -133,6 +134,42 @@ async fn the_survivor_is_not_mixed_with_disks_that_were_rolled_back() {
     assert_not_mixed(&[&one, &two, &survivor]);
     quarantine(&survivor);
     assert_not_mixed(&[&survivor, &one]);
+}
+
+#[tokio::test]
+async fn a_state_that_is_older_than_the_kept_epochs_proves_nothing() {
+    let flags = [
+        "--snapshot-count=5",
+        "--snapshot-catchup-entries=1",
+        "--wal-segment-bytes=1048576",
+    ];
+    let options = Options::new(3).flags(crate::forks::QUICK).flags(flags);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    let [one, two, forced] = [0, 1, 2].map(|it| data(&cluster, it));
+    put(&cluster, 2, "key", "shared").await;
+    crate::forks::stop(&mut cluster).await;
+    cluster.set_flags(2, &["--force-new-cluster"]).unwrap();
+    start(&mut cluster, &[2]).await;
+    put(&cluster, 2, "key", "last copy").await;
+    cluster.terminate(2).await.unwrap();
+    start(&mut cluster, &[0, 1]).await;
+    // The values make the members purge their logs.
+    let value = "v".repeat(30_000);
+    for _ in 0..140 {
+        let leader = cluster.wait_leader().await.unwrap();
+        let status = cluster.status(1 - leader).await.unwrap();
+        let target_id = status.header.unwrap().member_id;
+        let mut client = MaintenanceClient::new(cluster.channel(leader).unwrap());
+        let _ = client.move_leader(MoveLeaderRequest { target_id }).await;
+        put(&cluster, 1 - leader, "key", &value).await;
+    }
+    crate::forks::stop(&mut cluster).await;
+    let verdict = &plan(&[&one, &two, &forced])["missing"];
+    assert_eq!(verdict["verdict"], "unproven", "{verdict}");
+    assert!(
+        verdict.to_string().contains("could not be compared"),
+        "{verdict}"
+    );
 }
 
 #[tokio::test]

@@ -31,7 +31,6 @@ const NO_COMMAND: u32 = 1;
 /// The running member, as far as a fork concerns it.
 pub(crate) trait Side: Send + Sync {
     /// The leader that is in contact.
-    fn leader(&self) -> Option<u64>;
     fn leadership(&self) -> watch::Receiver<Leadership>;
     /// The voters of the newest membership.
     fn voters(&self) -> BTreeSet<u64>;
@@ -107,7 +106,7 @@ impl History {
         let point = self.witness.as_ref().map(|witness| witness.point());
         Claim {
             term: self.term(),
-            is_leader: self.side.leader() == Some(self.member_id),
+            is_leader: self.side.leadership().borrow().leader == Some(self.member_id),
             committed: self.committed(),
             last: self.log.last_id(),
             checksums: [0; 2],
@@ -294,7 +293,12 @@ impl History {
         // larger membership would be the stale one.
         let is_minority =
             !outvotes(&own, &theirs) && !theirs.iter().any(|id| self.side.has_removed(*id));
-        let has_leader = self.side.leader().is_some_and(|own| own != leader);
+        let has_leader = self
+            .side
+            .leadership()
+            .borrow()
+            .leader
+            .is_some_and(|own| own != leader);
         let reason = StopReason::Forked {
             leader,
             is_minority,

@@ -12,8 +12,6 @@ use std::path::Path;
 use quoin_base::{atomic_file, volume::if_present};
 use quoin_store::backend::engine_in;
 
-use crate::restarted::has_segments;
-
 /// In the member's directory.
 const LAST_START: &str = "START";
 /// In the log's directory, the newest first.
@@ -32,7 +30,7 @@ pub fn check(member: &Path, log: &Path) -> io::Result<()> {
     let belongs = |id: String| {
         known.contains(&id) || known.is_empty() && (id == UNRECORDED || !has_state(member))
     };
-    if !has_segments(log) || last_start(member)?.is_none_or(belongs) {
+    if !has_log(log) || last_start(member)?.is_none_or(belongs) {
         return Ok(());
     }
     Err(io::Error::other(format!(
@@ -64,10 +62,20 @@ fn hint(member: &Path, known: &[String]) -> io::Result<&'static str> {
     })
 }
 
+/// Whether there is a log in a directory: a new disk is not empty either.
+pub fn has_log(directory: &Path) -> bool {
+    let is_segment = |path: &Path| path.extension().is_some_and(|suffix| suffix == "wal");
+    match std::fs::read_dir(directory) {
+        Ok(entries) => entries.flatten().any(|entry| is_segment(&entry.path())),
+        // The caller that opens the log reports any other error.
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
+}
+
 /// Whether `member` has run with a log, and the directory `log` has none. Blocks.
 pub fn lacks_log(member: &Path, log: &Path) -> bool {
     let has_checkpoint = member.join("backend").is_dir() && has_state(member);
-    !has_segments(log) && (member.join(LAST_START).exists() || has_checkpoint)
+    !has_log(log) && (member.join(LAST_START).exists() || has_checkpoint)
 }
 
 /// Whether `member` has run with a log of which the directory `log` has no trace. Blocks.

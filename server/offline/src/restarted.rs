@@ -48,7 +48,7 @@ impl Restarted {
         let Some(ids) = Ids::read(&member)? else {
             return Ok(None);
         };
-        if !has_segments(&wal) {
+        if !crate::pairing::has_log(&wal) {
             return Ok(None);
         }
         let mut wal_config = WalConfig::new(wal.clone());
@@ -101,12 +101,6 @@ impl Restarted {
 
 /// Length of segments that are made, which nothing is written to.
 const NEW_SEGMENT_BYTES: u64 = 64 << 10;
-
-pub(crate) fn has_segments(wal: &Path) -> bool {
-    let entries = std::fs::read_dir(wal).into_iter().flatten().flatten();
-    let mut names = entries.map(|entry| entry.path());
-    names.any(|path| path.extension().is_some_and(|suffix| suffix == "wal"))
-}
 
 fn log_missing(path: PathBuf) -> OfflineError {
     let path = path.display();

@@ -6,7 +6,7 @@
 //! the flags say: as with etcd, `--initial-cluster` and its companions count on
 //! first boot only.
 
-use std::{fs, io, path::Path};
+use std::io;
 
 use quoin_base::{
     config::{ClusterState, ServerConfig},
@@ -16,8 +16,9 @@ use quoin_failpoint::failpoint;
 use quoin_offline::{
     identity::{FILE_NAME, Ids, read, write},
     identity_error::IdentityError,
+    pairing::has_log,
 };
-use quoin_raft::{LogId, Origin};
+use quoin_raft::{LogExamination, LogId, Origin};
 use quoin_state::cluster::origin;
 use quoin_store::backend::Recovered;
 
@@ -75,6 +76,12 @@ impl Identity {
             ClusterState::New => (founded(config, network).await?, origin::empty()),
             ClusterState::Existing => joined(config, network).await?,
         };
+        let of_log = || LogExamination::open(&config.wal_directory).ok()?.identity();
+        let is_foreign = |it| it != (ids.cluster_id, ids.member_id);
+        if has_log(&config.wal_directory) && of_log().is_some_and(is_foreign) {
+            // The log is about to refuse these ids, and the file would overrule corrected flags.
+            return Ok(Self::of(ids, config));
+        }
         failpoint!("bootstrap-identity-before-write", |text| Err(
             quoin_offline::identity::failed(&path, io::Error::other(text))
         ));
@@ -182,14 +189,4 @@ async fn joined(
         joined: true,
     };
     Ok((ids, origin::inherited(origin)))
-}
-
-/// Whether there is a log in a directory: a new disk is not empty either.
-pub(super) fn has_log(directory: &Path) -> bool {
-    let is_segment = |path: &Path| path.extension().is_some_and(|suffix| suffix == "wal");
-    match fs::read_dir(directory) {
-        Ok(entries) => entries.flatten().any(|entry| is_segment(&entry.path())),
-        // What else is wrong with it, whoever opens it says.
-        Err(error) => error.kind() != io::ErrorKind::NotFound,
-    }
 }

@@ -8,17 +8,14 @@ use quoin_base::{
 };
 use quoin_offline::identity::FILE_NAME;
 use quoin_offline::pairing;
-use quoin_raft::{LogExamination, storage::create_directory};
+use quoin_raft::storage::create_directory;
 use quoin_state::{agreement::Quarantine, apply::State, auth::AuthStore, lease};
 use quoin_store::{
     backend::{self, Backend, Durability},
     mvcc::Store,
 };
 
-use super::{
-    identity::{Identity, has_log},
-    start_error::StartError,
-};
+use super::{identity::Identity, start_error::StartError};
 use crate::peer::PeerNetwork;
 
 /// Everything that is rebuilt from the backend.
@@ -130,24 +127,17 @@ pub(super) async fn open_identity(
     network: &PeerNetwork,
 ) -> Result<Identity, StartError> {
     let (member, log) = (config.member_directory(), &config.wal_directory);
-    let file = member.join(FILE_NAME);
-    let (is_stored, path) = (file.exists(), log.display().to_string());
+    let path = log.display().to_string();
     if pairing::lacks_log(&member, log) {
-        if is_stored {
+        if member.join(FILE_NAME).exists() {
             // Running peers give a more exact reason.
             Identity::open(config, network).await?;
         }
         return Err(StartError::LogMissing { path });
     }
     let identity = Identity::open(config, network).await?;
-    if !has_log(log) && backend_directory(config).is_dir() {
+    if !pairing::has_log(log) && backend_directory(config).is_dir() {
         check_no_orphan(config)?;
-    }
-    let of_log = || LogExamination::open(log).ok()?.identity();
-    let ids = (identity.cluster_id, identity.member_id);
-    if !is_stored && has_log(log) && of_log().is_some_and(|it| it != ids) {
-        // The log is about to refuse these ids, and the file would overrule corrected flags.
-        let _ = std::fs::remove_file(file);
     }
     Ok(identity)
 }

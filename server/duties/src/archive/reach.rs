@@ -3,11 +3,12 @@
 //! The leader uploads, but any member may be the one that restores, and each has its own flags,
 //! mounts and credentials.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use quoin_archive::{Timeline, storage::Storage};
 use quoin_base::{blocking, error_chain::error_chain};
 use quoin_offline::archive::{ArchiveError, FoundingError, History};
+use quoin_store::mvcc::change_set::Position;
 use tokio::time::Instant;
 
 use super::{archivist::Archivist, shared::Archive};
@@ -19,37 +20,50 @@ const MISSES_MAX: u32 = 2;
 /// The pause is this much longer while each attempt lists the archive.
 const BACKOFF: u32 = 4;
 
+/// The last call of [`try_restore`].
+enum Attempt {
+    None,
+    Failed,
+    /// When it passed, and the archive's end if there was no segment to open.
+    Passed(Instant, Option<Position>),
+}
+
+impl Attempt {
+    fn is_outdated(&self, check_interval: Duration, end: Position) -> bool {
+        let Self::Passed(at, bare_end) = self else {
+            return true;
+        };
+        at.elapsed() >= check_interval || bare_end.is_some_and(|it| it != end)
+    }
+}
+
 /// Runs until dropped; returns at once if this member never restores, or the checks are off.
 pub(super) async fn run(member: &Archivist, archive: &Archive) {
-    let (mut misses_count, mut listed_at) = (0_u32, None::<Instant>);
-    // `untried_after` is the archive's end at an attempt that had no segment to open.
-    let (mut has_listing_failed, mut untried_after) = (false, None);
+    let (mut misses_count, mut attempt) = (0_u32, Attempt::None);
     while let Some(check_interval) = archive.config.check_interval.filter(|_| archive.is_managed) {
         // Read before the pause, so that a cache of a network file system has caught up.
         let mark = member.mark();
-        let is_slowed = has_listing_failed && misses_count >= MISSES_MAX;
+        let is_slowed = matches!(attempt, Attempt::Failed) && misses_count >= MISSES_MAX;
         let backoff = if is_slowed { BACKOFF } else { 1 };
         tokio::time::sleep(archive.config.interval * PAUSE_INTERVALS * backoff).await;
-        if mark.archived.is_none() {
+        let Some(end) = mark.archived else {
             continue;
-        }
+        };
         let timeline = Timeline::new(Arc::clone(&archive.target.storage), &mark.timeline);
         let mut miss = match blocking::run_at_low_priority("archive", move || timeline.head()).await
         {
-            Some(Ok(Some(head))) if head.end >= mark.archived => None,
+            Some(Ok(Some(head))) if head.end >= Some(end) => None,
             Some(Err(error)) => Some(error_chain(&error)),
             _ => Some("the cluster's last uploads are not there".to_owned()),
         };
-        let is_due = listed_at.is_none_or(|at| at.elapsed() >= check_interval)
-            || untried_after.is_some_and(|end| Some(end) != mark.archived);
-        if miss.is_none() && is_due {
+        if miss.is_none() && attempt.is_outdated(check_interval, end) {
             let storage = Arc::clone(&archive.target.storage);
             let tried =
-                blocking::run_at_low_priority("archive", move || try_restore(storage)).await;
-            untried_after = mark.archived.filter(|_| matches!(tried, Some(Ok(true))));
-            miss = tried.and_then(Result::err).map(|it| error_chain(&it));
-            has_listing_failed = miss.is_some();
-            listed_at = miss.is_none().then(Instant::now);
+                blocking::run_at_low_priority("archive", move || try_restore(storage, end)).await;
+            (attempt, miss) = match tried.unwrap_or(Ok(None)) {
+                Ok(bare_end) => (Attempt::Passed(Instant::now(), bare_end), None),
+                Err(error) => (Attempt::Failed, Some(error_chain(&error))),
+            };
         }
         misses_count = miss.as_ref().map_or(0, |_| misses_count.saturating_add(1));
         if misses_count == MISSES_MAX {
@@ -64,16 +78,19 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
     }
 }
 
-/// Takes the first steps of a restore, which need other permissions than the head. Returns whether
+/// Takes the first steps of a restore, which need other permissions than the head. Returns `end` if
 /// a segment is still to be tried, because none follows the base. Blocks.
-fn try_restore(storage: Arc<dyn Storage>) -> Result<bool, FoundingError> {
+fn try_restore(
+    storage: Arc<dyn Storage>,
+    end: Position,
+) -> Result<Option<Position>, FoundingError> {
     let newest = match History::find(storage) {
         Ok(Some(history)) => history.newest,
         // A copy that only this member cannot read may look like a rival to it.
         Err(error @ FoundingError::Archive(ArchiveError::Ambiguous(_))) => return Err(error),
         Err(error) if error.is_unreadable() => return Err(error),
         // The leader's check judges the content.
-        _ => return Ok(false),
+        _ => return Ok(None),
     };
     let (timeline, base) = (&newest.timeline, newest.bases.last());
     let segment = newest.segments.last();
@@ -89,5 +106,23 @@ fn try_restore(storage: Arc<dyn Storage>) -> Result<bool, FoundingError> {
             .and_then(|mut it| it.read(&mut [0]));
         read.map_err(|error| std::io::Error::other(format!("{name}: {error}")))?;
     }
-    Ok(segment.is_none())
+    Ok(segment.is_none().then_some(end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_attempt_that_opened_no_segment_is_repeated_once_there_is_one() {
+        let (day, at) = (Duration::from_secs(86_400), |index| Position {
+            revision: 5,
+            index,
+        });
+        let [bare, whole] = [Some(at(7)), None].map(|it| Attempt::Passed(Instant::now(), it));
+        assert!(!bare.is_outdated(day, at(7)) && bare.is_outdated(day, at(8)));
+        assert!(!whole.is_outdated(day, at(8)) && Attempt::Failed.is_outdated(day, at(7)));
+        tokio::time::advance(day).await;
+        assert!(whole.is_outdated(day, at(7)));
+    }
 }

@@ -426,7 +426,7 @@ fn settings_fingerprint(config: &ServerConfig) -> u64 {
         .initial_cluster
         .iter()
         .flat_map(InitialMember::peer_url_texts);
-    let urls = Vec::from_iter(members.chain(super::restore_flags::archive_urls(config)));
+    let urls = Vec::from_iter(members.chain(super::sources::archive_urls(config)));
     config::member_id(&urls, &config.initial_cluster_token, None)
 }
 

@@ -9,7 +9,7 @@ use quoin_base::config::{ArchiveUrl, ServerConfig};
 use quoin_base::{blocking, error_chain::error_chain};
 use quoin_offline::archive::{FoundingError, History};
 
-use super::applicant::Applicant;
+use super::{applicant::Applicant, sources::archives};
 use crate::service::enrolment_call::ArchiveView;
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -23,12 +23,6 @@ pub(super) struct Found<'a> {
     /// It is in `--archive`, not in `--restore-from`.
     pub(super) is_own: bool,
     pub(super) history: History,
-}
-
-/// The cluster's own archive comes first, because it is newer than the one it was founded from.
-pub(super) fn archives(config: &ServerConfig) -> impl Iterator<Item = (&ArchiveUrl, bool)> {
-    let own = config.extended().archive.iter().map(|it| (&it.url, true));
-    own.chain(config.extended().restore_from.iter().map(|it| (it, false)))
 }
 
 /// What this member would restore. Blocks.

@@ -10,8 +10,9 @@ use quoin_offline::identity::Ids;
 use quoin_raft::Member;
 
 use super::applicant::Applicant;
-use super::archive_views::{Found, archives, doubt, find, view_of};
+use super::archive_views::{Found, doubt, find, view_of};
 use super::directory::Directory;
+use super::sources::archives;
 use super::waiting::Waiting;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);

@@ -9,17 +9,12 @@ use quoin_duties::archive::Archive;
 use quoin_proto::etcdserverpb::Member;
 use quoin_raft::transport::Transport;
 
-use super::archive_views::archives;
+use super::sources::{archive_urls, archives};
 use crate::service::Context;
 use crate::service::enrolment_call::{Reply, Request};
 
 /// Intervals of the archive between two comparisons, each of which dials every peer.
 const PAUSE_INTERVALS: u32 = 10;
-
-/// The archives that this member would restore.
-pub(super) fn archive_urls(config: &ServerConfig) -> impl Iterator<Item = String> {
-    archives(config).map(|(url, _)| url.to_string().trim_end_matches('/').to_owned())
-}
 
 /// 0 for a member that is not managed. `--initial-cluster` is left out, because operators change it
 /// without a restart.
