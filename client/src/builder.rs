@@ -9,9 +9,10 @@ use crate::Client;
 use crate::config::{Config, Credentials};
 use crate::endpoint::follow_members;
 use crate::error::{BuildError, Error};
+use crate::notice::{Listeners, Notice};
 use crate::retry::Core;
 use crate::tls::{Loaded, Tls};
-use crate::token::TokenSource;
+use crate::token::{CredentialSource, TokenSource};
 
 /// Builds a [`Client`]; made by [`Client::builder`].
 #[derive(Clone, Debug)]
@@ -19,7 +20,7 @@ use crate::token::TokenSource;
 pub struct ClientBuilder {
     config: Config,
     tls: Option<Tls>,
-    listener: Option<HandshakeListener>,
+    options: Options,
     sync_interval: Option<Duration>,
 }
 
@@ -27,19 +28,16 @@ pub struct ClientBuilder {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Options {
     pub(crate) tls: Option<Loaded>,
-    pub(crate) listener: Option<HandshakeListener>,
+    pub(crate) listeners: Listeners,
+    pub(crate) credentials: Option<CredentialSource>,
 }
-
-/// See [`ClientBuilder::on_handshake_failure`].
-#[derive(Clone)]
-pub(crate) struct HandshakeListener(Arc<dyn Fn(&Error) + Send + Sync>);
 
 impl ClientBuilder {
     pub(crate) fn new(config: Config) -> Self {
         Self {
             config,
             tls: None,
-            listener: None,
+            options: Options::default(),
             sync_interval: None,
         }
     }
@@ -60,13 +58,36 @@ impl ClientBuilder {
         self
     }
 
+    /// Like [`ClientBuilder::user`], for a password that rotates. The client calls `source` at each
+    /// login, on a thread that may block. Its error fails the call with [`Error::Credentials`].
+    pub fn credentials_from(
+        mut self,
+        source: impl Fn() -> std::io::Result<Credentials> + Send + Sync + 'static,
+    ) -> Self {
+        self.options.credentials = Some(CredentialSource(Arc::new(source)));
+        self
+    }
+
+    /// Calls `listener` at each change of member, failed dial or probe, and retry, for example to
+    /// count them. It must neither block nor panic.
+    pub fn on_notice(mut self, listener: impl Fn(Notice<'_>) + Send + Sync + 'static) -> Self {
+        self.options.listeners.all = Some(Arc::new(listener));
+        self
+    }
+
     /// Calls `listener` with every [`Error::Handshake`], including those that no call
     /// reports because another member answers or the call keeps trying. It must not block.
     pub fn on_handshake_failure(
         mut self,
         listener: impl Fn(&Error) + Send + Sync + 'static,
     ) -> Self {
-        self.listener = Some(HandshakeListener(Arc::new(listener)));
+        self.options.listeners.handshakes = Some(Arc::new(move |notice| {
+            if let Notice::NotServing { error, .. } = notice
+                && matches!(error, Error::Handshake { .. })
+            {
+                listener(error);
+            }
+        }));
         self
     }
 
@@ -87,24 +108,12 @@ impl ClientBuilder {
         let tls = self.tls.as_ref().map(Tls::load).transpose();
         let options = Options {
             tls: tls.map_err(|reason| BuildError::Tls { reason })?,
-            listener: self.listener,
+            ..self.options
         };
         let core = Core::new(self.config, options, TokenSource::default())?;
         if let Some(interval) = self.sync_interval {
             tokio::spawn(follow_members(Arc::downgrade(&core), interval));
         }
         Ok(Client::over(core))
-    }
-}
-
-impl HandshakeListener {
-    pub(crate) fn notify(&self, error: &Error) {
-        (self.0)(error);
-    }
-}
-
-impl std::fmt::Debug for HandshakeListener {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("HandshakeListener")
     }
 }

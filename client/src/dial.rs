@@ -1,133 +1,148 @@
-//! Opening one connection: the socket, the TLS handshake, the start of HTTP/2.
+//! Opening one connection: the name, the socket, the TLS handshake, the start of HTTP/2.
 //!
-//! The transport dials anew for each call that waits, one after the other. Where a host is
-//! silent each dial takes its whole limit, and most calls would run out of time before they
-//! could go to another member. So the calls that waited for a dial share its failure.
+//! No request is sent before the last step has ended, so a failure here has executed nothing.
 
 use std::io::{self, ErrorKind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::net::SocketAddr;
+use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
-use http::Uri;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioIo;
 use quoin_tls::{Connector, HandshakeError};
-use tokio::net::UnixStream;
+use rand::seq::SliceRandom as _;
+use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::time::timeout;
-use tower_service::Service;
+use tonic::Status;
 
-use crate::builder::HandshakeListener;
-use crate::endpoint::Address;
-use crate::error::Error;
+use crate::config::Config;
+use crate::connection::{Connection, Place};
+use crate::endpoint::{self, Address};
+use crate::error::{EndpointError, Error};
 use crate::preface::{self, Prefaced, Transport};
-use crate::tls::Rejection;
+use crate::tls::{Loaded, Rejection, Tls};
 
-/// Why a dial failed. Nothing was sent in either case.
-#[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum DialError {
-    /// No socket was connected.
-    #[error(transparent)]
-    Socket(Arc<dyn std::error::Error + Send + Sync>),
-    /// Always an [`Error::Handshake`].
-    #[error(transparent)]
-    Handshake(Arc<Error>),
-}
-
-/// When a dial failed, and why.
-type Failure = (Instant, DialError);
+/// The addresses of one name that one pass of a search tries.
+const ADDRESSES_COUNT_MAX: usize = 32;
 
 /// One endpoint and how to connect to it.
 pub(crate) struct Target {
     /// As the user wrote it.
     pub(crate) name: String,
-    pub(crate) address: Address,
+    address: Address,
     /// `None` for plain text.
-    pub(crate) tls: Option<Connector>,
-    /// Limit of the connect, and again of the TLS handshake. It is kept here and not by
-    /// tonic, whose error would not say that nothing was sent.
-    pub(crate) limit: Duration,
-    pub(crate) listener: Option<HandshakeListener>,
+    tls: Option<Connector>,
+    config: Arc<Config>,
 }
 
-/// Opens the connections to one endpoint.
-pub(crate) struct Dialer {
-    target: Arc<Target>,
-    last_failure: Arc<Mutex<Option<Failure>>>,
-}
-
-impl Dialer {
-    pub(crate) fn new(target: Target) -> Self {
-        Self {
-            target: Arc::new(target),
-            last_failure: Arc::default(),
+/// A target for each endpoint of the configuration.
+///
+/// # Errors
+/// No endpoint, or one that cannot be used.
+pub(crate) fn targets(
+    config: &Config,
+    given: Option<&Loaded>,
+) -> Result<Vec<Arc<Target>>, EndpointError> {
+    if config.endpoints.is_empty() {
+        return Err(EndpointError::None);
+    }
+    let (config, mut tls, mut targets) = (Arc::new(config.clone()), given.cloned(), Vec::new());
+    for name in &config.endpoints {
+        let name = name.trim().to_owned();
+        let address = endpoint::parse(&name, given.is_some())?;
+        if address.is_secure && tls.is_none() {
+            tls = Some(Tls::new().load().map_err(|reason| EndpointError::Tls {
+                endpoint: name.clone(),
+                reason,
+            })?);
         }
+        targets.push(Arc::new(Target {
+            tls: tls
+                .as_ref()
+                .filter(|_| address.is_secure)
+                .map(Loaded::connector),
+            name,
+            address,
+            config: config.clone(),
+        }));
     }
-
-    fn shared_failure(&self) -> Option<DialError> {
-        let last = lock(&self.last_failure);
-        let (at, error) = last.as_ref()?;
-        (at.elapsed() < SHARED_FOR).then(|| error.clone())
-    }
-}
-
-impl Service<Uri> for Dialer {
-    type Response = TokioIo<Prefaced>;
-    type Error = DialError;
-    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: Uri) -> Self::Future {
-        if let Some(error) = self.shared_failure() {
-            return Box::pin(std::future::ready(Err(error)));
-        }
-        let (target, last_failure) = (self.target.clone(), self.last_failure.clone());
-        Box::pin(async move {
-            let dialed = target.dial().await.map(TokioIo::new);
-            dialed.inspect_err(|error| *lock(&last_failure) = Some((Instant::now(), error.clone())))
-        })
-    }
+    Ok(targets)
 }
 
 impl Target {
-    async fn dial(&self) -> Result<Prefaced, DialError> {
-        let socket = self.connect().await?;
-        self.handshake(socket).await.map_err(|error| {
-            let error = self.explain(&error);
-            if let Some(listener) = &self.listener {
-                listener.notify(&error);
-            }
-            DialError::Handshake(Arc::new(error))
-        })
+    /// The present addresses of the name, shuffled within the resolver's order of families so that
+    /// clients spread over the members. A Unix socket has the single address `None`.
+    pub(crate) async fn resolve(&self) -> Result<Vec<Option<SocketAddr>>, Error> {
+        if self.address.socket.is_some() {
+            return Ok(vec![None]);
+        }
+        let usual_port = if self.tls.is_some() { 443 } else { 80 };
+        let port = self.address.authority.port_u16().unwrap_or(usual_port);
+        // A resolver may need longer than a dial to reach its second server, and has its own limit.
+        let found = lookup_host((self.address.host(), port)).await;
+        let mut found = Vec::from_iter(found.map_err(|error| self.unreachable(error))?);
+        let prefers_ipv4 = found.first().is_some_and(SocketAddr::is_ipv4);
+        found.shuffle(&mut rand::rng());
+        found.truncate(ADDRESSES_COUNT_MAX);
+        found.sort_by_key(|address| address.is_ipv4() != prefers_ipv4);
+        Ok(found.into_iter().map(Some).collect())
     }
 
-    async fn connect(&self) -> Result<Box<dyn Transport>, DialError> {
+    /// Connects to one address from [`Self::resolve`], and waits until the server has spoken.
+    pub(crate) async fn dial(&self, address: Option<SocketAddr>) -> Result<Connection, Error> {
+        let socket = self
+            .connect(address)
+            .await
+            .map_err(|error| self.unreachable(error))?;
+        let stream = self
+            .handshake(socket)
+            .await
+            .map_err(|error| self.explain(&error))?;
+        let place = Place {
+            endpoint: self.name.clone(),
+            address,
+            origin: self
+                .address
+                .uri(if self.tls.is_some() { "https" } else { "http" }),
+        };
+        let opened = Connection::open(stream, place, &self.config).await;
+        let connection = opened.map_err(|error| self.explain(&io::Error::other(error)))?;
+        tokio::select! {
+            biased;
+            heard = timeout(self.config.dial_timeout, connection.received().first()) => {
+                heard.map_err(|_| Error::silent(&self.name))?;
+            }
+            () = connection.left() => return Err(self.explain(&ErrorKind::UnexpectedEof.into())),
+        }
+        Ok(connection)
+    }
+
+    async fn connect(&self, address: Option<SocketAddr>) -> io::Result<Box<dyn Transport>> {
         if let Some(path) = &self.address.socket {
             // Does not wait: a Unix socket whose queue is full refuses at once.
-            let socket = UnixStream::connect(path).await;
-            return Ok(Box::new(
-                socket.map_err(|error| DialError::Socket(Arc::new(error)))?,
-            ));
+            return Ok(Box::new(UnixStream::connect(path).await?));
         }
-        let mut http = HttpConnector::new();
-        http.enforce_http(false);
-        http.set_nodelay(true);
-        http.set_connect_timeout(Some(self.limit));
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        let socket = http.call(self.address.uri(scheme)).await;
-        let socket = socket.map_err(|error| DialError::Socket(Arc::new(error)))?;
-        Ok(Box::new(socket.into_inner()))
+        let connect = TcpStream::connect(address.ok_or(ErrorKind::AddrNotAvailable)?);
+        let socket = timeout(self.config.dial_timeout, connect).await??;
+        socket.set_nodelay(true)?;
+        Ok(Box::new(socket))
+    }
+
+    fn unreachable(&self, error: io::Error) -> Error {
+        let mut source = Status::unavailable(error.to_string());
+        source.set_source(Arc::new(error));
+        Error::Unreachable {
+            endpoint: self.name.clone(),
+            source,
+        }
     }
 
     async fn handshake(&self, socket: Box<dyn Transport>) -> io::Result<Prefaced> {
         let Some(tls) = &self.tls else {
             return preface::exchange(socket).await;
         };
-        let stream = timeout(self.limit, tls.connect(self.address.host(), socket)).await??;
+        let stream = timeout(
+            self.config.dial_timeout,
+            tls.connect(self.address.host(), socket),
+        )
+        .await??;
         preface::exchange(Box::new(stream)).await
     }
 
@@ -136,7 +151,7 @@ impl Target {
         let rejection = tls_error.and_then(Rejection::of);
         let what = match error.kind() {
             _ if tls_error.is_some() => error.to_string(),
-            ErrorKind::TimedOut => format!("no answer within {:?}", self.limit),
+            ErrorKind::TimedOut => format!("no answer within {:?}", self.config.dial_timeout),
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
                 "the server closed the connection".to_owned()
             }
@@ -155,11 +170,8 @@ impl Target {
     }
 }
 
-/// Held for one assignment or one look, never over an await.
-fn lock(failure: &Mutex<Option<Failure>>) -> MutexGuard<'_, Option<Failure>> {
-    failure.lock().unwrap_or_else(PoisonError::into_inner)
+impl std::fmt::Debug for Target {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.name.fmt(f)
+    }
 }
-
-/// Enough for all that wait to be told. Not longer than the shortest pause of
-/// [`crate::endpoint`], so that a call that comes back after it dials.
-const SHARED_FOR: Duration = Duration::from_millis(100);

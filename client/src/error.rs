@@ -16,7 +16,8 @@ use quoin_proto::reason::Reason;
 use thiserror::Error;
 use tonic::{Code, Status};
 
-use crate::dial::DialError;
+use crate::connection::Unprocessed;
+pub use crate::refusal::{ServerError, ServerErrorKind};
 
 /// Why a call failed.
 #[derive(Clone, Debug, Error)]
@@ -25,7 +26,8 @@ pub enum Error {
     /// An endpoint in the configuration cannot be used.
     #[error(transparent)]
     Endpoint(#[from] EndpointError),
-    /// No connection could be opened: nothing was sent.
+    /// No connection could be opened, or the member did not accept the request: nothing was
+    /// executed.
     #[error("cannot connect to {endpoint}")]
     Unreachable {
         /// The endpoint that was tried last.
@@ -55,10 +57,9 @@ pub enum Error {
         /// What the transport said.
         source: Status,
     },
-    /// The time for the call ran out. If `source` is
-    /// [`Error::Unreachable`] or [`Error::Handshake`] nothing was sent; otherwise
-    /// the call may have been executed.
-    #[error("no answer within {limit:?}")]
+    /// The time for the call ran out. [`Error::certainly_not_executed`] says whether a member may
+    /// have it.
+    #[error(fmt = describe_timeout)]
     Timeout {
         /// The limit of the call.
         limit: Duration,
@@ -114,6 +115,31 @@ pub enum Error {
     /// The task behind a watcher or a lease keeper has ended.
     #[error("already closed")]
     Closed,
+    /// The cluster does not continue the history that a watcher has seen, as after a restore.
+    /// Discard what was read from it, read again, and watch from there.
+    #[error("the watched history ended at revision {revision}, as in a restore; read again")]
+    #[non_exhaustive]
+    HistoryChanged {
+        /// The last revision that the watcher saw of the former history.
+        revision: i64,
+    },
+    /// The source given to [`crate::ClientBuilder::credentials_from`] has failed.
+    #[error("cannot get the credentials: {0}")]
+    Credentials(std::sync::Arc<std::io::Error>),
+}
+
+fn describe_timeout(
+    limit: &Duration,
+    source: &Option<Box<Error>>,
+    f: &mut std::fmt::Formatter<'_>,
+) -> std::fmt::Result {
+    match source.as_deref() {
+        Some(cause @ Error::Unreachable { source, .. }) => {
+            write!(f, "{cause} within {limit:?}: {}", source.message())
+        }
+        Some(cause) => write!(f, "no answer within {limit:?}: {cause}"),
+        None => write!(f, "no answer within {limit:?}"),
+    }
 }
 
 /// Why an endpoint of the configuration cannot be used.
@@ -172,18 +198,6 @@ pub enum BuildError {
     },
 }
 
-/// A refusal by a member.
-#[derive(Clone, Debug, Error)]
-#[error("{message}")]
-pub struct ServerError {
-    /// Which of the known refusals it is.
-    pub kind: ServerErrorKind,
-    /// The gRPC code it came with.
-    pub code: Code,
-    /// The server's words.
-    pub message: String,
-}
-
 impl Error {
     /// The server's refusal in this error or its sources, if there is one.
     pub fn server_kind(&self) -> Option<ServerErrorKind> {
@@ -208,19 +222,50 @@ impl Error {
     pub fn certainly_not_executed(&self) -> bool {
         match self {
             Self::Endpoint(_) | Self::Unreachable { .. } | Self::Handshake { .. } => true,
-            Self::Conflict { .. } => true,
+            Self::Conflict { .. } | Self::Credentials(_) => true,
             Self::Server(error) => error.kind.certainly_not_executed(),
             Self::Timeout {
                 source: Some(source),
                 ..
-            } => source.is_of_dial(),
+            } => source.certainly_not_executed(),
             _ => false,
         }
     }
 
-    /// Whether no connection came about.
-    pub(crate) fn is_of_dial(&self) -> bool {
-        matches!(self, Self::Unreachable { .. } | Self::Handshake { .. })
+    /// The member has not shown that it serves, so nothing was sent to it.
+    pub(crate) fn silent(endpoint: &str) -> Self {
+        Self::Unreachable {
+            endpoint: endpoint.to_owned(),
+            source: Status::deadline_exceeded("it does not answer"),
+        }
+    }
+
+    /// The client has left a member that had not answered yet.
+    pub(crate) fn left(endpoint: &str) -> Self {
+        Self::Connection {
+            endpoint: endpoint.to_owned(),
+            source: Status::unavailable("the connection was closed or replaced"),
+        }
+    }
+
+    pub(crate) fn is_rejection(&self) -> bool {
+        matches!(
+            self,
+            Self::Handshake {
+                is_rejected: true,
+                ..
+            }
+        )
+    }
+
+    /// Whether the member or the way to it is at fault, so that another one may serve the call.
+    pub(crate) fn is_of_member(&self) -> bool {
+        match self.server_kind() {
+            Some(ServerErrorKind::NotSupportedForLearner) => true,
+            // It has the code `Unavailable`, but refuses a change of members for good reason.
+            Some(ServerErrorKind::UnhealthyCluster) => false,
+            _ => self.is_transient() || self.is_of_one_member(),
+        }
     }
 
     /// Whether another member, or the same one later, may answer better.
@@ -266,16 +311,13 @@ impl Error {
     /// Sorts what tonic reported for a call to `endpoint`.
     pub(crate) fn from_status(endpoint: &str, status: Status) -> Self {
         let mut source = std::error::Error::source(&status);
-        let is_lost = LOST.iter().any(|text| status.message().starts_with(text));
+        let is_lost = status.message().starts_with(LOST);
         if source.is_none() && !is_lost {
             let reason = Reason::of(&status);
             return Self::Server(ServerError::of(status.code(), status.message(), reason));
         }
         while let Some(error) = source {
-            if let Some(failed) = error.downcast_ref::<tonic::ConnectError>() {
-                if let Some(DialError::Handshake(error)) = failed.0.downcast_ref() {
-                    return (**error).clone();
-                }
+            if error.is::<Unprocessed>() {
                 return Self::Unreachable {
                     endpoint: endpoint.to_owned(),
                     source: status,
@@ -290,269 +332,9 @@ impl Error {
     }
 }
 
-impl ServerError {
-    /// Names the refusal that `message` stands for.
-    pub fn new(code: Code, message: &str) -> Self {
-        Self::of(code, message, Reason::of_text(message))
-    }
-
-    fn of(code: Code, message: &str, reason: Option<Reason>) -> Self {
-        let kind = match reason {
-            Some(Reason::Standby) => ServerErrorKind::Standby,
-            Some(Reason::Seeding | Reason::Deposed | Reason::Moving) => ServerErrorKind::Moving,
-            Some(Reason::MoveBusy) => ServerErrorKind::MoveBusy,
-            Some(Reason::NoTimeMark) => ServerErrorKind::NoTimeMark,
-            _ => KNOWN
-                .iter()
-                .find(|(text, _)| *text == message)
-                .map_or(ServerErrorKind::Other, |(_, kind)| *kind),
-        };
-        Self {
-            kind,
-            code,
-            message: message.to_owned(),
-        }
-    }
-}
-
-/// The refusals that the API defines, by their text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-#[expect(
-    missing_docs,
-    reason = "each variant is explained by its text in KNOWN"
-)]
-pub enum ServerErrorKind {
-    AuthFailed,
-    AuthNotEnabled,
-    AuthRevisionOld,
-    BadLeaderTransferee,
-    Compacted,
-    CorruptCluster,
-    DeadlineExceeded,
-    DowngradeInProcess,
-    DuplicateKey,
-    FutureRevision,
-    InvalidAuthManagement,
-    InvalidAuthToken,
-    InvalidDowngradeVersion,
-    InvalidSortOption,
-    InvalidVersionFormat,
-    KeyNotFound,
-    KeyNotProvided,
-    LeaderChanged,
-    LeaseExists,
-    LeaseNotFound,
-    LeaseProvided,
-    LeaseTtlTooLarge,
-    LearnerNotReady,
-    MemberExists,
-    MemberNotFound,
-    MemberNotLearner,
-    MemberUrlsInvalid,
-    NoLeader,
-    NoSpace,
-    NotEnoughStartedMembers,
-    NotLeader,
-    NotSupportedForLearner,
-    /// A text that the API does not define.
-    Other,
-    PeerUrlsExist,
-    PermissionDenied,
-    PermissionNotGranted,
-    RequestTooLarge,
-    RoleEmpty,
-    RoleExists,
-    RoleNotFound,
-    RoleNotGranted,
-    RootRoleMissing,
-    RootUserMissing,
-    Stopped,
-    Timeout,
-    TooManyLearners,
-    TooManyOperations,
-    TooManyRequests,
-    UnhealthyCluster,
-    UserEmpty,
-    UserExists,
-    UserNotFound,
-    ValueProvided,
-    WatchCanceled,
-    /// Quoin only: the cluster is a standby, and its source takes this call.
-    Standby,
-    /// Quoin only: the state of a migration or a standby keeps the cluster from serving the call.
-    Moving,
-    /// Quoin only: another command of the Move service is under way.
-    MoveBusy,
-    /// Quoin only: the time is before the oldest time mark.
-    NoTimeMark,
-}
-
-impl ServerErrorKind {
-    /// Refusals given before the request is executed: even a write may be sent again.
-    fn certainly_not_executed(self) -> bool {
-        matches!(
-            self,
-            Self::NoLeader
-                | Self::NotSupportedForLearner
-                | Self::InvalidAuthToken
-                | Self::AuthFailed
-                | Self::AuthRevisionOld
-                | Self::PermissionDenied
-                | Self::UserEmpty
-        )
-    }
-}
-
-/// How tonic words a connection task that is gone, and a reply that ended without a status,
-/// which is how proxies end streams that they take for idle.
-const LOST: [&str; 2] = [
-    "Service was not ready",
-    "protocol error: missing grpc-status trailer",
-];
-
-/// Texts of the API and the refusals they stand for. Source: observed texts of
-/// etcd 3.7.
-const KNOWN: &[(&str, ServerErrorKind)] = {
-    use ServerErrorKind as Kind;
-    &[
-        (
-            "etcdserver: authentication failed, invalid user ID or password",
-            Kind::AuthFailed,
-        ),
-        (
-            "etcdserver: authentication is not enabled",
-            Kind::AuthNotEnabled,
-        ),
-        (
-            "etcdserver: revision of auth store is old",
-            Kind::AuthRevisionOld,
-        ),
-        (
-            "etcdserver: bad leader transferee",
-            Kind::BadLeaderTransferee,
-        ),
-        (
-            "etcdserver: mvcc: required revision has been compacted",
-            Kind::Compacted,
-        ),
-        ("etcdserver: corrupt cluster", Kind::CorruptCluster),
-        ("context deadline exceeded", Kind::DeadlineExceeded),
-        (
-            "etcdserver: context deadline exceeded",
-            Kind::DeadlineExceeded,
-        ),
-        (
-            "etcdserver: cluster has a downgrade job in progress",
-            Kind::DowngradeInProcess,
-        ),
-        (
-            "etcdserver: duplicate key given in txn request",
-            Kind::DuplicateKey,
-        ),
-        (
-            "etcdserver: mvcc: required revision is a future revision",
-            Kind::FutureRevision,
-        ),
-        (
-            "etcdserver: invalid auth management",
-            Kind::InvalidAuthManagement,
-        ),
-        ("etcdserver: invalid auth token", Kind::InvalidAuthToken),
-        (
-            "etcdserver: invalid downgrade target version",
-            Kind::InvalidDowngradeVersion,
-        ),
-        ("etcdserver: invalid sort option", Kind::InvalidSortOption),
-        (
-            "etcdserver: wrong downgrade target version format",
-            Kind::InvalidVersionFormat,
-        ),
-        ("etcdserver: key not found", Kind::KeyNotFound),
-        ("etcdserver: key is not provided", Kind::KeyNotProvided),
-        ("etcdserver: leader changed", Kind::LeaderChanged),
-        ("etcdserver: lease already exists", Kind::LeaseExists),
-        ("etcdserver: requested lease not found", Kind::LeaseNotFound),
-        ("etcdserver: lease is provided", Kind::LeaseProvided),
-        ("etcdserver: too large lease TTL", Kind::LeaseTtlTooLarge),
-        (
-            "etcdserver: can only promote a learner member which is in sync with leader",
-            Kind::LearnerNotReady,
-        ),
-        ("etcdserver: member ID already exist", Kind::MemberExists),
-        ("etcdserver: member not found", Kind::MemberNotFound),
-        (
-            "etcdserver: can only promote a learner member",
-            Kind::MemberNotLearner,
-        ),
-        (
-            "etcdserver: given member URLs are invalid",
-            Kind::MemberUrlsInvalid,
-        ),
-        ("etcdserver: no leader", Kind::NoLeader),
-        ("etcdserver: mvcc: database space exceeded", Kind::NoSpace),
-        (
-            "etcdserver: re-configuration failed due to not enough started members",
-            Kind::NotEnoughStartedMembers,
-        ),
-        ("etcdserver: not leader", Kind::NotLeader),
-        (
-            "etcdserver: rpc not supported for learner",
-            Kind::NotSupportedForLearner,
-        ),
-        ("etcdserver: Peer URLs already exists", Kind::PeerUrlsExist),
-        ("etcdserver: permission denied", Kind::PermissionDenied),
-        (
-            "etcdserver: permission is not granted to the role",
-            Kind::PermissionNotGranted,
-        ),
-        ("etcdserver: request is too large", Kind::RequestTooLarge),
-        ("etcdserver: role name is empty", Kind::RoleEmpty),
-        ("etcdserver: role name already exists", Kind::RoleExists),
-        ("etcdserver: role name not found", Kind::RoleNotFound),
-        (
-            "etcdserver: role is not granted to the user",
-            Kind::RoleNotGranted,
-        ),
-        (
-            "etcdserver: root user does not have root role",
-            Kind::RootRoleMissing,
-        ),
-        (
-            "etcdserver: root user does not exist",
-            Kind::RootUserMissing,
-        ),
-        ("etcdserver: server stopped", Kind::Stopped),
-        ("etcdserver: request timed out", Kind::Timeout),
-        (
-            "etcdserver: request timed out, possibly due to previous leader failure",
-            Kind::Timeout,
-        ),
-        (
-            "etcdserver: request timed out, possibly due to connection lost",
-            Kind::Timeout,
-        ),
-        (
-            "etcdserver: request timed out, waiting for the applied index took too long",
-            Kind::Timeout,
-        ),
-        (
-            "etcdserver: too many learner members in cluster",
-            Kind::TooManyLearners,
-        ),
-        (
-            "etcdserver: too many operations in txn request",
-            Kind::TooManyOperations,
-        ),
-        ("etcdserver: too many requests", Kind::TooManyRequests),
-        ("etcdserver: unhealthy cluster", Kind::UnhealthyCluster),
-        ("etcdserver: user name is empty", Kind::UserEmpty),
-        ("etcdserver: user name already exists", Kind::UserExists),
-        ("etcdserver: user name not found", Kind::UserNotFound),
-        ("etcdserver: value is provided", Kind::ValueProvided),
-        ("etcdserver: watch canceled", Kind::WatchCanceled),
-    ]
-};
+/// How tonic words a reply that ended without a status, which is how proxies end streams that they
+/// take for idle.
+const LOST: &str = "protocol error: missing grpc-status trailer";
 
 #[cfg(test)]
 mod tests {
@@ -569,11 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_connection_is_certainly_not_executed() {
-        let refused = tonic::ConnectError("refused".into());
-        let error = Error::from_status("a", Status::from_error(Box::new(refused)));
-        assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
-        assert!(error.certainly_not_executed() && error.is_transient());
+    fn a_call_on_a_broken_connection_may_have_been_executed() {
         let lost = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
         let error = Error::from_status("a", Status::from_error(Box::new(lost)));
         assert!(matches!(error, Error::Connection { .. }), "{error:?}");
@@ -588,6 +366,6 @@ mod tests {
             source: Some(Box::new(Error::Server(refusal))),
         };
         assert_eq!(error.server_kind(), Some(ServerErrorKind::NoLeader));
-        assert!(!error.certainly_not_executed());
+        assert!(error.certainly_not_executed());
     }
 }

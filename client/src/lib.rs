@@ -48,9 +48,9 @@
 //!
 //! **Watchers** share a stream and survive members and connections. They leave a member
 //! that has lost its leader, and resume after the last revision delivered, so nothing is lost and
-//! nothing comes twice. Only compaction can overtake one; it then ends with
-//! [`Error::Compacted`], and its user reads the current state and watches from
-//! the revision of that read plus one.
+//! nothing comes twice. One that compaction overtakes ends with [`Error::Compacted`], and one whose
+//! cluster was restored with [`Error::HistoryChanged`]. Its user then reads the current state and
+//! watches from the revision of that read plus one.
 //!
 //! **Leases** are kept alive in the background by a [`LeaseKeeper`], which also
 //! tells when the lease is lost. Act on it: the keys are gone.
@@ -94,13 +94,15 @@
 //! caches own background tasks, which end when they are dropped.
 
 mod builder;
-mod channel;
 mod config;
+mod connection;
 mod dial;
 mod endpoint;
 mod error;
 mod namespace;
+mod notice;
 mod preface;
+mod refusal;
 mod retry;
 mod task;
 mod tls;
@@ -113,6 +115,7 @@ pub mod recipe;
 mod tests;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::builder::Options;
 use crate::namespace::Namespace;
@@ -129,6 +132,7 @@ pub use crate::api::watch::{Watch, Watcher};
 pub use crate::builder::ClientBuilder;
 pub use crate::config::{Config, Credentials};
 pub use crate::error::{BuildError, EndpointError, Error, ServerError, ServerErrorKind};
+pub use crate::notice::Notice;
 pub use crate::tls::{Rejection, Tls};
 /// The API's own messages.
 pub use quoin_proto as proto;
@@ -142,6 +146,8 @@ pub use quoin_proto::mvccpb::{Event, KeyValue};
 pub struct Client {
     pub(crate) core: Arc<Core>,
     pub(crate) namespace: Namespace,
+    /// The limit of this handle's calls.
+    pub(crate) timeout: Option<Duration>,
 }
 
 impl Client {
@@ -175,8 +181,10 @@ impl Client {
             ..self.core.config.clone()
         };
         let core = Core::new(config, self.core.options.clone(), self.core.token.fork())?;
-        let namespace = self.namespace.clone();
-        Ok(Self { core, namespace })
+        Ok(Self {
+            core,
+            ..self.clone()
+        })
     }
 
     /// A client on the same connections that sees only the keys below `prefix`, without
@@ -188,8 +196,19 @@ impl Client {
     #[must_use]
     pub fn namespace(&self, prefix: impl AsRef<[u8]>) -> Self {
         Self {
-            core: self.core.clone(),
             namespace: self.namespace.nested(prefix.as_ref()),
+            ..self.clone()
+        }
+    }
+
+    /// A client on the same connections whose calls have the limit `timeout` instead of
+    /// [`Config::request_timeout`]. It is cheap enough to make for one call. Unlike a timeout
+    /// around the call, its error says whether a write may have been executed.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self {
+            timeout: Some(timeout),
+            ..self.clone()
         }
     }
 
@@ -206,6 +225,11 @@ impl Client {
 
     pub(crate) fn over(core: Arc<Core>) -> Self {
         let namespace = Namespace::default();
-        Self { core, namespace }
+        let timeout = core.config.request_timeout;
+        Self {
+            core,
+            namespace,
+            timeout,
+        }
     }
 }

@@ -1,35 +1,31 @@
 //! One call, sent until it is answered or must not be sent again.
 //!
-//! A read may be repeated after any failure of a member or connection. A write
-//! is repeated only where no member can have executed it: the connection was
-//! never opened, or the refusal came before anything was proposed. Everything
-//! else is reported, because only the caller knows whether executing twice
-//! matters.
-//!
-//! Who does not answer in time, or answers that it cannot serve, is left for
-//! another member, by the next call if not by this one.
-//!
-//! A call ends early once every endpoint has rejected the handshake: waiting does not
-//! fix a wrong certificate.
-//!
-//! Bounds: [`ATTEMPTS_MAX`] attempts, the request timeout of the configuration
-//! and the pauses of [`crate::endpoint`].
+//! A read is repeated after any failure of a member, and as soon as the client has moved to another
+//! one. Its earlier attempts go on meanwhile, so that a slow read is not restarted for ever. A
+//! write is repeated only where no member can have executed it. Every other failure is reported,
+//! because only the caller knows whether executing twice matters.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::task::Poll;
+use std::time::Duration;
 
+use tokio::time::{Instant, timeout};
 use tonic::metadata::{MetadataMap, MetadataValue};
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
+use tracing::Instrument as _;
 
 use crate::api::renewal::RenewalStreams;
 use crate::api::watch::WatchStreams;
 use crate::builder::Options;
-use crate::channel;
 use crate::config::Config;
-use crate::endpoint::Balancer;
+use crate::connection::Connection;
+use crate::dial;
+use crate::endpoint::{Balancer, Prober, Searcher};
 use crate::error::{EndpointError, Error, ServerErrorKind};
+use crate::notice::Notice;
+use crate::task::OwnedTask;
 use crate::token::{Generation, TokenSource};
 
 /// What every handle of one client shares.
@@ -37,10 +33,11 @@ use crate::token::{Generation, TokenSource};
 pub(crate) struct Core {
     pub(crate) config: Config,
     pub(crate) options: Options,
-    pub(crate) balancer: Balancer,
+    pub(crate) balancer: Arc<Balancer>,
     pub(crate) token: TokenSource,
     pub(crate) watch_streams: WatchStreams,
     pub(crate) renewal_streams: RenewalStreams,
+    _searcher: OwnedTask,
 }
 
 /// Whether a call may be sent again after a failure that may have followed its
@@ -51,6 +48,9 @@ pub(crate) enum Repeat {
     Always,
     /// Only where it certainly was not executed.
     IfNotExecuted,
+    /// Likewise, for a call that needs a quorum. It is kept from a doubted member, and one without
+    /// a leader is asked to refuse it, because either would leave its outcome unknown.
+    Proposal,
 }
 
 impl Core {
@@ -59,31 +59,36 @@ impl Core {
         options: Options,
         token: TokenSource,
     ) -> Result<Arc<Self>, EndpointError> {
-        let endpoints = channel::connect(&config, &options)?;
-        let first = rand::random_range(0..endpoints.len());
-        Ok(Arc::new(Self {
-            balancer: Balancer::new(endpoints, first),
-            config,
-            options,
-            token,
-            watch_streams: WatchStreams::default(),
-            renewal_streams: RenewalStreams::default(),
+        let targets = dial::targets(&config, options.tls.as_ref())?;
+        Ok(Arc::new_cyclic(|core| {
+            let (searcher, balancer) =
+                Searcher::new(targets, Prober(core.clone()), options.listeners.clone());
+            Self {
+                balancer,
+                config,
+                options,
+                token,
+                watch_streams: WatchStreams::default(),
+                renewal_streams: RenewalStreams::default(),
+                _searcher: OwnedTask::spawn(searcher.run()),
+            }
         }))
     }
 
-    /// Sends `message` until it is answered, within the request timeout.
+    /// Sends `message` until it is answered, within `limit`.
     pub(crate) async fn unary<M, R, F, S>(
         &self,
         repeat: Repeat,
+        limit: Option<Duration>,
         message: M,
         send: S,
     ) -> Result<R, Error>
     where
         M: Clone,
         F: Future<Output = Result<Response<R>, Status>>,
-        S: Fn(Channel, Request<M>) -> F,
+        S: Fn(Connection, Request<M>) -> F,
     {
-        let answer = self.answer(repeat, message, send).await;
+        let answer = self.answer(repeat, limit, message, send).await;
         answer.map(|answer| answer.reply)
     }
 
@@ -92,116 +97,40 @@ impl Core {
     pub(crate) async fn answer<M, R, F, S>(
         &self,
         repeat: Repeat,
+        limit: Option<Duration>,
         message: M,
         send: S,
     ) -> Result<Answer<R>, Error>
     where
         M: Clone,
         F: Future<Output = Result<Response<R>, Status>>,
-        S: Fn(Channel, Request<M>) -> F,
+        S: Fn(Connection, Request<M>) -> F,
     {
-        let mut tries = Tries::default();
-        let attempts = self.attempts(repeat, &message, &send, &mut tries);
-        let Some(limit) = self.config.request_timeout else {
-            return attempts.await;
+        let mut call = Call {
+            core: self,
+            repeat,
+            gives_up_at: limit.is_none().then(|| Instant::now() + FAILING_TIME_MAX),
+            sent: Vec::new(),
+            last: None,
+            is_unsure: false,
+            failures_count: 0,
+            renewals_count: 0,
         };
-        if let Ok(result) = tokio::time::timeout(limit, attempts).await {
-            return result;
+        let span = tracing::debug_span!(
+            "call",
+            request = std::any::type_name::<M>().rsplit(':').next()
+        );
+        let attempts = call.run(&message, &send).instrument(span);
+        let limit = limit.unwrap_or(Duration::MAX);
+        match timeout(limit, attempts).await {
+            Ok(result) => result,
+            Err(_) => Err(call.timed_out(limit)),
         }
-        if let Some(index) = tries.asked {
-            self.balancer.was_late(index);
-        }
-        Err(Error::Timeout {
-            limit,
-            source: tries.cause().map(Box::new),
-        })
     }
 
-    /// Opens a stream, however long that takes.
-    pub(crate) async fn open<M, R, F, S>(&self, message: M, send: S) -> Result<Answer<R>, Error>
-    where
-        M: Clone,
-        F: Future<Output = Result<Response<R>, Status>>,
-        S: Fn(Channel, Request<M>) -> F,
-    {
-        let mut tries = Tries::default();
-        self.attempts(Repeat::Always, &message, &send, &mut tries)
-            .await
-    }
-
-    /// Sends a call that must not be executed twice, and waits for it without a time limit.
-    pub(crate) async fn long_write<M, R, F, S>(&self, message: M, send: S) -> Result<R, Error>
-    where
-        M: Clone,
-        F: Future<Output = Result<Response<R>, Status>>,
-        S: Fn(Channel, Request<M>) -> F,
-    {
-        let mut tries = Tries::default();
-        let attempts = self.attempts(Repeat::IfNotExecuted, &message, &send, &mut tries);
-        Ok(attempts.await?.reply)
-    }
-
-    /// Asks one endpoint after the other.
-    async fn attempts<M, R, F, S>(
-        &self,
-        repeat: Repeat,
-        message: &M,
-        send: &S,
-        tries: &mut Tries,
-    ) -> Result<Answer<R>, Error>
-    where
-        M: Clone,
-        F: Future<Output = Result<Response<R>, Status>>,
-        S: Fn(Channel, Request<M>) -> F,
-    {
-        for attempt in 1..=ATTEMPTS_MAX {
-            let endpoints_count = self.balancer.endpoints_count();
-            let (index, endpoint, wait) = self.balancer.pick(Instant::now());
-            tries.asked = None;
-            if let Some(until) = wait {
-                tokio::time::sleep_until((until + jitter()).into()).await;
-            }
-            tries.asked = Some(index);
-            let request = self.token.request(self, &endpoint, message.clone());
-            let (request, generation) = match request.await {
-                Ok(request) => request,
-                Err(error) if self.login_may_succeed_elsewhere(&error) => {
-                    self.balancer.failed(index, Instant::now());
-                    tries.note(index, error, endpoints_count)?;
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
-            let sent_before = std::mem::replace(&mut tries.sent, true);
-            let error = match send(endpoint.channel.clone(), request).await {
-                Ok(response) => {
-                    self.balancer.succeeded(index);
-                    let endpoint = endpoint.name.clone();
-                    return Ok(Answer {
-                        reply: response.into_inner(),
-                        index,
-                        endpoint,
-                        generation,
-                    });
-                }
-                Err(status) => Error::from_status(&endpoint.name, status),
-            };
-            tries.sent = sent_before || !error.certainly_not_executed();
-            let again = match error.is_of_token() {
-                true => {
-                    self.renew_token(generation, &mut tries.renewals_count)
-                        .await
-                }
-                false => self.handle_failure(index, &error, repeat, attempt),
-            };
-            if !again {
-                return Err(error);
-            }
-            tracing::debug!(endpoint = endpoint.name, %error, "call failed, asking again");
-            tries.note(index, error, endpoints_count)?;
-        }
-        let last = tries.unsure.take().or(tries.last.take());
-        Err(last.unwrap_or(Error::Closed))
+    /// Whether the client can log in.
+    pub(crate) fn has_credentials(&self) -> bool {
+        self.config.credentials.is_some() || self.options.credentials.is_some()
     }
 
     /// Discards a rejected token. Returns whether to try again with a new one;
@@ -213,40 +142,8 @@ impl Core {
     ) -> bool {
         self.token.forget(rejected).await;
         *renewals_count += 1;
-        let can_log_in = self.config.credentials.is_some() && self.config.token.is_none();
+        let can_log_in = self.has_credentials() && self.config.token.is_none();
         can_log_in && *renewals_count <= RENEWALS_MAX
-    }
-
-    /// Whether a login failed because of the member, and not because of the credentials.
-    pub(crate) fn login_may_succeed_elsewhere(&self, error: &Error) -> bool {
-        match error.server_kind() {
-            Some(ServerErrorKind::NotSupportedForLearner) => self.balancer.endpoints_count() > 1,
-            _ => error.is_transient() || self.others_may_serve(error),
-        }
-    }
-
-    /// Leaves the member at `index` if `error` is its fault. Returns whether the
-    /// call asks again.
-    fn handle_failure(&self, index: usize, error: &Error, repeat: Repeat, attempt: usize) -> bool {
-        let members_count = self.balancer.endpoints_count();
-        let again = match error.server_kind() {
-            Some(ServerErrorKind::NotSupportedForLearner) => members_count > 1,
-            // Each member is asked once for its leader.
-            Some(ServerErrorKind::NoLeader) if self.config.require_leader => {
-                attempt < members_count
-            }
-            _ if self.others_may_serve(error) => repeat == Repeat::Always,
-            _ if error.is_transient() => repeat == Repeat::Always || error.certainly_not_executed(),
-            // The request is at fault, or nobody else is there.
-            _ => return false,
-        };
-        self.balancer.failed(index, Instant::now());
-        again
-    }
-
-    /// Whether `error` is of the member that was asked, and there are others.
-    pub(crate) fn others_may_serve(&self, error: &Error) -> bool {
-        error.is_of_one_member() && self.balancer.endpoints_count() > 1
     }
 
     /// `message` with the metadata that every call carries.
@@ -269,56 +166,189 @@ pub(crate) fn demand_leader(metadata: &mut MetadataMap) {
     metadata.insert("hasleader", MetadataValue::from_static("true"));
 }
 
-/// What is known of a call that is not answered yet.
-#[derive(Debug, Default)]
-struct Tries {
-    /// The last failure.
+/// A call that is not answered yet.
+struct Call<'a, F> {
+    core: &'a Core,
+    repeat: Repeat,
+    /// When a call without a limit reports its failure.
+    gives_up_at: Option<Instant>,
+    /// The attempts that are under way. Only a read has several.
+    sent: Vec<Sent<F>>,
     last: Option<Error>,
-    /// Index of the endpoint that is being asked; none during a pause.
-    asked: Option<usize>,
-    /// Some member may have executed the request.
-    sent: bool,
-    /// The last failure of an attempt that may have been executed. The call reports it in
-    /// place of a later failure that would say that nothing was.
-    unsure: Option<Error>,
+    /// An attempt that has failed may have been executed.
+    is_unsure: bool,
+    failures_count: u32,
     /// Tokens of this call that were rejected.
     renewals_count: usize,
-    /// Indexes of the endpoints whose last attempt ended in a rejected handshake.
-    rejecting: Vec<usize>,
 }
 
-impl Tries {
-    /// Records the failure of an attempt at the endpoint `index`.
+struct Sent<F> {
+    reply: Pin<Box<F>>,
+    connection: Connection,
+    generation: Generation,
+    at: Instant,
+}
+
+impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
+    async fn run<M: Clone>(
+        &mut self,
+        message: &M,
+        send: &impl Fn(Connection, Request<M>) -> F,
+    ) -> Result<Answer<R>, Error> {
+        let (core, balancer) = (self.core, &self.core.balancer);
+        loop {
+            let connection = self.connect().await?;
+            let (mut request, generation) = match core.token.request(core, &connection).await {
+                Ok(request) => request,
+                Err(error) => {
+                    self.go_on(&connection, error, true).await?;
+                    continue;
+                }
+            };
+            if self.repeat == Repeat::Proposal {
+                demand_leader(request.metadata_mut());
+                if !balancer.keeps(&connection).await {
+                    continue;
+                }
+            }
+            let request = request.map(|()| message.clone());
+            self.sent.push(Sent {
+                reply: Box::pin(send(connection.clone(), request)),
+                connection: connection.clone(),
+                generation,
+                at: Instant::now(),
+            });
+            let is_read = self.repeat == Repeat::Always;
+            debug_assert!(
+                is_read || self.sent.len() == 1 && !self.is_unsure,
+                "a write was sent twice"
+            );
+            let replied = match is_read {
+                true => balancer.attend_at(&connection, self.reply()).await,
+                false => Some(balancer.attend(self.reply()).await),
+            };
+            let error = match replied {
+                Some(Ok(answer)) => {
+                    balancer.served(&answer.connection);
+                    return Ok(answer);
+                }
+                Some(Err(status)) => Error::from_status(connection.endpoint(), status),
+                None => {
+                    self.sent.truncate(EARLIER_ATTEMPTS_MAX);
+                    Error::left(connection.endpoint())
+                }
+            };
+            self.is_unsure |= !error.certainly_not_executed();
+            if error.is_of_token() && core.renew_token(generation, &mut self.renewals_count).await {
+                self.last = Some(error);
+                continue;
+            }
+            self.go_on(&connection, error, is_read).await?;
+        }
+    }
+
+    async fn connect(&mut self) -> Result<Connection, Error> {
+        let balancer = &self.core.balancer;
+        let connected = match self.gives_up_at {
+            None => balancer.connection().await,
+            Some(at) => (tokio::time::timeout_at(at, balancer.connection()).await)
+                .unwrap_or_else(|_| Err(balancer.obstacle())),
+        };
+        connected.map_err(|error| match self.is_unsure {
+            // The dial's error would say that nothing was executed.
+            true => Error::Connection {
+                endpoint: balancer.names().join(","),
+                source: Status::unavailable(error.to_string()),
+            },
+            false => error,
+        })
+    }
+
+    /// The first reply to any attempt, or the failure of the newest one.
+    fn reply(&mut self) -> impl Future<Output = Result<Answer<R>, Status>> {
+        poll_fn(|context| {
+            for position in (0..self.sent.len()).rev() {
+                let Poll::Ready(replied) = self.sent[position].reply.as_mut().poll(context) else {
+                    continue;
+                };
+                let Sent {
+                    connection,
+                    generation,
+                    ..
+                } = self.sent.remove(position);
+                if replied.is_ok() || position == self.sent.len() {
+                    let answer = |reply| Answer {
+                        reply,
+                        connection,
+                        generation,
+                    };
+                    return Poll::Ready(replied.map(Response::into_inner).map(answer));
+                }
+            }
+            Poll::Pending
+        })
+    }
+
+    /// Reports a failure of the member, and waits for the next attempt.
     ///
     /// # Errors
-    /// `error`, if every endpoint has now rejected the handshake.
-    fn note(&mut self, index: usize, error: Error, endpoints_count: usize) -> Result<(), Error> {
-        self.rejecting.retain(|rejecting| *rejecting != index);
-        if let Error::Handshake {
-            is_rejected: true, ..
-        } = error
-        {
-            self.rejecting.push(index);
+    /// `error`, if there is to be none.
+    async fn go_on(
+        &mut self,
+        connection: &Connection,
+        error: Error,
+        is_harmless: bool,
+    ) -> Result<(), Error> {
+        let (core, balancer) = (self.core, &self.core.balancer);
+        if !error.is_of_member() {
+            return Err(error);
         }
-        if self.rejecting.len() == endpoints_count {
-            return Err(self.unsure.take().unwrap_or(error));
+        balancer.failed(connection);
+        let is_over = self.gives_up_at.is_some_and(|at| at <= Instant::now());
+        if is_over || !is_harmless && !error.certainly_not_executed() {
+            return Err(error);
         }
-        if self.sent && !error.certainly_not_executed() {
-            self.unsure = Some(error.clone());
+        self.last = Some(error.clone());
+        self.failures_count = self.failures_count.saturating_add(1);
+        let is_alone = balancer.endpoints_count() == 1;
+        let needs_other = match error.server_kind() {
+            Some(ServerErrorKind::NoLeader) => core.config.require_leader,
+            Some(ServerErrorKind::NotSupportedForLearner) => is_alone,
+            _ => is_alone && !error.is_transient(),
+        };
+        if needs_other && (self.failures_count > REFUSALS_MAX || balancer.keeps(connection).await) {
+            return Err(error);
         }
-        // A failed handshake explains more than another member that is down.
-        match (&self.last, &error) {
-            (Some(Error::Handshake { .. }), Error::Unreachable { .. }) => {}
-            _ => self.last = Some(error),
-        }
+        core.options
+            .listeners
+            .tell(Notice::Retrying { error: &error });
+        balancer.pause(connection, self.failures_count).await;
         Ok(())
     }
 
-    /// The last failure, unless it says that nothing was sent although something
-    /// was.
-    fn cause(self) -> Option<Error> {
-        let sent = self.sent;
-        self.last.filter(|error| !(sent && error.is_of_dial()))
+    /// The error's source says that nothing was executed exactly if that is so.
+    fn timed_out(self, limit: Duration) -> Error {
+        let balancer = &self.core.balancer;
+        if let Some(sent) = self.sent.last().filter(|it| it.at.elapsed() >= LATE_MIN) {
+            balancer.failed(&sent.connection);
+        }
+        let may_be_executed = self.is_unsure || !self.sent.is_empty();
+        let source = match self.last {
+            last if may_be_executed => last.filter(|it| !it.certainly_not_executed()),
+            Some(refusal @ Error::Server(_)) if refusal.certainly_not_executed() => Some(refusal),
+            // The login's failure says nothing about the request, which was not sent.
+            Some(Error::Server(refusal)) => Some(Error::Unreachable {
+                endpoint: balancer.names().join(","),
+                source: Status::new(refusal.code, refusal.message),
+            }),
+            _ => Some(balancer.obstacle()),
+        };
+        let error = Error::Timeout {
+            limit,
+            source: source.map(Box::new),
+        };
+        debug_assert_eq!(error.certainly_not_executed(), !may_be_executed);
+        error
     }
 }
 
@@ -326,10 +356,7 @@ impl Tries {
 #[derive(Debug)]
 pub(crate) struct Answer<R> {
     pub(crate) reply: R,
-    /// Index of the endpoint in the balancer.
-    pub(crate) index: usize,
-    /// Its name.
-    pub(crate) endpoint: String,
+    pub(crate) connection: Connection,
     /// The token that the request carried.
     pub(crate) generation: Generation,
 }
@@ -343,19 +370,20 @@ pub(crate) async fn within<T>(
     let Some(limit) = limit else {
         return answer.await;
     };
-    tokio::time::timeout(limit, answer)
+    timeout(limit, answer)
         .await
         .unwrap_or_else(|_| Err(Status::unavailable("no answer in time")))
 }
 
-/// Spreads clients that lost the same member at the same time.
-pub(crate) fn jitter() -> Duration {
-    Duration::from_millis(rand::random_range(0..25))
-}
-
-/// Attempts of one call where no timeout ends it earlier: with the longest
-/// pause of 5 s these are several minutes.
-const ATTEMPTS_MAX: usize = 100;
+/// How long a call without a limit is repeated.
+const FAILING_TIME_MAX: Duration = Duration::from_secs(8 * 60);
+/// A member that leaves a call unanswered for this long, until its limit, has failed it. A shorter
+/// limit says more about the caller.
+const LATE_MIN: Duration = Duration::from_secs(1);
+/// Attempts of a read that go on at members which the client has left.
+const EARLIER_ATTEMPTS_MAX: usize = 2;
+/// Members that may refuse a call which does not wait for them to recover.
+const REFUSALS_MAX: u32 = 5;
 
 /// Logins for one call. One is not enough: every change to users or roles makes JSON web
 /// tokens stale, also one that was issued a moment ago.
@@ -363,29 +391,3 @@ const RENEWALS_MAX: usize = 5;
 
 /// The release of the API that this client was written for.
 const API_VERSION: &str = "3.7";
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_rejected_handshake_does_not_hide_an_attempt_that_was_sent() {
-        let rejected = || Error::Handshake {
-            endpoint: "a".into(),
-            reason: "expired".into(),
-            is_rejected: true,
-            rejection: Some(crate::Rejection::MemberCertificate),
-        };
-        let mut tries = Tries::default();
-        let error = tries.note(0, rejected(), 1).unwrap_err();
-        assert!(error.certainly_not_executed());
-        tries.sent = true;
-        let lost = Error::Timeout {
-            limit: Duration::ZERO,
-            source: None,
-        };
-        tries.note(0, lost, 1).unwrap();
-        let error = tries.note(0, rejected(), 1).unwrap_err();
-        assert!(!error.certainly_not_executed());
-    }
-}

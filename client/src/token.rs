@@ -7,6 +7,8 @@
 //! Concurrent calls cause one login: they wait for the login in progress and share its
 //! result, and a rejection discards a token only if it is still the current one.
 
+use std::io;
+use std::sync::Arc;
 use std::time::Instant;
 
 use tokio::sync::Mutex;
@@ -17,7 +19,7 @@ use quoin_proto::etcdserverpb::AuthenticateRequest;
 use quoin_proto::etcdserverpb::auth_client::AuthClient;
 
 use crate::config::Credentials;
-use crate::endpoint::Endpoint;
+use crate::connection::Connection;
 use crate::error::{Error, ServerErrorKind};
 use crate::retry::{Core, within};
 
@@ -70,30 +72,43 @@ impl TokenSource {
         }
     }
 
-    /// `message` as a request with the current token. Logs in at `endpoint` if necessary.
-    pub(crate) async fn request<M>(
+    /// A request with the current token. Logs in over `connection` if necessary.
+    pub(crate) async fn request(
         &self,
         core: &Core,
-        endpoint: &Endpoint,
-        message: M,
-    ) -> Result<(Request<M>, Generation), Error> {
-        let (token, generation) = match (&core.config.token, &core.config.credentials) {
-            (Some(token), _) => (parse(token)?, Generation::default()),
-            (None, Some(credentials)) => self.current(core, endpoint, credentials).await?,
-            (None, None) => (Token::NotNeeded, Generation::default()),
-        };
-        let mut request = core.request(message);
-        if let Token::Value(value) = token {
-            request.metadata_mut().insert("token", value);
+        connection: &Connection,
+    ) -> Result<(Request<()>, Generation), Error> {
+        if let (request, Some(generation)) = self.request_now(core) {
+            return Ok((request, generation));
         }
-        Ok((request, generation))
+        core.config.token.as_deref().map(parse).transpose()?;
+        // Boxed, or every call's future would have the size of a login's.
+        let login = core
+            .balancer
+            .attend_at(connection, Box::pin(self.current(core, connection)));
+        let (token, generation) = login
+            .await
+            .ok_or_else(|| Error::left(connection.endpoint()))??;
+        Ok((token.request(core), generation))
+    }
+
+    /// Like [`Self::request`]; where that would log in or fail, without token and generation.
+    pub(crate) fn request_now(&self, core: &Core) -> (Request<()>, Option<Generation>) {
+        let known = match &core.config.token {
+            Some(token) => parse(token).ok().map(|it| (it, Generation::default())),
+            None if !core.has_credentials() => Some((Token::NotNeeded, Generation::default())),
+            None => {
+                (self.state.try_lock().ok()).and_then(|it| Some((it.token.clone()?, it.generation)))
+            }
+        };
+        let (token, generation) = known.unzip();
+        (token.unwrap_or(Token::NotNeeded).request(core), generation)
     }
 
     async fn current(
         &self,
         core: &Core,
-        endpoint: &Endpoint,
-        credentials: &Credentials,
+        connection: &Connection,
     ) -> Result<(Token, Generation), Error> {
         let waiting_since = Instant::now();
         let mut state = self.state.lock().await;
@@ -105,14 +120,14 @@ impl TokenSource {
         {
             return Err(error.clone());
         }
-        match log_in(core, endpoint, credentials).await {
+        match log_in(core, connection).await {
             Ok(token) => {
                 state.generation.0 += 1;
                 state.token = Some(token.clone());
                 Ok((token, state.generation))
             }
             Err(error) => {
-                if !core.login_may_succeed_elsewhere(&error) {
+                if !error.is_of_member() {
                     state.refusal = Some((Instant::now(), error.clone()));
                 }
                 Err(error)
@@ -121,24 +136,52 @@ impl TokenSource {
     }
 }
 
-async fn log_in(
-    core: &Core,
-    endpoint: &Endpoint,
-    credentials: &Credentials,
-) -> Result<Token, Error> {
-    let message = AuthenticateRequest {
-        name: credentials.name.clone(),
-        password: credentials.password.clone(),
-    };
+impl Token {
+    fn request(self, core: &Core) -> Request<()> {
+        let mut request = core.request(());
+        if let Self::Value(value) = self {
+            request.metadata_mut().insert("token", value);
+        }
+        request
+    }
+}
+
+/// See [`crate::ClientBuilder::credentials_from`].
+#[derive(Clone)]
+pub(crate) struct CredentialSource(
+    pub(crate) Arc<dyn Fn() -> io::Result<Credentials> + Send + Sync>,
+);
+
+impl std::fmt::Debug for CredentialSource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("CredentialSource")
+    }
+}
+
+async fn credentials(core: &Core) -> io::Result<Credentials> {
+    match core.options.credentials.clone() {
+        Some(source) => tokio::task::spawn_blocking(move || source.0()).await?,
+        None => Ok(core
+            .config
+            .credentials
+            .clone()
+            .ok_or(io::ErrorKind::NotFound)?),
+    }
+}
+
+async fn log_in(core: &Core, connection: &Connection) -> Result<Token, Error> {
+    let read = credentials(core).await;
+    let Credentials { name, password } = read.map_err(|error| Error::Credentials(error.into()))?;
+    let message = AuthenticateRequest { name, password };
     // Every call waits for this one: keep half of their time for another member.
     let has_others = core.balancer.endpoints_count() > 1;
     let limit = core.config.request_timeout.filter(|_| has_others);
-    let mut client = AuthClient::new(endpoint.channel.clone());
+    let mut client = AuthClient::new(connection.clone());
     let answer = client.authenticate(core.request(message));
     match within(limit.map(|limit| limit / 2), answer).await {
         Ok(response) => parse(&response.into_inner().token),
         Err(status) => {
-            let error = Error::from_status(&endpoint.name, status);
+            let error = Error::from_status(connection.endpoint(), status);
             match error.server_kind() {
                 Some(ServerErrorKind::AuthNotEnabled) => Ok(Token::NotNeeded),
                 _ => Err(error),

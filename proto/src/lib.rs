@@ -20,6 +20,14 @@ pub const VERSION_KEY: &str = "quoin-version";
 /// The metadata key that a reply to `Maintenance.Status` has while an upgrade is not finalized.
 pub const UPGRADE_PENDING_KEY: &str = "quoin-upgrade-pending";
 
+/// The metadata key under which a reply to `Ancestry.Check` names the cluster's present point, as
+/// `TERM.NONCE.REVISION` in decimal. It is absent while an upgrade is not finalized.
+pub const POINT_KEY: &str = "quoin-point";
+
+/// The metadata key under which a reply to `Ancestry.Check` names the other side of a move, by its
+/// cluster id in decimal.
+pub const SOURCE_ID_KEY: &str = "quoin-source-id";
+
 /// Package mvccpb: key-value pairs and events.
 #[allow(
     missing_docs,

@@ -159,3 +159,37 @@ async fn client_urls_that_lead_to_another_cluster_are_not_adopted() {
     assert!(is_refused, "{error:?}");
     assert_eq!(client.current_endpoints(), cluster.urls());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_write_at_a_member_without_a_leader_is_certainly_not_executed() {
+    let options = Options::new(2).flags(crate::forks::QUICK);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    let client = Client::new(Config::new(cluster.urls())).unwrap();
+    cluster.kill(1).unwrap();
+    wait_metric(&cluster, "etcd_server_has_leader", 0.0).await;
+    client
+        .get(quoin_client::Get::key("k").serializable())
+        .await
+        .unwrap();
+    // The limit may end an attempt whose refusal is on its way.
+    let hasty = client.with_timeout(Duration::from_millis(500));
+    soon(async {
+        while !hasty
+            .put(("k", "v"))
+            .await
+            .unwrap_err()
+            .certainly_not_executed()
+        {}
+    })
+    .await;
+    cluster.start_member(1).unwrap();
+    assert_eq!(
+        client
+            .with_timeout(wait::DEADLINE)
+            .get("k")
+            .await
+            .unwrap()
+            .count,
+        0
+    );
+}

@@ -424,3 +424,17 @@ async fn bad_arguments_are_refused_and_move_leader_keeps_its_abbreviations() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_watcher_of_the_client_crate_resumes_on_the_other_side_of_a_cut() {
+    let (mut source, mut standby) = pair(Options::new(1)).await;
+    let config = quoin_client::Config::new([source.url(0), standby.url(0)]);
+    let client = quoin_client::Client::new(config).unwrap();
+    standby.process(0).unwrap().pause().unwrap();
+    let mut watcher = client.watch("moved").await.unwrap();
+    standby.process(0).unwrap().resume().unwrap();
+    says(&standby, "move cut --yes --force", 0, &[]);
+    source.kill(0).unwrap();
+    put_once(&standby, 0, "moved", "yes").await;
+    assert_eq!(watcher.next().await.unwrap().unwrap().events.len(), 1);
+}

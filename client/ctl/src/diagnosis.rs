@@ -104,7 +104,9 @@ impl Probe {
             }
             // A refusal for want of credentials comes from a member that works.
             Error::Server(server) if server.kind != ServerErrorKind::Other => return None,
-            Error::Unreachable { source, .. } => unreachable(source),
+            Error::Unreachable { source, .. } if source.code() != tonic::Code::DeadlineExceeded => {
+                unreachable(source)
+            }
             Error::Handshake {
                 reason,
                 rejection: Some(rejection),
@@ -121,7 +123,9 @@ impl Probe {
                 ("this looks like the port for peers".to_owned(), PEER_PORT)
             }
             Error::Handshake { reason, .. } => (reason.clone(), PROTOCOL),
-            Error::Timeout { .. } => ("it accepts connections but is silent".to_owned(), SILENT),
+            Error::Timeout { .. } | Error::Unreachable { .. } => {
+                ("it accepts connections but is silent".to_owned(), SILENT)
+            }
             _ => (crate::failure::describe(&error), PROTOCOL),
         };
         let cause = format!("{endpoint}: {cause}");

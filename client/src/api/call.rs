@@ -18,6 +18,7 @@ macro_rules! send {
         let limit = $limit;
         core.unary(
             crate::retry::Repeat::$repeat,
+            $self.timeout,
             $message,
             move |channel, request| {
                 crate::retry::within(limit, async move {

@@ -73,6 +73,7 @@ impl Client {
         let message = self.namespace.enter(get.into().0);
         let open = self.core.answer(
             Repeat::Always,
+            self.timeout,
             message,
             move |channel, request| async move {
                 let mut client = KvClient::new(channel).max_decoding_message_size(receive_max);
@@ -82,7 +83,7 @@ impl Client {
         let answer = open.await?;
         Ok(RangeStream {
             stream: answer.reply,
-            endpoint: answer.endpoint,
+            endpoint: answer.connection.endpoint().to_owned(),
             namespace: self.namespace.clone(),
         })
     }
@@ -94,7 +95,7 @@ impl Client {
     /// [`Error::certainly_not_executed`].
     pub async fn put(&self, put: impl Into<Put>) -> Result<PutResponse, Error> {
         let request = self.namespace.enter(put.into().0);
-        let reply = send!(self, IfNotExecuted, KvClient::put, request).await?;
+        let reply = send!(self, Proposal, KvClient::put, request).await?;
         Ok(self.namespace.leave(reply))
     }
 
@@ -104,7 +105,7 @@ impl Client {
     /// As for [`Client::put`].
     pub async fn delete(&self, delete: impl Into<Delete>) -> Result<DeleteRangeResponse, Error> {
         let request = self.namespace.enter(delete.into().0);
-        let reply = send!(self, IfNotExecuted, KvClient::delete_range, request).await?;
+        let reply = send!(self, Proposal, KvClient::delete_range, request).await?;
         Ok(self.namespace.leave(reply))
     }
 
@@ -118,7 +119,7 @@ impl Client {
         let request = self.namespace.enter(txn.0);
         let reply = match is_read_only {
             true => send!(self, Always, KvClient::txn, request).await?,
-            false => send!(self, IfNotExecuted, KvClient::txn, request).await?,
+            false => send!(self, Proposal, KvClient::txn, request).await?,
         };
         Ok(self.namespace.leave(reply))
     }
@@ -126,7 +127,7 @@ impl Client {
     /// Like [`Client::txn`], for one that changes nothing more the second time. Half of the
     /// time is kept for another member, should the first one not answer.
     pub(crate) async fn txn_repeated(&self, txn: Txn) -> Result<TxnResponse, Error> {
-        let limit = self.core.config.request_timeout.map(|limit| limit / 2);
+        let limit = self.timeout.map(|limit| limit / 2);
         let request = self.namespace.enter(txn.0);
         let reply = send!(self, Always, KvClient::txn, request, limit).await?;
         Ok(self.namespace.leave(reply))
@@ -143,7 +144,7 @@ impl Client {
         physical: bool,
     ) -> Result<CompactionResponse, Error> {
         let request = CompactionRequest { revision, physical };
-        send!(self, IfNotExecuted, KvClient::compact, request).await
+        send!(self, Proposal, KvClient::compact, request).await
     }
 }
 

@@ -26,9 +26,9 @@ use crate::{Client, Error, ServerErrorKind};
 
 calls! { LeaseClient:
     /// Creates a lease; an id of 0 lets the server choose one.
-    IfNotExecuted lease_grant = lease_grant(LeaseGrantRequest) -> LeaseGrantResponse;
+    Proposal lease_grant = lease_grant(LeaseGrantRequest) -> LeaseGrantResponse;
     /// Ends a lease and deletes its keys.
-    IfNotExecuted lease_revoke = lease_revoke(LeaseRevokeRequest) -> LeaseRevokeResponse;
+    Proposal lease_revoke = lease_revoke(LeaseRevokeRequest) -> LeaseRevokeResponse;
     /// Lists the leases.
     Always leases = lease_leases(LeaseLeasesRequest) -> LeaseLeasesResponse;
 }
@@ -69,7 +69,7 @@ impl Client {
     /// # Errors
     /// [`Error::LeaseExpired`] if it is gone; otherwise that nobody answered.
     pub async fn keep_alive_once(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
-        let renewal = renew_alone(&self.core, id).await;
+        let renewal = renew_alone(&self.core, id, self.timeout).await;
         renewal.map(|(_, response)| response)
     }
 

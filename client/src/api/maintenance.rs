@@ -63,7 +63,9 @@ impl Client {
             let value = value.and_then(|it| it.to_str().ok()).map(str::to_owned);
             Ok(reply.map(|status| (status, value)))
         };
-        self.core.unary(Repeat::Always, StatusRequest {}, ask).await
+        self.core
+            .unary(Repeat::Always, self.timeout, StatusRequest {}, ask)
+            .await
     }
 
     /// Starts a copy of the member's whole store.
@@ -72,17 +74,20 @@ impl Client {
     /// The member's refusal, or that none could be asked.
     pub async fn snapshot(&self) -> Result<Snapshot, Error> {
         let receive_max = self.core.config.receive_bytes_max;
-        let open = self
-            .core
-            .open(SnapshotRequest {}, move |channel, request| async move {
+        let open = self.core.answer(
+            Repeat::Always,
+            None,
+            SnapshotRequest {},
+            move |channel, request| async move {
                 let mut client =
                     MaintenanceClient::new(channel).max_decoding_message_size(receive_max);
                 Replies::begin(client.snapshot(request).await?).await
-            });
+            },
+        );
         let answer = open.await?;
         Ok(Snapshot {
             stream: answer.reply,
-            endpoint: answer.endpoint,
+            endpoint: answer.connection.endpoint().to_owned(),
         })
     }
 }

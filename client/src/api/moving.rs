@@ -6,6 +6,7 @@ use quoin_proto::quoinapipb::move_client::MoveClient;
 use quoin_proto::quoinapipb::{MoveRequest, MoveResponse, MoveStatusRequest, MoveStatusResponse};
 
 use super::call::{calls, send};
+use crate::retry::Repeat;
 use crate::{Client, Error};
 
 calls! { MoveClient:
@@ -32,6 +33,8 @@ impl Client {
             let mut client = MoveClient::new(channel).max_decoding_message_size(receive_max);
             client.act(request).await
         };
-        self.core.long_write(request, act).await
+        self.core
+            .unary(Repeat::IfNotExecuted, None, request, act)
+            .await
     }
 }

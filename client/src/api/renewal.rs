@@ -21,6 +21,7 @@ use quoin_proto::etcdserverpb::lease_client::LeaseClient;
 use quoin_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 
 use crate::Error;
+use crate::connection::Connection;
 use crate::retry::{Core, Repeat, within};
 use crate::task::{OwnedTask, lock};
 
@@ -43,8 +44,7 @@ pub(super) struct Renewer {
 
 #[derive(Debug)]
 struct Stream {
-    /// Index of its endpoint in the balancer.
-    index: usize,
+    connection: Connection,
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
     waiters: Arc<Waiters>,
     /// One permit per entry of `waiters`.
@@ -62,8 +62,12 @@ type Waiter = (
 );
 
 /// Renews a lease once, on a stream of its own.
-pub(super) async fn renew_alone(core: &Core, id: i64) -> Result<Renewal, Error> {
-    alive(id, Stream::open(core, id, None).await?.1)
+pub(super) async fn renew_alone(
+    core: &Core,
+    id: i64,
+    timeout: Option<Duration>,
+) -> Result<Renewal, Error> {
+    alive(id, Stream::open(core, id, timeout, None).await?.1)
 }
 
 impl Renewer {
@@ -78,36 +82,34 @@ impl Renewer {
 
     /// Renews the lease within the request timeout. A member may take up to `limit` to answer.
     pub(super) async fn renew(&mut self, limit: Option<Duration>) -> Result<Renewal, Error> {
-        let mut left = None;
         let request_timeout = self.core.config.request_timeout;
-        let shared = usable(&self.core, &lock(&self.core.renewal_streams.0));
+        let mut left = request_timeout;
+        let shared = usable(&lock(&self.core.renewal_streams.0));
         if let Some(stream) = shared.filter(|_| !self.has_failed) {
             let half = request_timeout.map(|limit| limit / 2);
             let wait = limit.into_iter().chain(half).min().unwrap_or(Duration::MAX);
-            match timeout(wait, stream.renew(self.id)).await {
+            let renewal = self
+                .core
+                .balancer
+                .attend_at(&stream.connection, stream.renew(self.id));
+            match timeout(wait, renewal).await.map(Option::flatten) {
                 Ok(Some(renewal)) => {
                     self.stream = Some(stream);
                     return alive(self.id, renewal);
                 }
                 Ok(None) => {}
                 Err(_) => {
-                    self.core.balancer.was_late(stream.index);
+                    self.core.balancer.failed(&stream.connection);
                     lock(&stream.waiters).take();
                     left = request_timeout.map(|limit| limit.saturating_sub(wait));
                 }
             }
         }
         self.has_failed = true;
-        let open = Stream::open(&self.core, self.id, limit);
-        let late = |_| Error::Timeout {
-            limit: request_timeout.unwrap_or_default(),
-            source: None,
-        };
-        let opened = timeout(left.unwrap_or(Duration::MAX), open).await;
-        let (own, renewal) = opened.map_err(late)??;
+        let (own, renewal) = Stream::open(&self.core, self.id, left, limit).await?;
         self.has_failed = false;
         let mut slot = lock(&self.core.renewal_streams.0);
-        let stream = usable(&self.core, &slot).unwrap_or_else(|| Arc::new(own));
+        let stream = usable(&slot).unwrap_or_else(|| Arc::new(own));
         *slot = Arc::downgrade(&stream);
         self.stream = Some(stream);
         alive(self.id, renewal)
@@ -115,11 +117,16 @@ impl Renewer {
 }
 
 impl Stream {
-    /// Opens a stream with a renewal of `id`.
-    async fn open(core: &Core, id: i64, limit: Option<Duration>) -> Result<(Self, Renewal), Error> {
+    /// Opens a stream with a renewal of `id` within `timeout`, and `limit` for each member.
+    async fn open(
+        core: &Core,
+        id: i64,
+        timeout: Option<Duration>,
+        limit: Option<Duration>,
+    ) -> Result<(Self, Renewal), Error> {
         let receive_max = core.config.receive_bytes_max;
         let request = LeaseKeepAliveRequest { id };
-        let call = core.answer(Repeat::Always, request, move |channel, request| {
+        let call = core.answer(Repeat::Always, timeout, request, move |channel, request| {
             let sent_at = Instant::now();
             within(limit, async move {
                 let (requests, queue) = mpsc::channel(REQUESTS_COUNT_MAX);
@@ -139,7 +146,7 @@ impl Stream {
         let (requests, replies, renewal) = answer.reply;
         let waiters = Arc::new(Mutex::new(Some(HashMap::new())));
         let stream = Self {
-            index: answer.index,
+            connection: answer.connection,
             requests,
             _reader: OwnedTask::spawn(read(replies, CloseOnDrop(waiters.clone()))),
             waiters,
@@ -195,10 +202,10 @@ async fn read(mut replies: Streaming<LeaseKeepAliveResponse>, guard: CloseOnDrop
 }
 
 /// The stream in `slot`, if it is open and at the member that calls go to.
-fn usable(core: &Core, slot: &Weak<Stream>) -> Option<Arc<Stream>> {
+fn usable(slot: &Weak<Stream>) -> Option<Arc<Stream>> {
     let stream = slot.upgrade()?;
     let is_open = lock(&stream.waiters).is_some();
-    (is_open && core.balancer.is_in_use(stream.index)).then_some(stream)
+    (is_open && !stream.connection.is_left()).then_some(stream)
 }
 
 fn alive(id: i64, renewal: Renewal) -> Result<Renewal, Error> {
@@ -218,12 +225,15 @@ mod tests {
     use tokio::task::unconstrained;
 
     use super::*;
+    use crate::tests::fake::{Cluster, Member};
 
     #[tokio::test]
     async fn abandoned_renewals_do_not_pile_up_at_a_member_that_never_answers() {
+        let member = Member::start(&Cluster::new()).await;
+        let client = crate::Client::new(crate::Config::new([member.endpoint()])).unwrap();
         let (requests, mut queue) = mpsc::channel(1);
         let stream = Stream {
-            index: 0,
+            connection: client.core.balancer.connection().await.unwrap(),
             requests,
             waiters: Arc::new(Mutex::new(Some(HashMap::new()))),
             room: Arc::new(Semaphore::new(3)),

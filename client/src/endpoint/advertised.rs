@@ -8,7 +8,6 @@
 //! refusal. etcd does not, but it refuses a watch with a response that has the usual header.
 
 use futures_util::{StreamExt as _, stream};
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use quoin_proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -16,6 +15,7 @@ use quoin_proto::etcdserverpb::watch_client::WatchClient;
 use quoin_proto::etcdserverpb::watch_request::RequestUnion;
 use quoin_proto::etcdserverpb::{StatusRequest, WatchCreateRequest, WatchRequest};
 
+use crate::connection::Connection;
 use crate::retry::{Core, Repeat};
 use crate::token::TokenSource;
 use crate::{Client, Config, EndpointError, Error};
@@ -31,7 +31,7 @@ impl Client {
     /// `url` cannot be asked.
     pub async fn with_advertised(&self, url: &str, cluster_id: u64) -> Result<Self, Error> {
         let config = &self.core.config;
-        let has_secret = config.credentials.is_some() || config.token.is_some();
+        let has_secret = self.core.has_credentials() || config.token.is_some();
         if has_secret && !self.endpoints().any(|own| own == url) {
             let found = self.cluster_id_at(url).await?;
             if found != cluster_id {
@@ -52,10 +52,16 @@ impl Client {
             require_leader: false,
             ..self.core.config.clone()
         };
-        let core = Core::new(config, self.core.options.clone(), TokenSource::default())?;
-        let mut found = core.unary(Repeat::Always, (), ask_status).await;
+        let mut options = self.core.options.clone();
+        options.credentials = None;
+        let core = Core::new(config, options, TokenSource::default())?;
+        let mut found = core
+            .unary(Repeat::Always, self.timeout, (), ask_status)
+            .await;
         if matches!(found, Err(Error::Server(_))) {
-            found = core.unary(Repeat::Always, (), ask_watch).await;
+            found = core
+                .unary(Repeat::Always, self.timeout, (), ask_watch)
+                .await;
         }
         match found {
             Ok(Some(cluster_id)) => Ok(cluster_id),
@@ -65,7 +71,7 @@ impl Client {
     }
 }
 
-async fn ask_status(channel: Channel, request: Request<()>) -> Result<Answer, Status> {
+async fn ask_status(channel: Connection, request: Request<()>) -> Result<Answer, Status> {
     let mut client = MaintenanceClient::new(channel);
     match client.status(request.map(|()| StatusRequest {})).await {
         Ok(response) => Ok(response.map(|reply| reply.header.map(|header| header.cluster_id))),
@@ -77,7 +83,7 @@ async fn ask_status(channel: Channel, request: Request<()>) -> Result<Answer, St
     }
 }
 
-async fn ask_watch(channel: Channel, request: Request<()>) -> Result<Answer, Status> {
+async fn ask_watch(channel: Connection, request: Request<()>) -> Result<Answer, Status> {
     let create = WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(WatchCreateRequest {
             key: "health".into(),

@@ -1,224 +1,210 @@
-//! One connection per endpoint, and which to use next.
+//! The connection in use, as calls see it.
 //!
-//! The balancer stays with one endpoint while it works, so that a client's own
-//! calls see each other's effects in order even when reading stale data, and
-//! moves on when it fails. Connections are opened on first use and reopened by
-//! the transport; an endpoint never asked costs nothing.
+//! All calls of a client go to one member, so that even stale reads see the client's own writes.
+//! Calls only report what they meet. The searcher's task decides, so a caller that drops its future
+//! neither cancels a dial nor hides a silent member.
 
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::Duration;
 
-use tonic::transport::Channel;
+use tokio::sync::{Notify, watch};
+use tokio::time::sleep;
 
-use super::health::Health;
+use crate::connection::{Connection, Standing};
+use crate::dial::Target;
+use crate::error::Error;
+use crate::task::lock;
 
-/// One member's address and connection.
-#[derive(Clone, Debug)]
-pub(crate) struct Endpoint {
-    /// As the user wrote it.
-    pub(crate) name: String,
-    /// Connection to it, opened on first use.
-    pub(crate) channel: Channel,
-}
+/// A call that waits for this long has its member probed. It is the connection attempt delay of
+/// RFC 8305, and leaves a caller with a limit of one second time for another member.
+pub(super) const PATIENCE_MIN: Duration = Duration::from_millis(250);
+/// A call that goes on waiting has its member probed at this interval.
+pub(super) const PATIENCE_MAX: Duration = Duration::from_secs(1);
+/// About as long as an election after a leader's exit.
+const BACKOFF_MIN: Duration = Duration::from_millis(25);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// All endpoints, and the one in use.
 #[derive(Debug)]
 pub(crate) struct Balancer {
-    /// Held for the few instructions of a pick or a report, never over an
-    /// await.
-    state: Mutex<State>,
-}
-
-#[derive(Debug)]
-struct State {
-    /// Position in `slots` of the endpoint in use.
-    current: usize,
     /// Never empty.
-    slots: Vec<Slot>,
-    /// The index that the next new endpoint gets.
-    next_index: usize,
+    targets: Mutex<Vec<Arc<Target>>>,
+    /// The endpoint at which the next search begins. It starts at random, so that clients spread.
+    pub(crate) next_position: AtomicUsize,
+    view: watch::Receiver<View>,
+    /// Wakes the searcher, or keeps it going.
+    pub(super) demand: Notify,
+    served_serial: AtomicU64,
 }
 
-#[derive(Clone, Debug)]
-struct Slot {
-    /// Identifies the endpoint in reports. Never reused, so a late report about a removed
-    /// endpoint changes nothing.
-    index: usize,
-    endpoint: Arc<Endpoint>,
-    health: Health,
+/// What the searcher publishes.
+#[derive(Debug, Default)]
+pub(super) struct View {
+    pub(super) connection: Option<Connection>,
+    /// The most telling failure of a dial in the last search.
+    pub(super) failure: Option<Error>,
+    /// Counts the searches in which every endpoint rejected the handshake, and has the last error.
+    pub(super) rejection: (u64, Option<Error>),
+}
+
+impl View {
+    pub(super) fn in_use(&self) -> Option<Connection> {
+        self.connection.clone().filter(|it| !it.is_left())
+    }
 }
 
 impl Balancer {
-    /// `first` is the index asked first; callers pass a random one, so that
-    /// clients spread over the members.
-    pub(crate) fn new(endpoints: Vec<Endpoint>, first: usize) -> Self {
-        let mut state = State {
-            current: 0,
-            slots: Vec::new(),
-            next_index: 0,
-        };
-        state.replace(endpoints, first);
+    pub(super) fn new(targets: Vec<Arc<Target>>, view: watch::Receiver<View>) -> Self {
+        assert!(!targets.is_empty(), "checked by dial::targets");
         Self {
-            state: Mutex::new(state),
+            next_position: rand::random_range(0..targets.len()).into(),
+            targets: Mutex::new(targets),
+            view,
+            demand: Notify::new(),
+            served_serial: AtomicU64::new(0),
         }
     }
 
-    /// Replaces the endpoints. Those that stay keep their connection and health. If the one
-    /// in use is gone, a random one takes its place.
-    pub(crate) fn replace(&self, endpoints: Vec<Endpoint>) {
-        let first = rand::random_range(0..endpoints.len().max(1));
-        self.lock().replace(endpoints, first);
+    /// Replaces the endpoints. The connection in use stays if its endpoint does.
+    pub(crate) fn replace(&self, targets: Vec<Arc<Target>>) {
+        assert!(!targets.is_empty(), "checked by dial::targets");
+        let is_gone = |it: &Connection| targets.iter().all(|target| target.name != it.endpoint());
+        let gone = self.view.borrow().in_use().filter(is_gone);
+        let position = rand::random_range(0..targets.len());
+        self.next_position.store(position, Ordering::Relaxed);
+        *lock(&self.targets) = targets;
+        gone.inspect(Connection::leave);
     }
 
-    /// The endpoint to ask now, and the time to wait until if all of them are
-    /// pausing after failures (then it is the one whose pause ends first).
-    pub(crate) fn pick(&self, now: Instant) -> (usize, Arc<Endpoint>, Option<Instant>) {
-        let mut state = self.lock();
-        let count = state.slots.len();
-        let usable = (0..count)
-            .map(|step| (state.current + step) % count)
-            .find(|&position| state.slots[position].health.is_usable(now));
-        let (position, wait) = match usable {
-            Some(position) => (position, None),
-            None => {
-                let position = (0..count)
-                    .min_by_key(|&position| state.slots[position].health.paused_until())
-                    .unwrap_or(state.current);
-                (position, state.slots[position].health.paused_until())
+    /// Waits until there is a connection in use.
+    ///
+    /// # Errors
+    /// Every endpoint has rejected the handshake, or the client's runtime has ended.
+    pub(crate) async fn connection(&self) -> Result<Connection, Error> {
+        let rejections_count = {
+            let view = self.view.borrow();
+            if let Some(connection) = view.in_use() {
+                return Ok(connection);
+            }
+            view.rejection.0
+        };
+        self.suspect();
+        let mut view = self.view.clone();
+        let is_decided = |it: &View| it.in_use().is_some() || it.rejection.0 != rejections_count;
+        let decided = async {
+            let view = view.wait_for(is_decided).await.map_err(|_| Error::Closed)?;
+            match &view.rejection {
+                (count, Some(error)) if *count != rejections_count => Err(error.clone()),
+                _ => view.connection.clone().ok_or(Error::Closed),
             }
         };
-        state.current = position;
-        let slot = &state.slots[position];
-        (slot.index, slot.endpoint.clone(), wait)
+        self.attend(decided).await
     }
 
-    /// The endpoint answered.
-    pub(crate) fn succeeded(&self, index: usize) {
-        if let Some(health) = self.lock().health(index) {
-            health.succeeded();
+    /// Why a call that waits for a connection, or for a doubted one, has not been sent.
+    pub(crate) fn obstacle(&self) -> Error {
+        self.dial_failure()
+            .unwrap_or_else(|| Error::silent(&self.names().join(",")))
+    }
+
+    /// Why there is no connection, if there is none and a dial has failed.
+    pub(crate) fn dial_failure(&self) -> Option<Error> {
+        let view = self.view.borrow();
+        view.failure.clone().filter(|_| view.in_use().is_none())
+    }
+
+    /// Waits for `answer`. The member is probed if that takes long, or if the caller gives up.
+    pub(crate) async fn attend<T>(&self, answer: impl Future<Output = T>) -> T {
+        struct Unanswered<'a>(&'a Balancer);
+        impl Drop for Unanswered<'_> {
+            fn drop(&mut self) {
+                self.0.suspect();
+            }
+        }
+        let (guard, mut patience) = (Unanswered(self), PATIENCE_MIN);
+        let mut answer = std::pin::pin!(answer);
+        loop {
+            if let Ok(answer) = tokio::time::timeout(patience, &mut answer).await {
+                std::mem::forget(guard);
+                return answer;
+            }
+            self.suspect();
+            patience = (patience * 2).min(PATIENCE_MAX);
         }
     }
 
-    /// The endpoint failed: others are asked first for a while.
-    pub(crate) fn failed(&self, index: usize, now: Instant) {
-        let mut state = self.lock();
-        if let Some(health) = state.health(index) {
-            health.failed(now);
+    /// Like [`Self::attend`]; `None` once the client has left `connection`.
+    pub(crate) async fn attend_at<T>(
+        &self,
+        connection: &Connection,
+        answer: impl Future<Output = T>,
+    ) -> Option<T> {
+        self.attend(async {
+            tokio::select! {
+                biased;
+                answer = answer => Some(answer),
+                () = connection.left() => None,
+            }
+        })
+        .await
+    }
+
+    /// Waits until the search has decided about `connection`. Returns whether it stays in use.
+    pub(crate) async fn keeps(&self, connection: &Connection) -> bool {
+        if !connection.standing().is_settled() {
+            self.suspect();
+            self.attend(connection.until(Standing::is_settled)).await;
         }
-        state.leave(index);
+        !connection.is_left()
     }
 
-    /// The endpoint did not answer in time: the next one is asked first. There is
-    /// no pause, because the wait was one.
-    pub(crate) fn was_late(&self, index: usize) {
-        self.lock().leave(index);
+    /// Has the member in use probed.
+    pub(crate) fn suspect(&self) {
+        self.demand.notify_one();
     }
 
-    /// Whether calls currently go to this endpoint.
-    pub(crate) fn is_in_use(&self, index: usize) -> bool {
-        let state = self.lock();
-        state.slots[state.current].index == index
+    /// The member has failed a call, which another one may serve.
+    pub(crate) fn failed(&self, connection: &Connection) {
+        connection.judge(&[Standing::Trusted, Standing::Doubted], Standing::Failed);
+        self.suspect();
+    }
+
+    /// Waits before a call's next attempt. The first ones go to a new member at once.
+    pub(crate) async fn pause(&self, failed: &Connection, failures_count: u32) {
+        tokio::select! {
+            () = sleep(backoff(failures_count)) => {}
+            () = failed.left(), if failures_count <= 2 => {}
+        }
+    }
+
+    pub(crate) fn served(&self, connection: &Connection) {
+        self.served_serial
+            .fetch_max(connection.serial(), Ordering::Relaxed);
+    }
+
+    /// The serial of the newest connection that has served a call.
+    pub(crate) fn served_serial(&self) -> u64 {
+        self.served_serial.load(Ordering::Relaxed)
     }
 
     pub(crate) fn endpoints_count(&self) -> usize {
-        self.lock().slots.len()
+        lock(&self.targets).len()
     }
 
     pub(crate) fn names(&self) -> Vec<String> {
-        let state = self.lock();
-        let names = state.slots.iter().map(|slot| slot.endpoint.name.clone());
-        names.collect()
+        lock(&self.targets)
+            .iter()
+            .map(|it| it.name.clone())
+            .collect()
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
-        crate::task::lock(&self.state)
-    }
-}
-
-impl State {
-    fn replace(&mut self, endpoints: Vec<Endpoint>, first: usize) {
-        assert!(!endpoints.is_empty(), "checked by channel::connect");
-        let in_use = self.slots.get(self.current).map(|slot| slot.index);
-        let old = std::mem::take(&mut self.slots);
-        for endpoint in endpoints {
-            let kept = old.iter().find(|slot| slot.endpoint.name == endpoint.name);
-            self.slots.push(kept.cloned().unwrap_or_else(|| Slot {
-                index: self.next_index,
-                endpoint: Arc::new(endpoint),
-                health: Health::default(),
-            }));
-            self.next_index += 1;
-        }
-        let in_use = (self.slots.iter()).position(|slot| Some(slot.index) == in_use);
-        self.current = in_use.unwrap_or(first % self.slots.len());
-    }
-
-    fn health(&mut self, index: usize) -> Option<&mut Health> {
-        let slot = self.slots.iter_mut().find(|slot| slot.index == index)?;
-        Some(&mut slot.health)
-    }
-
-    /// Another endpoint is asked first from now on.
-    fn leave(&mut self, index: usize) {
-        if self.slots[self.current].index == index {
-            self.current = (self.current + 1) % self.slots.len();
-        }
+    pub(super) fn targets(&self) -> Vec<Arc<Target>> {
+        lock(&self.targets).clone()
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    fn endpoints(names: std::ops::Range<usize>) -> Vec<Endpoint> {
-        let endpoint = |name: usize| Endpoint {
-            name: name.to_string(),
-            channel: Channel::from_static("http://127.0.0.1:1").connect_lazy(),
-        };
-        names.map(endpoint).collect()
-    }
-
-    fn balancer(count: usize) -> Balancer {
-        Balancer::new(endpoints(0..count), 0)
-    }
-
-    #[tokio::test]
-    async fn a_new_list_keeps_the_endpoint_in_use_and_ignores_reports_about_removed_ones() {
-        let balancer = balancer(3);
-        let now = Instant::now();
-        balancer.failed(0, now);
-        balancer.replace(endpoints(1..4));
-        balancer.failed(0, now);
-        let (index, endpoint, _) = balancer.pick(now);
-        assert_eq!((index, endpoint.name.as_str()), (1, "1"));
-        assert_eq!(balancer.names(), ["1", "2", "3"]);
-    }
-
-    #[tokio::test]
-    async fn the_endpoint_in_use_is_kept_until_it_fails() {
-        let balancer = balancer(3);
-        let now = Instant::now();
-        assert_eq!(balancer.pick(now).0, 0);
-        assert_eq!(balancer.pick(now).0, 0);
-        balancer.failed(0, now);
-        assert_eq!(balancer.pick(now).0, 1);
-        balancer.failed(1, now);
-        balancer.succeeded(2);
-        // The first is usable again later, but the one that works is kept.
-        let later = now + Duration::from_secs(10);
-        assert_eq!(balancer.pick(later).0, 2);
-    }
-
-    #[tokio::test]
-    async fn when_all_fail_the_one_that_may_be_asked_first_is_picked_with_its_time() {
-        let balancer = balancer(2);
-        let now = Instant::now();
-        balancer.failed(0, now);
-        balancer.failed(1, now + Duration::from_millis(1));
-        let (index, _, wait) = balancer.pick(now);
-        assert_eq!(index, 0);
-        assert!(wait.is_some_and(|until| until > now));
-    }
+/// The pause after so many failures in a row. The jitter spreads clients that failed together.
+pub(super) fn backoff(failures_count: u32) -> Duration {
+    let pause = BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(failures_count.saturating_sub(1)));
+    pause.min(BACKOFF_MAX).mul_f64(rand::random_range(1.0..1.5))
 }

@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use quoin_proto::etcdserverpb::{MemberListRequest, MemberListResponse};
 
 use crate::retry::Core;
-use crate::{Client, Config, EndpointError, Error, channel};
+use crate::{Client, Config, EndpointError, Error, dial};
 
 impl Client {
     /// The endpoints that calls go to: the configured ones, until
@@ -107,7 +107,7 @@ fn replace(core: &Core, endpoints: Vec<String>) -> Result<(), EndpointError> {
         endpoints,
         ..core.config.clone()
     };
-    let endpoints = channel::connect(&config, &core.options)?;
+    let endpoints = dial::targets(&config, core.options.tls.as_ref())?;
     core.balancer.replace(endpoints);
     Ok(())
 }

@@ -1,15 +1,19 @@
 //! Which member to ask.
 //!
-//! [`address`] reads what the user wrote, [`health`] remembers how an endpoint
-//! fared, [`balancer`] picks the next one to ask, [`membership`] replaces the list with
-//! the members of the cluster, once [`advertised`] has checked where their URLs lead.
+//! [`address`] reads what the user wrote. [`balancer`] hands calls the connection in use, which
+//! [`search`] chooses by a [`probe`]. [`membership`] replaces the list with the members of the
+//! cluster, once [`advertised`] has checked where their URLs lead.
 
 mod address;
 mod advertised;
 mod balancer;
-mod health;
+mod entrant;
 mod membership;
+mod probe;
+mod search;
 
 pub(crate) use address::{Address, parse};
-pub(crate) use balancer::{Balancer, Endpoint};
+pub(crate) use balancer::Balancer;
 pub(crate) use membership::follow_members;
+pub(crate) use probe::Prober;
+pub(crate) use search::Searcher;

@@ -1,13 +1,14 @@
 //! A local copy of the keys below a prefix: list, then watch.
 //!
-//! Invariant: the copy always equals the store at one revision, which never goes back. A list is
+//! Invariant: the copy always equals the store at one revision of one history. A list is
 //! read in pages at a fixed revision and replaces the copy in one step; the events of a revision
 //! are applied in one step. When compaction overtakes the watch, the cache lists again, which
-//! also drops the keys whose deletion it has missed.
+//! also drops the keys whose deletion it has missed. It does so after a restore too, and only then
+//! can its revision go back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -59,7 +60,9 @@ struct State {
     /// How often `pairs` has changed.
     changes_count: u64,
     /// Of the current watcher.
-    is_connected: Arc<AtomicBool>,
+    serial: Arc<AtomicU64>,
+    /// The newest connection whose member is known to continue the copy's history.
+    checked_serial: u64,
     /// Why the cache has stopped.
     error: Option<Error>,
 }
@@ -109,7 +112,7 @@ impl PrefixCache {
 
     /// Whether a member feeds the cache right now. If not, it serves what it last knew.
     pub fn is_connected(&self) -> bool {
-        self.state.borrow().is_connected.load(Ordering::Relaxed)
+        self.state.borrow().serial.load(Ordering::Relaxed) != 0
     }
 
     /// Waits until the pairs have changed since this method last returned, or since the cache
@@ -131,10 +134,10 @@ impl PrefixCache {
     /// # Errors
     /// As for [`PrefixCache::wait_for`] and [`Client::get`].
     pub async fn sync(&self) -> Result<(), Error> {
-        let (key, _) = range::prefix(self.source.prefix.clone());
-        let reply = self.source.client.get(Get::key(key).count_only()).await?;
-        let revision = reply.header.map_or(0, |header| header.revision);
-        self.wait_for(revision).await
+        let revision = self.source.revision().await?;
+        // Behind a proxy the connection outlives a restore, but the watch stream does not.
+        self.reach(revision, |state| state.serial.load(Ordering::Relaxed) != 0)
+            .await
     }
 
     /// Waits until the cache has reached `revision`, such as that of a write's reply.
@@ -142,8 +145,17 @@ impl PrefixCache {
     /// # Errors
     /// [`Error::Timeout`] after the request timeout; otherwise as for [`PrefixCache::get`].
     pub async fn wait_for(&self, revision: i64) -> Result<(), Error> {
+        self.reach(revision, |_| true).await
+    }
+
+    async fn reach(&self, revision: i64, also: fn(&State) -> bool) -> Result<(), Error> {
         let mut state = self.state.clone();
-        let is_done = |state: &State| state.revision >= revision || state.error.is_some();
+        // The caller may have its revision from a restored cluster that the watch has yet to meet.
+        let serial = self.source.client.core.balancer.served_serial();
+        let is_done = |state: &State| {
+            state.revision >= revision && state.checked_serial >= serial && also(state)
+                || state.error.is_some()
+        };
         // Writes outside the prefix cause no event, so the revision moves only on request.
         let ask = async {
             loop {
@@ -151,7 +163,7 @@ impl PrefixCache {
                 tokio::time::sleep(PROGRESS_PAUSE).await;
             }
         };
-        let limit = self.source.client.config().request_timeout;
+        let limit = self.source.client.timeout;
         let limit = limit.unwrap_or(Duration::MAX);
         tokio::select! {
             biased;
@@ -164,9 +176,9 @@ impl PrefixCache {
 impl Source {
     async fn run(self: Arc<Self>, mut watcher: Watcher, state: watch::Sender<State>) {
         let mut error = self.follow(&mut watcher, &state).await;
-        while is_compaction(&error) || error.is_outage() || is_overload(&error) {
+        while is_overtaken(&error) || error.is_outage() || is_overload(&error) {
             tracing::debug!(%error, "cache lists again");
-            if !is_compaction(&error) {
+            if !is_overtaken(&error) {
                 tokio::time::sleep(RELOAD_PAUSE).await;
             }
             error = match self.load(&state).await {
@@ -193,23 +205,43 @@ impl Source {
 
     /// Replaces the copy with a new list, and watches from there.
     async fn load(&self, state: &watch::Sender<State>) -> Result<Watcher, Error> {
-        let mut listed = self.list().await;
         for _ in 1..LISTS_COUNT_MAX {
-            if listed.as_ref().is_err_and(is_compaction) {
-                listed = self.list().await;
+            match self.load_once(state).await {
+                Err(error) if is_overtaken(&error) || matches!(error, Error::Connection { .. }) => {
+                }
+                loaded => return loaded,
             }
         }
-        let (revision, pairs) = listed?;
+        self.load_once(state).await
+    }
+
+    /// Fails unless list and watch are of one connection, and so of one history.
+    async fn load_once(&self, state: &watch::Sender<State>) -> Result<Watcher, Error> {
+        let balancer = &self.client.core.balancer;
+        self.revision().await?;
+        let serial = balancer.served_serial();
+        let (revision, pairs) = self.list().await?;
         // Not from the next revision: a server answers no progress request on a stream where a
         // watcher starts in the future. `State::apply` skips the events that the list has.
         let watch = Watch::prefix(self.prefix.clone()).start_revision(revision);
         let watcher = self.client.watch(watch.fragment()).await?;
+        if balancer.served_serial() != serial {
+            return Err(Error::left(&balancer.names().join(",")));
+        }
         state.send_modify(|state| {
             state.changes_count += u64::from(state.pairs != pairs);
             (state.revision, state.pairs) = (revision, pairs);
-            state.is_connected = watcher.is_connected.clone();
+            state.serial = watcher.serial.clone();
+            state.checked_serial = serial;
         });
         Ok(watcher)
+    }
+
+    /// The cluster's revision, by a linearizable read.
+    async fn revision(&self) -> Result<i64, Error> {
+        let (key, _) = range::prefix(self.prefix.clone());
+        let reply = self.client.get(Get::key(key).count_only()).await?;
+        Ok(reply.header.map_or(0, |header| header.revision))
     }
 
     async fn list(&self) -> Result<(i64, BTreeMap<Bytes, KeyValue>), Error> {
@@ -241,6 +273,7 @@ impl Source {
 
 impl State {
     fn apply(&mut self, response: WatchResponse) {
+        self.checked_serial = self.checked_serial.max(self.serial.load(Ordering::Relaxed));
         let known = self.revision;
         if response.events.is_empty() {
             self.revision = known.max(response.header.map_or(0, |header| header.revision));
@@ -283,9 +316,15 @@ fn detached(pair: &KeyValue) -> (Bytes, KeyValue) {
     (pair.key.clone(), pair)
 }
 
-fn is_compaction(error: &Error) -> bool {
-    matches!(error, Error::Compacted { .. })
-        || error.server_kind() == Some(ServerErrorKind::Compacted)
+/// Whether a compaction or a restore has taken the revision away.
+fn is_overtaken(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Compacted { .. } | Error::HistoryChanged { .. }
+    ) || matches!(
+        error.server_kind(),
+        Some(ServerErrorKind::Compacted | ServerErrorKind::FutureRevision)
+    )
 }
 
 fn is_overload(error: &Error) -> bool {
@@ -300,7 +339,7 @@ fn is_too_large(error: &Error) -> bool {
 
 /// Pairs in one page of a list; halved while a page is too large to receive.
 const PAGE_COUNT_MAX: i64 = 1000;
-/// Lists in a row that compaction may overtake before a load fails.
+/// Lists in a row that a compaction or a change of member may spoil before a load fails.
 const LISTS_COUNT_MAX: usize = 5;
 /// Pause before a list that follows an outage or overload.
 const RELOAD_PAUSE: Duration = Duration::from_millis(500);

@@ -122,6 +122,11 @@ impl Leadership {
         self.guard.create_revision()
     }
 
+    /// As [`MutexGuard::lost`].
+    pub async fn lost(&self) {
+        self.guard.lost().await;
+    }
+
     /// A condition that holds while the leadership lasts, for transactions.
     pub fn is_held(&self) -> Compare {
         self.guard.is_held()
@@ -193,6 +198,7 @@ impl Observer {
             match watcher.next().await.unwrap_or(Err(Error::Closed)) {
                 Ok(response) => self.handle(response),
                 Err(Error::Compacted { .. }) => self.watcher = None,
+                Err(Error::HistoryChanged { .. }) => (self.watcher, self.current) = (None, None),
                 Err(error) => {
                     self.watcher = None;
                     return Err(error);

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::task::JoinHandle;
 
+use super::mutex::RETRY_PAUSE;
 use super::{Mutex, MutexGuard, Session};
 use crate::{Client, Compare, Delete, Error, Put, ServerErrorKind, Txn};
 
@@ -90,14 +91,9 @@ impl Lock {
 
     /// Waits until the lock is lost: the session has ended, or the key was deleted. Cancel safe.
     pub async fn lost(&self) {
-        let deleted = async {
-            while self.wait_for_delete().await.is_err() {
-                tokio::time::sleep(RETRY_PAUSE).await;
-            }
-        };
         tokio::select! {
             _ = self.claim.session.lost() => {}
-            () = deleted => {}
+            () = self.guard.lost() => {}
         }
     }
 
@@ -150,17 +146,6 @@ impl Lock {
             Ok(guard) if session.is_alive() => Ok(guard.map(|guard| Self { guard, claim })),
             _ => Err(expired),
         }
-    }
-
-    async fn wait_for_delete(&self) -> Result<(), Error> {
-        let reply = self.client().get(self.key()).await?;
-        let revision = reply.header.map_or(0, |header| header.revision);
-        if let Some(pair) = reply.kvs.first()
-            && pair.create_revision == self.create_revision()
-        {
-            self.claim.mutex.wait_for_delete(pair, revision + 1).await?;
-        }
-        Ok(())
     }
 
     fn client(&self) -> &Client {
@@ -236,6 +221,3 @@ impl KeyState {
         }
     }
 }
-
-/// Pause after a call that failed for all its attempts.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);

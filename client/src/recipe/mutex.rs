@@ -8,6 +8,8 @@
 //! The key layout is the one of etcd's clients, which can share locks with this
 //! one: `name/` and the lease id in hexadecimal.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use quoin_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -182,29 +184,10 @@ impl Mutex {
                 return Ok(());
             };
             let revision = reply.header.map_or(0, |header| header.revision);
-            match self.wait_for_delete(older, revision + 1).await {
+            match wait_for_delete(&self.client, older, revision + 1).await {
                 // After a compaction the deletion may be among what is forgotten.
-                Ok(()) | Err(Error::Compacted { .. }) => {}
+                Ok(()) | Err(Error::Compacted { .. } | Error::HistoryChanged { .. }) => {}
                 Err(error) => return Err(error),
-            }
-        }
-    }
-
-    pub(super) async fn wait_for_delete(
-        &self,
-        pair: &KeyValue,
-        from_revision: i64,
-    ) -> Result<(), Error> {
-        let watch = Watch::key(pair.key.clone()).start_revision(from_revision);
-        let mut watcher = self.client.watch(watch).await?;
-        loop {
-            let response = watcher.next().await.unwrap_or(Err(Error::Closed))?;
-            if response
-                .events
-                .iter()
-                .any(|event| event.r#type() == EventType::Delete)
-            {
-                return Ok(());
             }
         }
     }
@@ -232,6 +215,25 @@ impl MutexGuard {
         Compare::create_revision(self.key.clone(), equal, self.create_revision)
     }
 
+    /// Waits until the key is seen to be gone. A holder that is cut off sees nothing, so wait for
+    /// [`crate::LeaseKeeper::lost`] too. Cancel safe.
+    pub async fn lost(&self) {
+        while self.watch_key().await.is_err() {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn watch_key(&self) -> Result<(), Error> {
+        let reply = self.client.get(self.key()).await?;
+        let revision = reply.header.map_or(0, |header| header.revision);
+        match reply.kvs.first() {
+            Some(pair) if pair.create_revision == self.create_revision => {
+                wait_for_delete(&self.client, pair, revision + 1).await
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Releases the lock. After an error it may still be held: call again, or let
     /// the lease end.
     ///
@@ -245,6 +247,28 @@ impl MutexGuard {
         self.client.txn_repeated(release).await.map(drop)
     }
 }
+
+async fn wait_for_delete(
+    client: &Client,
+    pair: &KeyValue,
+    from_revision: i64,
+) -> Result<(), Error> {
+    let watch = Watch::key(pair.key.clone()).start_revision(from_revision);
+    let mut watcher = client.watch(watch).await?;
+    loop {
+        let response = watcher.next().await.unwrap_or(Err(Error::Closed))?;
+        if response
+            .events
+            .iter()
+            .any(|event| event.r#type() == EventType::Delete)
+        {
+            return Ok(());
+        }
+    }
+}
+
+/// Pause after a call that failed for all its attempts.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The lease id as etcd's clients write it in lock keys.
 fn lease_text(lease: i64) -> String {

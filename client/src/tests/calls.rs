@@ -1,6 +1,6 @@
 //! Which calls move on to another member, and which must not.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tonic::Status;
 
@@ -115,9 +115,6 @@ async fn a_write_that_nobody_answered_may_have_been_executed() {
     assert!(matches!(error, Error::Timeout { .. }), "{error:?}");
     assert_eq!(cluster.writes_count(), 1);
     assert!(!error.certainly_not_executed());
-    // Who did not answer is not asked first again.
-    let later = Instant::now() + Duration::from_secs(10);
-    assert_eq!(client.core.balancer.pick(later).0, 0);
 }
 
 #[tokio::test]
@@ -160,13 +157,24 @@ async fn a_member_that_cannot_serve_is_left_for_another_one() {
     let refuse = |status| cluster.state.lock().unwrap().refusal = Some(status);
     refuse(Status::data_loss("quoin: the state of this member differs"));
     assert_eq!(client.get(Get::key("a")).await.unwrap().count, 1);
-    // A write is not sent again, but the next call goes elsewhere.
-    let in_use = || client.core.balancer.pick(Instant::now()).0;
-    let refusing = in_use();
+    client.put(Put::new("a", "1")).await.unwrap();
+    // A write is not sent again, but the next one goes elsewhere.
+    let in_use = async || {
+        client
+            .core
+            .balancer
+            .connection()
+            .await
+            .unwrap()
+            .place()
+            .address
+    };
+    let refusing = in_use().await;
     refuse(Status::deadline_exceeded("context deadline exceeded"));
     let error = client.put(Put::new("a", "2")).await.unwrap_err();
     assert_eq!(error.server_kind(), Some(ServerErrorKind::DeadlineExceeded));
-    assert_ne!(in_use(), refusing);
+    client.put(Put::new("a", "3")).await.unwrap();
+    assert_ne!(in_use().await, refusing);
 }
 
 #[tokio::test]

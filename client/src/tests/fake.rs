@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -35,7 +35,7 @@ use crate::{Client, Config};
 
 /// State shared by members.
 #[derive(Debug)]
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     pub(super) state: Mutex<State>,
     /// Carries the revision; changes wake watchers.
     pub(super) revision: watch::Sender<i64>,
@@ -78,7 +78,7 @@ pub(super) struct State {
 }
 
 impl Cluster {
-    pub(super) fn new() -> Arc<Self> {
+    pub(crate) fn new() -> Arc<Self> {
         let (revision, _) = watch::channel(1);
         Arc::new(Self {
             state: Mutex::default(),
@@ -148,20 +148,24 @@ impl Cluster {
 
 /// A listener that serves a cluster.
 #[derive(Debug)]
-pub(super) struct Member {
+pub(crate) struct Member {
     pub(super) address: SocketAddr,
     /// A change breaks every connection that is open.
     breaker: watch::Sender<()>,
+    /// While set, the member accepts connections and answers no call.
+    pub(super) hangs: watch::Sender<bool>,
     /// Aborted on drop.
     _tasks: JoinSet<()>,
 }
 
 impl Member {
-    pub(super) async fn start(cluster: &Arc<Cluster>) -> Self {
+    pub(crate) async fn start(cluster: &Arc<Cluster>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (breaker, _) = watch::channel(());
+        let hangs = watch::Sender::new(false);
         let service = FakeService {
+            hangs: hangs.clone(),
             cluster: cluster.clone(),
             breaker: breaker.clone(),
         };
@@ -170,11 +174,12 @@ impl Member {
         Self {
             address,
             breaker,
+            hangs,
             _tasks: tasks,
         }
     }
 
-    pub(super) fn endpoint(&self) -> String {
+    pub(crate) fn endpoint(&self) -> String {
         self.address.to_string()
     }
 
@@ -192,12 +197,10 @@ pub(super) async fn closed_endpoint() -> String {
 
 /// A client that asks the first endpoint first.
 pub(super) fn client_of_first(config: &Config) -> Client {
-    loop {
-        let client = Client::new(config.clone()).unwrap();
-        if client.core.balancer.pick(Instant::now()).0 == 0 {
-            return client;
-        }
-    }
+    let client = Client::new(config.clone()).unwrap();
+    let position = &client.core.balancer.next_position;
+    position.store(0, std::sync::atomic::Ordering::Relaxed);
+    client
 }
 
 /// A listener whose queue is full while both live: dials are neither accepted nor refused.
@@ -238,6 +241,7 @@ async fn route(
     service: FakeService,
     request: http::Request<hyper::body::Incoming>,
 ) -> Result<http::Response<tonic::body::Body>, Infallible> {
+    let _ = service.hangs.subscribe().wait_for(|hangs| !hangs).await;
     match request.uri().path().split('/').nth(1) {
         Some("etcdserverpb.KV") => KvServer::new(service).call(request).await,
         Some("etcdserverpb.Lease") => LeaseServer::new(service).call(request).await,
@@ -245,6 +249,7 @@ async fn route(
             let mut grpc = tonic::server::Grpc::new(tonic_prost::ProstCodec::default());
             Ok(grpc.unary(Authenticate(service.cluster), request).await)
         }
+        Some(other) if other != "etcdserverpb.Watch" => Ok(Status::unimplemented("").into_http()),
         _ => {
             let cut = take_one(&mut service.cluster.state.lock().unwrap().watches_cut_count);
             match cut {
@@ -257,6 +262,7 @@ async fn route(
 
 #[derive(Clone, Debug)]
 struct FakeService {
+    hangs: watch::Sender<bool>,
     cluster: Arc<Cluster>,
     breaker: watch::Sender<()>,
 }

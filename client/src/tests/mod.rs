@@ -4,7 +4,8 @@
 //! a store just large enough, and switches for what goes wrong next.
 
 mod calls;
-mod fake;
+mod failover;
+pub(crate) mod fake;
 mod fake_auth;
 mod fake_watch;
 mod late_replies;

@@ -85,7 +85,10 @@ async fn every_event_comes_once_and_in_order_while_connections_break() {
         }
     }
     writer.await.unwrap();
-    assert_eq!(seen, (2..102).collect::<Vec<_>>());
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    cluster.put("k", "after the last break");
+    seen.extend(revisions(&mut watcher, 1).await);
+    assert_eq!(seen, (2..103).collect::<Vec<_>>());
     let starts = cluster.state.lock().unwrap().watch_starts.clone();
     assert!(starts.len() > 1, "connections broke: {starts:?}");
 }

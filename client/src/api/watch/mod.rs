@@ -4,12 +4,14 @@
 //! each watcher goes on at another member from the revision after the last one delivered,
 //! so its user sees every change once and in order, and notices nothing but a delay.
 //! `resume` decides what to deliver and where to go on, `task` drives one watcher, `stream`
-//! drives one stream, and `routes` decides which watcher a response belongs to.
+//! drives one stream, and `routes` decides which watcher a response belongs to. `history`
+//! checks that the next member continues what the watcher has seen.
 //!
 //! Limits: `QUEUE_COUNT_MAX` responses wait for a user who does not read, and as many again
 //! between stream and task. After that the watcher moves to a private stream that is not
 //! read either, so the server keeps the rest and the other watchers go on.
 
+mod history;
 mod resume;
 mod routes;
 mod stream;
@@ -17,7 +19,7 @@ mod task;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use tokio::sync::{mpsc, oneshot};
@@ -43,8 +45,8 @@ pub struct Watcher {
     responses: mpsc::Receiver<Result<WatchResponse, Error>>,
     /// Asks the task to ask for progress; one request may wait.
     progress: mpsc::Sender<()>,
-    /// Written by the task.
-    pub(crate) is_connected: Arc<AtomicBool>,
+    /// The serial of the connection that serves the watch; 0 if none does. Written by the task.
+    pub(crate) serial: Arc<AtomicU64>,
     /// Aborted on drop.
     task: JoinHandle<()>,
 }
@@ -63,20 +65,20 @@ impl Client {
         let watcher = Watcher {
             responses,
             progress,
-            is_connected: task.is_connected.clone(),
+            serial: task.serial.clone(),
             task: tokio::spawn(task.run()),
         };
         let created = async { created.await.unwrap_or(Err(Error::Closed)) };
-        match self.core.config.request_timeout {
+        match self.timeout {
             None => created.await?,
-            Some(limit) => {
-                tokio::time::timeout(limit, created)
-                    .await
-                    .unwrap_or(Err(Error::Timeout {
+            Some(limit) => tokio::time::timeout(limit, created)
+                .await
+                .unwrap_or_else(|_| {
+                    Err(Error::Timeout {
                         limit,
-                        source: None,
-                    }))?
-            }
+                        source: self.core.balancer.dial_failure().map(Box::new),
+                    })
+                })?,
         }
         Ok(watcher)
     }
@@ -96,7 +98,7 @@ impl Watcher {
     /// Whether a member serves the watch right now. While this is false, the watcher looks
     /// for a member with a leader, and changes are delayed.
     pub fn is_connected(&self) -> bool {
-        self.is_connected.load(Ordering::Relaxed)
+        self.serial.load(Ordering::Relaxed) != 0
     }
 
     /// Asks the server how far it has come. The answer is a response without

@@ -79,6 +79,18 @@ impl Resume {
         }
     }
 
+    /// The first watched key.
+    pub(crate) fn key(&self) -> bytes::Bytes {
+        match self.request.key.is_empty() {
+            true => bytes::Bytes::from_static(b"\0"),
+            false => self.request.key.clone(),
+        }
+    }
+
+    pub(crate) fn next_revision(&self) -> i64 {
+        self.next_revision
+    }
+
     /// Like [`Resume::open`], but one revision early if there is one.
     pub(crate) fn open_overlapping(&mut self) -> WatchCreateRequest {
         let mut request = self.open();

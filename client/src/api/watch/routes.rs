@@ -20,7 +20,8 @@ use tokio::time::Instant;
 
 use quoin_proto::etcdserverpb::watch_request::RequestUnion;
 use quoin_proto::etcdserverpb::{
-    WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+    ResponseHeader, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
+    WatchResponse,
 };
 
 use super::QUEUE_COUNT_MAX;
@@ -30,8 +31,8 @@ use crate::Error;
 #[derive(Debug)]
 pub(super) enum Item {
     Response(WatchResponse),
-    /// Everything up to this revision has been handed over.
-    Synced(i64),
+    /// Everything up to this header's revision has been handed over.
+    Synced(ResponseHeader),
 }
 
 /// Why a stream hands a watcher nothing more.
@@ -325,7 +326,9 @@ impl Route {
             }
             // Must not take the room of events.
             None if self.items.capacity() == QUEUE_COUNT_MAX => {
-                let _ = self.items.try_send(Item::Synced(revision));
+                let _ = self
+                    .items
+                    .try_send(Item::Synced(answer.header.unwrap_or_default()));
             }
             None => {}
         }
@@ -387,11 +390,11 @@ mod tests {
         routes.tick(now);
         let mut replaying = confirmed(&mut routes, 2);
         routes.handle(response(WHOLE_STREAM, 10), now);
-        assert!(matches!(idle.items.try_recv(), Ok(Item::Synced(10))));
+        assert!(matches!(idle.items.try_recv(), Ok(Item::Synced(it)) if it.revision == 10));
         assert!(replaying.items.is_empty());
         routes.tick(now + REFRESH_INTERVAL);
         routes.handle(response(WHOLE_STREAM, 10), now);
-        assert!(matches!(replaying.items.try_recv(), Ok(Item::Synced(10))));
+        assert!(matches!(replaying.items.try_recv(), Ok(Item::Synced(it)) if it.revision == 10));
     }
 
     #[test]

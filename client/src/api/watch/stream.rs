@@ -4,6 +4,7 @@
 //! subscriptions own their stream, and it closes with the last of them.
 
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep};
@@ -13,11 +14,17 @@ use tonic::{Status, Streaming};
 use quoin_proto::etcdserverpb::watch_client::WatchClient;
 use quoin_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
+use super::history::Witness;
 use super::routes::{End, Inbox, Item, REFRESH_INTERVAL, REQUESTS_COUNT_MAX, RETRY_PAUSE, Routes};
 use crate::Error;
-use crate::retry::{Core, demand_leader, within};
+use crate::connection::Connection;
+use crate::endpoint::Balancer;
+use crate::retry::{Core, Repeat, demand_leader, within};
 use crate::task::{OwnedTask, lock};
 use crate::token::Generation;
+
+/// A stream that is silent for this long has its member probed, which may hang or be cut off.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// The stream that new watchers join. Locked while one is opened, so that watchers which resume
 /// together open one stream.
@@ -33,8 +40,8 @@ pub(super) struct Subscription {
 
 #[derive(Debug)]
 pub(super) struct Stream {
-    /// Index of its endpoint in the balancer.
-    pub(super) index: usize,
+    pub(super) connection: Connection,
+    pub(super) witness: Witness,
     /// The token that it was opened with.
     pub(super) generation: Generation,
     state: Arc<State>,
@@ -64,7 +71,7 @@ impl Subscription {
         let mut slot = core.watch_streams.0.lock().await;
         // At the member that calls go to, so that "from now" is after the client's own writes.
         if let Some(stream) = slot.upgrade()
-            && core.balancer.is_in_use(stream.index)
+            && !stream.connection.is_left()
             && let Some(inbox) = stream.attach(&request)
         {
             return Ok(Self { stream, inbox });
@@ -100,18 +107,23 @@ impl Subscription {
     ) -> Result<Self, Error> {
         let receive_max = core.config.receive_bytes_max;
         let limit = core.config.request_timeout.map(|limit| limit / 2);
-        let open = core.open(request, move |channel, request| async move {
-            let (requests, queue) = mpsc::channel(REQUESTS_COUNT_MAX);
-            let (mut metadata, extensions, create) = request.into_parts();
-            demand_leader(&mut metadata);
-            let mut routes = Routes::new(requests);
-            let inbox = routes.attach(create);
-            let queue = ReceiverStream::new(queue);
-            let request = tonic::Request::from_parts(metadata, extensions, queue);
-            let mut client = WatchClient::new(channel).max_decoding_message_size(receive_max);
-            let response = within(limit, client.watch(request)).await?;
-            Ok(response.map(|responses| (responses, routes, inbox)))
-        });
+        let open = core.answer(
+            Repeat::Always,
+            None,
+            request,
+            move |channel, request| async move {
+                let (requests, queue) = mpsc::channel(REQUESTS_COUNT_MAX);
+                let (mut metadata, extensions, create) = request.into_parts();
+                demand_leader(&mut metadata);
+                let mut routes = Routes::new(requests);
+                let inbox = routes.attach(create);
+                let queue = ReceiverStream::new(queue);
+                let request = tonic::Request::from_parts(metadata, extensions, queue);
+                let mut client = WatchClient::new(channel).max_decoding_message_size(receive_max);
+                let response = within(limit, client.watch(request)).await?;
+                Ok(response.map(|responses| (responses, routes, inbox)))
+            },
+        );
         let answer = open.await?;
         let (responses, routes, inbox) = answer.reply;
         let state = Arc::new(State {
@@ -121,12 +133,13 @@ impl Subscription {
         });
         let guard = FailOnDrop {
             state: state.clone(),
-            endpoint: answer.endpoint,
+            connection: answer.connection.clone(),
         };
         let stream = Arc::new(Stream {
-            index: answer.index,
+            connection: answer.connection,
+            witness: Witness::default(),
             generation: answer.generation,
-            _reader: OwnedTask::spawn(read(responses, guard)),
+            _reader: OwnedTask::spawn(read(responses, guard, core.balancer.clone())),
             state,
         });
         Ok(Self { stream, inbox })
@@ -149,29 +162,40 @@ impl Stream {
 /// Makes the watchers resume if the reader is dropped with its runtime, which may not be theirs.
 struct FailOnDrop {
     state: Arc<State>,
-    endpoint: String,
+    connection: Connection,
 }
 
 impl Drop for FailOnDrop {
     fn drop(&mut self) {
         let status = Status::unavailable("the reader of the stream has stopped");
-        lock(&self.state.routes).fail(&Error::from_status(&self.endpoint, status));
+        lock(&self.state.routes).fail(&Error::from_status(self.connection.endpoint(), status));
     }
 }
 
-async fn read(mut responses: Streaming<WatchResponse>, guard: FailOnDrop) {
+async fn read(mut responses: Streaming<WatchResponse>, guard: FailOnDrop, balancer: Arc<Balancer>) {
     let state = &guard.state;
     let mut timer = std::pin::pin!(sleep(REFRESH_INTERVAL));
+    let mut silence = std::pin::pin!(sleep(SILENCE_MAX));
+    let mut left = std::pin::pin!(guard.connection.left());
     let status = loop {
         let pause = tokio::select! {
             message = responses.message() => match message {
                 Ok(Some(response)) => {
+                    if !response.events.is_empty() {
+                        silence.as_mut().reset(Instant::now() + SILENCE_MAX);
+                    }
                     state.deliver(response).await;
                     continue;
                 }
                 Ok(None) => break Status::unavailable("stream ended"),
                 Err(status) => break status,
             },
+            () = &mut left => break Status::unavailable("the client has left this member"),
+            () = &mut silence => {
+                balancer.suspect();
+                silence.set(sleep(SILENCE_MAX));
+                continue;
+            }
             () = state.asked.notified() => {
                 RETRY_PAUSE.min(timer.deadline().saturating_duration_since(Instant::now()))
             }
@@ -179,7 +203,7 @@ async fn read(mut responses: Streaming<WatchResponse>, guard: FailOnDrop) {
         };
         timer.as_mut().reset(Instant::now() + pause);
     };
-    lock(&state.routes).fail(&Error::from_status(&guard.endpoint, status));
+    lock(&state.routes).fail(&Error::from_status(guard.connection.endpoint(), status));
 }
 
 impl State {

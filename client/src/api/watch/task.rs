@@ -6,20 +6,21 @@
 //! are those of the balancer.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tonic::Code;
 
-use quoin_proto::etcdserverpb::WatchResponse;
+use quoin_proto::etcdserverpb::{ResponseHeader, WatchResponse};
 
+use super::history::Mark;
 use super::resume::{Resume, Step};
 use super::routes::{End, Item, RETRY_PAUSE, WHOLE_STREAM};
 use super::stream::Subscription;
-use crate::Client;
 use crate::error::{Error, ServerErrorKind};
+use crate::{Client, Get};
 
 /// Owned by the spawned future.
 #[derive(Debug)]
@@ -34,8 +35,12 @@ pub(crate) struct Task {
     created: Option<oneshot::Sender<Result<(), Error>>>,
     /// Tokens that were rejected since a stream was last confirmed.
     renewals_count: usize,
-    /// Whether the current stream has confirmed the watch.
-    pub(super) is_connected: Arc<AtomicBool>,
+    /// Streams that were lost since one last delivered something.
+    failures_count: u32,
+    /// Covers everything that was handed out.
+    mark: Option<Mark>,
+    /// The serial of the current stream's connection, once that has confirmed the watch; else 0.
+    pub(super) serial: Arc<AtomicU64>,
 }
 
 /// Why a stream is not read any more.
@@ -68,7 +73,9 @@ impl Task {
             is_asked: false,
             created: Some(created),
             renewals_count: 0,
-            is_connected: Arc::default(),
+            failures_count: 0,
+            mark: None,
+            serial: Arc::default(),
         }
     }
 
@@ -76,7 +83,7 @@ impl Task {
         let mut is_private = false;
         loop {
             let ended = self.follow_one_stream(is_private).await;
-            self.is_connected.store(false, Ordering::Relaxed);
+            self.serial.store(0, Ordering::Relaxed);
             is_private = match ended {
                 Ended::Reopened => is_private,
                 _ => matches!(ended, Ended::Evicted),
@@ -111,7 +118,13 @@ impl Task {
         let watch_id = request.watch_id;
         let mut subscription = match Subscription::open(&core, request, is_private).await {
             Ok(subscription) => subscription,
-            Err(error) => return self.classify(error),
+            Err(error) => {
+                let ended = self.classify(error);
+                if matches!(ended, Ended::Lost(_)) {
+                    sleep(RETRY_PAUSE).await;
+                }
+                return ended;
+            }
         };
         // The user waits for the first confirmation: half of the time is kept for another
         // member. Later ones wait as long as the connection answers pings.
@@ -120,10 +133,13 @@ impl Task {
         let mut late = std::pin::pin!(sleep(limit));
         let mut unanswered = std::pin::pin!(sleep(RETRY_PAUSE));
         let error = loop {
-            let is_connected = self.is_connected.load(Ordering::Relaxed);
+            let is_connected = self.serial.load(Ordering::Relaxed) != 0;
             tokio::select! {
                 item = subscription.next() => match item {
-                    Ok(Item::Synced(revision)) => self.resume.synced(revision),
+                    Ok(Item::Synced(header)) => match self.witness(header, &subscription).await {
+                        None => self.resume.synced(header.revision),
+                        Some(ended) => return ended,
+                    },
                     Ok(Item::Response(mut response)) => {
                         if response.watch_id != WHOLE_STREAM {
                             response.watch_id = watch_id;
@@ -147,7 +163,7 @@ impl Task {
                 }
                 () = &mut late, if self.created.is_some() => {
                     subscription.retire_stream();
-                    core.balancer.was_late(subscription.stream.index);
+                    core.balancer.failed(&subscription.stream.connection);
                     return Ended::Lost(Error::Timeout { limit, source: None });
                 }
             }
@@ -156,19 +172,30 @@ impl Task {
             return self.renew(error, &subscription).await;
         }
         match self.classify(error) {
+            // The one endpoint may lead to other members. If not, the next stream is refused.
+            Ended::Failed(error) if error.is_of_one_member() && self.failures_count == 0 => {
+                self.give_up(&subscription).await;
+                Ended::Lost(error)
+            }
             // Another watcher may be the cause, for example by a response above the size limit.
             Ended::Failed(error) if !is_private && !error.is_transient() => Ended::Evicted,
             ended => {
-                (core.balancer).failed(subscription.stream.index, Instant::now());
+                self.give_up(&subscription).await;
                 ended
             }
         }
     }
 
     async fn handle(&mut self, response: WatchResponse, from: &Subscription) -> Option<Ended> {
+        if !response.canceled
+            && let Some(ended) = self
+                .witness(response.header.unwrap_or_default(), from)
+                .await
+        {
+            return Some(ended);
+        }
         if response.created && !response.canceled {
             self.renewals_count = 0;
-            self.is_connected.store(true, Ordering::Relaxed);
             if self.is_asked {
                 from.request_progress();
             }
@@ -193,6 +220,77 @@ impl Task {
         }
     }
 
+    /// Reports a lost stream, and waits before the next one.
+    async fn give_up(&mut self, from: &Subscription) {
+        let (balancer, connection) = (&self.client.core.balancer, &from.stream.connection);
+        self.serial.store(0, Ordering::Relaxed);
+        self.failures_count = self.failures_count.saturating_add(1);
+        balancer.failed(connection);
+        balancer.pause(connection, self.failures_count).await;
+    }
+
+    /// Moves the mark on to `header`. The first header of a stream must continue the mark.
+    async fn witness(&mut self, header: ResponseHeader, from: &Subscription) -> Option<Ended> {
+        let is_first = self.serial.load(Ordering::Relaxed) == 0;
+        if !is_first && self.mark.as_mut().is_some_and(|mark| mark.advance(header)) {
+            self.failures_count = 0;
+            return None;
+        }
+        let connection = &from.stream.connection;
+        // The calls go to the connection in use, so their answers count only if it is still this.
+        let checked = tokio::select! {
+            biased;
+            () = connection.left() => Err(Error::left(connection.endpoint())),
+            checked = Box::pin(self.check(header, is_first, from)) => checked,
+        };
+        match checked {
+            Ok(Some(mark)) => {
+                self.mark = Some(mark);
+                self.serial.store(connection.serial(), Ordering::Relaxed);
+                None
+            }
+            // The next response ends the watch.
+            Ok(None) => None,
+            Err(error @ Error::HistoryChanged { .. }) => Some(Ended::Failed(error)),
+            Err(error) => {
+                self.give_up(from).await;
+                Some(Ended::Lost(error))
+            }
+        }
+    }
+
+    /// The mark for `header`. `None` if the history has changed, and the restore has compacted the
+    /// watcher's revision on purpose: programs expect [`Error::Compacted`] then.
+    async fn check(
+        &self,
+        header: ResponseHeader,
+        is_first: bool,
+        from: &Subscription,
+    ) -> Result<Option<Mark>, Error> {
+        // Without the namespace, which the key has already.
+        let (client, witness) = (
+            &Client::over(self.client.core.clone()),
+            &from.stream.witness,
+        );
+        let now = witness.mark(client, header).await?;
+        let Some(before) = self.mark.filter(|_| is_first) else {
+            return Ok(Some(now));
+        };
+        if witness
+            .continues(client, before, now, self.resume.key())
+            .await?
+        {
+            return Ok(Some(now));
+        }
+        let read = Get::key(self.resume.key()).revision(self.resume.next_revision());
+        match client.get(read.count_only()).await {
+            Err(error) if error.server_kind() == Some(ServerErrorKind::Compacted) => Ok(None),
+            _ => Err(Error::HistoryChanged {
+                revision: before.revision(),
+            }),
+        }
+    }
+
     /// The server rejected the stream's token: the next stream gets a new one.
     async fn renew(&mut self, error: Error, from: &Subscription) -> Ended {
         from.retire_stream();
@@ -210,19 +308,12 @@ impl Task {
             return Ended::Failed(error);
         }
         // A running watcher waits for the certificate to be fixed; a new one reports it.
-        if self.created.is_some()
-            && matches!(
-                error,
-                Error::Handshake {
-                    is_rejected: true,
-                    ..
-                }
-            )
-        {
+        if self.created.is_some() && error.is_rejection() {
             return Ended::Failed(error);
         }
         let internal = matches!(&error, Error::Server(server) if server.code == Code::Internal);
-        match error.is_transient() || internal || core.others_may_serve(&error) {
+        let may_wait = core.balancer.endpoints_count() > 1;
+        match error.is_transient() || internal || error.is_of_one_member() && may_wait {
             true => Ended::Lost(error),
             false => Ended::Failed(error),
         }

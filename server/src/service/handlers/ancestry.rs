@@ -42,12 +42,25 @@ impl ancestry_server::Ancestry for AncestryService {
         let earlier = archive_note::read(&context.cluster, archive_note::PARENT_SLOT, &timeline)
             .and_then(|json| serde_json::from_str::<Parent>(&json).ok())
             .map(|parent| parent.timeline);
-        Ok(Response::new(AncestryResponse {
+        let mut reply = Response::new(AncestryResponse {
             header: Some(context.header.with_revision(view.revision())),
             relation: relation.into(),
             source_timelines: earlier.into_iter().chain(sources).collect(),
             timeline,
-        }))
+        });
+        // Metadata, because programs that build the message would break on a new field.
+        if let Some(Point { epoch, position }) = view.point()
+            && let Ok(text) =
+                format!("{}.{}.{}", epoch.term, epoch.nonce, position.revision).parse()
+        {
+            reply.metadata_mut().insert(quoin_proto::POINT_KEY, text);
+        }
+        if let source_id @ 1.. = context.moving.mark().source.cluster_id {
+            reply
+                .metadata_mut()
+                .insert(quoin_proto::SOURCE_ID_KEY, source_id.into());
+        }
+        Ok(reply)
     }
 }
 

@@ -1,0 +1,174 @@
+//! Checks that the member at which a watcher resumes continues the history that it has seen.
+//!
+//! A restore or a disk snapshot reuses revisions, so a resumed watcher would skip writes. Quoin
+//! names the epoch of each term, and places a remembered point in its lineage
+//! (docs/decisions/0011-epochs.md). etcd shows only another cluster id, or a term or revision that
+//! has gone back. The two sides of a move have different ids and share their revisions.
+
+use bytes::Bytes;
+use quoin_proto::etcdserverpb::ResponseHeader;
+use quoin_proto::quoinapipb::ancestry_client::AncestryClient;
+use quoin_proto::quoinapipb::{AncestryRequest, HistoryPoint, MoveStatusRequest, Relation};
+use tokio::sync::Mutex;
+use tonic::Response;
+
+use crate::retry::Repeat;
+use crate::{Client, Error, Get, ServerErrorKind};
+
+/// What a watcher has seen of a history.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Mark {
+    header: ResponseHeader,
+    /// `None` for etcd, and before an upgrade is finalized.
+    point: Option<HistoryPoint>,
+    /// The other side of a move; 0 if there is none.
+    source_id: u64,
+}
+
+/// What the member of one stream has answered. The watchers share it, so that few of them ask.
+#[derive(Debug, Default)]
+pub(super) struct Witness(Mutex<Answers>);
+
+#[derive(Debug, Default)]
+struct Answers {
+    newest: Option<Mark>,
+    ancestor: Option<HistoryPoint>,
+}
+
+impl Mark {
+    /// Moves on to a later `header` of the same stream, unless that may be of another epoch.
+    pub(super) fn advance(&mut self, header: ResponseHeader) -> bool {
+        if let Some(point) = &mut self.point
+            && header.revision > point.revision
+        {
+            if header.raft_term > point.term {
+                return false;
+            }
+            point.revision = header.revision;
+        }
+        // An etcd that is cut off may raise its term, but it then makes no revision.
+        if header.revision > self.header.revision {
+            self.header = header;
+        }
+        true
+    }
+
+    pub(super) fn revision(&self) -> i64 {
+        self.header.revision
+    }
+
+    fn is_reached_by(&self, header: ResponseHeader) -> bool {
+        header.revision >= self.header.revision && header.raft_term >= self.header.raft_term
+    }
+}
+
+impl Witness {
+    /// A mark that covers `header`, which this witness's stream has sent.
+    pub(super) async fn mark(
+        &self,
+        client: &Client,
+        header: ResponseHeader,
+    ) -> Result<Mark, Error> {
+        let mut answers = self.0.lock().await;
+        if let Some(mut mark) = answers.newest
+            && mark.advance(header)
+        {
+            return Ok(mark);
+        }
+        let unknown = Mark {
+            header,
+            ..Mark::default()
+        };
+        let mark = ask(client, None).await?.map_or(unknown, |(mark, _)| mark);
+        Ok(*answers.newest.insert(mark))
+    }
+
+    /// Whether the history of `now` continues that of `before`. The user may read `key`.
+    pub(super) async fn continues(
+        &self,
+        client: &Client,
+        before: Mark,
+        now: Mark,
+        key: Bytes,
+    ) -> Result<bool, Error> {
+        let (former_id, cluster_id) = (before.header.cluster_id, now.header.cluster_id);
+        if former_id != cluster_id {
+            if before.source_id == cluster_id || now.source_id == former_id {
+                return Ok(true);
+            }
+            // Releases before 0.9.0 name their source only here.
+            let status = unless_refused(client.move_status(MoveStatusRequest {}).await)?;
+            return Ok(status.is_some_and(|it| it.source_cluster_id == former_id));
+        }
+        if let Some(point) = before.point {
+            let mut answers = self.0.lock().await;
+            let covers = |it: HistoryPoint| {
+                (it.term, it.nonce) == (point.term, point.nonce) && it.revision >= point.revision
+            };
+            if now.point.into_iter().chain(answers.ancestor).any(covers) {
+                return Ok(true);
+            }
+            if let Some((_, relation)) = ask(client, Some(point)).await? {
+                answers.ancestor = (relation == Relation::Ancestor).then_some(point);
+                return Ok(answers.ancestor.is_some());
+            }
+        }
+        if before.is_reached_by(now.header) {
+            return Ok(true);
+        }
+        // The member may only lag.
+        let read = unless_refused(client.get(Get::key(key).count_only()).await)?;
+        Ok(read
+            .and_then(|it| it.header)
+            .is_some_and(|it| before.is_reached_by(it)))
+    }
+}
+
+/// The cluster's present mark, and the place of `point`; `None` if the server does not tell.
+async fn ask(
+    client: &Client,
+    point: Option<HistoryPoint>,
+) -> Result<Option<(Mark, Relation)>, Error> {
+    let check = |connection, request| async move {
+        let reply = AncestryClient::new(connection).check(request).await?;
+        let text = |key| reply.metadata().get(key)?.to_str().ok();
+        let mark = Mark {
+            header: reply.get_ref().header.unwrap_or_default(),
+            point: text(quoin_proto::POINT_KEY).and_then(parse_point),
+            source_id: text(quoin_proto::SOURCE_ID_KEY)
+                .and_then(|it| it.parse().ok())
+                .unwrap_or(0),
+        };
+        Ok(Response::new((mark, reply.get_ref().relation())))
+    };
+    let request = AncestryRequest { point };
+    unless_refused(
+        client
+            .core
+            .unary(Repeat::Always, client.timeout, request, check)
+            .await,
+    )
+}
+
+fn parse_point(text: &str) -> Option<HistoryPoint> {
+    let mut numbers = text.split('.');
+    Some(HistoryPoint {
+        term: numbers.next()?.parse().ok()?,
+        nonce: numbers.next()?.parse().ok()?,
+        revision: numbers.next()?.parse().ok()?,
+        index: 0,
+    })
+}
+
+/// `None` for a refusal that a later attempt would meet too.
+fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error)
+            if error.is_outage()
+                || error.server_kind() == Some(ServerErrorKind::TooManyRequests) =>
+        {
+            Err(error)
+        }
+        result => Ok(result.ok()),
+    }
+}

@@ -1,0 +1,83 @@
+//! The steps of a search that wait for the network: a lookup, a dial, a probe.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::probe::Prober;
+use crate::connection::Connection;
+use crate::dial::Target;
+use crate::error::Error;
+
+/// Writes wait for a late probe of the member in use, so it gets as long as a write would.
+const OWN_PROBE_LIMIT: Duration = Duration::from_secs(10);
+const OTHER_PROBE_LIMIT: Duration = Duration::from_secs(3);
+/// A member that sends this much during a late probe is busy with a long reply, and not silent.
+const BUSY_BYTES: usize = 4096;
+
+/// One step of a pass.
+pub(super) enum Entrant {
+    InUse(Connection),
+    Name(Arc<Target>),
+    Address(Arc<Target>, Option<SocketAddr>),
+}
+
+/// Identifies an entrant across passes.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) enum Key {
+    InUse,
+    Name(String),
+    Address(String, Option<SocketAddr>),
+}
+
+pub(super) enum Outcome {
+    Resolved(Arc<Target>, Vec<Option<SocketAddr>>),
+    Unreachable(String, Error),
+    /// With the time that the probe took.
+    Serves(Connection, Duration),
+    Refuses(Connection, Error),
+}
+
+impl Entrant {
+    pub(super) fn key(&self) -> Key {
+        match self {
+            Self::InUse(_) => Key::InUse,
+            Self::Name(target) => Key::Name(target.name.clone()),
+            Self::Address(target, address) => Key::Address(target.name.clone(), *address),
+        }
+    }
+
+    /// Without a choice of members, a probe would only delay the first call.
+    pub(super) async fn run(self, prober: Prober, has_choice: bool, patience: Duration) -> Outcome {
+        let (connection, limit) = match self {
+            Self::InUse(connection) => (connection, OWN_PROBE_LIMIT),
+            Self::Name(target) => {
+                return match target.resolve().await {
+                    Ok(addresses) => Outcome::Resolved(target, addresses),
+                    Err(error) => Outcome::Unreachable(target.name.clone(), error),
+                };
+            }
+            Self::Address(target, address) => match target.dial(address).await {
+                Ok(connection) if has_choice => (connection, OTHER_PROBE_LIMIT),
+                Ok(connection) => return Outcome::Serves(connection, Duration::ZERO),
+                Err(error) => return Outcome::Unreachable(target.name.clone(), error),
+            },
+        };
+        let (began, before) = (Instant::now(), connection.received().bytes());
+        let is_busy = async {
+            sleep(patience * 3 / 4).await;
+            connection.received().bytes().wrapping_sub(before) >= BUSY_BYTES
+        };
+        let probed = tokio::select! {
+            biased;
+            probed = prober.probe(&connection, limit) => probed.map(|()| began.elapsed()),
+            true = is_busy => Ok(Duration::ZERO),
+        };
+        match probed {
+            Ok(time) => Outcome::Serves(connection, time),
+            Err(error) => Outcome::Refuses(connection, error),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Asks a member whether it serves.
+//!
+//! A linearizable member list needs a quorum and a working apply loop, but no permission and no
+//! disk. Before its login a client uses gRPC's health check with a demand for a leader instead,
+//! because the member would log an anonymous list as a denied call.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use quoin_proto::etcdserverpb::{MemberListRequest, cluster_client::ClusterClient};
+use quoin_proto::grpc::health::v1::health_check_response::ServingStatus;
+use quoin_proto::grpc::health::v1::{HealthCheckRequest, health_client::HealthClient};
+use tonic::Status;
+
+use crate::connection::Connection;
+use crate::error::{Error, ServerErrorKind};
+use crate::retry::{Core, demand_leader};
+
+/// Probes with a client's token, without keeping the client alive.
+#[derive(Clone, Debug)]
+pub(crate) struct Prober(pub(crate) Weak<Core>);
+
+impl Prober {
+    /// A refusal that concerns the caller comes from a member that serves.
+    pub(super) async fn probe(
+        &self,
+        connection: &Connection,
+        limit: Duration,
+    ) -> Result<(), Error> {
+        let (mut request, generation) = {
+            let core = self.0.upgrade().ok_or(Error::Closed)?;
+            core.token.request_now(&core)
+        };
+        demand_leader(request.metadata_mut());
+        let ask = async {
+            if generation.is_some() {
+                let request = request.map(|()| MemberListRequest { linearizable: true });
+                return ClusterClient::new(connection.clone())
+                    .member_list(request)
+                    .await
+                    .map(drop);
+            }
+            let request = request.map(|()| HealthCheckRequest::default());
+            let reply = HealthClient::new(connection.clone()).check(request).await?;
+            match reply.get_ref().status() {
+                ServingStatus::NotServing => Err(Status::unavailable("the member is not serving")),
+                _ => Ok(()),
+            }
+        };
+        let answer = tokio::time::timeout(limit, ask).await;
+        let Err(status) = answer.map_err(|_| Error::silent(connection.endpoint()))? else {
+            return Ok(());
+        };
+        let error = Error::from_status(connection.endpoint(), status);
+        if error.is_of_token()
+            && let Some((core, generation)) = self.0.upgrade().zip(generation)
+        {
+            core.token.forget(generation).await;
+        }
+        let is_learner = error.server_kind() == Some(ServerErrorKind::NotSupportedForLearner);
+        match error.is_outage() || is_learner {
+            true => Err(error),
+            false => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! The search for a member that serves, and what errors say about a write.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+
+use super::fake::{Cluster, Member, client_of_first, closed_endpoint};
+use crate::connection::Standing;
+use crate::{Client, Config, Credentials, Error, Notice, ServerErrorKind};
+
+/// Longer than any test takes.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// A client whose first connection goes to the first member, through a load balancer.
+async fn behind_one_address() -> (Arc<Cluster>, [Member; 2], Client) {
+    let cluster = Cluster::new();
+    let members = [Member::start(&cluster).await, Member::start(&cluster).await];
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut config = Config::new([listener.local_addr().unwrap().to_string()]);
+    config.request_timeout = None;
+    let [first, second] = [members[0].address, members[1].address];
+    tokio::spawn(async move {
+        for address in [first, first, second].into_iter().cycle() {
+            let (mut near, _) = listener.accept().await.unwrap();
+            let mut far = TcpStream::connect(address).await.unwrap();
+            tokio::spawn(async move { copy_bidirectional(&mut near, &mut far).await });
+        }
+    });
+    let client = Client::new(config).unwrap();
+    client.get("a").await.unwrap();
+    (cluster, members, client)
+}
+
+#[tokio::test]
+async fn a_caller_that_drops_every_call_still_gets_another_member() {
+    let (_cluster, members, client) = behind_one_address().await;
+    members[0].hangs.send_replace(true);
+    let impatient = async {
+        while timeout(Duration::from_millis(100), client.get("a"))
+            .await
+            .is_err()
+        {}
+    };
+    timeout(PATIENCE, impatient).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_read_that_waits_moves_and_a_write_that_waits_is_not_sent_again() {
+    let (cluster, members, client) = behind_one_address().await;
+    members[0].hangs.send_replace(true);
+    let read = async {
+        timeout(PATIENCE, client.get("a")).await.unwrap().unwrap();
+        assert_eq!(cluster.writes_count(), 0);
+        members[0].hangs.send_replace(false);
+    };
+    tokio::join!(client.put(("a", "1")), read).0.unwrap();
+    assert_eq!(cluster.writes_count(), 1);
+}
+
+#[tokio::test]
+async fn an_idle_watcher_leaves_a_member_that_hangs() {
+    let (cluster, members, client) = behind_one_address().await;
+    let mut watcher = client.watch("a").await.unwrap();
+    let first = client.core.balancer.connection().await.unwrap();
+    members[0].hangs.send_replace(true);
+    timeout(PATIENCE, first.left()).await.unwrap();
+    cluster.put("a", "1");
+    assert_eq!(watcher.next().await.unwrap().unwrap().events.len(), 1);
+}
+
+#[tokio::test]
+async fn a_write_is_kept_from_a_doubted_member_and_its_error_says_so() {
+    let cluster = Cluster::new();
+    let member = Member::start(&cluster).await;
+    let client = Client::new(Config::new([member.endpoint()])).unwrap();
+    let connection = client.core.balancer.connection().await.unwrap();
+    let hasty = client.with_timeout(Duration::from_millis(50));
+    member.hangs.send_replace(true);
+    assert!(
+        !hasty
+            .put(("a", "1"))
+            .await
+            .unwrap_err()
+            .certainly_not_executed()
+    );
+    connection.until(|it| !Standing::is_settled(it)).await;
+    assert!(
+        hasty
+            .put(("b", "1"))
+            .await
+            .unwrap_err()
+            .certainly_not_executed()
+    );
+    member.hangs.send_replace(false);
+    client.put(("c", "1")).await.unwrap();
+    assert_eq!(client.get("b").await.unwrap().count, 0);
+}
+
+#[tokio::test]
+async fn no_write_goes_to_a_port_that_is_open_and_silent() {
+    let cluster = Cluster::new();
+    let member = Member::start(&cluster).await;
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let silent = silent.local_addr().unwrap().to_string();
+    let client = client_of_first(&Config::new([silent.clone(), member.endpoint()]));
+    client.put(("a", "1")).await.unwrap();
+    let alone = client
+        .with_endpoints([silent])
+        .unwrap()
+        .with_timeout(Duration::from_millis(1500));
+    assert!(
+        alone
+            .put(("a", "2"))
+            .await
+            .unwrap_err()
+            .certainly_not_executed()
+    );
+}
+
+#[tokio::test]
+async fn a_write_is_repeated_exactly_if_the_server_has_turned_it_away() {
+    // Stream 1 is the write. GOAWAY has a last stream and a code; RST_STREAM has a code.
+    let go_away = |last, code| vec![0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, last, 0, 0, 0, code];
+    let reset = |code| vec![0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, code];
+    for (frame, is_repeated) in [
+        (go_away(0, 0), true),
+        (go_away(1, 0), false),
+        (go_away(1, 2), false),
+        (go_away(1, 7), false),
+        (reset(7), true),
+        (reset(2), false),
+    ] {
+        let cluster = Cluster::new();
+        let member = Member::start(&cluster).await;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let config = Config::new([listener.local_addr().unwrap().to_string()]);
+        let (last_words, address) = (frame.clone(), member.address);
+        tokio::spawn(async move {
+            let (mut first, _) = listener.accept().await?;
+            first.write_all(b"\0\0\0\x04\0\0\0\0\0").await?;
+            let mut received = Vec::new();
+            while !received.ends_with(b"the value") {
+                received.push(first.read_u8().await?);
+            }
+            first.write_all(&last_words).await?;
+            first.shutdown().await?;
+            let (mut second, _) = listener.accept().await?;
+            copy_bidirectional(&mut second, &mut TcpStream::connect(address).await?).await
+        });
+        let result = Client::new(config).unwrap().put(("a", "the value")).await;
+        assert_eq!(result.is_ok(), is_repeated, "{frame:?} {result:?}");
+        assert_eq!(cluster.writes_count(), usize::from(is_repeated));
+        assert!(!result.is_err_and(|it| it.certainly_not_executed()));
+    }
+}
+
+#[tokio::test]
+async fn a_refused_connection_is_named() {
+    let client = Client::new(Config::new([closed_endpoint().await])).unwrap();
+    let client = client.with_timeout(Duration::from_secs(1));
+    let (read, watch) = tokio::join!(client.get("a"), client.watch("a"));
+    for error in [read.unwrap_err(), watch.unwrap_err()] {
+        assert!(error.to_string().contains("Connection refused"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn the_owner_hears_of_retries_and_new_connections() {
+    let cluster = Cluster::new();
+    let member = Member::start(&cluster).await;
+    let (told, heard) = std::sync::mpsc::channel();
+    let builder = Client::builder(Config::new([member.endpoint()])).on_notice(move |it| match it {
+        Notice::Connected { address, .. } => told.send(address).unwrap(),
+        Notice::Retrying { .. } => told.send(None).unwrap(),
+        Notice::NotServing { .. } => {}
+    });
+    cluster.state.lock().unwrap().replies_lost_count = 1;
+    builder.build().unwrap().get("a").await.unwrap();
+    let mut heard = Vec::from_iter(heard.try_iter());
+    heard.dedup();
+    assert_eq!(heard, [Some(member.address), None, Some(member.address)]);
+}
+
+#[tokio::test]
+async fn each_login_takes_the_present_credentials() {
+    let cluster = Cluster::new();
+    cluster.state.lock().unwrap().valid_token = Some(1);
+    let member = Member::start(&cluster).await;
+    let passwords = Mutex::new(vec!["secret", "old"]);
+    let builder = Client::builder(Config::new([member.endpoint()])).credentials_from(move || {
+        let password = passwords
+            .lock()
+            .unwrap()
+            .pop()
+            .ok_or(std::io::ErrorKind::NotFound)?;
+        Ok(Credentials {
+            name: "app".into(),
+            password: password.into(),
+        })
+    });
+    let client = builder.build().unwrap();
+    let refused = client.get("a").await.unwrap_err();
+    assert_eq!(refused.server_kind(), Some(ServerErrorKind::AuthFailed));
+    client.get("a").await.unwrap();
+    cluster.state.lock().unwrap().valid_token = Some(2);
+    assert!(matches!(client.get("a").await, Err(Error::Credentials(_))));
+}
+
+#[tokio::test]
+async fn a_revision_that_has_gone_back_ends_a_watch() {
+    let cluster = Cluster::new();
+    let member = Member::start(&cluster).await;
+    let client = Client::new(Config::new([member.endpoint()])).unwrap();
+    cluster.put("a", "lost");
+    let mut watcher = client.watch("a").await.unwrap();
+    cluster.state.lock().unwrap().history.clear();
+    cluster.revision.send_replace(1);
+    member.break_connections();
+    let ended = timeout(PATIENCE, watcher.next()).await.unwrap().unwrap();
+    assert!(
+        matches!(ended, Err(Error::HistoryChanged { revision: 2 })),
+        "{ended:?}"
+    );
+}
