@@ -92,7 +92,7 @@ pub(crate) fn root() -> Command {
     for argument in global_flags() {
         root = root.arg(argument.global(true).help_heading("Global options"));
     }
-    root
+    crate::help::complete(root)
 }
 
 /// Lists the global flags.
@@ -266,7 +266,7 @@ fn compaction() -> Command {
 
 fn lease() -> Command {
     group("lease", "Leases").subcommands([
-        leaf("grant", "Create a lease", "ttl in seconds"),
+        leaf("grant", "Create a lease", "ttl in seconds, or such as 5m"),
         leaf("revoke", "End a lease and delete its keys", "lease id"),
         leaf("timetolive", "What is left of a lease", "lease id")
             .arg(switch("keys", "list the attached keys")),
@@ -282,23 +282,28 @@ fn cluster_commands() -> Vec<Command> {
     vec![
         group("member", "Members of the cluster").subcommands([
             leaf("add", "Add a member", "name").args([peers(), switch("learner", "as a learner")]),
-            leaf("remove", "Remove a member", "member id"),
+            leaf("remove", "Remove a member", "member id or name"),
             leaf("retain", "Remove all other members (quoin only)", "name...").arg(value(
                 "previous-cluster-file",
                 "",
                 "fail only if this file, in the form of --initial-cluster, lists another member",
             )),
-            leaf("update", "Change the addresses of a member", "member id").arg(peers()),
+            leaf(
+                "update",
+                "Change the addresses of a member",
+                "member id or name",
+            )
+            .arg(peers()),
             leaf("list", "List the members", "").arg(value(
                 "consistency",
                 "l",
                 "linearizable (l) or serializable (s)",
             )),
-            leaf("promote", "Make a learner a voter", "member id"),
+            leaf("promote", "Make a learner a voter", "member id or name"),
             leaf(
                 "repair",
                 "Give a member whose state differs the leader's (quoin only)",
-                "member id",
+                "member id or name",
             ),
         ]),
         group("endpoint", "State of single members")
@@ -339,7 +344,12 @@ fn cluster_commands() -> Vec<Command> {
                 "directory of its log, if not below --data-dir",
             ),
         ]),
-        leaf("move-leader", "Hand the leadership over", "member id").aliases(["mo", "mov"]),
+        leaf(
+            "move-leader",
+            "Hand the leadership over",
+            "member id or name",
+        )
+        .aliases(["mo", "mov"]),
         crate::move_verbs::command(),
         crate::file_verbs::snapshot(),
         crate::archive_verbs::archive(),

@@ -68,16 +68,18 @@ async fn campaign(
     let mut keeper = client.keep_alive(lease).await?;
     let mut stop = Stop::new()?;
     let mut is_elected = false;
+    let expired = || Failure::new(STATUS_ERROR, "elect: session expired");
     let lead = async {
         let leadership = election.campaign(lease, proposal).await?;
         let reply = client.get(Get::key(leadership.key().clone())).await?;
         printer.print(&Reply::Get(reply))?;
         is_elected = true;
-        std::future::pending::<Result<(), Failure>>().await
+        leadership.lost().await;
+        Err(expired())
     };
     let result = tokio::select! {
         failed = lead => failed,
-        _ = keeper.lost() => return Err(Failure::new(STATUS_ERROR, "elect: session expired")),
+        _ = keeper.lost() => return Err(expired()),
         () = stop.asked() => Ok(()),
     };
     let released = release(client, lease).await;

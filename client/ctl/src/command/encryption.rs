@@ -21,6 +21,7 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
             "encryption {verb} expects one file"
         )));
     };
+    crate::stream_target::refuse(path.as_ref())?;
     let text = if verb == "rotate" {
         let id = rotate_key_file(Path::new(path))
             .map_err(|error| failure(&error))?

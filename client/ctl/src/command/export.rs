@@ -14,6 +14,7 @@ use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::output::size;
 use crate::progress::Progress;
+use crate::stream_target;
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let path = flags.text("to-etcd");
@@ -22,6 +23,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
             "export expects --to-etcd=<file>, and no other argument",
         ));
     }
+    stream_target::refuse(path.as_ref())?;
     match flags.text("data-dir") {
         "" => from_member(flags, path.into()).await,
         _ => from_directory(flags, path.into()).await,
@@ -109,6 +111,7 @@ pub(super) fn write<T>(
     key: Option<&KeyFile>,
     save: impl FnOnce(&mut dyn Write) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
+    stream_target::refuse(path)?;
     let part = PathBuf::from(part_of(path));
     let file = snapshot::create(&part).map_err(|error| snapshot::file(&part, &error))?;
     let unfinished = Unfinished::new(part);

@@ -1,5 +1,6 @@
 //! lease
 
+use quoin_base::config::parse_unsigned_duration;
 use quoin_client::Error;
 use quoin_client::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
@@ -23,12 +24,17 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
 
 async fn grant(flags: Flags<'_>) -> Result<(), Failure> {
     let text = one(flags, "lease grant command needs TTL argument")?;
-    let ttl: i64 = text.parse().map_err(|error| {
-        Failure::arguments(format!(
-            "bad TTL ({})",
-            parse_error("ParseInt", &text, &error)
-        ))
-    })?;
+    let duration = parse_unsigned_duration(&text);
+    let seconds = duration.and_then(|it| it.as_nanos().div_ceil(1_000_000_000).try_into().ok());
+    let ttl: i64 = text
+        .parse()
+        .or_else(|error| seconds.ok_or(error))
+        .map_err(|error| {
+            Failure::arguments(format!(
+                "bad TTL ({})",
+                parse_error("ParseInt", &text, &error)
+            ))
+        })?;
     let printer = connect::printer(flags)?;
     let client = connect::client(flags, Patience::Short).await?;
     let reply = client.lease_grant(LeaseGrantRequest { ttl, id: 0 }).await;

@@ -9,6 +9,7 @@ use quoin_client::{Client, Get, LeaseKeeper};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::connect::{self, Patience};
+use crate::descendants;
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::output::{Printer, Reply, quote};
@@ -66,7 +67,7 @@ async fn hold(
     stop: &mut Stop,
 ) -> Result<(), Failure> {
     if !command.is_empty() {
-        return execute(guard, command).await;
+        return execute(guard, keeper, command).await;
     }
     let show = async {
         let reply = client.get(Get::key(guard.key().clone())).await?;
@@ -74,7 +75,8 @@ async fn hold(
             return Err(Failure::new(STATUS_ERROR, "lock lost on init"));
         }
         printer.print(&Reply::Get(reply))?;
-        std::future::pending::<Result<(), Failure>>().await
+        guard.lost().await;
+        Err(expired())
     };
     tokio::select! {
         failed = show => failed,
@@ -91,23 +93,46 @@ fn expired() -> Failure {
     Failure::new(STATUS_ERROR, "session expired")
 }
 
-/// Runs a command while the lock is held. The lease is kept meanwhile by the
-/// keeper's own task.
-async fn execute(guard: &MutexGuard, words: &[Vec<u8>]) -> Result<(), Failure> {
+/// Runs a command while the lock is held, and stops it if the lock is lost.
+async fn execute(
+    guard: &MutexGuard,
+    keeper: &mut LeaseKeeper,
+    words: &[Vec<u8>],
+) -> Result<(), Failure> {
+    if !keeper.is_alive() {
+        return Err(expired());
+    }
     let mut command = super::program(words);
     command
         .env("ETCD_LOCK_KEY", OsStr::from_bytes(guard.key()))
         .env("ETCD_LOCK_REV", guard.header().revision.to_string());
-    let status = tokio::task::spawn_blocking(move || command.status()).await;
+    let mut child = tokio::process::Command::from(command)
+        .spawn()
+        .map_err(|error| {
+            let name = quote(words.first().map_or(&[], Vec::as_slice));
+            let reason = match error.kind() {
+                std::io::ErrorKind::NotFound => "executable file not found in $PATH".to_owned(),
+                _ => error.to_string(),
+            };
+            Failure::new(STATUS_ERROR, format!("exec: {name}: {reason}"))
+        })?;
+    let ended = tokio::select! {
+        status = child.wait() => Some(status),
+        _ = keeper.lost() => None,
+        () = guard.lost() => None,
+    };
+    // This process may have been paused while the lease expired and the command ended.
+    let Some(status) = ended.filter(|_| keeper.is_alive()) else {
+        let mut failure = expired();
+        failure.diagnosis = match descendants::stop(&mut child).await {
+            true => "Cause: the lock was lost while the command ran; the command has ended",
+            false => "Cause: the lock was lost, and the command could not be stopped",
+        }
+        .to_owned()
+            + "\nNext: check its work, because another holder may have run beside it";
+        return Err(failure);
+    };
     let status = status.map_err(|error| Failure::new(STATUS_ERROR, error.to_string()))?;
-    let status = status.map_err(|error| {
-        let name = quote(words.first().map_or(&[], Vec::as_slice));
-        let reason = match error.kind() {
-            std::io::ErrorKind::NotFound => "executable file not found in $PATH".to_owned(),
-            _ => error.to_string(),
-        };
-        Failure::new(STATUS_ERROR, format!("exec: {name}: {reason}"))
-    })?;
     match status.code() {
         Some(0) => Ok(()),
         Some(code) => {

@@ -11,6 +11,7 @@ use super::{get, member_id};
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
+use crate::member_name::resolve;
 use crate::output::{Format, Reply, quote};
 
 pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
@@ -96,10 +97,10 @@ async fn repair(flags: Flags<'_>) -> Result<(), Failure> {
     let [text] = &texts[..] else {
         return Err(Failure::arguments("member ID is not provided"));
     };
-    let member_id = member_id(text)?;
     let printer = connect::printer(flags)?;
     // As long as its state takes to travel.
     let client = connect::client(flags, Patience::Endless).await?;
+    let member_id = resolve(&client, text, member_id(text)).await?;
     // A member that is to be repaired answers this one too.
     let linearizable = false;
     let list = client
@@ -143,7 +144,6 @@ async fn change(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
     let [text] = &texts[..] else {
         return Err(Failure::arguments("member ID is not provided"));
     };
-    let id = member_id(text)?;
     let peer_urls = if verb == "update" {
         peer_urls(flags)?
     } else {
@@ -151,6 +151,7 @@ async fn change(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
     };
     let printer = connect::printer(flags)?;
     let client = connect::client(flags, Patience::Short).await?;
+    let id = resolve(&client, text, member_id(text)).await?;
     let (change, header, members) = match verb {
         "remove" => {
             let reply = client.member_remove(MemberRemoveRequest { id }).await?;

@@ -20,9 +20,9 @@ use super::{encryption, etcd_file};
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_CONNECTION, STATUS_INTERRUPTED, describe};
 use crate::flags::Flags;
-use crate::log;
 use crate::output::{duration, size};
 use crate::progress::{Progress, Unit};
+use crate::{log, stream_target};
 
 /// Length of the SHA-256 at the end of the file.
 const HASH_BYTES: usize = 32;
@@ -55,6 +55,10 @@ async fn run_save(flags: Flags<'_>) -> Result<(), Failure> {
     if !version.is_empty() {
         text.push_str(&format!("Server version {version}\n"));
     }
+    if stream_target::is_stream(path.as_ref()) {
+        crate::complain(text.trim_end());
+        return Ok(());
+    }
     crate::output::write(text.as_bytes())
 }
 
@@ -83,10 +87,16 @@ pub(super) async fn save(
         return Err(Failure::new(STATUS_INTERRUPTED, text));
     };
     let path = Path::new(path);
+    if stream_target::is_stream(path) {
+        let out = stream_target::open(path).map_err(|error| file(path, &error))?;
+        return download(&client, endpoint, path, &out, key).await;
+    }
     let part = PathBuf::from(format!("{}.part", path.display()));
     // Open until the end, which keeps others from the temporary name.
     let out = create(&part).map_err(|error| file(&part, &error))?;
     let unfinished = Unfinished::new(&part);
+    let name = json!(part.display().to_string());
+    log::json("created temporary db file", &[("path", name)]);
     let version = download(&client, endpoint, &part, &out, key).await?;
     rename(unfinished, path).map_err(|error| file(path, &error))?;
     log::json("saved", &[("path", json!(path.display().to_string()))]);
@@ -131,8 +141,6 @@ async fn download(
     key: Option<KeyFile>,
 ) -> Result<String, Failure> {
     let started = Instant::now();
-    let name = json!(part.display().to_string());
-    log::json("created temporary db file", &[("path", name)]);
     let mut snapshot = client.snapshot().await.map_err(stream)?;
     log::json("opened snapshot stream; downloading", &[]);
     log::json("fetching snapshot", &[("endpoint", json!(endpoint))]);
@@ -155,7 +163,12 @@ async fn download(
     drop(progress);
     log::json("completed snapshot read; closing", &[]);
     written.verify()?;
-    let synced = out.finish().and_then(|()| target.sync_all());
+    let synced = out
+        .finish()
+        .and_then(|()| match target.metadata()?.is_file() {
+            true => target.sync_all(),
+            false => Ok(()),
+        });
     synced.map_err(|error| file(part, &error))?;
     log::json(
         "fetched snapshot",

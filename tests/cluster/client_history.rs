@@ -1,0 +1,84 @@
+//! Watchers and caches of the client crate, when their cluster goes back in time.
+
+use quoin_client::{Client, Config, Error, recipe::PrefixCache};
+use quoin_tests::cluster::{Cluster, Options};
+
+use crate::client_recipes::soon;
+use crate::client_tls::{command, succeed};
+use crate::managed::start;
+use crate::support::put;
+use crate::wrong_data::{copy, replace};
+
+/// The test's runtime has one thread, so the client sees nothing while quoinctl runs.
+fn run(cluster: &Cluster, line: &str) {
+    succeed(&mut command(&format!(
+        "--endpoints={} --command-timeout=60s {line}",
+        cluster.url(0)
+    )));
+}
+
+#[tokio::test]
+async fn a_volume_from_a_snapshot_is_noticed_although_ids_term_and_revision_fit() {
+    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let client = Client::new(Config::new(cluster.urls())).unwrap();
+    let mut watcher = client.watch("key").await.unwrap();
+    let cache = PrefixCache::new(&client, "key").await.unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    cluster.kill(0).unwrap();
+    copy(&data, &data.with_extension("old"));
+    // A plain restart ends no watch.
+    start(&mut cluster, &[0]).await;
+    put(&cluster, 0, "key", "lost").await;
+    soon(watcher.next()).await.unwrap().unwrap();
+    cache.sync().await.unwrap();
+
+    cluster.kill(0).unwrap();
+    replace(&data.with_extension("old"), &data);
+    cluster.start_member(0).unwrap();
+    run(&cluster, "put key new");
+    cache.sync().await.unwrap();
+    assert_eq!(cache.get("key").unwrap().unwrap().value, "new");
+    let ended = soon(watcher.next()).await.unwrap();
+    assert!(
+        matches!(ended, Err(Error::HistoryChanged { .. })),
+        "{ended:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_restore_ends_a_watch_and_one_with_a_bump_still_does_so_by_compaction() {
+    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let client = Client::new(Config::new(cluster.urls())).unwrap();
+    let cache = PrefixCache::new(&client, "key").await.unwrap();
+    let member = cluster.member(0).unwrap();
+    let (data, name, peer) = (member.data.clone(), member.name.clone(), member.peer_url());
+    let path = data.display();
+    run(&cluster, &format!("snapshot save {path}.db"));
+    // The second restore has the ids of the first.
+    for (round, flags) in ["", "", "--bump-revision=1000 --mark-compacted"]
+        .iter()
+        .enumerate()
+    {
+        let mut watcher = client.watch("key").await.unwrap();
+        put(&cluster, 0, "key", "lost").await;
+        soon(watcher.next()).await.unwrap().unwrap();
+        cluster.kill(0).unwrap();
+        std::fs::remove_dir_all(&data).unwrap();
+        run(
+            &cluster,
+            &format!(
+                "snapshot restore {path}.db --data-dir={path} --name={name} {flags} \
+             --initial-cluster={name}={peer} --initial-advertise-peer-urls={peer}"
+            ),
+        );
+        cluster.start_member(0).unwrap();
+        run(&cluster, &format!("put key {round}"));
+        cache.sync().await.unwrap();
+        assert_eq!(cache.get("key").unwrap().unwrap().value, round.to_string());
+        match soon(watcher.next()).await.unwrap() {
+            Err(Error::HistoryChanged { .. }) if flags.is_empty() => {}
+            Err(Error::Compacted { .. }) if !flags.is_empty() => {}
+            other => panic!("{round}: {other:?}"),
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! quoinctl reports no success that it did not have, and takes what its help shows.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::process::Command;
+
+use quoin_tests::cluster::{Cluster, Options};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::client_tls::{command, finish, succeed};
+use crate::support::{get, put};
+
+fn aimed_at(cluster: &Cluster, line: &str) -> Command {
+    command(&format!(
+        "--endpoints={} --command-timeout=60s {line}",
+        cluster.urls().join(",")
+    ))
+}
+
+#[tokio::test]
+async fn a_command_whose_lock_is_lost_is_stopped_with_its_children() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    for is_paused in [true, false] {
+        let script = "(trap '' TERM; echo began; sleep 60; echo child >&2); echo parent >&2";
+        let mut holder = aimed_at(&cluster, "lock --ttl=4 job -- sh -c")
+            .arg(script)
+            .spawn()
+            .unwrap();
+        let mut lines = BufReader::new(holder.stdout.take().unwrap()).lines();
+        assert_eq!(lines.next().unwrap().unwrap(), "began");
+        if is_paused {
+            kill_process(Pid::from_child(&holder), Signal::STOP).unwrap();
+            succeed(&mut aimed_at(&cluster, "lock job true"));
+            kill_process(Pid::from_child(&holder), Signal::CONT).unwrap();
+        } else {
+            succeed(&mut aimed_at(&cluster, "del job/ --prefix"));
+        }
+        let output = holder.wait_with_output().unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(1), "{said}");
+        assert!(said.contains("the command has ended"), "{said}");
+        assert!(
+            !said.contains("child") && !said.contains("parent"),
+            "{said}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_stream_gets_the_whole_snapshot_or_a_refusal() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let run = |line: &str| {
+        aimed_at(&cluster, line)
+            .current_dir(&folder)
+            .output()
+            .unwrap()
+    };
+    for line in ["export --to-etcd=-", "encryption new-key -"] {
+        assert_eq!(run(line).status.code(), Some(128), "{line}");
+    }
+    for target in ["-", "/dev/fd/1"] {
+        let saved = run(&format!("snapshot save {target}"));
+        assert!(saved.status.success(), "{saved:?}");
+        fs::write(folder.path().join("backup.db"), saved.stdout).unwrap();
+        assert!(
+            run("snapshot restore backup.db --data-dir=new")
+                .status
+                .success()
+        );
+        fs::remove_dir_all(folder.path().join("new")).unwrap();
+    }
+    assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+}
+
+#[tokio::test]
+async fn members_go_by_name_and_one_that_hangs_fails_no_command() {
+    let options = Options::new(3).flags(["--strict-reconfig-check=false"]);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    let leader = cluster.wait_leader().await.unwrap();
+    let [next, hung] = [1, 2].map(|it| cluster.member((leader + it) % 3).unwrap().name.clone());
+    cluster.process((leader + 2) % 3).unwrap().pause().unwrap();
+    for _ in 0..6 {
+        assert!(succeed(&mut aimed_at(&cluster, "lease grant 1m30s")).contains("TTL(90s)"));
+    }
+    succeed(&mut aimed_at(&cluster, &format!("move-leader {next}")));
+    succeed(&mut aimed_at(&cluster, &format!("member remove {hung}")));
+    let list = succeed(&mut aimed_at(&cluster, "member list"));
+    assert!(list.contains(&next) && !list.contains(&hung), "{list}");
+}
+
+#[tokio::test]
+async fn the_transaction_in_the_help_runs() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    put(&cluster, 0, "/app/colour", "blue").await;
+    let help = succeed(&mut command("txn --help"));
+    let input = &help[help.find("  value(").unwrap()..help.find("A comparison").unwrap()];
+    let (status, _, errors) = finish(&mut aimed_at(&cluster, "txn"), input);
+    assert_eq!(status, 0, "{errors}");
+    assert_eq!(get(&cluster, 0, "/app/colour").await.unwrap(), "green");
+}
