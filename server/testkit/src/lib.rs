@@ -1,13 +1,15 @@
 //! A Quoin cluster inside a test.
 //!
 //! [`Cluster`] starts real members in the calling process, on free loopback ports and in a
-//! temporary directory, and stops, restarts and cuts off any of them. Each member has a thread
-//! and a runtime of its own. The caller needs a tokio runtime whose clock is not paused.
+//! temporary directory, and stops, crashes, pauses and cuts off any of them. A [`Link`] disturbs
+//! the traffic of a client. Each member has a thread and a runtime of its own.
+//! The caller needs a tokio runtime whose clock is not paused.
 //!
 //! ```no_run
 #![doc = include_str!("../examples/failover.rs")]
 //! ```
 
+mod link;
 mod member;
 mod partition;
 #[cfg(test)]
@@ -23,6 +25,7 @@ use tokio::sync::Barrier;
 /// The client crate, in the version that [`Cluster::client`] uses.
 pub use quoin_client as client;
 
+pub use crate::link::Link;
 use crate::member::{Member, State};
 
 /// How long a method waits for the members.
@@ -141,6 +144,31 @@ impl Cluster {
         self.members[member].stop().await;
     }
 
+    /// As [`Cluster::stop`], but without any shutdown, so a restart has to replay the log.
+    pub async fn crash(&mut self, member: usize) {
+        self.members[member].crash().await;
+    }
+
+    /// Freezes a running member, as SIGSTOP would: its connections stay open, and it answers
+    /// neither clients nor peers. For the methods that wait, it counts as cut off.
+    pub async fn pause(&mut self, member: usize) {
+        self.members[member].pause().await;
+    }
+
+    /// Ends a member's pause. So do a stop, a crash and a restart.
+    pub fn resume(&mut self, member: usize) {
+        self.members[member].resume();
+    }
+
+    /// A new network path from a client to all members.
+    ///
+    /// # Errors
+    /// No loopback port is free.
+    pub async fn link(&self) -> Result<Link, Error> {
+        let opened = Link::open(self.endpoints()).await;
+        opened.map_err(|error| Error(format!("cannot listen on loopback: {error}")))
+    }
+
     /// Starts a member again with its data and ports, stopping it first if it runs.
     ///
     /// It serves once it is part of a majority; [`Cluster::ready`] waits for that.
@@ -184,7 +212,7 @@ impl Cluster {
                 match member.state()? {
                     State::Removed => count -= 1,
                     State::Stopped => {}
-                    _ if member.partition.is_set() => {}
+                    _ if member.partition.is_set() || member.is_paused() => {}
                     state => states.push((number, state)),
                 }
             }

@@ -14,7 +14,7 @@ use quoin_server::bootstrap::{self, Embedding, MemberEnd, StartError};
 use quoin_server::config::{self, LoadError, ServerConfig};
 use quoin_server::telemetry::metrics::Metrics;
 use tokio::net::TcpSocket;
-use tokio::sync::{Barrier, oneshot, watch};
+use tokio::sync::{Barrier, mpsc, oneshot, watch};
 
 use crate::Error;
 use crate::partition::Partition;
@@ -31,6 +31,13 @@ pub(crate) enum State {
     Removed,
 }
 
+#[derive(Debug)]
+enum Order {
+    /// The thread drops the sender, and blocks until the receiver's other end is dropped.
+    Pause(oneshot::Sender<()>, std::sync::mpsc::Receiver<()>),
+    Crash,
+}
+
 /// Written by the member's thread; the error is why the member failed.
 type SharedState = Arc<Mutex<Result<State, String>>>;
 
@@ -42,7 +49,9 @@ pub(crate) struct Member {
     pub(crate) partition: Arc<Partition>,
     state: SharedState,
     /// Dropping it tells the thread to stop.
-    stop: Option<oneshot::Sender<()>>,
+    stop: Option<mpsc::Sender<Order>>,
+    /// Dropping it ends a pause.
+    pause: Option<std::sync::mpsc::SyncSender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -84,6 +93,7 @@ impl Member {
                 partition: Arc::default(),
                 state: Arc::new(Mutex::new(Ok(State::Stopped))),
                 stop: None,
+                pause: None,
                 thread: None,
             })
         };
@@ -113,11 +123,11 @@ impl Member {
                 barrier.wait().await;
             }),
         };
-        let (stop, stopped) = oneshot::channel();
+        let (stop, orders) = mpsc::channel(2);
         let work = move || {
             let mut builder = tokio::runtime::Builder::new_current_thread();
             let end = match builder.enable_all().build() {
-                Ok(runtime) => runtime.block_on(run(config, embedding, &state, stopped)),
+                Ok(runtime) => runtime.block_on(run(config, embedding, &state, orders)),
                 Err(error) => Err(error.to_string()),
             };
             *state.lock() = end;
@@ -133,9 +143,36 @@ impl Member {
         Ok(())
     }
 
+    pub(crate) async fn pause(&mut self) {
+        let (Some(orders), None) = (&self.stop, &self.pause) else {
+            return;
+        };
+        let ((paused, has_paused), (pause, resumed)) =
+            (oneshot::channel(), std::sync::mpsc::sync_channel(0));
+        self.pause = Some(pause);
+        // A member that has ended by itself drops the order, which ends the wait too.
+        let _ = orders.send(Order::Pause(paused, resumed)).await;
+        let _ = has_paused.await;
+    }
+
+    pub(crate) fn resume(&mut self) {
+        self.pause = None;
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.pause.is_some()
+    }
+
+    pub(crate) async fn crash(&mut self) {
+        if let Some(orders) = &self.stop {
+            let _ = orders.send(Order::Crash).await;
+        }
+        self.stop().await;
+    }
+
     /// Returns when the thread has ended, and with it the member's runtime. Cancel-safe.
     pub(crate) async fn stop(&mut self) {
-        self.stop = None;
+        (self.stop, self.pause) = (None, None);
         while self.thread.as_ref().is_some_and(|it| !it.is_finished()) {
             tokio::time::sleep(crate::POLL_INTERVAL).await;
         }
@@ -144,7 +181,7 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        self.stop = None;
+        (self.stop, self.pause) = (None, None);
         if let Some(thread) = self.thread.take() {
             // The panic hook has reported a panic of the thread already.
             let _ = thread.join();
@@ -152,13 +189,14 @@ impl Drop for Member {
     }
 }
 
-/// Runs the member until it ends or `stop` resolves, and returns its last state.
+/// Runs the member until it ends or is told to, and returns its last state.
 async fn run(
     config: Arc<ServerConfig>,
     embedding: Embedding,
     state: &SharedState,
-    mut stop: oneshot::Receiver<()>,
+    orders: mpsc::Receiver<Order>,
 ) -> Result<State, String> {
+    let mut stop = std::pin::pin!(obey(orders));
     let metrics = Metrics::new(config.metrics_extensive).map_err(|error| error.to_string())?;
     let started = tokio::select! {
         started = bootstrap::start_embedded(config, Arc::new(metrics), Some(embedding)) => started,
@@ -180,15 +218,32 @@ async fn run(
         std::future::pending().await
     };
     let end = tokio::select! {
-        _ = stop => Ok(State::Stopped),
-        end = stopped => match end {
-            MemberEnd::Removed => Ok(State::Removed),
-            MemberEnd::Failed(reason) => Err(reason),
-        },
-        failed = serve => failed,
-    };
+            is_crash = stop => match is_crash {
+     true => return Ok(State::Stopped),
+     false => Ok(State::Stopped),
+    },
+            end = stopped => match end {
+                MemberEnd::Removed => Ok(State::Removed),
+                MemberEnd::Failed(reason) => Err(reason),
+            },
+            failed = serve => failed,
+        };
     server.shutdown(Duration::ZERO).await;
     end
+}
+
+/// Resolves when the member is to end, with whether it is to crash.
+async fn obey(mut orders: mpsc::Receiver<Order>) -> bool {
+    loop {
+        match orders.recv().await {
+            Some(Order::Pause(paused, resumed)) => {
+                drop(paused);
+                // Blocks the one thread that runs Raft and serves requests.
+                let _ = resumed.recv();
+            }
+            order => return order.is_some(),
+        }
+    }
 }
 
 fn refusal(error: LoadError) -> Error {

@@ -29,6 +29,11 @@ impl Partition {
         Arc::new(Behind(self, transport))
     }
 
+    /// Waits until the partition is not set.
+    pub(crate) async fn open(&self) {
+        std::future::poll_fn(|context| self.poll_open(context)).await;
+    }
+
     fn poll_open(&self, context: &Context<'_>) -> Poll<()> {
         let mut waiting = self.0.lock();
         let Some(wakers) = &mut *waiting else {
@@ -46,7 +51,7 @@ impl Partition {
     ) -> BoxFuture<'static, io::Result<Connection>> {
         let partition = Arc::clone(self);
         Box::pin(async move {
-            std::future::poll_fn(|context| partition.poll_open(context)).await;
+            partition.open().await;
             let connection = opening.await?;
             Ok(Connection {
                 reader: Box::new(Behind(Arc::clone(&partition), connection.reader)),

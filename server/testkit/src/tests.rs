@@ -104,3 +104,55 @@ async fn dropping_a_cluster_deletes_its_data_even_in_a_partition() {
     drop(cluster);
     assert!(!directory.exists());
 }
+
+#[tokio::test]
+async fn a_crash_loses_no_write_and_leaves_no_file_open() {
+    let mut cluster = Cluster::start(1).await.unwrap();
+    for round in ["one", "two"] {
+        put(&cluster.client(), round).await;
+        cluster.pause(0).await;
+        cluster.crash(0).await;
+        assert_eq!(open_files_below(cluster._directory.path()), [""; 0]);
+        cluster.restart(0).await.unwrap();
+        assert_eq!(
+            cluster.client().get_text("key").await.unwrap().unwrap(),
+            round
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_paused_leader_answers_nothing_and_is_replaced() {
+    let mut cluster = Cluster::start(3).await.unwrap();
+    let old = cluster.leader().await.unwrap();
+    cluster.pause(old).await;
+    let hasty = cluster
+        .client_of(old)
+        .with_timeout(Duration::from_millis(200));
+    hasty.get(Get::key("key").serializable()).await.unwrap_err();
+    assert_ne!(cluster.leader().await.unwrap(), old);
+    put(&cluster.client(), "after").await;
+    cluster.resume(old);
+    assert_eq!(cluster.client_of(old).get("key").await.unwrap().count, 1);
+    // Dropping must not wait for it.
+    cluster.pause(old).await;
+}
+
+#[tokio::test]
+async fn a_link_delays_holds_and_loses_the_bytes_of_its_own_clients_only() {
+    let cluster = Cluster::start(1).await.unwrap();
+    let link = cluster.link().await.unwrap();
+    let (near, far) = (cluster.client(), link.client());
+    let hasty = far.with_timeout(Duration::from_millis(100));
+    put(&far, "first").await;
+    link.cut_from(0);
+    hasty.put(("key", "lost")).await.unwrap_err();
+    assert_eq!(near.get_text("key").await.unwrap().unwrap(), "first");
+    link.reset();
+    link.reconnect();
+    assert_eq!(far.get_text("key").await.unwrap().unwrap(), "first");
+    link.delay(Duration::from_millis(100));
+    let began = std::time::Instant::now();
+    far.get("key").await.unwrap();
+    assert!(began.elapsed() >= Duration::from_millis(200));
+}
