@@ -52,6 +52,26 @@ async fn a_state_and_a_log_of_two_bootstraps_are_not_paired() {
 }
 
 #[tokio::test]
+async fn a_state_is_not_rebuilt_under_the_mount_point_unless_the_operator_asks() {
+    let mut cluster = with_separate_log();
+    let data = cluster.member(0).unwrap().data.clone();
+    let log = data.with_extension("wal");
+    start(&mut cluster, &[0]).await;
+    put(&cluster, 0, "key", "good").await;
+    cluster.kill(0).unwrap();
+    swap(&data);
+    let before = contents(&log);
+    // A supervisor starts it again.
+    for _ in 0..2 {
+        assert_refused(&mut cluster, 0, &["Mount the volume"]).await;
+    }
+    assert!(contents(&log) == before);
+    fs::remove_file(log.join("STARTS")).unwrap();
+    start(&mut cluster, &[0]).await;
+    assert_eq!(get(&cluster, 0, "key").await.unwrap(), "good");
+}
+
+#[tokio::test]
 async fn a_log_from_an_older_snapshot_is_refused_until_the_right_one_returns() {
     let mut cluster = with_separate_log();
     let data = cluster.member(0).unwrap().data.clone();

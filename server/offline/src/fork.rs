@@ -81,12 +81,15 @@ pub(crate) fn doubt(
 }
 
 /// Whether epochs or a whole log have placed `survivor` in the freshest history. Before the
-/// finalization there are no epochs, and a state that can be read must do.
+/// finalization there are no epochs, and a state that can be read must do, unless it ran alone.
 fn is_compared(freshest: &Survivor, survivor: &Survivor) -> bool {
     let (report, is_placed) = (&survivor.report, has_all(freshest, survivor).is_some());
     match survivor.history {
         Some(_) => is_placed,
-        None => report.is_usable || report.is_log_sound && is_placed,
+        None => {
+            report.is_usable && (is_placed || !survivor.is_alone)
+                || report.is_log_sound && is_placed
+        }
     }
 }
 

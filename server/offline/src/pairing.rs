@@ -44,6 +44,27 @@ pub fn check(member: &Path, log: &Path) -> io::Result<()> {
     )))
 }
 
+/// Refuses an empty `member` beside a log that has run with a state. A start would rebuild that
+/// state under the mount point, and then purge the entries that the real one needs. Blocks.
+///
+/// # Errors
+/// The text says what to do.
+pub fn check_mounted(member: &Path, log: &Path) -> io::Result<()> {
+    let is_used = [LAST_START, crate::identity::FILE_NAME, "backend"]
+        .iter()
+        .any(|it| member.join(it).exists());
+    if is_used || !has_log(log) || !log.join(STARTS).exists() {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "{} is empty, but the log in {} has run with a state, and is left as it is. Mount the \
+         volume of --data-dir. If that is lost, replace the member, or delete the log's file \
+         {STARTS} to rebuild the state from a log that was never purged",
+        member.display(),
+        log.display()
+    )))
+}
+
 /// Offers to drop the records only where they prove nothing, because that can splice two histories.
 fn hint(member: &Path, known: &[String]) -> io::Result<&'static str> {
     let own = ids_in(&member.join(LAST_START))?;

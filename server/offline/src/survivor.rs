@@ -96,6 +96,8 @@ pub(crate) struct Survivor {
     pub(crate) history: Option<History>,
     /// See `lineage::founding`.
     pub(crate) founding: Option<u64>,
+    /// Its last membership has one member, as after `--force-new-cluster`.
+    pub(crate) is_alone: bool,
     pub(crate) is_quarantined: bool,
     /// Opens log and state, if they are encrypted.
     pub(crate) cipher: Option<Arc<dyn Cipher>>,
@@ -187,6 +189,7 @@ impl Survivor {
             member_directory: member,
             history: None,
             founding: None,
+            is_alone: false,
             is_quarantined: false,
         })
     }

@@ -6,7 +6,7 @@
 //! the flags say: as with etcd, `--initial-cluster` and its companions count on
 //! first boot only.
 
-use std::io;
+use std::{fs, io, path::Path};
 
 use quoin_base::{
     config::{ClusterState, ServerConfig},
@@ -73,9 +73,14 @@ impl Identity {
             .await_first_boot(&mut Hosts::system())
             .map_err(IdentityError::FirstBoot)?;
         let (ids, origin) = match config.initial_cluster_state {
+            // The state may be a restored one, so `open_origin` derives its origin.
+            ClusterState::New if config.member_directory().join("backend").exists() => {
+                (founded(config, network).await?, Origin::default())
+            }
             ClusterState::New => (founded(config, network).await?, origin::empty()),
             ClusterState::Existing => joined(config, network).await?,
         };
+        check_readable(&config.wal_directory)?;
         let of_log = || LogExamination::open(&config.wal_directory).ok()?.identity();
         let is_foreign = |it| it != (ids.cluster_id, ids.member_id);
         if has_log(&config.wal_directory) && of_log().is_some_and(is_foreign) {
@@ -147,6 +152,22 @@ pub(super) fn open_origin(
         Some(derived) if stored.fingerprint == 0 => write(&path, ids, &derived).map(|()| derived),
         _ => Ok(stored),
     }
+}
+
+/// Refuses a log whose ids cannot be compared for want of a permission.
+fn check_readable(log: &Path) -> Result<(), IdentityError> {
+    let paths = fs::read_dir(log)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|it| it.path());
+    paths
+        .filter(|it| it.extension().is_some_and(|suffix| suffix == "wal"))
+        .try_for_each(|it| {
+            fs::File::open(&it)
+                .map(drop)
+                .map_err(|error| quoin_offline::identity::failed(&it, error))
+        })
 }
 
 /// The ids of a member of a new cluster, unless it has run before.

@@ -128,6 +128,7 @@ pub(super) async fn open_identity(
 ) -> Result<Identity, StartError> {
     let (member, log) = (config.member_directory(), &config.wal_directory);
     let path = log.display().to_string();
+    pairing::check_mounted(&member, log).map_err(StartError::Pairing)?;
     if pairing::lacks_log(&member, log) {
         if member.join(FILE_NAME).exists() {
             // Running peers give a more exact reason.

@@ -24,6 +24,8 @@ const BACKOFF: u32 = 4;
 enum Attempt {
     None,
     Failed,
+    /// A restore would have chosen nothing, so nothing was opened.
+    Inconclusive,
     /// When it passed, and the archive's end if there was no segment to open.
     Passed(Instant, Option<Position>),
 }
@@ -56,12 +58,15 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
             Some(Err(error)) => Some(error_chain(&error)),
             _ => Some("the cluster's last uploads are not there".to_owned()),
         };
-        if miss.is_none() && attempt.is_outdated(check_interval, end) {
+        // While the alert fires anyway, another listing would tell the operator nothing.
+        let is_moot =
+            matches!(attempt, Attempt::Inconclusive) && archive.figures.lock().is_check_failing;
+        if miss.is_none() && !is_moot && attempt.is_outdated(check_interval, end) {
             let storage = Arc::clone(&archive.target.storage);
             let tried =
                 blocking::run_at_low_priority("archive", move || try_restore(storage, end)).await;
-            (attempt, miss) = match tried.unwrap_or(Ok(None)) {
-                Ok(bare_end) => (Attempt::Passed(Instant::now(), bare_end), None),
+            (attempt, miss) = match tried.unwrap_or(Ok(Attempt::None)) {
+                Ok(tried) => (tried, None),
                 Err(error) => (Attempt::Failed, Some(error_chain(&error))),
             };
         }
@@ -78,19 +83,15 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
     }
 }
 
-/// Takes the first steps of a restore, which need other permissions than the head. Returns `end` if
-/// a segment is still to be tried, because none follows the base. Blocks.
-fn try_restore(
-    storage: Arc<dyn Storage>,
-    end: Position,
-) -> Result<Option<Position>, FoundingError> {
+/// Takes the first steps of a restore, which need other permissions than the head. Blocks.
+fn try_restore(storage: Arc<dyn Storage>, end: Position) -> Result<Attempt, FoundingError> {
     let newest = match History::find(storage) {
         Ok(Some(history)) => history.newest,
         // A copy that only this member cannot read may look like a rival to it.
         Err(error @ FoundingError::Archive(ArchiveError::Ambiguous(_))) => return Err(error),
         Err(error) if error.is_unreadable() => return Err(error),
         // The leader's check judges the content.
-        _ => return Ok(None),
+        _ => return Ok(Attempt::Inconclusive),
     };
     let (timeline, base) = (&newest.timeline, newest.bases.last());
     let segment = newest.segments.last();
@@ -106,7 +107,10 @@ fn try_restore(
             .and_then(|mut it| it.read(&mut [0]));
         read.map_err(|error| std::io::Error::other(format!("{name}: {error}")))?;
     }
-    Ok(segment.is_none().then_some(end))
+    Ok(Attempt::Passed(
+        Instant::now(),
+        segment.is_none().then_some(end),
+    ))
 }
 
 #[cfg(test)]
@@ -122,6 +126,8 @@ mod tests {
         let [bare, whole] = [Some(at(7)), None].map(|it| Attempt::Passed(Instant::now(), it));
         assert!(!bare.is_outdated(day, at(7)) && bare.is_outdated(day, at(8)));
         assert!(!whole.is_outdated(day, at(8)) && Attempt::Failed.is_outdated(day, at(7)));
+        let empty = try_restore(Arc::new(quoin_archive::storage::Memory::default()), at(7));
+        assert!(empty.unwrap().is_outdated(day, at(7)));
         tokio::time::advance(day).await;
         assert!(whole.is_outdated(day, at(7)));
     }

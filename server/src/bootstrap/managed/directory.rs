@@ -48,8 +48,9 @@ impl Directory {
     pub(crate) fn applicant_id(&self) -> io::Result<u64> {
         if !files_in(&self.wal)?.is_empty() || self.member.join("backend").try_exists()? {
             return Err(io::Error::other(format!(
-                "member/identity.json is missing, but a state or a log in {} is left; move both \
-                 aside, and the member joins as a new one",
+                "member/identity.json is missing, but a state or a log in {} is left. Check that \
+                 the data volume is mounted. If other members have a quorum, move both aside, and \
+                 this one joins as a new one; otherwise see `quoinctl recover --help`",
                 self.wal.display()
             )));
         }

@@ -120,7 +120,8 @@ pub(super) fn check_meets_log(config: &Config, applied: Option<Applied>) -> Resu
         key: "meta".to_owned(),
         reason: format!(
             "the last checkpoint is missing: the state ends at log index {applied}, and the \
-             log begins behind {purged}"
+             log begins behind {purged} (if the data volume is not the one with which this log has \
+             last run, mount that one)"
         ),
     })
 }
