@@ -222,18 +222,18 @@ pub(crate) fn key(key: &str) -> WatchCreateRequest {
 /// `length` bytes that do not compress, as a function of `seed`.
 pub(crate) fn incompressible(seed: u64, length: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut bytes = Vec::with_capacity(length + 64);
+    let mut bytes = Vec::with_capacity(length + 512);
     while bytes.len() < length {
-        // Unoptimised, each call costs more than the arithmetic: 64 bytes go into one.
-        let (mut block, mut at) = ([0; 64], 0);
+        // Unoptimised, each call costs more than the arithmetic: 512 bytes go into one.
+        let (mut block, mut at) = ([[0; 8]; 64], 0);
         while at < 64 {
             state ^= state << 13;
             state ^= state >> 7;
             state ^= state << 17;
-            block[at] = state as u8;
+            block[at] = state.to_le_bytes();
             at += 1;
         }
-        bytes.extend_from_slice(&block);
+        bytes.extend_from_slice(block.as_flattened());
     }
     bytes.truncate(length);
     bytes

@@ -59,7 +59,10 @@ fn read(file: Vec<u8>) -> Result<Content, ReadError> {
 fn content() -> impl Strategy<Value = Content> {
     let key = vec(any::<u8>(), 1..40);
     let small = vec(any::<u8>(), 0..60);
-    let value = prop_oneof![8 => small, 1 => vec(any::<u8>(), 0..9000)];
+    // proptest is slow for each byte. The period is prime, so no two pages of a value are alike.
+    let large = (vec(any::<u8>(), 61), 0..9000_usize)
+        .prop_map(|(period, length)| period.repeat(150)[..length].to_vec());
+    let value = prop_oneof![8 => small, 1 => large];
     let rows = prop_oneof![
         Just(Rows::new()),
         btree_map(key.clone(), vec(any::<u8>(), 0..20), 1..6),

@@ -21,16 +21,16 @@ const LIMIT: Duration = Duration::from_secs(120);
 /// What cannot be compressed, a function of the revision.
 pub(super) fn value(main: i64) -> Vec<u8> {
     // Indexing alone: unoptimised, an iterator or a library's generator is much slower.
-    let (mut value, mut at) = ([0; VALUE_BYTES], 0);
+    let (mut value, mut at) = ([[0; 8]; VALUE_BYTES / 8], 0);
     let mut state = (main as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    while at < VALUE_BYTES {
+    while at < VALUE_BYTES / 8 {
         state ^= state << 13;
         state ^= state >> 7;
         state ^= state << 17;
-        value[at] = state as u8;
+        value[at] = state.to_le_bytes();
         at += 1;
     }
-    value.to_vec()
+    value.as_flattened().to_vec()
 }
 
 /// Commits entry `index`, with a row that tells it.
