@@ -19,7 +19,8 @@ use tonic::body::Body;
 use tower_service::Service;
 
 use crate::config::Config;
-use crate::preface::{Prefaced, Received};
+use crate::counted::Received;
+use crate::preface::Transport;
 
 /// A handle; the connection closes after the last one and the last stream.
 #[derive(Clone, Debug)]
@@ -32,6 +33,9 @@ pub(crate) struct Connection {
 struct Facts {
     place: Place,
     received: Arc<Received>,
+    sent_count: AtomicU64,
+    /// The number of the newest request that has a response.
+    newest_answered: AtomicU64,
     standing: watch::Sender<Standing>,
     serial: AtomicU64,
 }
@@ -70,13 +74,16 @@ pub(crate) struct Unprocessed(#[source] hyper::Error);
 impl Connection {
     /// Starts HTTP/2 on `stream`.
     pub(crate) async fn open(
-        stream: Prefaced,
+        stream: impl Transport + 'static,
+        received: Arc<Received>,
         place: Place,
         config: &Config,
     ) -> hyper::Result<Self> {
         let facts = Arc::new(Facts {
             place,
-            received: stream.received.clone(),
+            received,
+            sent_count: AtomicU64::new(0),
+            newest_answered: AtomicU64::new(0),
             standing: watch::Sender::new(Standing::Trusted),
             serial: AtomicU64::new(0),
         });
@@ -110,8 +117,18 @@ impl Connection {
         &self.facts.place.endpoint
     }
 
-    pub(crate) fn received(&self) -> &Received {
-        &self.facts.received
+    /// Returns a test of whether a request that is sent next waits behind a long reply: bytes have
+    /// arrived since, and no later request has been answered.
+    pub(crate) fn congestion(&self) -> impl Fn() -> bool {
+        let facts = &self.facts;
+        let (bytes, sent_count) = (
+            facts.received.bytes(),
+            facts.sent_count.load(Ordering::Relaxed),
+        );
+        move || {
+            facts.received.bytes().wrapping_sub(bytes) >= CONGESTION_BYTES
+                && facts.newest_answered.load(Ordering::Relaxed) <= sent_count
+        }
     }
 
     /// Counts a client's connections from 1, in the order in which it began to use them.
@@ -184,8 +201,11 @@ impl Service<Request<Body>> for Connection {
         *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
         request.headers_mut().insert(USER_AGENT, AGENT);
         let (response, facts) = (self.sender.try_send_request(request), self.facts.clone());
+        let number = facts.sent_count.fetch_add(1, Ordering::Relaxed) + 1;
         Box::pin(async move {
-            response.await.map_err(|mut failure| {
+            let response = response.await;
+            facts.newest_answered.fetch_max(number, Ordering::Relaxed);
+            response.map_err(|mut failure| {
                 let (is_unsent, error) = (failure.take_message().is_some(), failure.into_error());
                 if !is_unsent && !is_turned_away(&error) {
                     return error.into();
@@ -205,6 +225,8 @@ fn is_turned_away(error: &hyper::Error) -> bool {
     })
 }
 
+/// Less than one packet, and more than pings and progress reports.
+const CONGESTION_BYTES: usize = 1024;
 const AGENT: HeaderValue =
     HeaderValue::from_static(concat!("quoin-client/", env!("CARGO_PKG_VERSION")));
 /// Largest frame that a server may send. With HTTP/2's default of 16 KiB, a backup or a long

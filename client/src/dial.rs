@@ -14,6 +14,7 @@ use tonic::Status;
 
 use crate::config::Config;
 use crate::connection::{Connection, Place};
+use crate::counted::count;
 use crate::endpoint::{self, Address};
 use crate::error::{EndpointError, Error};
 use crate::preface::{self, Prefaced, Transport};
@@ -91,8 +92,10 @@ impl Target {
             .connect(address)
             .await
             .map_err(|error| self.unreachable(error))?;
+        // Below TLS, which hands bytes on only in whole records.
+        let (socket, received) = count(socket);
         let stream = self
-            .handshake(socket)
+            .handshake(Box::new(socket))
             .await
             .map_err(|error| self.explain(&error))?;
         let place = Place {
@@ -102,11 +105,12 @@ impl Target {
                 .address
                 .uri(if self.tls.is_some() { "https" } else { "http" }),
         };
-        let opened = Connection::open(stream, place, &self.config).await;
+        let (stream, spoken) = count(stream);
+        let opened = Connection::open(stream, received, place, &self.config).await;
         let connection = opened.map_err(|error| self.explain(&io::Error::other(error)))?;
         tokio::select! {
             biased;
-            heard = timeout(self.config.dial_timeout, connection.received().first()) => {
+            heard = timeout(self.config.dial_timeout, spoken.first()) => {
                 heard.map_err(|_| Error::silent(&self.name))?;
             }
             () = connection.left() => return Err(self.explain(&ErrorKind::UnexpectedEof.into())),

@@ -236,7 +236,7 @@ impl Error {
     pub(crate) fn silent(endpoint: &str) -> Self {
         Self::Unreachable {
             endpoint: endpoint.to_owned(),
-            source: Status::deadline_exceeded("it does not answer"),
+            source: Status::deadline_exceeded("no member was found to serve"),
         }
     }
 

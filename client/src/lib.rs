@@ -96,6 +96,7 @@
 mod builder;
 mod config;
 mod connection;
+mod counted;
 mod dial;
 mod endpoint;
 mod error;

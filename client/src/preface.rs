@@ -9,13 +9,10 @@
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, ReadBuf};
-use tokio::sync::Notify;
 
 /// A TCP or Unix connection, with or without TLS.
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -27,26 +24,6 @@ pub(crate) struct Prefaced {
     stream: BufReader<Box<dyn Transport>>,
     /// Bytes of the library's preface that are still to be dropped.
     skip_bytes: usize,
-    pub(crate) received: Arc<Received>,
-}
-
-/// Counts what the server has sent.
-#[derive(Debug, Default)]
-pub(crate) struct Received {
-    bytes: AtomicUsize,
-    first: Notify,
-}
-
-impl Received {
-    /// Wraps around.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes.load(Ordering::Relaxed)
-    }
-
-    /// Waits for the server's first byte. Only the dialer calls it, once.
-    pub(crate) async fn first(&self) {
-        self.first.notified().await;
-    }
 }
 
 /// Sends the preface and waits for the answer, for at most [`WAIT_MAX`].
@@ -74,7 +51,6 @@ pub(crate) async fn exchange(stream: Box<dyn Transport>) -> io::Result<Prefaced>
     Ok(Prefaced {
         stream,
         skip_bytes: PREFACE.len(),
-        received: Arc::default(),
     })
 }
 
@@ -84,13 +60,7 @@ impl AsyncRead for Prefaced {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        let polled = Pin::new(&mut self.stream).poll_read(context, buffer);
-        let read_bytes = buffer.filled().len() - before;
-        if read_bytes > 0 && self.received.bytes.fetch_add(read_bytes, Ordering::Relaxed) == 0 {
-            self.received.first.notify_one();
-        }
-        polled
+        Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 

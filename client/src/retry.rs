@@ -304,6 +304,12 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
             return Err(error);
         }
         balancer.failed(connection);
+        if self.repeat == Repeat::Proposal && error.server_kind() == Some(ServerErrorKind::NoLeader)
+        {
+            self.gives_up_at = self
+                .gives_up_at
+                .map(|at| at.min(Instant::now() + LEADER_WAIT));
+        }
         let is_over = self.gives_up_at.is_some_and(|at| at <= Instant::now());
         if is_over || !is_harmless && !error.certainly_not_executed() {
             return Err(error);
@@ -377,6 +383,8 @@ pub(crate) async fn within<T>(
 
 /// How long a call without a limit is repeated.
 const FAILING_TIME_MAX: Duration = Duration::from_secs(8 * 60);
+/// How long a write without a limit waits for a leader, as the member itself would.
+const LEADER_WAIT: Duration = Duration::from_secs(7);
 /// A member that leaves a call unanswered for this long, until its limit, has failed it. A shorter
 /// limit says more about the caller.
 const LATE_MIN: Duration = Duration::from_secs(1);

@@ -21,7 +21,8 @@ fn aimed_at(cluster: &Cluster, line: &str) -> Command {
 async fn a_command_whose_lock_is_lost_is_stopped_with_its_children() {
     let cluster = Cluster::start(Options::new(1)).await.unwrap();
     for is_paused in [true, false] {
-        let script = "(trap '' TERM; echo began; sleep 60; echo child >&2); echo parent >&2";
+        let script = "(trap '' TERM; (sleep 60; echo child >&2) &); echo began; sleep 60; \
+                      echo parent >&2";
         let mut holder = aimed_at(&cluster, "lock --ttl=4 job -- sh -c")
             .arg(script)
             .spawn()
@@ -70,6 +71,10 @@ async fn a_stream_gets_the_whole_snapshot_or_a_refusal() {
         );
         fs::remove_dir_all(folder.path().join("new")).unwrap();
     }
+    let both = tempfile::tempfile().unwrap();
+    let mut mixed = aimed_at(&cluster, "snapshot save -");
+    mixed.stdout(both.try_clone().unwrap()).stderr(both);
+    assert_eq!(mixed.status().unwrap().code(), Some(5));
     assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
 }
 
@@ -94,7 +99,7 @@ async fn the_transaction_in_the_help_runs() {
     let cluster = Cluster::start(Options::new(1)).await.unwrap();
     put(&cluster, 0, "/app/colour", "blue").await;
     let help = succeed(&mut command("txn --help"));
-    let input = &help[help.find("  value(").unwrap()..help.find("A comparison").unwrap()];
+    let input = &help[help.find("  value(").unwrap()..help.find("End the input").unwrap()];
     let (status, _, errors) = finish(&mut aimed_at(&cluster, "txn"), input);
     assert_eq!(status, 0, "{errors}");
     assert_eq!(get(&cluster, 0, "/app/colour").await.unwrap(), "green");

@@ -31,9 +31,12 @@ the operations for when all of them hold, and those for when one does not.
 
   get /app/colour
 
+End the input with an empty line too.
 A comparison takes value, version, create, mod or lease, and =, !=, < or >.
 An operation is a line of get, put or del. The output begins with SUCCESS or
 FAILURE, and the exit status is 0 for both."#;
+
+const LOCK_LOSS: &str = "If the lock is lost, the command is stopped and the exit status is 1.";
 
 /// `root` with its verbs in groups, and with examples for each.
 pub(crate) fn complete(root: Command) -> Command {
@@ -49,6 +52,7 @@ pub(crate) fn complete(root: Command) -> Command {
         "\nOptions:\n{options}\n\n'quoinctl COMMAND --help' has a command's flags and examples.";
     root.help_template(template)
         .mut_subcommand("txn", |txn| txn.after_help(TXN_SYNTAX))
+        .mut_subcommand("lock", |lock| lock.after_help(LOCK_LOSS))
         .mut_subcommands(|verb| with_examples(verb, ""))
 }
 

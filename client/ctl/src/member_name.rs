@@ -8,6 +8,9 @@ use crate::failure::Failure;
 /// A hexadecimal number with this many digits is an id. A shorter one may be a name, such as `e1`.
 const ID_DIGITS_MIN: usize = 14;
 
+const UNKNOWN: &str = "Cause: no member has that name; one that has not started has only an id\n\
+    Next: run 'quoinctl member list'";
+
 /// The id of the member `text`. `as_id` is `text` read as an id, which stands if no name matches.
 pub(crate) async fn resolve(
     client: &Client,
@@ -32,7 +35,10 @@ fn choose(members: &[Member], text: &str, as_id: Result<u64, Failure>) -> Result
         return as_id;
     }
     match Vec::from_iter(members.iter().filter(|it| it.name == text))[..] {
-        [] => as_id,
+        [] => as_id.map_err(|failure| Failure {
+            diagnosis: UNKNOWN.to_owned(),
+            ..failure
+        }),
         [member] => Ok(member.id),
         _ => Err(Failure::arguments(format!(
             "several members have the name {text:?}; give an id from 'quoinctl member list'"

@@ -14,8 +14,6 @@ use crate::error::Error;
 /// Writes wait for a late probe of the member in use, so it gets as long as a write would.
 const OWN_PROBE_LIMIT: Duration = Duration::from_secs(10);
 const OTHER_PROBE_LIMIT: Duration = Duration::from_secs(3);
-/// A member that sends this much during a late probe is busy with a long reply, and not silent.
-const BUSY_BYTES: usize = 4096;
 
 /// One step of a pass.
 pub(super) enum Entrant {
@@ -65,15 +63,19 @@ impl Entrant {
                 Err(error) => return Outcome::Unreachable(target.name.clone(), error),
             },
         };
-        let (began, before) = (Instant::now(), connection.received().bytes());
+        let began = Instant::now();
+        // Another member would begin the long reply anew, over the same slow link.
         let is_busy = async {
-            sleep(patience * 3 / 4).await;
-            connection.received().bytes().wrapping_sub(before) >= BUSY_BYTES
+            let is_congested = connection.congestion();
+            sleep(patience / 2).await;
+            while !is_congested() {
+                sleep(patience / 4).await;
+            }
         };
         let probed = tokio::select! {
             biased;
             probed = prober.probe(&connection, limit) => probed.map(|()| began.elapsed()),
-            true = is_busy => Ok(Duration::ZERO),
+            () = is_busy, if connection.serial() != 0 => Ok(patience),
         };
         match probed {
             Ok(time) => Outcome::Serves(connection, time),

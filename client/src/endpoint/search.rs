@@ -28,6 +28,8 @@ use crate::dial::Target;
 use crate::error::{Error, ServerErrorKind};
 use crate::notice::{Listeners, Notice};
 
+/// Passes before a single endpoint, which may choose its member at random, counts as tried.
+const BALANCER_DIALS: u32 = 4;
 /// Longer than the intervals at which waiting calls and idle watchers ask.
 const DEMAND_LASTS: Duration = Duration::from_secs(3);
 
@@ -153,7 +155,7 @@ impl Searcher {
             connection.judge(&[Standing::Trusted], Standing::Doubted);
         }
         if race.waiting.is_empty() {
-            if race.began.elapsed() >= PATIENCE_MAX {
+            if race.in_use.is_none() || race.began.elapsed() >= PATIENCE_MAX {
                 self.make_do(race);
             }
             let mut targets = self.balancer.targets();
@@ -165,8 +167,14 @@ impl Searcher {
             let key = entrant.key();
             // Behind one address a second dial may reach another member. A second lookup would only
             // block another thread.
-            let is_repeat =
-                |at: &Instant| matches!(key, Key::Name(_)) || at.elapsed() < PATIENCE_MAX;
+            let is_urgent =
+                key != Key::InUse && race.in_use.is_some() && race.began.elapsed() < DEMAND_LASTS;
+            let interval = if is_urgent {
+                self.patience
+            } else {
+                PATIENCE_MAX
+            };
+            let is_repeat = |at: &Instant| matches!(key, Key::Name(_)) || at.elapsed() < interval;
             if race.started.get(&key).is_some_and(is_repeat) {
                 continue;
             }
@@ -182,7 +190,7 @@ impl Searcher {
             break;
         }
         match race.waiting.is_empty() {
-            true => self.patience.max(backoff(race.passes_count)),
+            true => self.patience.max(backoff(race.passes_count / 2)),
             false => self.patience,
         }
     }
@@ -249,7 +257,9 @@ impl Searcher {
             other.judge(&[Standing::Trusted], Standing::Tolerated);
             self.adopt(&other);
             (race.in_use, race.has_failed) = (Some(other), false);
-        } else if let (Some(connection), Some(_)) = (&race.in_use, &race.refusal) {
+        } else if let (Some(connection), Some(_)) = (&race.in_use, &race.refusal)
+            && (race.passes_count >= BALANCER_DIALS || self.balancer.endpoints_count() > 1)
+        {
             connection.judge(&[Standing::Doubted, Standing::Failed], Standing::Tolerated);
             race.has_failed = false;
         }

@@ -51,6 +51,8 @@ struct Source {
     prefix: Bytes,
     /// Asks the task to request progress.
     progress: Notify,
+    /// Asks the task to list again.
+    outdated: Notify,
 }
 
 #[derive(Default)]
@@ -59,6 +61,7 @@ struct State {
     revision: i64,
     /// How often `pairs` has changed.
     changes_count: u64,
+    loads_count: u64,
     /// Of the current watcher.
     serial: Arc<AtomicU64>,
     /// The newest connection whose member is known to continue the copy's history.
@@ -77,6 +80,7 @@ impl PrefixCache {
             client: client.clone(),
             prefix: range::copy(prefix),
             progress: Notify::new(),
+            outdated: Notify::new(),
         });
         let (state_tx, state) = watch::channel(State::default());
         let watcher = source.load(&state_tx).await?;
@@ -134,10 +138,19 @@ impl PrefixCache {
     /// # Errors
     /// As for [`PrefixCache::wait_for`] and [`Client::get`].
     pub async fn sync(&self) -> Result<(), Error> {
+        let (known, mut loads_count) = {
+            let state = self.state.borrow();
+            (state.revision, state.loads_count)
+        };
         let revision = self.source.revision().await?;
-        // Behind a proxy the connection outlives a restore, but the watch stream does not.
-        self.reach(revision, |state| state.serial.load(Ordering::Relaxed) != 0)
-            .await
+        // Behind a proxy the connection outlives a restore, and so may the watch stream.
+        if revision < known {
+            self.source.outdated.notify_one();
+            loads_count += 1;
+        }
+        let is_fed =
+            |it: &State| it.loads_count >= loads_count && it.serial.load(Ordering::Relaxed) != 0;
+        self.reach(revision, is_fed).await
     }
 
     /// Waits until the cache has reached `revision`, such as that of a write's reply.
@@ -148,7 +161,7 @@ impl PrefixCache {
         self.reach(revision, |_| true).await
     }
 
-    async fn reach(&self, revision: i64, also: fn(&State) -> bool) -> Result<(), Error> {
+    async fn reach(&self, revision: i64, also: impl Fn(&State) -> bool) -> Result<(), Error> {
         let mut state = self.state.clone();
         // The caller may have its revision from a restored cluster that the watch has yet to meet.
         let serial = self.source.client.core.balancer.served_serial();
@@ -198,7 +211,14 @@ impl Source {
                     Err(error) => return error,
                 },
                 // If the watch has ended, the next response says why.
-                () = self.progress.notified() => drop(watcher.request_progress()),
+                () = self.progress.notified() => {
+                    let serial = watcher.serial.load(Ordering::Relaxed);
+                    state.send_modify(|it| it.checked_serial = it.checked_serial.max(serial));
+                    let _ = watcher.request_progress();
+                }
+                () = self.outdated.notified() => {
+                    return Error::HistoryChanged { revision: state.borrow().revision };
+                }
             }
         }
     }
@@ -233,6 +253,7 @@ impl Source {
             (state.revision, state.pairs) = (revision, pairs);
             state.serial = watcher.serial.clone();
             state.checked_serial = serial;
+            state.loads_count += 1;
         });
         Ok(watcher)
     }
@@ -273,7 +294,6 @@ impl Source {
 
 impl State {
     fn apply(&mut self, response: WatchResponse) {
-        self.checked_serial = self.checked_serial.max(self.serial.load(Ordering::Relaxed));
         let known = self.revision;
         if response.events.is_empty() {
             self.revision = known.max(response.header.map_or(0, |header| header.revision));

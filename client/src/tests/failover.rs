@@ -225,3 +225,49 @@ async fn a_revision_that_has_gone_back_ends_a_watch() {
         "{ended:?}"
     );
 }
+
+#[tokio::test]
+async fn a_long_event_on_a_slow_link_is_not_begun_again_and_again() {
+    let cluster = Cluster::new();
+    let member = Member::start(&cluster).await;
+    let (listener, address) = (
+        TcpListener::bind("127.0.0.1:0").await.unwrap(),
+        member.address,
+    );
+    let client = Client::new(Config::new([listener.local_addr().unwrap().to_string()])).unwrap();
+    tokio::spawn(async move {
+        while let Ok((near, _)) = listener.accept().await {
+            let (mut near, mut far) = (
+                near.into_split(),
+                TcpStream::connect(address).await.unwrap().into_split(),
+            );
+            tokio::spawn(async move { tokio::io::copy(&mut near.0, &mut far.1).await });
+            tokio::spawn(async move {
+                let mut packet = [0; 1400];
+                while let Ok(count @ 1..) = far.0.read(&mut packet).await {
+                    let _ = near.1.write_all(&packet[..count]).await;
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                }
+            });
+        }
+    });
+    let mut watcher = client.watch("a").await.unwrap();
+    cluster.put("a", vec![0; 50_000]);
+    timeout(PATIENCE, watcher.next())
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
+}
+
+#[tokio::test]
+async fn replies_to_later_requests_do_not_excuse_a_late_probe() {
+    let (cluster, _members, client) = behind_one_address().await;
+    let mut watcher = client.watch("a").await.unwrap();
+    let connection = client.core.balancer.connection().await.unwrap();
+    let is_congested = connection.congestion();
+    cluster.put("a", vec![0; 50_000]);
+    watcher.next().await.unwrap().unwrap();
+    client.get("a").await.unwrap();
+    assert!(!is_congested());
+}

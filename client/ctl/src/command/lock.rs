@@ -5,14 +5,19 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use quoin_client::recipe::{Mutex, MutexGuard};
-use quoin_client::{Client, Get, LeaseKeeper};
+use quoin_client::{Client, Get, LeaseKeeper, ServerErrorKind};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::connect::{self, Patience};
-use crate::descendants;
+use crate::descendants::Family;
+use crate::diagnosis::is_outage;
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::output::{Printer, Reply, quote};
+
+/// How long the release is repeated. Its failure does not undo the work that was done.
+const RELEASE_TIME_MAX: Duration = Duration::from_secs(8);
+const RELEASE_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let arguments = flags.arguments();
@@ -50,8 +55,28 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
 pub(super) async fn release(client: &Client, lease: i64) -> Result<(), Failure> {
     // A new one: signals that came while a command ran were for the command.
     let mut stop = Stop::new()?;
+    let revoke = async {
+        loop {
+            match client
+                .with_timeout(RELEASE_TIME_MAX / 4)
+                .revoke(lease)
+                .await
+            {
+                Err(error) if error.server_kind() == Some(ServerErrorKind::LeaseNotFound) => {
+                    break Ok(());
+                }
+                Err(error) if !error.certainly_not_executed() || is_outage(&error) => {
+                    tokio::time::sleep(RELEASE_PAUSE).await
+                }
+                revoked => break revoked.map_err(Failure::from),
+            }
+        }
+    };
     tokio::select! {
-        revoked = client.revoke(lease) => revoked.map_err(Failure::from),
+        revoked = tokio::time::timeout(RELEASE_TIME_MAX, revoke) => revoked.unwrap_or_else(|_| {
+            crate::complain("Warning: no member confirmed the release; the lease ends by itself");
+            Ok(())
+        }),
         () = stop.asked() => Err(canceled()),
     }
 }
@@ -67,7 +92,7 @@ async fn hold(
     stop: &mut Stop,
 ) -> Result<(), Failure> {
     if !command.is_empty() {
-        return execute(guard, keeper, command).await;
+        return execute(client, guard, keeper, command).await;
     }
     let show = async {
         let reply = client.get(Get::key(guard.key().clone())).await?;
@@ -95,6 +120,7 @@ fn expired() -> Failure {
 
 /// Runs a command while the lock is held, and stops it if the lock is lost.
 async fn execute(
+    client: &Client,
     guard: &MutexGuard,
     keeper: &mut LeaseKeeper,
     words: &[Vec<u8>],
@@ -106,6 +132,7 @@ async fn execute(
     command
         .env("ETCD_LOCK_KEY", OsStr::from_bytes(guard.key()))
         .env("ETCD_LOCK_REV", guard.header().revision.to_string());
+    let family = Family::begin();
     let mut child = tokio::process::Command::from(command)
         .spawn()
         .map_err(|error| {
@@ -117,14 +144,15 @@ async fn execute(
             Failure::new(STATUS_ERROR, format!("exec: {name}: {reason}"))
         })?;
     let ended = tokio::select! {
-        status = child.wait() => Some(status),
+        status = family.wait(&mut child) => Some(status),
         _ = keeper.lost() => None,
         () = guard.lost() => None,
     };
-    // This process may have been paused while the lease expired and the command ended.
-    let Some(status) = ended.filter(|_| keeper.is_alive()) else {
+    // This process may have been paused while the lock was lost and the command ended.
+    let is_kept = ended.is_some() && keeper.is_alive() && !is_deleted(client, guard).await;
+    let Some(status) = ended.filter(|_| is_kept) else {
         let mut failure = expired();
-        failure.diagnosis = match descendants::stop(&mut child).await {
+        failure.diagnosis = match family.stop(&mut child).await {
             true => "Cause: the lock was lost while the command ran; the command has ended",
             false => "Cause: the lock was lost, and the command could not be stopped",
         }
@@ -141,6 +169,15 @@ async fn execute(
         }
         None => Err(Failure::new(STATUS_ERROR, status.to_string())),
     }
+}
+
+/// Without an answer, the living lease must do as proof of the lock.
+async fn is_deleted(client: &Client, guard: &MutexGuard) -> bool {
+    let reply = client
+        .with_timeout(RELEASE_TIME_MAX / 2)
+        .get(guard.key())
+        .await;
+    reply.is_ok_and(|it| it.kvs.is_empty())
 }
 
 /// SIGINT and SIGTERM.

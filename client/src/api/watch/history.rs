@@ -57,8 +57,26 @@ impl Mark {
         self.header.revision
     }
 
+    /// Whether `header` names another cluster, as on a proxy's stream that outlives a restore.
+    pub(super) fn is_foreign(&self, header: ResponseHeader) -> bool {
+        self.header.cluster_id != 0 && ![0, self.header.cluster_id].contains(&header.cluster_id)
+    }
+
+    /// Whether the headers of the cluster that is at `now` have come as far as this mark.
+    async fn is_reached(&self, client: &Client, now: Self, key: Bytes) -> Result<bool, Error> {
+        if self.is_reached_by(now.header) {
+            return Ok(true);
+        }
+        // The member may only lag.
+        let read = unless_refused(client.get(Get::key(key).count_only()).await)?;
+        Ok(read
+            .and_then(|it| it.header)
+            .is_some_and(|it| self.is_reached_by(it)))
+    }
+
     fn is_reached_by(&self, header: ResponseHeader) -> bool {
-        header.revision >= self.header.revision && header.raft_term >= self.header.raft_term
+        header.revision >= self.header.revision
+            && (self.is_foreign(header) || header.raft_term >= self.header.raft_term)
     }
 }
 
@@ -71,6 +89,7 @@ impl Witness {
     ) -> Result<Mark, Error> {
         let mut answers = self.0.lock().await;
         if let Some(mut mark) = answers.newest
+            && !mark.is_foreign(header)
             && mark.advance(header)
         {
             return Ok(mark);
@@ -93,8 +112,12 @@ impl Witness {
     ) -> Result<bool, Error> {
         let (former_id, cluster_id) = (before.header.cluster_id, now.header.cluster_id);
         if former_id != cluster_id {
-            if before.source_id == cluster_id || now.source_id == former_id {
+            // A follower may lag, and a promotion compacts what it lacks.
+            if now.source_id == former_id {
                 return Ok(true);
+            }
+            if before.source_id != 0 && [cluster_id, now.source_id].contains(&before.source_id) {
+                return before.is_reached(client, now, key).await;
             }
             // Releases before 0.9.0 name their source only here.
             let status = unless_refused(client.move_status(MoveStatusRequest {}).await)?;
@@ -113,14 +136,7 @@ impl Witness {
                 return Ok(answers.ancestor.is_some());
             }
         }
-        if before.is_reached_by(now.header) {
-            return Ok(true);
-        }
-        // The member may only lag.
-        let read = unless_refused(client.get(Get::key(key).count_only()).await)?;
-        Ok(read
-            .and_then(|it| it.header)
-            .is_some_and(|it| before.is_reached_by(it)))
+        before.is_reached(client, now, key).await
     }
 }
 

@@ -231,10 +231,14 @@ impl Task {
 
     /// Moves the mark on to `header`. The first header of a stream must continue the mark.
     async fn witness(&mut self, header: ResponseHeader, from: &Subscription) -> Option<Ended> {
-        let is_first = self.serial.load(Ordering::Relaxed) == 0;
+        let is_confirmation = self.serial.load(Ordering::Relaxed) == 0;
+        let is_first = is_confirmation || self.mark.is_some_and(|it| it.is_foreign(header));
         if !is_first && self.mark.as_mut().is_some_and(|mark| mark.advance(header)) {
             self.failures_count = 0;
             return None;
+        }
+        if is_first {
+            self.serial.store(0, Ordering::Relaxed);
         }
         let connection = &from.stream.connection;
         // The calls go to the connection in use, so their answers count only if it is still this.
@@ -250,7 +254,8 @@ impl Task {
                 None
             }
             // The next response ends the watch.
-            Ok(None) => None,
+            Ok(None) if is_confirmation => None,
+            Ok(None) => Some(Ended::Reopened),
             Err(error @ Error::HistoryChanged { .. }) => Some(Ended::Failed(error)),
             Err(error) => {
                 self.give_up(from).await;
