@@ -138,24 +138,40 @@ async fn the_survivor_is_not_mixed_with_disks_that_were_rolled_back() {
 
 #[tokio::test]
 async fn a_state_that_is_older_than_the_kept_epochs_proves_nothing() {
+    assert_forced_copy_is_doubted(&[0, 1, 2], 140).await;
+}
+
+#[tokio::test]
+async fn a_forced_state_without_epochs_proves_nothing() {
+    // A cluster has no epochs while a founder is missing.
+    assert_forced_copy_is_doubted(&[0, 1], 6).await;
+}
+
+async fn assert_forced_copy_is_doubted(founders: &[usize], elections_count: usize) {
     let flags = [
         "--snapshot-count=5",
         "--snapshot-catchup-entries=1",
         "--wal-segment-bytes=1048576",
     ];
     let options = Options::new(3).flags(crate::forks::QUICK).flags(flags);
-    let mut cluster = Cluster::start(options).await.unwrap();
-    let [one, two, forced] = [0, 1, 2].map(|it| data(&cluster, it));
-    put(&cluster, 2, "key", "shared").await;
+    let mut cluster = Cluster::prepare(options).unwrap();
+    let [one, two] = [0, 1].map(|it| data(&cluster, it));
+    let [old, forced] = ["old", "forced"].map(|it| two.with_extension(it));
+    start(&mut cluster, founders).await;
+    put(&cluster, 1, "key", "shared").await;
     crate::forks::stop(&mut cluster).await;
-    cluster.set_flags(2, &["--force-new-cluster"]).unwrap();
-    start(&mut cluster, &[2]).await;
-    put(&cluster, 2, "key", "last copy").await;
-    cluster.terminate(2).await.unwrap();
+    copy(&two, &old);
+    cluster.set_flags(1, &["--force-new-cluster"]).unwrap();
+    start(&mut cluster, &[1]).await;
+    put(&cluster, 1, "key", "last copy").await;
+    cluster.terminate(1).await.unwrap();
+    fs::rename(&two, &forced).unwrap();
+    fs::rename(&old, &two).unwrap();
+    cluster.set_flags(1, &[]).unwrap();
     start(&mut cluster, &[0, 1]).await;
     // The values make the members purge their logs.
-    let value = "v".repeat(30_000);
-    for _ in 0..140 {
+    let value = "v".repeat((4 << 20) / elections_count);
+    for _ in 0..elections_count {
         let leader = cluster.wait_leader().await.unwrap();
         let status = cluster.status(1 - leader).await.unwrap();
         let target_id = status.header.unwrap().member_id;
@@ -164,7 +180,7 @@ async fn a_state_that_is_older_than_the_kept_epochs_proves_nothing() {
         put(&cluster, 1 - leader, "key", &value).await;
     }
     crate::forks::stop(&mut cluster).await;
-    let verdict = &plan(&[&one, &two, &forced])["missing"];
+    let verdict = &plan(&[&one, &forced])["missing"];
     assert_eq!(verdict["verdict"], "unproven", "{verdict}");
     assert!(
         verdict.to_string().contains("could not be compared"),

@@ -61,12 +61,12 @@ async fn a_state_is_not_rebuilt_under_the_mount_point_unless_the_operator_asks()
     cluster.kill(0).unwrap();
     swap(&data);
     let before = contents(&log);
-    // A supervisor starts it again.
-    for _ in 0..2 {
-        assert_refused(&mut cluster, 0, &["Mount the volume"]).await;
-    }
+    assert_refused(&mut cluster, 0, &["Mount the volume"]).await;
     assert!(contents(&log) == before);
+    // As a log of an earlier release.
     fs::remove_file(log.join("STARTS")).unwrap();
+    assert_refused(&mut cluster, 0, &["Mount the volume"]).await;
+    fs::create_dir(data.join("member/backend")).unwrap();
     start(&mut cluster, &[0]).await;
     assert_eq!(get(&cluster, 0, "key").await.unwrap(), "good");
 }

@@ -81,14 +81,15 @@ pub(crate) fn doubt(
 }
 
 /// Whether epochs or a whole log have placed `survivor` in the freshest history. Before the
-/// finalization there are no epochs, and a state that can be read must do, unless it ran alone.
+/// finalization there are no epochs, and a state that can be read must do, unless it may be forced.
 fn is_compared(freshest: &Survivor, survivor: &Survivor) -> bool {
     let (report, is_placed) = (&survivor.report, has_all(freshest, survivor).is_some());
+    let may_be_forced =
+        survivor.member_ids.len() == 1 || survivor.member_ids != freshest.member_ids;
     match survivor.history {
         Some(_) => is_placed,
         None => {
-            report.is_usable && (is_placed || !survivor.is_alone)
-                || report.is_log_sound && is_placed
+            report.is_usable && (is_placed || !may_be_forced) || report.is_log_sound && is_placed
         }
     }
 }

@@ -53,13 +53,13 @@ pub fn check_mounted(member: &Path, log: &Path) -> io::Result<()> {
     let is_used = [LAST_START, crate::identity::FILE_NAME, "backend"]
         .iter()
         .any(|it| member.join(it).exists());
-    if is_used || !has_log(log) || !log.join(STARTS).exists() {
+    if is_used || !has_log(log) || log.starts_with(member) {
         return Ok(());
     }
     Err(io::Error::other(format!(
         "{} is empty, but the log in {} has run with a state, and is left as it is. Mount the \
-         volume of --data-dir. If that is lost, replace the member, or delete the log's file \
-         {STARTS} to rebuild the state from a log that was never purged",
+         volume of --data-dir. If that is lost, replace the member, or create the directory \
+         {0}/backend to rebuild the state from a log that was never purged",
         member.display(),
         log.display()
     )))

@@ -388,7 +388,8 @@ fn read_state(
         });
     survivor.founding = quoin_store::mvcc::lineage::founding(view.backend());
     drop(view);
-    survivor.is_alone = (state.memberships.newest.as_ref()).is_some_and(|it| it.members.len() == 1);
+    let members = state.memberships.newest.iter().flat_map(|it| &it.members);
+    survivor.member_ids = members.map(|it| it.id).collect();
     report.committed_index = report.committed_index.max(state.checkpoint.index);
     if let Some(cut) = state.cut.take() {
         report.damage.push(cut);

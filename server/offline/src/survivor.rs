@@ -2,6 +2,7 @@
 //! says. Nothing in it is written to.
 
 use std::{
+    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -96,8 +97,8 @@ pub(crate) struct Survivor {
     pub(crate) history: Option<History>,
     /// See `lineage::founding`.
     pub(crate) founding: Option<u64>,
-    /// Its last membership has one member, as after `--force-new-cluster`.
-    pub(crate) is_alone: bool,
+    /// Its last membership, once its state has been read.
+    pub(crate) member_ids: BTreeSet<u64>,
     pub(crate) is_quarantined: bool,
     /// Opens log and state, if they are encrypted.
     pub(crate) cipher: Option<Arc<dyn Cipher>>,
@@ -189,7 +190,7 @@ impl Survivor {
             member_directory: member,
             history: None,
             founding: None,
-            is_alone: false,
+            member_ids: BTreeSet::new(),
             is_quarantined: false,
         })
     }

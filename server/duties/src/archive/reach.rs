@@ -24,7 +24,7 @@ const BACKOFF: u32 = 4;
 enum Attempt {
     None,
     Failed,
-    /// A restore would have chosen nothing, so nothing was opened.
+    /// A restore would not have chosen this cluster's timeline, so nothing was opened.
     Inconclusive,
     /// When it passed, and the archive's end if there was no segment to open.
     Passed(Instant, Option<Position>),
@@ -58,14 +58,20 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
             Some(Err(error)) => Some(error_chain(&error)),
             _ => Some("the cluster's last uploads are not there".to_owned()),
         };
-        // While the alert fires anyway, another listing would tell the operator nothing.
-        let is_moot =
-            matches!(attempt, Attempt::Inconclusive) && archive.figures.lock().is_check_failing;
+        // A restore is not meant to choose the timeline of a cluster that is not the owner.
+        let is_owner = archive.figures.lock().is_owner;
+        let is_moot = matches!(attempt, Attempt::Inconclusive) && !is_owner;
         if miss.is_none() && !is_moot && attempt.is_outdated(check_interval, end) {
             let storage = Arc::clone(&archive.target.storage);
-            let tried =
-                blocking::run_at_low_priority("archive", move || try_restore(storage, end)).await;
+            let tried = blocking::run_at_low_priority("archive", move || {
+                try_restore(storage, &mark.timeline, end)
+            })
+            .await;
             (attempt, miss) = match tried.unwrap_or(Ok(Attempt::None)) {
+                Ok(Attempt::Inconclusive) if is_owner => (
+                    Attempt::Failed,
+                    Some("it would not choose this cluster's timeline".to_owned()),
+                ),
                 Ok(tried) => (tried, None),
                 Err(error) => (Attempt::Failed, Some(error_chain(&error))),
             };
@@ -84,9 +90,13 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
 }
 
 /// Takes the first steps of a restore, which need other permissions than the head. Blocks.
-fn try_restore(storage: Arc<dyn Storage>, end: Position) -> Result<Attempt, FoundingError> {
+fn try_restore(
+    storage: Arc<dyn Storage>,
+    own: &str,
+    end: Position,
+) -> Result<Attempt, FoundingError> {
     let newest = match History::find(storage) {
-        Ok(Some(history)) => history.newest,
+        Ok(Some(history)) if history.newest.timeline.id() == own => history.newest,
         // A copy that only this member cannot read may look like a rival to it.
         Err(error @ FoundingError::Archive(ArchiveError::Ambiguous(_))) => return Err(error),
         Err(error) if error.is_unreadable() => return Err(error),
@@ -126,7 +136,11 @@ mod tests {
         let [bare, whole] = [Some(at(7)), None].map(|it| Attempt::Passed(Instant::now(), it));
         assert!(!bare.is_outdated(day, at(7)) && bare.is_outdated(day, at(8)));
         assert!(!whole.is_outdated(day, at(8)) && Attempt::Failed.is_outdated(day, at(7)));
-        let empty = try_restore(Arc::new(quoin_archive::storage::Memory::default()), at(7));
+        let empty = try_restore(
+            Arc::new(quoin_archive::storage::Memory::default()),
+            "own",
+            at(7),
+        );
         assert!(empty.unwrap().is_outdated(day, at(7)));
         tokio::time::advance(day).await;
         assert!(whole.is_outdated(day, at(7)));
