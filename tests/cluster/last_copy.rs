@@ -6,11 +6,19 @@ use std::path::{Path, PathBuf};
 
 use quoin_proto::etcdserverpb::{MoveLeaderRequest, maintenance_client::MaintenanceClient};
 use quoin_tests::cluster::{Cluster, Options, files_under};
+use quoin_tests::wait;
 
+use crate::forks::{QUICK, stop};
 use crate::managed::{MANAGED, separate_log, start, wait_ended, wait_logged};
 use crate::recover::{plan, quarantine, recovered, refusal};
 use crate::support::{get, put};
 use crate::wrong_data::copy;
+
+const SHORT_LOG: [&str; 3] = [
+    "--snapshot-count=5",
+    "--snapshot-catchup-entries=1",
+    "--wal-segment-bytes=1048576",
+];
 
 fn data(cluster: &Cluster, position: usize) -> PathBuf {
     cluster.member(position).unwrap().data.clone()
@@ -138,49 +146,65 @@ async fn the_survivor_is_not_mixed_with_disks_that_were_rolled_back() {
 
 #[tokio::test]
 async fn a_state_that_is_older_than_the_kept_epochs_proves_nothing() {
-    assert_forced_copy_is_doubted(&[0, 1, 2], 140).await;
-}
-
-#[tokio::test]
-async fn a_forced_state_without_epochs_proves_nothing() {
-    // A cluster has no epochs while a founder is missing.
-    assert_forced_copy_is_doubted(&[0, 1], 6).await;
-}
-
-async fn assert_forced_copy_is_doubted(founders: &[usize], elections_count: usize) {
-    let flags = [
-        "--snapshot-count=5",
-        "--snapshot-catchup-entries=1",
-        "--wal-segment-bytes=1048576",
-    ];
-    let options = Options::new(3).flags(crate::forks::QUICK).flags(flags);
-    let mut cluster = Cluster::prepare(options).unwrap();
-    let [one, two] = [0, 1].map(|it| data(&cluster, it));
-    let [old, forced] = ["old", "forced"].map(|it| two.with_extension(it));
-    start(&mut cluster, founders).await;
-    put(&cluster, 1, "key", "shared").await;
-    crate::forks::stop(&mut cluster).await;
-    copy(&two, &old);
-    cluster.set_flags(1, &["--force-new-cluster"]).unwrap();
-    start(&mut cluster, &[1]).await;
-    put(&cluster, 1, "key", "last copy").await;
-    cluster.terminate(1).await.unwrap();
-    fs::rename(&two, &forced).unwrap();
-    fs::rename(&old, &two).unwrap();
-    cluster.set_flags(1, &[]).unwrap();
+    let options = Options::new(2).flags(QUICK).flags(SHORT_LOG);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    let forced = force_a_copy(&mut cluster).await;
     start(&mut cluster, &[0, 1]).await;
-    // The values make the members purge their logs.
-    let value = "v".repeat((4 << 20) / elections_count);
-    for _ in 0..elections_count {
+    for _ in 0..140 {
         let leader = cluster.wait_leader().await.unwrap();
         let status = cluster.status(1 - leader).await.unwrap();
         let target_id = status.header.unwrap().member_id;
         let mut client = MaintenanceClient::new(cluster.channel(leader).unwrap());
         let _ = client.move_leader(MoveLeaderRequest { target_id }).await;
-        put(&cluster, 1 - leader, "key", &value).await;
+        put(&cluster, 1 - leader, "key", "new term").await;
     }
-    crate::forks::stop(&mut cluster).await;
-    let verdict = &plan(&[&one, &forced])["missing"];
+    assert_doubted_after_a_purge(cluster, &forced).await;
+}
+
+#[tokio::test]
+async fn a_forced_state_without_epochs_proves_nothing() {
+    let mut cluster = Cluster::prepare(Options::new(1).flags(SHORT_LOG)).unwrap();
+    let old =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/upgrade/v2-accept-no-auth.tar.gz");
+    quoin_tests::upgrade::unpack(&old, &data(&cluster, 0)).unwrap();
+    let forced = force_a_copy(&mut cluster).await;
+    // Passes the term and index of the copy.
+    for _ in 0..4 {
+        stop(&mut cluster).await;
+        start(&mut cluster, &[0]).await;
+    }
+    assert_doubted_after_a_purge(cluster, &forced).await;
+}
+
+/// Stops the cluster, and returns a copy of member 0 that has taken a write on its own.
+async fn force_a_copy(cluster: &mut Cluster) -> PathBuf {
+    let own = data(cluster, 0);
+    let [old, forced] = ["old", "forced"].map(|it| own.with_extension(it));
+    stop(cluster).await;
+    copy(&own, &old);
+    cluster.set_flags(0, &["--force-new-cluster"]).unwrap();
+    start(cluster, &[0]).await;
+    put(cluster, 0, "key", "last copy").await;
+    stop(cluster).await;
+    fs::rename(&own, &forced).unwrap();
+    fs::rename(&old, &own).unwrap();
+    cluster.set_flags(0, &[]).unwrap();
+    forced
+}
+
+async fn assert_doubted_after_a_purge(mut cluster: Cluster, forced: &Path) {
+    let files = files_under(&data(&cluster, 0)).into_iter();
+    let segment = files
+        .filter(|it| it.extension() == Some("wal".as_ref()))
+        .max()
+        .unwrap();
+    let purged = wait::until("a purge", wait::DEADLINE, async || {
+        put(&cluster, 0, "key", &"v".repeat(500_000)).await;
+        (!segment.exists()).then_some(()).ok_or("the logs overlap")
+    });
+    purged.await.unwrap();
+    stop(&mut cluster).await;
+    let verdict = &plan(&[&data(&cluster, 0), forced])["missing"];
     assert_eq!(verdict["verdict"], "unproven", "{verdict}");
     assert!(
         verdict.to_string().contains("could not be compared"),

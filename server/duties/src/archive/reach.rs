@@ -24,7 +24,7 @@ const BACKOFF: u32 = 4;
 enum Attempt {
     None,
     Failed,
-    /// A restore would not have chosen this cluster's timeline, so nothing was opened.
+    /// A restore would not have found this cluster's newest objects, so nothing was opened.
     Inconclusive,
     /// When it passed, and the archive's end if there was no segment to open.
     Passed(Instant, Option<Position>),
@@ -70,7 +70,7 @@ pub(super) async fn run(member: &Archivist, archive: &Archive) {
             (attempt, miss) = match tried.unwrap_or(Ok(Attempt::None)) {
                 Ok(Attempt::Inconclusive) if is_owner => (
                     Attempt::Failed,
-                    Some("it would not choose this cluster's timeline".to_owned()),
+                    Some("it would not find this cluster's newest objects".to_owned()),
                 ),
                 Ok(tried) => (tried, None),
                 Err(error) => (Attempt::Failed, Some(error_chain(&error))),
@@ -106,6 +106,14 @@ fn try_restore(
     let (timeline, base) = (&newest.timeline, newest.bases.last());
     let segment = newest.segments.last();
     let segment = segment.filter(|it| Some(it.to) > base.map(|base| base.to));
+    if base.is_none()
+        || segment
+            .or(base)
+            .is_some_and(|it| it.to.revision < end.revision)
+    {
+        // This member's listing is short.
+        return Ok(Attempt::Inconclusive);
+    }
     for name in base
         .into_iter()
         .chain(segment)
