@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use quoin_proto::etcdserverpb::{MoveLeaderRequest, maintenance_client::MaintenanceClient};
 use quoin_tests::cluster::{Cluster, Options, files_under};
-use quoin_tests::wait;
+use quoin_tests::{upgrade::recorded_cluster, wait};
 
+use crate::client_tls::{command, succeed};
 use crate::forks::{QUICK, stop};
 use crate::managed::{MANAGED, separate_log, start, wait_ended, wait_logged};
 use crate::recover::{plan, quarantine, recovered, refusal};
@@ -146,34 +147,20 @@ async fn the_survivor_is_not_mixed_with_disks_that_were_rolled_back() {
 
 #[tokio::test]
 async fn a_state_that_is_older_than_the_kept_epochs_proves_nothing() {
-    let options = Options::new(2).flags(QUICK).flags(SHORT_LOG);
+    let options = Options::new(2).flags(QUICK);
     let mut cluster = Cluster::start(options).await.unwrap();
-    let forced = force_a_copy(&mut cluster).await;
-    start(&mut cluster, &[0, 1]).await;
-    for _ in 0..140 {
-        let leader = cluster.wait_leader().await.unwrap();
-        let status = cluster.status(1 - leader).await.unwrap();
-        let target_id = status.header.unwrap().member_id;
-        let mut client = MaintenanceClient::new(cluster.channel(leader).unwrap());
-        let _ = client.move_leader(MoveLeaderRequest { target_id }).await;
-        put(&cluster, 1 - leader, "key", "new term").await;
-    }
-    assert_doubted_after_a_purge(cluster, &forced).await;
+    assert_forced_copy_is_doubted(&mut cluster, 140).await;
 }
 
 #[tokio::test]
 async fn a_forced_state_without_epochs_proves_nothing() {
-    let mut cluster = Cluster::prepare(Options::new(1).flags(SHORT_LOG)).unwrap();
-    let old =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/upgrade/v2-accept-no-auth.tar.gz");
-    quoin_tests::upgrade::unpack(&old, &data(&cluster, 0)).unwrap();
-    let forced = force_a_copy(&mut cluster).await;
-    // Passes the term and index of the copy.
-    for _ in 0..4 {
-        stop(&mut cluster).await;
-        start(&mut cluster, &[0]).await;
-    }
-    assert_doubted_after_a_purge(cluster, &forced).await;
+    let mut recorded = recorded_cluster(&crate::upgrade::recordings(), "v6-cluster").unwrap();
+    start(&mut recorded.cluster, &[0, 1]).await;
+    let url = recorded.cluster.url(0);
+    succeed(&mut command(&format!(
+        "--endpoints={url} --command-timeout=60s alarm disarm"
+    )));
+    assert_forced_copy_is_doubted(&mut recorded.cluster, 10).await;
 }
 
 /// Stops the cluster, and returns a copy of member 0 that has taken a write on its own.
@@ -192,19 +179,30 @@ async fn force_a_copy(cluster: &mut Cluster) -> PathBuf {
     forced
 }
 
-async fn assert_doubted_after_a_purge(mut cluster: Cluster, forced: &Path) {
-    let files = files_under(&data(&cluster, 0)).into_iter();
+async fn assert_forced_copy_is_doubted(cluster: &mut Cluster, elections_count: usize) {
+    cluster.set_flags(1, &SHORT_LOG).unwrap();
+    let forced = force_a_copy(cluster).await;
+    start(cluster, &[0, 1]).await;
+    for _ in 0..elections_count {
+        let leader = cluster.wait_leader().await.unwrap();
+        let status = cluster.status(1 - leader).await.unwrap();
+        let target_id = status.header.unwrap().member_id;
+        let mut client = MaintenanceClient::new(cluster.channel(leader).unwrap());
+        let _ = client.move_leader(MoveLeaderRequest { target_id }).await;
+        put(cluster, 1 - leader, "key", "new term").await;
+    }
+    let files = files_under(&data(cluster, 1)).into_iter();
     let segment = files
         .filter(|it| it.extension() == Some("wal".as_ref()))
         .max()
         .unwrap();
     let purged = wait::until("a purge", wait::DEADLINE, async || {
-        put(&cluster, 0, "key", &"v".repeat(500_000)).await;
+        put(cluster, 0, "key", &"v".repeat(500_000)).await;
         (!segment.exists()).then_some(()).ok_or("the logs overlap")
     });
     purged.await.unwrap();
-    stop(&mut cluster).await;
-    let verdict = &plan(&[&data(&cluster, 0), forced])["missing"];
+    stop(cluster).await;
+    let verdict = &plan(&[&data(cluster, 1), &forced])["missing"];
     assert_eq!(verdict["verdict"], "unproven", "{verdict}");
     assert!(
         verdict.to_string().contains("could not be compared"),

@@ -53,7 +53,7 @@ pub fn check_mounted(member: &Path, log: &Path) -> io::Result<()> {
     let is_used = [LAST_START, crate::identity::FILE_NAME, "backend"]
         .iter()
         .any(|it| member.join(it).exists());
-    if is_used || !has_log(log) || log.starts_with(member) {
+    if is_used || !has_log(log) || log.starts_with(member) && !log.is_symlink() {
         return Ok(());
     }
     Err(io::Error::other(format!(

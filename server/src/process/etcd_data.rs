@@ -11,7 +11,8 @@ use quoin_store::etcd_file::etcd_file_in;
 #[error(
     "{path} is of an etcd, whose data quoin does not take over by itself; for a cluster of one \
      member add --adopt-etcd-data, otherwise make a new data directory from it with \
-     `quoinctl import --from-etcd`, or start with another --data-dir"
+     `quoinctl import --from-etcd`, or start with another --data-dir; if its volume is not \
+     mounted, mount it first"
 )]
 pub struct EtcdDataError {
     /// What tells it.

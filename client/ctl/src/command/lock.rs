@@ -149,7 +149,13 @@ async fn execute(
         () = guard.lost() => None,
     };
     // This process may have been paused while the lock was lost and the command ended.
-    let is_kept = ended.is_some() && keeper.is_alive() && !is_deleted(client, guard).await;
+    let mut stop = Stop::new()?;
+    let is_kept = ended.is_some()
+        && keeper.is_alive()
+        && tokio::select! {
+            is_deleted = is_deleted(client, guard) => !is_deleted,
+            () = stop.asked() => return Err(canceled()),
+        };
     let Some(status) = ended.filter(|_| is_kept) else {
         let mut failure = expired();
         failure.diagnosis = match family.stop(&mut child).await {
