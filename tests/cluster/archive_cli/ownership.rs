@@ -5,6 +5,7 @@ use std::{fs, path::Path, process::Command};
 
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{upgrade::unpack, wait};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use super::fixture::{Site, wait_gauge};
@@ -101,11 +102,21 @@ async fn a_drill_while_production_is_down_makes_the_restore_wait_for_an_operator
     site.lose_disk();
     site.wait_logged("has not taken the archive over").await;
     site.says("archive take-over archive", 128, "needs --timeline");
-    site.run(
-        &format!("archive take-over archive --timeline={}", ids[0]),
-        0,
+    // The member restores and inherits before the command reads its decision back.
+    let owner = site.path("archive/owner.json");
+    let written = || fs::metadata(&owner).unwrap().modified().unwrap();
+    let (before, line) = (
+        written(),
+        format!("archive take-over archive --timeline={}", ids[0]),
     );
+    let mut take_over = command(&line).current_dir(site.path("")).spawn().unwrap();
+    let decided = wait::until_true("the decision", wait::DEADLINE, || written() != before);
+    decided.await.unwrap();
+    kill_process(Pid::from_child(&take_over), Signal::STOP).unwrap();
     assert_eq!(site.served().await, "production");
+    wait_gauge(&site.cluster, "owner", |it| it == 1).await;
+    kill_process(Pid::from_child(&take_over), Signal::CONT).unwrap();
+    assert!(take_over.wait().unwrap().success());
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         owner
             .hand_to(&catalog.timeline)
             .map_err(|error| failure(&error))?;
-        confirm(&source, &id)?;
+        confirm(&source, &id, &catalogs)?;
         if let Some(former) = catalogs.iter().find(|it| it.role == Role::Owner) {
             warn_if_behind(&source, catalog, former);
         }
@@ -64,11 +64,14 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     .await
 }
 
-/// Fails if a leader has overwritten the decision. Blocks.
-fn confirm(source: &Source, id: &str) -> Result<(), Failure> {
+/// Fails if a leader has overwritten the decision. `known` was read before it. Blocks.
+fn confirm(source: &Source, id: &str, known: &[Catalog]) -> Result<(), Failure> {
     std::thread::sleep(SETTLING_TIME);
     let owner = owner_of(&source.storage()?).map_err(|error| failure(&error))?;
-    if owner.timeline() == Some(id) && owner.contested_by.is_none() {
+    // Members that waited for the decision may have restored the timeline and inherited already.
+    let is_known = |id: &&String| known.iter().any(|it| it.id() == *id);
+    if owner.line.iter().rfind(is_known).is_some_and(|it| it == id) && owner.contested_by.is_none()
+    {
         return Ok(());
     }
     let text = format!(
