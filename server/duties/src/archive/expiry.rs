@@ -138,7 +138,8 @@ async fn expire_before(
     let Some((kept, obsolete)) = found.await? else {
         return Ok(());
     };
-    // The head gives the objects up first, or a reader would report them missing.
+    // The head gives the objects up first, or a reader would report them missing. So nothing
+    // expires on a full storage, where the original could not contest a clone's expiry either.
     worker.requests.lock().start = Some(kept.to);
     if obsolete.is_empty() {
         return Ok(());

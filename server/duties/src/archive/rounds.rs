@@ -68,7 +68,13 @@ pub(super) async fn run(worker: &Worker) {
                 if logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
                     logged = Some(Instant::now());
                     let url = &archive.config.url;
-                    tracing::warn!(%url, error, "cannot archive; writes go on, and it is retried");
+                    let if_full = "give it more room; nothing expires while it takes no writes";
+                    tracing::warn!(
+                        %url,
+                        error,
+                        if_full,
+                        "cannot archive; writes go on, and it is retried"
+                    );
                 }
                 worker.chain.send_replace(None);
                 sleep(backoff.next_pause()).await;
