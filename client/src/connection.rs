@@ -1,4 +1,4 @@
-//! One HTTP/2 connection, and so one member.
+//! An HTTP/2 connection to one member, and the health of that member.
 //!
 //! A connection is never dialled again, because its endpoint may lead to another member next time.
 //! What the client has learnt about the member is therefore kept here, as its [`Standing`].

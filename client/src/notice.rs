@@ -1,4 +1,4 @@
-//! What a client tells its owner about connections and retries.
+//! Notices of connection changes and retries, and the listeners that receive them.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

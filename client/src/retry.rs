@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::time::{Instant, timeout};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
@@ -44,8 +45,10 @@ pub(crate) struct Core {
 /// execution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Repeat {
-    /// It changes nothing, or nothing more the second time.
+    /// It changes nothing.
     Always,
+    /// It changes nothing more the second time.
+    Idempotent,
     /// Only where it certainly was not executed.
     IfNotExecuted,
     /// Likewise, for a call that needs a quorum. It is kept from a doubted member, and one without
@@ -123,6 +126,13 @@ impl Core {
         let attempts = call.run(&message, &send).instrument(span);
         let limit = limit.unwrap_or(Duration::MAX);
         match timeout(limit, attempts).await {
+            // A lease that is gone has taken along whatever an earlier attempt did.
+            Ok(Err(error))
+                if repeat == Repeat::Idempotent
+                    && error.server_kind() != Some(ServerErrorKind::LeaseNotFound) =>
+            {
+                Err(call.of_all_attempts(error))
+            }
             Ok(result) => result,
             Err(_) => Err(call.timed_out(limit)),
         }
@@ -197,7 +207,7 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
     ) -> Result<Answer<R>, Error> {
         let (core, balancer) = (self.core, &self.core.balancer);
         loop {
-            let connection = self.connect().await?;
+            let connection = self.before_giving_up(balancer.connection()).await?;
             let (mut request, generation) = match core.token.request(core, &connection).await {
                 Ok(request) => request,
                 Err(error) => {
@@ -207,7 +217,10 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
             };
             if self.repeat == Repeat::Proposal {
                 demand_leader(request.metadata_mut());
-                if !balancer.keeps(&connection).await {
+                if !self
+                    .before_giving_up(balancer.keeps(&connection).map(Ok))
+                    .await?
+                {
                     continue;
                 }
             }
@@ -218,12 +231,12 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
                 generation,
                 at: Instant::now(),
             });
-            let is_read = self.repeat == Repeat::Always;
+            let is_harmless = matches!(self.repeat, Repeat::Always | Repeat::Idempotent);
             debug_assert!(
-                is_read || self.sent.len() == 1 && !self.is_unsure,
+                is_harmless || self.sent.len() == 1 && !self.is_unsure,
                 "a write was sent twice"
             );
-            let replied = match is_read {
+            let replied = match is_harmless {
                 true => balancer.attend_at(&connection, self.reply()).await,
                 false => Some(balancer.attend(self.reply()).await),
             };
@@ -243,25 +256,46 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
                 self.last = Some(error);
                 continue;
             }
-            self.go_on(&connection, error, is_read).await?;
+            self.go_on(&connection, error, is_harmless).await?;
         }
     }
 
-    async fn connect(&mut self) -> Result<Connection, Error> {
-        let balancer = &self.core.balancer;
-        let connected = match self.gives_up_at {
-            None => balancer.connection().await,
-            Some(at) => (tokio::time::timeout_at(at, balancer.connection()).await)
-                .unwrap_or_else(|_| Err(balancer.obstacle())),
+    /// Waits for a decision of the search.
+    async fn before_giving_up<T>(
+        &mut self,
+        decision: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let decided = match self.gives_up_at {
+            None => decision.await,
+            Some(at) => (tokio::time::timeout_at(at, decision).await)
+                .unwrap_or_else(|_| Err(self.obstacle())),
         };
-        connected.map_err(|error| match self.is_unsure {
-            // The dial's error would say that nothing was executed.
-            true => Error::Connection {
+        decided.map_err(|error| self.of_all_attempts(error))
+    }
+
+    /// Why no further attempt has been sent. The error says that nothing was executed.
+    fn obstacle(&mut self) -> Error {
+        let balancer = &self.core.balancer;
+        match self.last.take() {
+            Some(refusal @ Error::Server(_)) if refusal.certainly_not_executed() => refusal,
+            // The login's failure says nothing about the request, which was not sent.
+            Some(Error::Server(refusal)) => Error::Unreachable {
                 endpoint: balancer.names().join(","),
-                source: Status::unavailable(error.to_string()),
+                source: Status::new(refusal.code, refusal.message),
             },
-            false => error,
-        })
+            _ => balancer.obstacle(),
+        }
+    }
+
+    /// Keeps the last attempt's error from saying that an earlier one was not executed.
+    fn of_all_attempts(&self, last: Error) -> Error {
+        match self.is_unsure && last.certainly_not_executed() {
+            true => Error::Connection {
+                endpoint: self.core.balancer.names().join(","),
+                source: Status::unavailable(last.to_string()),
+            },
+            false => last,
+        }
     }
 
     /// The first reply to any attempt, or the failure of the newest one.
@@ -322,7 +356,10 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
             Some(ServerErrorKind::NotSupportedForLearner) => is_alone,
             _ => is_alone && !error.is_transient(),
         };
-        if needs_other && (self.failures_count > REFUSALS_MAX || balancer.keeps(connection).await) {
+        let is_kept = balancer.keeps(connection).map(Ok);
+        if needs_other
+            && (self.failures_count > REFUSALS_MAX || self.before_giving_up(is_kept).await?)
+        {
             return Err(error);
         }
         core.options
@@ -333,21 +370,15 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
     }
 
     /// The error's source says that nothing was executed exactly if that is so.
-    fn timed_out(self, limit: Duration) -> Error {
+    fn timed_out(mut self, limit: Duration) -> Error {
         let balancer = &self.core.balancer;
         if let Some(sent) = self.sent.last().filter(|it| it.at.elapsed() >= LATE_MIN) {
             balancer.failed(&sent.connection);
         }
         let may_be_executed = self.is_unsure || !self.sent.is_empty();
-        let source = match self.last {
-            last if may_be_executed => last.filter(|it| !it.certainly_not_executed()),
-            Some(refusal @ Error::Server(_)) if refusal.certainly_not_executed() => Some(refusal),
-            // The login's failure says nothing about the request, which was not sent.
-            Some(Error::Server(refusal)) => Some(Error::Unreachable {
-                endpoint: balancer.names().join(","),
-                source: Status::new(refusal.code, refusal.message),
-            }),
-            _ => Some(balancer.obstacle()),
+        let source = match may_be_executed {
+            true => self.last.filter(|it| !it.certainly_not_executed()),
+            false => Some(self.obstacle()),
         };
         let error = Error::Timeout {
             limit,

@@ -129,7 +129,7 @@ impl Client {
     pub(crate) async fn txn_repeated(&self, txn: Txn) -> Result<TxnResponse, Error> {
         let limit = self.timeout.map(|limit| limit / 2);
         let request = self.namespace.enter(txn.0);
-        let reply = send!(self, Always, KvClient::txn, request, limit).await?;
+        let reply = send!(self, Idempotent, KvClient::txn, request, limit).await?;
         Ok(self.namespace.leave(reply))
     }
 

@@ -33,7 +33,7 @@ calls! { UpgradeClient:
     /// Whether the cluster's upgrade is finalized, and which members are not ready for that.
     Always upgrade_status = status(UpgradeStatusRequest) -> UpgradeStatusResponse;
     /// Turns on the formats of the members' release. No member can return to an older one then.
-    Always finalize_upgrade = finalize(FinalizeRequest) -> FinalizeResponse;
+    Idempotent finalize_upgrade = finalize(FinalizeRequest) -> FinalizeResponse;
 }
 
 calls! { AncestryClient:

@@ -62,7 +62,7 @@ impl Session {
         let ttl = i64::try_from(ttl.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX);
         let request = LeaseGrantRequest { ttl, id: 0 };
         // Harmless to repeat: a lease whose grant was not answered has no keys, and expires.
-        let lease = send!(client, Always, LeaseClient::lease_grant, request).await?;
+        let lease = send!(client, Idempotent, LeaseClient::lease_grant, request).await?;
         Ok(Self(Arc::new(Shared {
             client: client.clone(),
             keeper: client.keep_alive(lease.id).await?,
@@ -153,7 +153,7 @@ impl Drop for Shared {
 /// Like [`Client::revoke`], but repeated after a lost reply, and content if the lease is gone.
 async fn revoke(client: &Client, id: i64) -> Result<(), Error> {
     let request = LeaseRevokeRequest { id };
-    match send!(client, Always, LeaseClient::lease_revoke, request).await {
+    match send!(client, Idempotent, LeaseClient::lease_revoke, request).await {
         Err(error) if error.server_kind() != Some(ServerErrorKind::LeaseNotFound) => Err(error),
         _ => Ok(()),
     }

@@ -6,9 +6,11 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
+use tonic::Status;
 
 use super::fake::{Cluster, Member, client_of_first, closed_endpoint};
 use crate::connection::Standing;
+use crate::retry::Repeat;
 use crate::{Client, Config, Credentials, Error, Notice, ServerErrorKind};
 
 /// Longer than any test takes.
@@ -270,4 +272,48 @@ async fn replies_to_later_requests_do_not_excuse_a_late_probe() {
     watcher.next().await.unwrap().unwrap();
     client.get("a").await.unwrap();
     assert!(!is_congested());
+}
+
+#[tokio::test]
+async fn a_write_without_a_limit_gives_up_at_a_doubted_member() {
+    let cluster = Cluster::new();
+    let member = Member::start(&cluster).await;
+    let mut config = Config::new([member.endpoint()]);
+    (config.request_timeout, config.keepalive_interval) = (None, 1000 * PATIENCE);
+    let client = Client::new(config).unwrap();
+    let connection = client.core.balancer.connection().await.unwrap();
+    member.hangs.send_replace(true);
+    connection.judge(&[Standing::Trusted], Standing::Doubted);
+    let later = async {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(600)).await;
+        tokio::time::resume();
+        tokio::time::sleep(PATIENCE).await;
+    };
+    tokio::select! {
+        biased;
+        put = client.put(("a", "1")) => assert!(put.unwrap_err().certainly_not_executed()),
+        () = later => panic!("the write still waits"),
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_does_not_deny_the_earlier_attempt_of_a_repeated_write() {
+    let member = Member::start(&Cluster::new()).await;
+    let client = Client::new(Config::new([member.endpoint()])).unwrap();
+    for lost_count in [0, 1] {
+        let lost = Mutex::new(vec![
+            Status::unavailable("etcdserver: request timed out");
+            lost_count
+        ]);
+        let send = |_, _| {
+            let refusal = Status::permission_denied("etcdserver: permission denied");
+            std::future::ready(Err(lost.lock().unwrap().pop().unwrap_or(refusal)))
+        };
+        let result: Result<(), _> = client.core.unary(Repeat::Idempotent, None, (), send).await;
+        assert_eq!(
+            result.unwrap_err().certainly_not_executed(),
+            lost_count == 0
+        );
+    }
 }
