@@ -77,6 +77,10 @@ def problems(crate, listings, folder):
     present = list(items(listings / f"{crate}.txt"))
     if crate == "quoin_server":
         present += exported(listings)
+    if (glob := "pub use quoin_client::<<quoin_client_core::*>>") in present:
+        present.remove(glob)
+        core = items(listings / "quoin_client_core.txt")
+        present += [it.replace("quoin_client_core", crate) for it in core]
     present = {shortened(it) for it in present}
     file = folder / f"{crate}.txt"
     promised = set(file.read_text().splitlines())

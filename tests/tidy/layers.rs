@@ -46,17 +46,15 @@ const WITHIN_A_LAYER: [(&str, &str); 6] = [
 ];
 
 /// Folders that are part of a circle of imports. The list only shrinks.
-const IN_A_CIRCLE: [&str; 12] = [
+const IN_A_CIRCLE: [&str; 10] = [
     "bench/src/compare",
     "bench/src/load",
     "bench/src/overload",
     "bench/src/overload/loads",
     "bench/src/report",
     "bench/src/workload",
-    "client/ctl/src/command",
-    "client/ctl/src/output",
-    "client/src/api",
-    "client/src/endpoint",
+    "client/core/src/api",
+    "client/core/src/endpoint",
     "server/base/src/budget",
     "server/tls/src/path",
 ];
@@ -127,6 +125,15 @@ fn the_client_library_does_not_know_the_server() {
     assert!(!links("quoin-client", "quoin-base"));
     assert!(links("quoinctl", "quoin-offline"));
     assert!(!links("quoinctl", "quoin-server"));
+}
+
+#[test]
+fn the_core_of_the_client_turns_on_no_tls_provider() {
+    let has_provider = |package: &str| {
+        let linked = dependencies(&["--edges=normal", "--no-default-features", "-p", package]);
+        linked.iter().any(|it| it.starts_with("aws-lc") || it.starts_with("ring "))
+    };
+    assert!(has_provider("quoin-client") && !has_provider("quoin-client-core"));
 }
 
 #[test]

@@ -52,8 +52,8 @@ check_crates() {
   rm -rf "$target/check/crates/package"
   mkdir -p "$target/check/crates"
   ln -s "$target/check/crates" "$build"
-  (cd clone && cargo package --locked -p quoin-proto -p quoin-tls -p quoin-client \
-    --target-dir "$build")
+  (cd clone && cargo package --locked -p quoin-proto -p quoin-tls -p quoin-client-core \
+    -p quoin-client --target-dir "$build")
   ok "cargo package has verified the crates"
 
   mkdir -p crates user/src
@@ -70,8 +70,8 @@ tokio = { version = "1", features = ["macros", "rt"] }
 
 [patch.crates-io]
 END
-  for name in quoin-proto quoin-tls quoin-client; do
-    crate=("$build/package/$name"-*.crate)
+  for name in quoin-proto quoin-tls quoin-client{-core,}; do
+    crate=("$build/package/$name"-[0-9]*.crate)
     mkdir "crates/$name"
     tar -xmf "${crate[0]}" -C "crates/$name" --strip-components=1
     echo "$name = { path = \"../crates/$name\" }" >>user/Cargo.toml

@@ -14,6 +14,7 @@ use crate::{
     error::Side,
     established::Established,
     material::{Authorities, Chain},
+    provider,
     reload::Reloading,
     revocation::Revocations,
     suites,
@@ -65,18 +66,30 @@ impl Credentials {
     /// A file is unreadable, too large or malformed, a key does not belong to its certificate, or
     /// versions and cipher suites leave nothing to negotiate.
     pub fn load(settings: Settings) -> Result<Self, LoadError> {
-        let (provider, versions) = suites::select(&settings)?;
-        let chain = |pair: Identity| Reloading::load([pair.certificate, pair.key]);
+        let text = "TLS needs a cryptography provider; pass one to `Tls::provider`, or call \
+                    rustls's `CryptoProvider::install_default` first";
+        let provider = provider::usual().ok_or_else(|| LoadError(text.to_owned()))?;
+        Self::load_with(settings, provider)
+    }
+
+    /// Like [`Self::load`], with the algorithms of `provider` in its order of preference.
+    ///
+    /// # Errors
+    /// As for [`Self::load`].
+    pub fn load_with(settings: Settings, provider: CryptoProvider) -> Result<Self, LoadError> {
+        let (provider, versions) = suites::select(&settings, provider)?;
+        let keys = provider.key_provider;
+        let chain = |pair: Identity| Reloading::load([pair.certificate, pair.key], keys);
         let (trusted_ca, crl) = (settings.trusted_ca.clone(), settings.crl.clone());
         let loaded = Loaded {
             provider: Arc::new(provider),
             versions,
             identity: settings.identity.clone().map(chain).transpose()?,
             client_identity: settings.client_identity.clone().map(chain).transpose()?,
-            authorities: trusted_ca.map(|one| Reloading::load([one])).transpose()?,
+            authorities: trusted_ca.map(|one| Reloading::load([one], ())).transpose()?,
             system_authorities: OnceLock::new(),
             established: crl
-                .map(|one| Reloading::load([one]).map(Established::new))
+                .map(|one| Reloading::load([one], ()).map(Established::new))
                 .transpose()?,
             refreshes: Arc::new(Semaphore::new(REFRESHES_MAX)),
             settings,

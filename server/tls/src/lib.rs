@@ -16,7 +16,9 @@
 
 mod acceptor;
 mod address;
+#[cfg(feature = "aws-lc-rs")]
 mod authority;
+#[cfg(feature = "aws-lc-rs")]
 mod auto;
 mod certificate;
 mod client_config;
@@ -24,11 +26,13 @@ mod connector;
 mod credentials;
 mod error;
 mod established;
+#[cfg(feature = "aws-lc-rs")]
 #[doc(hidden)]
 pub mod fuzzing;
 mod log_limiter;
 mod material;
 mod path;
+mod provider;
 mod refusal_log;
 mod reload;
 mod revocation;
@@ -40,7 +44,9 @@ mod verifier;
 
 pub use acceptor::{Acceptor, HANDSHAKE_TIMEOUT, is_handshake_start};
 pub use address::LOOKUP_TIMEOUT;
+#[cfg(feature = "aws-lc-rs")]
 pub use authority::{ANONYMOUS, trial_authority};
+#[cfg(feature = "aws-lc-rs")]
 pub use auto::self_signed;
 pub use certificate::PeerCertificate;
 pub use connector::Connector;

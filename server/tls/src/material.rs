@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustls::{
     DistinguishedName,
-    crypto::aws_lc_rs::sign::any_supported_type,
+    crypto::KeyProvider,
     pki_types::{
         CertificateDer, PrivateKeyDer,
         pem::{self, PemObject},
@@ -25,8 +25,9 @@ pub(crate) struct Chain {
 impl Material<2> for Chain {
     const NAME: &str = "certificate";
     const BYTES_MAX: u64 = 1 << 20;
+    type Context = &'static dyn KeyProvider;
 
-    fn parse(sources: &[Source; 2], [chain, key]: &[Vec<u8>; 2]) -> Result<Self, LoadError> {
+    fn parse(sources: &[Source; 2], [chain, key]: &[Vec<u8>; 2], provider: &Self::Context) -> Result<Self, LoadError> {
         let [chain_source, key_source] = sources;
         let in_chain = |fault| LoadError(format!("{chain_source}: {fault}"));
         let in_key = |fault| LoadError(format!("{key_source}: {fault}"));
@@ -38,7 +39,7 @@ impl Material<2> for Chain {
             return Err(in_key(fault.to_owned()));
         }
         let keys = blocks::<PrivateKeyDer<'_>>(key, "private key").map_err(in_key)?;
-        let key = keys.first().and_then(|key| any_supported_type(key).ok());
+        let key = keys.into_iter().next().and_then(|key| provider.load_private_key(key).ok());
         let key = key.ok_or_else(|| {
             let fault = "unsupported private key; use RSA with 2048 to 8192 bits, ECDSA with \
                          P-256, P-384 or P-521, or Ed25519";
@@ -46,7 +47,7 @@ impl Material<2> for Chain {
         })?;
         // Not `CertifiedKey::keys_match`: it cannot parse a version 1 certificate.
         let certified = parsed.first().map(|leaf| leaf.public_key().raw);
-        if key.public_key().as_deref() != certified {
+        if key.public_key().is_some_and(|it| Some(&*it) != certified) {
             return Err(LoadError(format!(
                 "tls: private key does not match public key: {key_source} is not the key of the \
                  first certificate in {chain_source}"
@@ -115,8 +116,9 @@ impl Authorities {
 impl Material<1> for Authorities {
     const NAME: &str = "CA bundle";
     const BYTES_MAX: u64 = 4 << 20;
+    type Context = ();
 
-    fn parse([source]: &[Source; 1], [bytes]: &[Vec<u8>; 1]) -> Result<Self, LoadError> {
+    fn parse([source]: &[Source; 1], [bytes]: &[Vec<u8>; 1], (): &()) -> Result<Self, LoadError> {
         let located = |fault| LoadError(format!("{source}: {fault}"));
         let mut authorities = Self::default();
         for der in blocks(bytes, "certificate").map_err(located)? {

@@ -23,13 +23,17 @@ pub(crate) trait Material<const N: usize>: Sized {
     /// The size limit of each source.
     const BYTES_MAX: u64;
 
-    fn parse(sources: &[Source; N], contents: &[Vec<u8>; N]) -> Result<Self, LoadError>;
+    /// What the parser needs beside the sources.
+    type Context: std::fmt::Debug;
+
+    fn parse(sources: &[Source; N], contents: &[Vec<u8>; N], context: &Self::Context) -> Result<Self, LoadError>;
 }
 
 /// The last good value of some sources.
 #[derive(Debug)]
-pub(crate) struct Reloading<T, const N: usize> {
+pub(crate) struct Reloading<T: Material<N>, const N: usize> {
     pub(crate) sources: [Source; N],
+    context: T::Context,
     current: ArcSwap<T>,
     hasher: RandomState,
     seen: Mutex<Seen<N>>,
@@ -51,15 +55,16 @@ type Stamp = (u64, u64, u64, i64, i64);
 const SETTLE_SECONDS: u64 = 3;
 
 impl<T: Material<N>, const N: usize> Reloading<T, N> {
-    pub(crate) fn load(sources: [Source; N]) -> Result<Self, LoadError> {
+    pub(crate) fn load(sources: [Source; N], context: T::Context) -> Result<Self, LoadError> {
         let stamps = settled_stamps(&sources);
         let contents = read_all(&sources, T::BYTES_MAX)?;
         let hasher = RandomState::new();
         let hash = hasher.hash_one(&contents);
         Ok(Self {
-            current: ArcSwap::from_pointee(T::parse(&sources, &contents)?),
+            current: ArcSwap::from_pointee(T::parse(&sources, &contents, &context)?),
             seen: Mutex::new(Seen { stamps, hash }),
             sources,
+            context,
             hasher,
         })
     }
@@ -93,7 +98,7 @@ impl<T: Material<N>, const N: usize> Reloading<T, N> {
         }
         let path = self.sources.first().map(Source::to_string);
         let (kind, path) = (T::NAME, path.unwrap_or_default());
-        match contents.and_then(|contents| T::parse(&self.sources, &contents)) {
+        match contents.and_then(|contents| T::parse(&self.sources, &contents, &self.context)) {
             Ok(value) => {
                 self.current.store(Arc::new(value));
                 tracing::info!(kind, path, "reloaded TLS file");

@@ -84,8 +84,9 @@ impl Revocations {
 impl Material<1> for Revocations {
     const NAME: &str = "revocation list";
     const BYTES_MAX: u64 = 16 << 20;
+    type Context = ();
 
-    fn parse([source]: &[Source; 1], [bytes]: &[Vec<u8>; 1]) -> Result<Self, LoadError> {
+    fn parse([source]: &[Source; 1], [bytes]: &[Vec<u8>; 1], (): &()) -> Result<Self, LoadError> {
         let located = |fault| LoadError(format!("{source}: {fault}"));
         let lists = match bytes.as_slice() {
             // A DER sequence; no text starts with these bytes.

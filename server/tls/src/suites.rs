@@ -1,11 +1,8 @@
 //! Cipher suites by Go's names, and the algorithms and versions that settings select.
 
 use rustls::{
-    SupportedCipherSuite, SupportedProtocolVersion,
-    crypto::{
-        CryptoProvider,
-        aws_lc_rs::{self, cipher_suite as suite, kx_group},
-    },
+    CipherSuite, SupportedCipherSuite, SupportedProtocolVersion,
+    crypto::CryptoProvider,
     version::{TLS12, TLS13},
 };
 
@@ -31,20 +28,20 @@ pub fn cipher_suite_support(name: &str) -> SuiteSupport {
     }
 }
 
-fn by_name(name: &str) -> Option<SupportedCipherSuite> {
+fn by_name(name: &str) -> Option<CipherSuite> {
     Some(match name.strip_prefix("TLS_")? {
-        "AES_128_GCM_SHA256" => suite::TLS13_AES_128_GCM_SHA256,
-        "AES_256_GCM_SHA384" => suite::TLS13_AES_256_GCM_SHA384,
-        "CHACHA20_POLY1305_SHA256" => suite::TLS13_CHACHA20_POLY1305_SHA256,
-        "ECDHE_ECDSA_WITH_AES_128_GCM_SHA256" => suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
-        "ECDHE_ECDSA_WITH_AES_256_GCM_SHA384" => suite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
-        "ECDHE_RSA_WITH_AES_128_GCM_SHA256" => suite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
-        "ECDHE_RSA_WITH_AES_256_GCM_SHA384" => suite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+        "AES_128_GCM_SHA256" => CipherSuite::TLS13_AES_128_GCM_SHA256,
+        "AES_256_GCM_SHA384" => CipherSuite::TLS13_AES_256_GCM_SHA384,
+        "CHACHA20_POLY1305_SHA256" => CipherSuite::TLS13_CHACHA20_POLY1305_SHA256,
+        "ECDHE_ECDSA_WITH_AES_128_GCM_SHA256" => CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+        "ECDHE_ECDSA_WITH_AES_256_GCM_SHA384" => CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
+        "ECDHE_RSA_WITH_AES_128_GCM_SHA256" => CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+        "ECDHE_RSA_WITH_AES_256_GCM_SHA384" => CipherSuite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
         "ECDHE_ECDSA_WITH_CHACHA20_POLY1305" | "ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256" => {
-            suite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256
+            CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256
         }
         "ECDHE_RSA_WITH_CHACHA20_POLY1305" | "ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256" => {
-            suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256
+            CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256
         }
         _ => return None,
     })
@@ -72,6 +69,7 @@ const OBSOLETE: &[&str] = &[
 /// The algorithms and versions to offer. As in Go, the list of suites does not affect TLS 1.3.
 pub(crate) fn select(
     settings: &Settings,
+    mut provider: CryptoProvider,
 ) -> Result<(CryptoProvider, Vec<&'static SupportedProtocolVersion>), LoadError> {
     let names = &settings.cipher_suites;
     let is_unknown = |name: &&String| cipher_suite_support(name) == SuiteSupport::Unknown;
@@ -79,14 +77,11 @@ pub(crate) fn select(
         return Err(LoadError(format!("unexpected TLS cipher suite {name:?}")));
     }
     let listed: Vec<_> = names.iter().filter_map(|name| by_name(name)).collect();
-    let mut provider = aws_lc_rs::default_provider();
     let is_tls13 = |suite: &SupportedCipherSuite| suite.tls13().is_some();
     let suites = &mut provider.cipher_suites;
-    suites.retain(|suite| names.is_empty() || is_tls13(suite) || listed.contains(suite));
-    // The cheapest first: the client's order decides.
-    suites.sort_by_key(|offered| *offered != suite::TLS13_AES_128_GCM_SHA256);
+    suites.retain(|suite| names.is_empty() || is_tls13(suite) || listed.contains(&suite.suite()));
     let mut versions = Vec::new();
-    if settings.max_version != Some(Version::Tls12) {
+    if settings.max_version != Some(Version::Tls12) && suites.iter().any(is_tls13) {
         versions.push(&TLS13);
     }
     if settings.min_version != Some(Version::Tls13) && !suites.iter().all(is_tls13) {
@@ -97,11 +92,5 @@ pub(crate) fn select(
                     ECDHE and AES-GCM or CHACHA20";
         return Err(LoadError(text.to_owned()));
     }
-    provider.kx_groups = vec![
-        kx_group::X25519,
-        kx_group::SECP256R1,
-        kx_group::SECP384R1,
-        kx_group::X25519MLKEM768,
-    ];
     Ok((provider, versions))
 }

@@ -27,6 +27,7 @@ use crate::{Client, Error, EventType, Get, KeyValue, ServerErrorKind, Watch, Wat
 /// Clones share the copy, and the watch ends with the last of them.
 ///
 /// ```no_run
+/// # use quoin_client_core as quoin_client;
 /// # async fn example(client: quoin_client::Client) -> Result<(), quoin_client::Error> {
 /// let mut cache = quoin_client::recipe::PrefixCache::new(&client, "backends/").await?;
 /// loop {

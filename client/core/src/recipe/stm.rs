@@ -44,6 +44,7 @@ impl Client {
     /// read and the keys written to `--max-txn-ops` each, 128 by default.
     ///
     /// ```no_run
+    /// # use quoin_client_core as quoin_client;
     /// # async fn example(client: quoin_client::Client) -> Result<(), quoin_client::Error> {
     /// let moved = client.transact(|stm| async move {
     ///     let Some(job) = stm.get("queue/next").await? else {

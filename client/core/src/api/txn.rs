@@ -64,6 +64,7 @@ impl Compare {
     /// Starts a condition on a key, which may be borrowed.
     ///
     /// ```
+    /// # use quoin_client_core as quoin_client;
     /// use quoin_client::{Compare, Put, Txn};
     ///
     /// let key = String::from("config/size");

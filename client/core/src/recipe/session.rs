@@ -22,6 +22,7 @@ use crate::{Client, Error, LeaseKeeper, ServerErrorKind};
 ///
 /// ```no_run
 /// # async fn work() {}
+/// # use quoin_client_core as quoin_client;
 /// # async fn example(client: quoin_client::Client) -> Result<(), quoin_client::Error> {
 /// use std::time::Duration;
 /// use quoin_client::recipe::Session;
