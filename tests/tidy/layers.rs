@@ -90,6 +90,15 @@ fn no_new_circle_of_imports_crosses_a_folder() {
 }
 
 #[test]
+fn no_command_of_quoinctl_borrows_from_another() {
+    let mut imports = between_siblings(&files());
+    imports.retain(|it, _| it.rsplit_once('/').unwrap().0 == "client/ctl/src/command");
+    assert!(imports.len() > 30);
+    imports.retain(|_, used| !used.is_empty());
+    assert_eq!(imports, BTreeMap::new());
+}
+
+#[test]
 fn a_circle_through_a_re_export_is_found() {
     let mut files = Vec::from(
         [
@@ -131,7 +140,9 @@ fn the_client_library_does_not_know_the_server() {
 fn the_core_of_the_client_turns_on_no_tls_provider() {
     let has_provider = |package: &str| {
         let linked = dependencies(&["--edges=normal", "--no-default-features", "-p", package]);
-        linked.iter().any(|it| it.starts_with("aws-lc") || it.starts_with("ring "))
+        linked
+            .iter()
+            .any(|it| it.starts_with("aws-lc") || it.starts_with("ring "))
     };
     assert!(has_provider("quoin-client") && !has_provider("quoin-client-core"));
 }

@@ -275,7 +275,7 @@ fn print_debug(flags: Flags<'_>) -> Result<(), Failure> {
         "command-timeout",
         "keepalive-time",
     ] {
-        let variable = crate::environment::variable_of(name);
+        let variable = crate::flags::variable_of(name);
         crate::complain(&format!("{variable}={}", flags.global(name)?));
     }
     Ok(())

@@ -133,32 +133,6 @@ impl Probe {
     }
 }
 
-/// Whether the failure of a call is one that a probe can explain.
-pub(crate) fn is_outage(error: &Error) -> bool {
-    use ServerErrorKind::{DeadlineExceeded, NoLeader, Timeout};
-
-    if matches!(error, Error::Timeout { source: Some(cause), .. } if is_of_move(cause)) {
-        return false;
-    }
-    matches!(
-        error,
-        Error::Timeout { .. }
-            | Error::Unreachable { .. }
-            | Error::Handshake { .. }
-            | Error::Connection { .. }
-    ) || matches!(
-        error.server_kind(),
-        Some(DeadlineExceeded | NoLeader | Timeout)
-    )
-}
-
-/// Whether the phase of a move refused the call. Such a refusal names its cause and the next step.
-pub(crate) fn is_of_move(error: &Error) -> bool {
-    use ServerErrorKind::{Moving, Standby};
-
-    matches!(error, Error::Server(refusal) if matches!(refusal.kind, Moving | Standby))
-}
-
 fn unreachable(status: &tonic::Status) -> (String, &'static str) {
     let first: &dyn std::error::Error = status;
     let chain = std::iter::successors(Some(first), |error| error.source());

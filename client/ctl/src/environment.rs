@@ -1,15 +1,10 @@
 //! Names the `ETCDCTL_` variables, and warns of those that have no effect, as etcdctl does.
 
+use crate::flags::{PREFIX, variable_of};
 use crate::output::quote;
 
-const PREFIX: &str = "ETCDCTL_";
 /// Variables that stand for no global flag. Scripts set `API` for etcdctl before 3.4.
 const OTHERS: [&str; 4] = ["API", "ENCRYPTION_KEY_FILE", "WATCH_KEY", "WATCH_RANGE_END"];
-
-/// The environment variable that sets the global flag `name`.
-pub(crate) fn variable_of(name: &str) -> String {
-    format!("{PREFIX}{}", name.to_uppercase().replace('-', "_"))
-}
 
 /// Prints one line with the names of the ignored variables. Their values may be secrets.
 pub(crate) fn warn_of_ignored() {

@@ -71,7 +71,7 @@ impl<'a> Flags<'a> {
     /// A global flag: the command line, the environment, the default. Both at
     /// once are refused.
     pub(crate) fn global(self, name: &str) -> Result<String, Failure> {
-        let variable = crate::environment::variable_of(name);
+        let variable = variable_of(name);
         match std::env::var(&variable) {
             Ok(value) if !value.is_empty() => match self.is_given(name) {
                 true => Err(Failure::new(
@@ -129,3 +129,10 @@ fn invalid(name: &str, text: &str, parser: &str, reason: &str) -> Failure {
 
 /// Where to look after a command line that cannot be read.
 pub(crate) const USAGE: &str = "\nRun 'quoinctl --help' for usage.";
+
+pub(crate) const PREFIX: &str = "ETCDCTL_";
+
+/// The environment variable that sets the global flag `name`.
+pub(crate) fn variable_of(name: &str) -> String {
+    format!("{PREFIX}{}", name.to_uppercase().replace('-', "_"))
+}

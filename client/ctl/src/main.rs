@@ -5,37 +5,38 @@
 //! [`output`]. Everything that fails becomes one [`failure::Failure`] and ends
 //! here.
 
-mod archive_verbs;
-mod auth_verbs;
+mod arguments;
 mod command;
 mod connect;
 mod descendants;
 mod diagnosis;
 mod environment;
 mod failure;
-mod file_verbs;
+mod files;
 mod flags;
-mod help;
-mod history_verbs;
+mod link_findings;
 mod log;
 mod member_name;
-mod move_verbs;
 mod output;
-mod parsing;
 mod password;
+mod past;
+mod program;
 mod progress;
 mod question;
+mod request;
+mod stop;
 mod stream_target;
-mod tool_verbs;
+mod targets;
+mod unit;
 mod verbs;
 
-use std::io::Write;
 use std::process::ExitCode;
 
 use clap::ArgMatches;
 
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
+use crate::progress::complain;
 
 fn main() -> ExitCode {
     quoin_archive::storage::print_retries(complain);
@@ -92,10 +93,4 @@ async fn run_diagnosed(mut matches: &ArgMatches) -> Result<(), Failure> {
         failure.diagnosis = probe.explain().await;
     }
     Err(failure)
-}
-
-/// One line on stderr.
-fn complain(line: &str) {
-    // Nobody is left to tell if stderr is closed.
-    let _ = progress::without_bar(|| writeln!(std::io::stderr(), "{line}"));
 }

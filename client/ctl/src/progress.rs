@@ -8,7 +8,7 @@ use std::io::{IsTerminal, Write};
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::output::size;
+use crate::unit::size;
 
 /// Shows the bar until it is dropped. There is one at a time.
 #[derive(Debug)]
@@ -180,6 +180,12 @@ const WIDTH: usize = 24;
 const TEXT_WIDTH: usize = 70;
 const REDRAW_PAUSE: Duration = Duration::from_millis(100);
 const LINE_PAUSE: Duration = Duration::from_secs(2);
+
+/// One line on stderr.
+pub(crate) fn complain(line: &str) {
+    // Nobody is left to tell if stderr is closed.
+    let _ = without_bar(|| writeln!(std::io::stderr(), "{line}"));
+}
 
 #[cfg(test)]
 mod tests {

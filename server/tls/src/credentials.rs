@@ -86,7 +86,9 @@ impl Credentials {
             versions,
             identity: settings.identity.clone().map(chain).transpose()?,
             client_identity: settings.client_identity.clone().map(chain).transpose()?,
-            authorities: trusted_ca.map(|one| Reloading::load([one], ())).transpose()?,
+            authorities: trusted_ca
+                .map(|one| Reloading::load([one], ()))
+                .transpose()?,
             system_authorities: OnceLock::new(),
             established: crl
                 .map(|one| Reloading::load([one], ()).map(Established::new))

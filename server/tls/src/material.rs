@@ -27,7 +27,11 @@ impl Material<2> for Chain {
     const BYTES_MAX: u64 = 1 << 20;
     type Context = &'static dyn KeyProvider;
 
-    fn parse(sources: &[Source; 2], [chain, key]: &[Vec<u8>; 2], provider: &Self::Context) -> Result<Self, LoadError> {
+    fn parse(
+        sources: &[Source; 2],
+        [chain, key]: &[Vec<u8>; 2],
+        provider: &Self::Context,
+    ) -> Result<Self, LoadError> {
         let [chain_source, key_source] = sources;
         let in_chain = |fault| LoadError(format!("{chain_source}: {fault}"));
         let in_key = |fault| LoadError(format!("{key_source}: {fault}"));
@@ -39,7 +43,10 @@ impl Material<2> for Chain {
             return Err(in_key(fault.to_owned()));
         }
         let keys = blocks::<PrivateKeyDer<'_>>(key, "private key").map_err(in_key)?;
-        let key = keys.into_iter().next().and_then(|key| provider.load_private_key(key).ok());
+        let key = keys
+            .into_iter()
+            .next()
+            .and_then(|key| provider.load_private_key(key).ok());
         let key = key.ok_or_else(|| {
             let fault = "unsupported private key; use RSA with 2048 to 8192 bits, ECDSA with \
                          P-256, P-384 or P-521, or Ed25519";

@@ -26,7 +26,11 @@ pub(crate) trait Material<const N: usize>: Sized {
     /// What the parser needs beside the sources.
     type Context: std::fmt::Debug;
 
-    fn parse(sources: &[Source; N], contents: &[Vec<u8>; N], context: &Self::Context) -> Result<Self, LoadError>;
+    fn parse(
+        sources: &[Source; N],
+        contents: &[Vec<u8>; N],
+        context: &Self::Context,
+    ) -> Result<Self, LoadError>;
 }
 
 /// The last good value of some sources.

@@ -12,13 +12,13 @@ use quoin_client::proto::etcdserverpb::DefragmentRequest;
 use quoin_client::{Client, Config, Delete, Get, Put};
 use tokio::time::Instant;
 
-use super::lock::Stop;
 use crate::connect::{self, Patience};
 use crate::diagnosis::http_get;
 use crate::failure::{Failure, STATUS_ERROR, STATUS_FEATURE, STATUS_INPUT, describe};
 use crate::flags::Flags;
 use crate::output::write;
 use crate::progress::{Progress, Unit};
+use crate::stop::Stop;
 
 /// What is written.
 #[derive(Clone, Copy, Debug)]

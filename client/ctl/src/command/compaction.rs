@@ -1,6 +1,6 @@
 //! compaction
 
-use super::parse_error;
+use crate::arguments::parse_error;
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;

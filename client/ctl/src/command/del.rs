@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use quoin_client::Delete;
-use quoin_client::proto::etcdserverpb::DeleteRangeRequest;
 
-use super::{get, range};
 use crate::connect::{self, Patience};
 use crate::failure::Failure;
 use crate::flags::Flags;
 use crate::output::{Reply, quote};
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
-    let request = request(flags)?;
+    let request = crate::request::del(flags)?;
     let arguments = flags.arguments();
     if let [start, end] = &arguments[..]
         && !flags.switch("range")?
@@ -36,31 +34,4 @@ async fn warn(start: &[u8], end: &[u8]) {
         quote(end)
     ));
     tokio::time::sleep(Duration::from_secs(2)).await;
-}
-
-/// The request that arguments and flags describe; also an operation of txn.
-pub(super) fn request(flags: Flags<'_>) -> Result<DeleteRangeRequest, Failure> {
-    let arguments = flags.arguments();
-    let (key, end) = match &arguments[..] {
-        [key] => (key.clone(), None),
-        [key, end] => (key.clone(), Some(end.clone())),
-        _ => {
-            let text =
-                "del command needs one argument as key and an optional argument as range_end";
-            return Err(Failure::arguments(text));
-        }
-    };
-    let (prefix, from_key) = (flags.switch("prefix")?, flags.switch("from-key")?);
-    get::exclusive(prefix && from_key, "prefix", "from-key")?;
-    if end.is_some() && (prefix || from_key) {
-        let text =
-            "too many arguments, only accept one argument when `--prefix` or `--from-key` is set";
-        return Err(Failure::arguments(text));
-    }
-    let (key, range_end) = range(key, end, prefix, from_key);
-    Ok(DeleteRangeRequest {
-        key,
-        range_end,
-        prev_kv: flags.switch("prev-kv")?,
-    })
 }

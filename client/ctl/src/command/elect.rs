@@ -6,11 +6,11 @@ use quoin_client::proto::etcdserverpb::RangeResponse;
 use quoin_client::recipe::Election;
 use quoin_client::{Client, Get};
 
-use super::lock::{Stop, canceled, release};
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR, describe};
 use crate::flags::Flags;
 use crate::output::{Printer, Reply};
+use crate::stop::{Stop, canceled, release};
 
 /// How long a leader that died keeps the leadership. etcdctl has the same.
 const TTL: Duration = Duration::from_secs(60);

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use quoin_base::error_chain::error_chain;
 use quoin_client::proto::quoinapipb::TopRequest;
-use quoin_offline::{KeyFile, create_key_file, rotate_key_file};
+use quoin_offline::{create_key_file, rotate_key_file};
 use serde_json::json;
 
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR};
+use crate::files::failure;
 use crate::flags::Flags;
 use crate::output::{self, plain};
 
@@ -47,28 +47,6 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
     output::write(text.as_bytes())
 }
 
-/// The keys of `--encryption-key-file` or of its variable, if either is given.
-pub(super) fn key(flags: Flags<'_>) -> Result<Option<KeyFile>, Failure> {
-    let path = match flags.text("encryption-key-file") {
-        // An unset shell variable must not turn into a plain backup.
-        "" if flags.is_given("encryption-key-file") => {
-            return Err(Failure::arguments(
-                "--encryption-key-file is empty; give a path",
-            ));
-        }
-        "" if std::env::var_os("ETCDCTL_ENCRYPTION_KEY_FILE").is_some() => {
-            return Err(Failure::arguments(
-                "ETCDCTL_ENCRYPTION_KEY_FILE is empty; give a path, or unset it",
-            ));
-        }
-        "" => return Ok(None),
-        path => Path::new(path),
-    };
-    KeyFile::read(path)
-        .map(Some)
-        .map_err(|error| failure(&error))
-}
-
 async fn status(flags: Flags<'_>) -> Result<(), Failure> {
     let is_json = connect::printer(flags)?.is_json()?;
     let request = TopRequest {
@@ -98,8 +76,4 @@ async fn status(flags: Flags<'_>) -> Result<(), Failure> {
         plain(line.as_bytes()) + "\n"
     });
     output::write(rows.collect::<String>().as_bytes())
-}
-
-fn failure(error: &(dyn std::error::Error + 'static)) -> Failure {
-    Failure::new(STATUS_ERROR, error_chain(error))
 }

@@ -3,17 +3,15 @@
 use std::time::Instant;
 
 use quoin_client::proto::etcdserverpb::alarm_request::AlarmAction;
-use quoin_client::proto::etcdserverpb::{
-    AlarmRequest, AlarmType, HashKvRequest, MemberListRequest,
-};
-use quoin_client::{Client, Error, Get, ServerErrorKind};
+use quoin_client::proto::etcdserverpb::{AlarmRequest, AlarmType, HashKvRequest};
+use quoin_client::{Client, Get, ServerErrorKind};
 use serde_json::json;
 
 use crate::connect::{self, Patience};
-use crate::diagnosis::is_outage;
-use crate::failure::{Failure, STATUS_ERROR, describe};
+use crate::failure::{Failure, STATUS_ERROR, describe, is_outage};
 use crate::flags::Flags;
 use crate::output::{self, Format, Health, Reply, duration, plain};
+use crate::targets::{Target, endpoints, report_status};
 
 pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
     match verb {
@@ -22,61 +20,6 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
         "status" => status(flags).await,
         _ => hash_kv(flags).await,
     }
-}
-
-/// An endpoint to ask about itself.
-pub(super) struct Target {
-    pub(super) endpoint: String,
-    /// The cluster from whose member list it comes; `None` if the user named it.
-    advertised_by: Option<u64>,
-}
-
-impl Target {
-    /// A client for this endpoint alone. Credentials go to an advertised URL only if the same
-    /// cluster answers there.
-    pub(super) async fn client(&self, cluster: &Client) -> Result<Client, Error> {
-        match self.advertised_by {
-            Some(cluster_id) => cluster.with_advertised(&self.endpoint, cluster_id).await,
-            None => Ok(cluster.with_endpoints([&self.endpoint])?),
-        }
-    }
-}
-
-/// The endpoints to ask one by one: those given, or those of all members.
-pub(super) async fn endpoints(flags: Flags<'_>, client: &Client) -> Result<Vec<Target>, Failure> {
-    targets(flags, client, true).await
-}
-
-async fn targets(
-    flags: Flags<'_>,
-    client: &Client,
-    linearizable: bool,
-) -> Result<Vec<Target>, Failure> {
-    let target = |endpoint, advertised_by| Target {
-        endpoint,
-        advertised_by,
-    };
-    if !flags.switch("cluster")? {
-        return Ok(client
-            .endpoints()
-            .map(|given| target(given.to_owned(), None))
-            .collect());
-    }
-    let login = client.login().await;
-    login.map_err(|error| Failure::from(error).with_status(STATUS_ERROR))?;
-    let reply = client.member_list(MemberListRequest { linearizable }).await;
-    let reply = reply.map_err(|error| {
-        let words = describe(&error);
-        let text = format!("failed to fetch endpoints from etcd cluster member list: {words}");
-        Failure::new(STATUS_ERROR, text).because(&error)
-    })?;
-    let cluster_id = reply.header.unwrap_or_default().cluster_id;
-    Ok(reply
-        .members
-        .into_iter()
-        .flat_map(|member| member.client_urls)
-        .map(|url| target(url, Some(cluster_id)))
-        .collect())
 }
 
 async fn health(flags: Flags<'_>) -> Result<(), Failure> {
@@ -210,38 +153,6 @@ async fn quoin_versions(flags: Flags<'_>) -> Result<(), Failure> {
         )
     })
     .await
-}
-
-/// Asks each endpoint, prints the answers, and fails if an endpoint gave none.
-/// `linearizable` applies to the member list of `--cluster`.
-pub(super) async fn report_status<T>(
-    flags: Flags<'_>,
-    linearizable: bool,
-    ask: impl AsyncFn(Client) -> Result<T, Error>,
-    print: impl FnOnce(Vec<(String, T)>) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let client = connect::client(flags, Patience::Short).await?;
-    let mut list = Vec::new();
-    let (mut failed, mut suspects) = (false, Vec::new());
-    for target in targets(flags, &client, linearizable).await? {
-        let ask = async { ask(target.client(&client).await?).await };
-        let (result, endpoint) = (ask.await, target.endpoint);
-        match result {
-            Ok(reply) => list.push((endpoint, reply)),
-            Err(error) => {
-                failed = true;
-                suspects.extend(is_outage(&error).then(|| endpoint.clone()));
-                let words = describe(&error);
-                let text = format!("Failed to get the status of endpoint {endpoint} ({words})");
-                crate::complain(&text);
-            }
-        }
-    }
-    print(list)?;
-    match failed {
-        true => Err(Failure::new(STATUS_ERROR, "").suspecting(suspects)),
-        false => Ok(()),
-    }
 }
 
 async fn hash_kv(flags: Flags<'_>) -> Result<(), Failure> {

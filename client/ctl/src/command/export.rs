@@ -2,18 +2,15 @@
 //!
 //! It is a snapshot without the rows that name the cluster's release and members.
 
-use std::io::{BufWriter, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use quoin_offline::{BackupWriter, EtcdFile, KeyFile, Source, StateExport, Unfinished};
+use quoin_offline::{EtcdFile, Source, StateExport};
 
-use super::etcd_file::failure;
-use super::recover::{aside, reporter};
-use super::{encryption, snapshot};
 use crate::failure::{Failure, STATUS_ERROR};
+use crate::files::part::{self, part_of, write};
+use crate::files::{aside, download, failure, reporter};
 use crate::flags::Flags;
 use crate::output::size;
-use crate::progress::Progress;
 use crate::stream_target;
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
@@ -40,11 +37,11 @@ async fn from_member(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> {
         crate::complain("the export is plain text, although ETCDCTL_ENCRYPTION_KEY_FILE is set");
     }
     let part = part_of(&path);
-    snapshot::save(flags, &part, None).await?;
+    download::save(flags, &part, None).await?;
     aside(move || {
         // The open snapshot needs no name, so the system frees it however this process ends.
         let saved = EtcdFile::open(part.as_ref());
-        std::fs::remove_file(&part).map_err(|error| snapshot::file(part.as_ref(), &error))?;
+        std::fs::remove_file(&part).map_err(|error| part::file(part.as_ref(), &error))?;
         let saved = saved.map_err(|error| failure(&error))?;
         write(&path, None, |out| {
             saved.save_portable(out).map_err(|error| failure(&error))
@@ -66,11 +63,11 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
             "" => None,
             given => Some(given.into()),
         },
-        key: encryption::key(flags)?,
+        key: crate::files::key(flags)?,
     };
     let work = match flags.text("work-dir") {
         // Beside what will be written, where there must be room anyway.
-        "" => snapshot::folder(&path).to_owned(),
+        "" => part::folder(&path).to_owned(),
         given => given.into(),
     };
     aside(move || {
@@ -103,30 +100,6 @@ async fn from_directory(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> 
         }
     })
     .await
-}
-
-/// Writes under a temporary name and renames what is whole and on disk.
-pub(super) fn write<T>(
-    path: &Path,
-    key: Option<&KeyFile>,
-    save: impl FnOnce(&mut dyn Write) -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    stream_target::refuse(path)?;
-    let part = PathBuf::from(part_of(path));
-    let file = snapshot::create(&part).map_err(|error| snapshot::file(&part, &error))?;
-    let unfinished = Unfinished::new(part);
-    let out = BackupWriter::new(BufWriter::new(&file), key);
-    let mut out = out.map_err(|error| snapshot::file(path, &error))?;
-    let saved = save(&mut out)?;
-    let _progress = Progress::start("syncing the file");
-    let synced = out.finish().and_then(|()| file.sync_all());
-    let renamed = synced.and_then(|()| snapshot::rename(unfinished, path));
-    renamed.map_err(|error| snapshot::file(path, &error))?;
-    Ok(saved)
-}
-
-fn part_of(path: &Path) -> String {
-    format!("{}.part", path.display())
 }
 
 /// The end of the log could not be applied, or there is none.

@@ -6,7 +6,7 @@ use quoin_client::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
 };
 
-use super::{lease_id, parse_error};
+use crate::arguments::{lease_id, parse_error};
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_CONNECTION};
 use crate::flags::Flags;

@@ -5,19 +5,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use quoin_client::recipe::{Mutex, MutexGuard};
-use quoin_client::{Client, Get, LeaseKeeper, ServerErrorKind};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use quoin_client::{Client, Get, LeaseKeeper};
 
 use crate::connect::{self, Patience};
 use crate::descendants::Family;
-use crate::diagnosis::is_outage;
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::output::{Printer, Reply, quote};
-
-/// How long the release is repeated. Its failure does not undo the work that was done.
-const RELEASE_TIME_MAX: Duration = Duration::from_secs(8);
-const RELEASE_PAUSE: Duration = Duration::from_millis(100);
+use crate::stop::{RELEASE_TIME_MAX, Stop, canceled, release};
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let arguments = flags.arguments();
@@ -50,37 +45,6 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     result.and(released)
 }
 
-/// Ends the lease, which takes the key of the lock with it, also of one still
-/// waited for. Another signal ends the wait for that.
-pub(super) async fn release(client: &Client, lease: i64) -> Result<(), Failure> {
-    // A new one: signals that came while a command ran were for the command.
-    let mut stop = Stop::new()?;
-    let revoke = async {
-        loop {
-            match client
-                .with_timeout(RELEASE_TIME_MAX / 4)
-                .revoke(lease)
-                .await
-            {
-                Err(error) if error.server_kind() == Some(ServerErrorKind::LeaseNotFound) => {
-                    break Ok(());
-                }
-                Err(error) if !error.certainly_not_executed() || is_outage(&error) => {
-                    tokio::time::sleep(RELEASE_PAUSE).await
-                }
-                revoked => break revoked.map_err(Failure::from),
-            }
-        }
-    };
-    tokio::select! {
-        revoked = tokio::time::timeout(RELEASE_TIME_MAX, revoke) => revoked.unwrap_or_else(|_| {
-            crate::complain("Warning: no member confirmed the release; the lease ends by itself");
-            Ok(())
-        }),
-        () = stop.asked() => Err(canceled()),
-    }
-}
-
 /// Prints the key and waits for a signal, or runs the command. Leaves the release
 /// to the caller.
 async fn hold(
@@ -110,10 +74,6 @@ async fn hold(
     }
 }
 
-pub(super) fn canceled() -> Failure {
-    Failure::new(STATUS_ERROR, "context canceled")
-}
-
 fn expired() -> Failure {
     Failure::new(STATUS_ERROR, "session expired")
 }
@@ -128,7 +88,7 @@ async fn execute(
     if !keeper.is_alive() {
         return Err(expired());
     }
-    let mut command = super::program(words);
+    let mut command = crate::program::program(words);
     command
         .env("ETCD_LOCK_KEY", OsStr::from_bytes(guard.key()))
         .env("ETCD_LOCK_REV", guard.header().revision.to_string());
@@ -184,29 +144,4 @@ async fn is_deleted(client: &Client, guard: &MutexGuard) -> bool {
         .get(guard.key())
         .await;
     reply.is_ok_and(|it| it.kvs.is_empty())
-}
-
-/// SIGINT and SIGTERM.
-pub(super) struct Stop {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Stop {
-    pub(super) fn new() -> Result<Self, Failure> {
-        let listen =
-            |kind| signal(kind).map_err(|error| Failure::new(STATUS_ERROR, error.to_string()));
-        let interrupt = listen(SignalKind::interrupt())?;
-        Ok(Self {
-            interrupt,
-            terminate: listen(SignalKind::terminate())?,
-        })
-    }
-
-    pub(super) async fn asked(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
 }

@@ -7,7 +7,7 @@ use quoin_client::proto::etcdserverpb::{
 use quoin_client::proto::quoinrepairpb::RepairRequest;
 use quoin_client::{Client, Error};
 
-use super::{get, member_id};
+use crate::arguments::{member_id, serializable};
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
@@ -24,7 +24,7 @@ pub(super) async fn run(verb: &str, flags: Flags<'_>) -> Result<(), Failure> {
 }
 
 async fn list(flags: Flags<'_>) -> Result<(), Failure> {
-    let linearizable = !get::serializable(flags.text("consistency"))?;
+    let linearizable = !serializable(flags.text("consistency"))?;
     let printer = connect::printer(flags)?;
     let client = connect::client(flags, Patience::Short).await?;
     let reply = client

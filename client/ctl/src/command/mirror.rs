@@ -80,7 +80,7 @@ impl Mirror {
     /// Copies all keys as of one revision, and returns that.
     async fn copy(&mut self, source: &Client, prefix: &str) -> Result<i64, Failure> {
         let progress = Progress::start("mirroring");
-        let (mut start, end) = super::range(prefix.into(), None, true, false);
+        let (mut start, end) = crate::arguments::range(prefix.into(), None, true, false);
         let (mut revision, mut total) = (0, 0);
         loop {
             let get = Get::range(start, end.clone()).revision(revision);

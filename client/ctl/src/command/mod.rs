@@ -3,11 +3,9 @@
 mod alarm;
 mod archive;
 mod auth;
-mod bump;
 mod check;
 mod compaction;
 mod completion;
-mod decode;
 mod defrag;
 mod del;
 mod diff;
@@ -18,6 +16,7 @@ mod endpoint;
 mod etcd_file;
 mod export;
 mod get;
+mod hash_kv;
 mod history;
 mod lease;
 mod links;
@@ -25,10 +24,8 @@ mod lock;
 mod member;
 mod migrate;
 mod mirror;
-mod moment;
 mod move_leader;
 mod moving;
-mod namespace;
 mod put;
 mod recover;
 mod retain;
@@ -37,25 +34,19 @@ mod role;
 mod snapshot;
 mod top;
 mod txn;
-mod uncached;
 mod upgrade;
-mod upkeep;
 mod user;
 mod verify;
 mod version;
 mod watch;
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-use std::process::{Command, Stdio};
-
 use clap::ArgMatches;
 
+use crate::arguments::member_id;
 use crate::failure::Failure;
 use crate::flags::Flags;
+use crate::past::archive::source::{is_archive, refuse_flags};
 use crate::progress::Progress;
-
-pub(crate) use version::VERSION;
 
 /// Whether the verb makes working copies or partial files.
 pub(crate) fn writes_files(matches: &ArgMatches) -> bool {
@@ -88,6 +79,7 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<(), Failure> {
         "revert" => revert::run(flags).await,
         "top" => top::run(flags).await,
         "defrag" => defrag::run(flags).await,
+        "move" if abbreviates_move_leader(flags) => move_leader::run(flags).await,
         "move" => moving::run(flags).await,
         "move-leader" => move_leader::run(flags).await,
         "lock" => lock::run(flags).await,
@@ -104,7 +96,7 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<(), Failure> {
         "make-mirror" => mirror::run(flags).await,
         "migrate" => migrate::run(flags),
         "completion" => completion::run(flags),
-        "hashkv" => upkeep::hash_kv(flags).await,
+        "hashkv" => hash_kv::run(flags).await,
         _ => run_below(verb, matches).await,
     }
 }
@@ -124,7 +116,8 @@ async fn run_below(group: &str, matches: &ArgMatches) -> Result<(), Failure> {
         "alarm" => alarm::run(verb, flags).await,
         "archive" => archive::run(verb, flags).await,
         "snapshot" if verb == "restore" => restore(flags).await,
-        "snapshot" => snapshot::run(verb, flags).await,
+        "snapshot" if verb == "status" => etcd_file::status(flags).await,
+        "snapshot" => snapshot::run(flags).await,
         "upgrade" => upgrade::run(verb, flags).await,
         "downgrade" => downgrade::run(verb, flags).await,
         "auth" => auth::run(verb, flags).await,
@@ -138,81 +131,17 @@ async fn run_below(group: &str, matches: &ArgMatches) -> Result<(), Failure> {
     }
 }
 
+/// etcdctl has no `move`, and takes `move ID` for a prefix of `move-leader`.
+fn abbreviates_move_leader(flags: Flags<'_>) -> bool {
+    matches!((&flags.texts()[..], flags.0.subcommand()), ([id], None) if member_id(id).is_ok())
+}
+
 /// `snapshot restore` takes an archive or a file.
 async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
-    if flags.texts().iter().any(|place| archive::is_archive(place)) {
+    if flags.texts().iter().any(|place| is_archive(place)) {
         return archive::restore(flags).await;
     }
-    archive::refuse_flags(flags, &["to", "timeline", "work-dir", "take-over"])?;
+    refuse_flags(flags, &["to", "timeline", "work-dir", "take-over"])?;
     let _progress = Progress::start("restoring");
     etcd_file::restore(flags).await
-}
-
-/// What lock and watch run. It has no input, as with etcdctl: that of this process belongs
-/// to an interactive watch, or to the loop of a script.
-fn program(words: &[Vec<u8>]) -> Command {
-    let mut words = words.iter().map(|word| OsStr::from_bytes(word));
-    let mut command = Command::new(words.next().unwrap_or_default());
-    command.args(words).stdin(Stdio::null());
-    command
-}
-
-/// The range that `--prefix`, `--from-key` or a second argument describes.
-fn range(
-    key: Vec<u8>,
-    end: Option<Vec<u8>>,
-    prefix: bool,
-    from_key: bool,
-) -> (bytes::Bytes, bytes::Bytes) {
-    let all = bytes::Bytes::from_static(b"\0");
-    let start = match key.is_empty() && (prefix || from_key) {
-        true => all.clone(),
-        false => key.clone().into(),
-    };
-    let end = match (prefix, from_key) {
-        (true, _) if !key.is_empty() => quoin_client::prefix_end(&key),
-        (true, _) | (_, true) => all,
-        _ => end.unwrap_or_default().into(),
-    };
-    (start, end)
-}
-
-/// A lease id in hexadecimal.
-fn lease_id(text: &str) -> Result<i64, String> {
-    i64::from_str_radix(text, 16).map_err(|error| parse_error("ParseInt", text, &error))
-}
-
-/// A member id in hexadecimal.
-fn member_id(text: &str) -> Result<u64, Failure> {
-    u64::from_str_radix(text, 16).map_err(|error| {
-        let reason = parse_error("ParseUint", text, &error);
-        Failure::arguments(format!("bad member ID arg ({reason}), expecting ID in Hex"))
-    })
-}
-
-/// A number that cannot be read, in etcdctl's words.
-fn parse_error(parser: &str, text: &str, error: &std::num::ParseIntError) -> String {
-    use std::num::IntErrorKind;
-
-    let reason = match error.kind() {
-        IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => "value out of range",
-        _ => "invalid syntax",
-    };
-    format!(
-        "strconv.{parser}: parsing {}: {reason}",
-        crate::output::quote(text.as_bytes())
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn programs_have_no_input() {
-        let words = ["readlink", "/proc/self/fd/0"].map(|word| word.as_bytes().to_vec());
-        let child = program(&words).stdout(Stdio::piped()).spawn().unwrap();
-        let output = child.wait_with_output().unwrap();
-        assert_eq!(output.stdout, b"/dev/null\n");
-    }
 }

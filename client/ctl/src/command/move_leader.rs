@@ -1,9 +1,10 @@
 //! move-leader
 
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use quoin_client::proto::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 
-use super::parse_error;
+use crate::arguments::parse_error;
 use crate::connect::{self, Patience};
 use crate::failure::Failure;
 use crate::flags::Flags;

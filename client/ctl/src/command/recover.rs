@@ -1,21 +1,20 @@
 //! recover: the worst day. Works on data directories, asks no server.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use quoin_base::config::Url;
 use quoin_base::error_chain::error_chain;
-use quoin_offline::{Founder, OfflineError, Plan, Progress, Recovery, Source};
+use quoin_offline::{Founder, OfflineError, Plan, Recovery, Source};
 
-use super::snapshot;
 use crate::connect;
 use crate::failure::{Failure, STATUS_ERROR};
+use crate::files::{aside, part, reporter};
 use crate::flags::Flags;
 use crate::output::Printer;
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let (plan, apply) = (flags.switch("plan")?, flags.switch("apply")?);
-    let key = super::encryption::key(flags)?;
+    let key = crate::files::key(flags)?;
     let source = |text: &String| Source {
         key: key.clone(),
         ..Source::parse(text)
@@ -42,14 +41,6 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     }
     let target = Target::read(flags)?;
     aside(move || recover(&sources, &work, &target)).await
-}
-
-/// Runs what reads disks for long.
-pub(super) async fn aside<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
-) -> Result<T, Failure> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| Failure::new(STATUS_ERROR, error.to_string()))?
 }
 
 fn show(sources: &[Source], work: &Path, printer: Printer) -> Result<(), Failure> {
@@ -89,7 +80,7 @@ fn recover(sources: &[Source], work: &Path, target: &Target) -> Result<(), Failu
 
 /// Copies of states are opened beside the new directory, or in the system's place.
 fn work_directory(flags: Flags<'_>, apply: bool) -> PathBuf {
-    let beside = snapshot::folder(Path::new(flags.text("data-dir")));
+    let beside = part::folder(Path::new(flags.text("data-dir")));
     match flags.text("work-dir") {
         "" if apply && beside.is_dir() => beside.to_owned(),
         "" => std::env::temp_dir(),
@@ -149,7 +140,7 @@ impl Target {
             token: flags.text("initial-cluster-token").to_owned(),
             engine: flags.text("backend-engine").to_owned(),
             accept_missing_writes: flags.switch("accept-missing-writes")?,
-            bump: super::bump::asked(flags)?,
+            bump: crate::files::bump::asked(flags)?,
         })
     }
 
@@ -224,32 +215,9 @@ fn failure(error: OfflineError) -> Failure {
     Failure::new(STATUS_ERROR, error_chain(&error))
 }
 
-/// Says on stderr how far a step is, once a second while it lasts.
-pub(super) fn reporter() -> impl FnMut(&Progress) {
-    let mut said_at = Instant::now();
-    move |progress| {
-        if said_at.elapsed() < SAY_EVERY {
-            return;
-        }
-        said_at = Instant::now();
-        let Progress {
-            step,
-            done,
-            total,
-            unit,
-        } = progress;
-        crate::complain(&match total {
-            0 => format!("{step}: {done} {unit}"),
-            _ => format!("{step}: {done} of {total} {unit}"),
-        });
-    }
-}
-
 /// What follows for clients if writes that they have seen are missing.
 const REVISIONS_AGAIN: &str = "\nNew writes may get revisions that clients know from lost ones: \
     restart clients that keep what they read, such as Kubernetes API servers";
-
-const SAY_EVERY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {

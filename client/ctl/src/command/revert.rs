@@ -5,15 +5,15 @@ use quoin_client::proto::quoinapipb::{Change, DiffRequest, RevertRequest, Revert
 use quoin_kubernetes::Key;
 use serde_json::json;
 
-use super::decode::Decoder;
-use super::diff::{Comparison, compare, key_of};
-use super::moment::Moment;
-use super::namespace::Namespace;
-use super::range;
+use crate::arguments::range;
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::output::{self, plain};
+use crate::past::comparison::{Comparison, compare, key_of};
+use crate::past::decode::Decoder;
+use crate::past::moment::Moment;
+use crate::past::namespace::Namespace;
 use crate::progress::Progress;
 
 /// The server's limits. It enforces them; here they spare a question and an upload.

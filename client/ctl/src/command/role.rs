@@ -133,7 +133,7 @@ fn range(flags: Flags<'_>, keys: &[Vec<u8>]) -> Result<(Bytes, Bytes), Failure> 
         return Err(Failure::arguments(text));
     }
     let key = keys.first().cloned().unwrap_or_default();
-    let (key, end) = super::range(key, keys.get(1).cloned(), prefix, from_key);
+    let (key, end) = crate::arguments::range(key, keys.get(1).cloned(), prefix, from_key);
     // Servers refuse the empty key; etcdctl sends the smallest key in its place.
     Ok(match key.is_empty() {
         true => (Bytes::from_static(b"\0"), end),

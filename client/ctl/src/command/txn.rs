@@ -11,12 +11,12 @@ use std::os::unix::ffi::OsStringExt;
 use quoin_client::proto::etcdserverpb::compare::CompareResult;
 use quoin_client::{Compare, Delete, Get, Operation, Put, Txn};
 
-use super::{del, get, put};
+use crate::arguments::{input, split};
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_INPUT};
 use crate::flags::Flags;
 use crate::output::{Reply, quote, unquote_prefix};
-use crate::verbs;
+use crate::{request, verbs};
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     if !flags.arguments().is_empty() {
@@ -139,61 +139,10 @@ fn operation(line: &str) -> Result<Operation, Failure> {
         .map_err(|_| invalid())?;
     let flags = Flags(&matches);
     Ok(match &words[0][..] {
-        b"get" => Get::from(get::request(flags)?).into(),
-        b"put" => Put::from(put::request(flags)?).into(),
-        _ => Delete::from(del::request(flags)?).into(),
+        b"get" => Get::from(request::get(flags)?).into(),
+        b"put" => Put::from(request::put(flags)?).into(),
+        _ => Delete::from(request::del(flags)?).into(),
     })
-}
-
-/// Words separated by spaces; `'...'` is taken as it is, `"..."` with escapes.
-pub(super) fn split(line: &str) -> Result<Vec<Vec<u8>>, Failure> {
-    let mut words = Vec::new();
-    let mut rest = line;
-    while let Some(first) = rest.chars().next() {
-        let skipped = &rest[first.len_utf8()..];
-        rest = match first {
-            _ if first.is_whitespace() => skipped,
-            '\'' => match skipped.split_once('\'') {
-                Some((word, after)) => {
-                    words.push(word.as_bytes().to_vec());
-                    after
-                }
-                None => skipped,
-            },
-            '"' => match quoted_end(skipped) {
-                Some(end) => {
-                    let (word, _) =
-                        unquote_prefix(rest).ok_or_else(|| input("invalid quoted string"))?;
-                    words.push(word);
-                    &skipped[end..]
-                }
-                None => skipped,
-            },
-            _ => {
-                let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
-                words.push(rest.as_bytes()[..end].to_vec());
-                &rest[end..]
-            }
-        };
-    }
-    Ok(words)
-}
-
-/// Index after the quote that ends a string whose first quote is gone.
-fn quoted_end(text: &str) -> Option<usize> {
-    let mut escaped = false;
-    for (index, character) in text.char_indices() {
-        match character {
-            '"' if !escaped => return Some(index + 1),
-            '\\' => escaped = !escaped,
-            _ => escaped = false,
-        }
-    }
-    None
-}
-
-fn input(text: impl Into<String>) -> Failure {
-    Failure::new(STATUS_INPUT, text)
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         let text = format!("{shared} is in both --endpoints and --against; name two clusters");
         return Err(Failure::arguments(text));
     }
-    let range = super::range(flags.text("prefix").into(), None, true, false);
+    let range = crate::arguments::range(flags.text("prefix").into(), None, true, false);
     let mut own = Cursor::new(own, "--endpoints", range.clone());
     let mut other = Cursor::new(other, "--against", range);
     // Reading first reports a cluster that cannot be reached.

@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader, Lines};
 use tokio::sync::watch as signal;
 use tokio::task::JoinSet;
 
-use super::{range, txn};
+use crate::arguments::range;
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR, STATUS_INPUT, STATUS_INTERRUPTED, describe};
 use crate::flags::Flags;
@@ -135,7 +135,7 @@ async fn follow_input(
                 "error reading watch request line: EOF",
             ));
         };
-        let words = txn::split(&line)?;
+        let words = crate::arguments::split(&line)?;
         match words.first().map(Vec::as_slice) {
             None => crate::complain(&format!(
                 "Invalid command: {line} (watch and progress supported)"
@@ -242,7 +242,7 @@ impl Follow {
         key: &[u8],
         value: &[u8],
     ) -> Result<(), Failure> {
-        let mut command = super::program(&self.exec);
+        let mut command = crate::program::program(&self.exec);
         command
             .env("ETCD_WATCH_REVISION", revision.to_string())
             .env("ETCD_WATCH_EVENT_TYPE", quote(kind.as_bytes()))

@@ -13,7 +13,6 @@ mod reply;
 mod simple;
 mod survivors;
 mod table;
-mod unit;
 
 #[cfg(test)]
 mod tests;
@@ -24,9 +23,9 @@ use quoin_offline::Plan;
 
 use crate::failure::{Failure, STATUS_ERROR, STATUS_FEATURE, STATUS_PIPE};
 
+pub(crate) use crate::unit::{duration, size};
 pub(crate) use quote::{plain, quote, unquote_prefix};
 pub(crate) use reply::{Health, Reply, WatchReply};
-pub(crate) use unit::{duration, size};
 
 /// Every cell of a drawn table is as wide as the widest of its column.
 const CELL_LETTERS_MAX: usize = 120;
@@ -124,7 +123,8 @@ pub(crate) fn write(bytes: &[u8]) -> Result<(), Failure> {
 
 /// A pair with the fields of `get --write-out=json`.
 pub(crate) fn pair_json(pair: &quoin_client::KeyValue) -> serde_json::Value {
-    use base64::{Engine as _, engine::general_purpose::STANDARD};
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
     serde_json::json!({
         "key": STANDARD.encode(&pair.key),
         "create_revision": pair.create_revision,

@@ -79,7 +79,7 @@ pub(super) fn file_row(status: &FileStatus) -> Vec<String> {
         format!("{:x}", status.hash),
         status.revision.to_string(),
         status.keys_count.to_string(),
-        super::unit::size(status.image_bytes),
+        crate::unit::size(status.image_bytes),
         status.version.clone(),
     ]
 }
@@ -120,7 +120,7 @@ fn status_row(endpoint: &str, status: &pb::StatusResponse) -> Vec<String> {
         .saturating_mul(100)
         .checked_div(status.db_size);
     // As in etcdctl, a negative quota, which means none, prints as 18 EB.
-    let size = |bytes: i64| super::unit::size(bytes.cast_unsigned());
+    let size = |bytes: i64| crate::unit::size(bytes.cast_unsigned());
     vec![
         endpoint.to_owned(),
         format!("{member_id:x}"),

@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use quoin_offline::KeyFile;
 use serde_json::json;
 
-use super::point::Point;
-use super::source::{Source, shell_word};
-use crate::command::{export, moment, recover::aside, snapshot};
 use crate::failure::Failure;
+use crate::files::{aside, part};
 use crate::flags::Flags;
+use crate::past::archive::point::Point;
+use crate::past::archive::source::{Source, shell_word};
+use crate::past::moment;
 use crate::{connect, output};
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
@@ -26,7 +27,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     }
     source
         .work_directory
-        .get_or_insert_with(|| snapshot::folder(&path).to_owned());
+        .get_or_insert_with(|| part::folder(&path).to_owned());
     let (target, is_json) = (moment::target(flags)?, connect::printer(flags)?.is_json()?);
     let key = if flags.switch("plain")? {
         None
@@ -37,7 +38,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let (bump, point, bytes) = aside(move || {
         let catalogs = source.catalogs()?;
         let catalog = source.choose(&catalogs, target)?;
-        let (point, bytes) = export::write(&path, key.as_ref(), |out| {
+        let (point, bytes) = part::write(&path, key.as_ref(), |out| {
             Point::read(&source, &catalog, target, |past, told| past.save(out, told))
         })?;
         Ok((point.bump(&catalogs), point, bytes))

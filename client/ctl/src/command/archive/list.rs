@@ -4,12 +4,13 @@ use quoin_archive::Object;
 use quoin_offline::archive::{Catalog, Fault, Role, Span};
 use serde_json::{Value, json};
 
-use super::source::{Source, warn_if_distrusted};
-use crate::command::{moment::time_text, recover::aside};
 use crate::connect;
 use crate::failure::Failure;
+use crate::files::aside;
 use crate::flags::Flags;
 use crate::output::{self, Printer, size};
+use crate::past::archive::source::{Source, warn_if_distrusted};
+use crate::past::moment::time_text;
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let source = Source::of_argument(flags, "archive list")?;

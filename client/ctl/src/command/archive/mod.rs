@@ -1,20 +1,14 @@
-//! archive list, verify, extract and take-over, and the archive as the source of other verbs.
+//! archive list, verify, extract and take-over, and the restore of an archive.
 //!
 //! Every call of a storage blocks, so the work runs beside the runtime.
 
-mod connected;
 mod extract;
 mod list;
-mod past;
-mod point;
 mod restore;
-mod source;
 mod take_over;
 mod verify;
 
-pub(super) use past::{ArchivedPast, Pairs, State};
 pub(super) use restore::restore;
-pub(super) use source::{is_archive, refuse_flags};
 
 use crate::failure::Failure;
 use crate::flags::Flags;

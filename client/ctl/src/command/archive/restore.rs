@@ -1,14 +1,15 @@
 //! snapshot restore of an archive: an extract to a temporary file, and the usual restore of that.
 
 use quoin_archive::{Heir, Owner, Parent};
-use quoin_offline::{Founder, NewDirectory, archive::bequeath};
+use quoin_offline::archive::bequeath;
+use quoin_offline::{Founder, NewDirectory};
 
-use super::point::{Point, highest_revision, position_text};
-use super::source::Source;
-use crate::command::etcd_file::{self, failure};
-use crate::command::{moment, recover::aside};
 use crate::failure::{Failure, STATUS_ERROR};
+use crate::files::{aside, failure, new_member};
 use crate::flags::Flags;
+use crate::past::archive::point::{Point, highest_revision, position_text};
+use crate::past::archive::source::Source;
+use crate::past::moment;
 use crate::progress::Progress;
 use crate::{connect, output};
 
@@ -16,7 +17,7 @@ use crate::{connect, output};
 pub(crate) async fn restore(flags: Flags<'_>) -> Result<(), Failure> {
     let mut source = Source::of_argument(flags, "snapshot restore")?;
     let (target, is_json) = (moment::target(flags)?, connect::printer(flags)?.is_json()?);
-    let member = etcd_file::Target::read(flags)?;
+    let member = new_member::Target::read(flags)?;
     if flags.switch("skip-hash-check")? {
         crate::complain("Warning: --skip-hash-check has no effect on an archive.");
     }

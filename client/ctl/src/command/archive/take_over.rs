@@ -5,10 +5,10 @@ use std::time::Duration;
 use quoin_offline::archive::{ArchiveError, Catalog, REVISION_BUMP, Role, owner_of};
 use serde_json::json;
 
-use super::source::{Source, warn_if_distrusted};
-use crate::command::{etcd_file::failure, recover::aside};
 use crate::failure::{Failure, STATUS_ERROR};
+use crate::files::{aside, failure};
 use crate::flags::Flags;
+use crate::past::archive::source::{Source, warn_if_distrusted};
 use crate::{connect, output};
 
 /// The time for a leader's write of the owner to land, if it began before the operator's.

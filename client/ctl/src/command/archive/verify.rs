@@ -8,10 +8,10 @@ use quoin_offline::archive::{Catalog, Fault, Role, Span, Target, verify};
 use serde_json::json;
 
 use super::list::{is_gap, timeline_json, timeline_text};
-use super::source::{KEY_ADVICE, STORAGE_ADVICE, Source, is_undelivered, lacks_key};
-use crate::command::recover::aside;
 use crate::failure::{Failure, STATUS_ERROR};
+use crate::files::aside;
 use crate::flags::Flags;
+use crate::past::archive::source::{KEY_ADVICE, STORAGE_ADVICE, Source, is_undelivered, lacks_key};
 use crate::{connect, output};
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {

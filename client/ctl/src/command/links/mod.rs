@@ -1,6 +1,5 @@
 //! endpoint links: round trips, sync times and priorities, and what is wrong with them.
 
-mod findings;
 #[cfg(test)]
 mod tests;
 
@@ -11,12 +10,12 @@ use quoin_client::{Client, Error};
 use serde_json::{Value, json};
 use tonic::Code;
 
-use self::findings::{Finding, findings, id, label, name, time};
-use super::endpoint::report_status;
 use crate::connect;
 use crate::failure::Failure;
 use crate::flags::Flags;
+use crate::link_findings::{Finding, findings, id, label, name, time};
 use crate::output::{self, Printer};
+use crate::targets::report_status;
 
 const MEMBER_HEADER: &[&str] = &[
     "MEMBER",

@@ -9,11 +9,11 @@ use quoin_client::{Client, Error, ServerErrorKind};
 
 use super::report;
 use super::status::{self, Monitor, POLL_PAUSE};
-use crate::command::lock::Stop;
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR, describe};
 use crate::flags::Flags;
 use crate::output;
+use crate::stop::Stop;
 
 const INTERRUPTED: &str = "interrupted, but the leader goes on with the verb\nNext: `quoinctl move \
     abort` ends it, and `quoinctl move status` shows how far it is";

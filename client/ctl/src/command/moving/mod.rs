@@ -6,14 +6,12 @@ mod status;
 
 use quoin_client::proto::quoinapipb::move_request::Verb;
 
-use super::{member_id, move_leader};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let (name, below) = match (&flags.texts()[..], flags.0.subcommand()) {
         ([], Some((name, below))) => (name, Flags(below)),
-        ([id], None) if member_id(id).is_ok() => return move_leader::run(flags).await,
         _ => {
             let text = "move expects status, rehearse, cut, abort, back, finish or promote";
             return Err(Failure::new(STATUS_ERROR, text));

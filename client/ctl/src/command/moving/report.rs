@@ -7,9 +7,9 @@ use quoin_client::proto::quoinapipb::{
 };
 use serde_json::{Value, json};
 
-use crate::command::moment::time_text;
 use crate::failure::Failure;
 use crate::output::{self, plain};
+use crate::past::moment::time_text;
 
 pub(super) fn print_status(is_json: bool, status: &MoveStatusResponse) -> Result<(), Failure> {
     match is_json {

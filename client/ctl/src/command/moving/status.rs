@@ -8,8 +8,7 @@ use tonic::Code;
 
 use super::report;
 use crate::connect::{self, Patience};
-use crate::diagnosis::is_outage;
-use crate::failure::{Failure, STATUS_ERROR, describe};
+use crate::failure::{Failure, STATUS_ERROR, describe, is_outage};
 use crate::flags::Flags;
 use crate::output::{duration, plain};
 use crate::progress::Progress;

@@ -4,8 +4,8 @@ use quoin_client::proto::quoinapipb::{Load, MemberLoad, SlowCall, TopResponse};
 use serde_json::{Value, json};
 
 use super::{BY_NAMESPACE, BY_RESOURCE, View};
-use crate::command::moment::time_text;
 use crate::output::{plain, size};
+use crate::past::moment::time_text;
 
 /// One table. Its cells hold no control characters.
 #[derive(Debug)]

@@ -6,17 +6,17 @@ use quoin_client::{Client, KeyValue};
 use quoin_kubernetes::{Key, Secrets};
 use quoin_offline::archive::Target;
 
-use super::history::History;
-use super::moment::{Moment, time_text};
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::output::plain;
+use crate::past::history::History;
+use crate::past::moment::{Moment, time_text};
 
 /// Changes of a Namespace that are searched. A deletion makes one for each step of its progress.
 const CHANGES_MAX: i64 = 1000;
 
 #[derive(Debug)]
-pub(super) struct Namespace<'a> {
+pub(crate) struct Namespace<'a> {
     /// The API server's `--etcd-prefix`, between slashes. Other clusters may share the store.
     root: Vec<u8>,
     name: &'a str,
@@ -24,7 +24,7 @@ pub(super) struct Namespace<'a> {
 
 impl<'a> Namespace<'a> {
     /// `None` without the flag. The root is the first segment of the verb's argument.
-    pub(super) fn of(flags: Flags<'a>) -> Result<Option<Self>, Failure> {
+    pub(crate) fn of(flags: Flags<'a>) -> Result<Option<Self>, Failure> {
         if !flags.is_given("namespace") {
             return Ok(None);
         }
@@ -41,14 +41,14 @@ impl<'a> Namespace<'a> {
     }
 
     /// Whether `key` is of an object in the namespace, or of the Namespace itself.
-    pub(super) fn contains(&self, key: &[u8]) -> bool {
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
         key.starts_with(&self.root)
             && Key::parse(key).and_then(|key| key.namespace()) == Some(self.name)
     }
 
     /// The revision before the deletion was requested. By the time that the Namespace's own key
     /// is deleted, the controller has removed everything in it.
-    pub(super) async fn before_deletion(
+    pub(crate) async fn before_deletion(
         &self,
         flags: Flags<'_>,
         client: &Client,
@@ -78,7 +78,7 @@ impl<'a> Namespace<'a> {
     }
 
     /// Refuses a revert that would put objects into an absent or terminating Namespace.
-    pub(super) async fn check(&self, client: &Client, changes: &[Change]) -> Result<(), Failure> {
+    pub(crate) async fn check(&self, client: &Client, changes: &[Change]) -> Result<(), Failure> {
         let key = self.key();
         let is_own = |pair: &KeyValue| pair.key == key;
         let own = changes
@@ -103,7 +103,7 @@ impl<'a> Namespace<'a> {
     }
 
     /// Explains an empty diff if the cluster has no such Namespace. A refused read tells nothing.
-    pub(super) async fn warn_if_absent(&self, client: &Client) {
+    pub(crate) async fn warn_if_absent(&self, client: &Client) {
         if client
             .get(self.key())
             .await

@@ -13,15 +13,15 @@ const ELECTION_TIMEOUT_MAX_MS: u64 = 50_000;
 
 /// One problem. Its texts are escaped for a terminal.
 #[derive(Debug)]
-pub(super) struct Finding {
+pub(crate) struct Finding {
     /// The stable name for scripts.
-    pub(super) kind: &'static str,
-    pub(super) problem: String,
-    pub(super) next: String,
+    pub(crate) kind: &'static str,
+    pub(crate) problem: String,
+    pub(crate) next: String,
 }
 
 /// The problems that `members` show, which may be only a part of their cluster.
-pub(super) fn findings(members: &[LinksResponse]) -> Vec<Finding> {
+pub(crate) fn findings(members: &[LinksResponse]) -> Vec<Finding> {
     let mut found = Vec::new();
     for member in members {
         found.extend(member.peers.iter().flat_map(|peer| link(member, peer)));
@@ -149,23 +149,23 @@ fn reply_of<'a>(peer: &PeerLink, members: &'a [LinksResponse]) -> Option<&'a Lin
     members.iter().find(|member| id(member) == peer.id)
 }
 
-pub(super) fn id(member: &LinksResponse) -> u64 {
+pub(crate) fn id(member: &LinksResponse) -> u64 {
     member.header.unwrap_or_default().member_id
 }
 
-pub(super) fn name(member: &LinksResponse) -> String {
+pub(crate) fn name(member: &LinksResponse) -> String {
     plain(member.name.as_bytes())
 }
 
 /// The peer's name, or its id if it has never started.
-pub(super) fn label(peer: &PeerLink) -> String {
+pub(crate) fn label(peer: &PeerLink) -> String {
     match peer.name.as_str() {
         "" => format!("{:x}", peer.id),
         name => plain(name.as_bytes()),
     }
 }
 
-pub(super) fn time(micros: u64) -> String {
+pub(crate) fn time(micros: u64) -> String {
     match micros {
         ..100_000 => format!("{:.1} ms", micros as f64 / 1000.0),
         _ => format!("{} ms", micros / 1000),

@@ -4,35 +4,36 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quoin_archive::{Cause, Error, Storage, Timeline, storage};
-use quoin_base::{config::ArchiveUrl, error_chain::error_chain};
+use quoin_base::config::ArchiveUrl;
+use quoin_base::error_chain::error_chain;
 use quoin_offline::KeyFile;
-pub(super) use quoin_offline::Told;
+pub(crate) use quoin_offline::Told;
 use quoin_offline::archive::{ArchiveError, Catalog, Fault, Reader, Role, Target, choose};
 
-use crate::command::{encryption, etcd_file::failure};
 use crate::failure::{Failure, STATUS_ERROR};
+use crate::files::failure;
 use crate::flags::Flags;
 use crate::progress::Progress;
 
-pub(super) const KEY_ADVICE: &str =
+pub(crate) const KEY_ADVICE: &str =
     "Next: give one --encryption-key-file with the keys of all members, retired ones included";
 
-pub(super) const STORAGE_ADVICE: &str =
+pub(crate) const STORAGE_ADVICE: &str =
     "Next: the objects may be whole; remove the storage's reason, and repeat the command";
 
 /// An archive, and the flags for reading it.
 #[derive(Clone, Debug)]
-pub(super) struct Source {
-    pub(super) url: ArchiveUrl,
-    pub(super) timeline: Option<String>,
-    pub(super) key: Option<KeyFile>,
+pub(crate) struct Source {
+    pub(crate) url: ArchiveUrl,
+    pub(crate) timeline: Option<String>,
+    pub(crate) key: Option<KeyFile>,
     /// `None` stands for the temporary directory.
-    pub(super) work_directory: Option<PathBuf>,
+    pub(crate) work_directory: Option<PathBuf>,
 }
 
 impl Source {
     /// `place` is a URL or a directory. No error repeats a URL, because it may hold a secret.
-    pub(super) fn new(flags: Flags<'_>, place: &str) -> Result<Self, Failure> {
+    pub(crate) fn new(flags: Flags<'_>, place: &str) -> Result<Self, Failure> {
         let url = match std::path::absolute(place).ok().filter(|path| path.is_dir()) {
             Some(path) => format!("file://{}", path.display())
                 .replace('%', "%25")
@@ -58,7 +59,7 @@ impl Source {
             timeline: flags
                 .is_given("timeline")
                 .then(|| flags.text("timeline").to_owned()),
-            key: encryption::key(flags)?,
+            key: crate::files::key(flags)?,
             work_directory: Some(flags.text("work-dir"))
                 .filter(|it| !it.is_empty())
                 .map(PathBuf::from),
@@ -66,7 +67,7 @@ impl Source {
     }
 
     /// The archive that is the only argument of `verb`.
-    pub(super) fn of_argument(flags: Flags<'_>, verb: &str) -> Result<Self, Failure> {
+    pub(crate) fn of_argument(flags: Flags<'_>, verb: &str) -> Result<Self, Failure> {
         match &flags.texts()[..] {
             [place] => Self::new(flags, place),
             _ => Err(Failure::arguments(format!(
@@ -75,12 +76,12 @@ impl Source {
         }
     }
 
-    pub(super) fn storage(&self) -> Result<Arc<dyn Storage>, Failure> {
+    pub(crate) fn storage(&self) -> Result<Arc<dyn Storage>, Failure> {
         storage::open(&self.url).map_err(|error| failure(&error))
     }
 
     /// The timeline that `target` means, with a warning if that could be a drill's.
-    pub(super) fn choose(&self, catalogs: &[Catalog], target: Target) -> Result<Catalog, Failure> {
+    pub(crate) fn choose(&self, catalogs: &[Catalog], target: Target) -> Result<Catalog, Failure> {
         let take_over = format!("quoinctl archive take-over {} --timeline=", self.word());
         let chosen = choose(catalogs.to_vec(), self.timeline.as_deref(), target);
         let chosen = chosen.map_err(|error| Failure {
@@ -104,7 +105,7 @@ impl Source {
     }
 
     /// Lists all timelines. Blocks.
-    pub(super) fn catalogs(&self) -> Result<Vec<Catalog>, Failure> {
+    pub(crate) fn catalogs(&self) -> Result<Vec<Catalog>, Failure> {
         let _progress = Progress::start_logged("listing the archive");
         let storage = self.storage()?;
         let catalogs =
@@ -136,14 +137,14 @@ impl Source {
     }
 
     /// Whether `--timeline` names this one, or none.
-    pub(super) fn includes(&self, catalog: &Catalog) -> bool {
+    pub(crate) fn includes(&self, catalog: &Catalog) -> bool {
         self.timeline
             .as_ref()
             .is_none_or(|id| id == catalog.timeline.id())
     }
 
     /// Runs `work` with a reader of `catalog`, and shows the steps that it reports. Blocks.
-    pub(super) fn read<T>(
+    pub(crate) fn read<T>(
         &self,
         catalog: &Catalog,
         work: impl FnOnce(&Reader, Told<'_>) -> Result<T, ArchiveError>,
@@ -170,7 +171,7 @@ impl Source {
     }
 
     /// The URL as a word of a shell command.
-    pub(super) fn word(&self) -> String {
+    pub(crate) fn word(&self) -> String {
         shell_word(&self.url.to_string())
     }
 
@@ -215,16 +216,16 @@ impl Source {
 }
 
 /// Whether the object's key is not in the key file.
-pub(super) fn lacks_key(fault: &Fault) -> bool {
+pub(crate) fn lacks_key(fault: &Fault) -> bool {
     matches!(fault, Fault::Damaged(it) if it.cause == Cause::Key)
 }
 
 /// Whether the storage has failed to deliver the object.
-pub(super) fn is_undelivered(fault: &Fault) -> bool {
+pub(crate) fn is_undelivered(fault: &Fault) -> bool {
     matches!(fault, Fault::Damaged(it) if it.cause == Cause::Storage)
 }
 
-pub(super) fn warn_if_distrusted(catalog: &Catalog) {
+pub(crate) fn warn_if_distrusted(catalog: &Catalog) {
     if catalog.is_distrusted {
         crate::complain(&format!(
             "Warning: a member that uploaded to timeline {} was later quarantined as corrupt, so \
@@ -258,7 +259,7 @@ pub(crate) fn refuse_flags(flags: Flags<'_>, names: &[&str]) -> Result<(), Failu
 }
 
 /// `text`, quoted if a shell would change it.
-pub(super) fn shell_word(text: &str) -> String {
+pub(crate) fn shell_word(text: &str) -> String {
     match text
         .chars()
         .all(|it| it.is_ascii_alphanumeric() || "/:._-%".contains(it))

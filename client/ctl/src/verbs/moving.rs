@@ -2,8 +2,8 @@
 
 use clap::Command;
 
+use super::parts::{leaf, switch, value};
 use crate::flags::ARGUMENTS;
-use crate::verbs::{leaf, switch, value};
 
 pub(crate) fn command() -> Command {
     let yes = || switch("yes", "do not ask").short('y');

@@ -19,7 +19,7 @@ const UNKNOWN_FORM: &str = "neither a revision, nor a time such as 2026-01-31T14
     10m or 2d, nor a file that exists";
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Moment {
+pub(crate) enum Moment {
     Revision(i64),
     /// Milliseconds since 1970.
     Time(i64),
@@ -30,7 +30,7 @@ pub(super) enum Moment {
 
 impl Moment {
     /// The value of the flag `name`; `None` if it is not given.
-    pub(super) fn of_flag(flags: Flags<'_>, name: &str) -> Result<Option<Self>, Failure> {
+    pub(crate) fn of_flag(flags: Flags<'_>, name: &str) -> Result<Option<Self>, Failure> {
         if !flags.is_given(name) {
             return Ok(None);
         }
@@ -42,7 +42,7 @@ impl Moment {
     }
 
     /// Like [`Self::of_flag`], in a verb that has `--archive`.
-    pub(super) fn of_past_flag(flags: Flags<'_>, name: &str) -> Result<Option<Self>, Failure> {
+    pub(crate) fn of_past_flag(flags: Flags<'_>, name: &str) -> Result<Option<Self>, Failure> {
         if !flags.is_given("archive") || !flags.is_given(name) {
             return Self::of_flag(flags, name);
         }
@@ -85,7 +85,7 @@ impl Moment {
     }
 
     /// The revision that this stands for. Says on stderr which one a time is.
-    pub(super) async fn revision(&self, client: &Client) -> Result<i64, Failure> {
+    pub(crate) async fn revision(&self, client: &Client) -> Result<i64, Failure> {
         match *self {
             Self::Revision(revision) => Ok(revision),
             Self::Time(time) => {
@@ -104,7 +104,7 @@ impl Moment {
 }
 
 /// `--to` of a verb that restores from an archive.
-pub(super) fn target(flags: Flags<'_>) -> Result<Target, Failure> {
+pub(crate) fn target(flags: Flags<'_>) -> Result<Target, Failure> {
     target_of(flags, "to")
 }
 
@@ -145,7 +145,7 @@ fn parse_age(text: &str) -> Option<Duration> {
 }
 
 /// A time in milliseconds as local RFC 3339, which the flags take back.
-pub(super) fn time_text(time: i64) -> String {
+pub(crate) fn time_text(time: i64) -> String {
     let time = DateTime::from_timestamp_millis(time).unwrap_or_default();
     (time.with_timezone(&Local)).to_rfc3339_opts(SecondsFormat::Millis, true)
 }

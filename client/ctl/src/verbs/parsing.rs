@@ -5,8 +5,8 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, Command};
 
+use super::parts::value;
 use crate::flags::ALL_ENDPOINTS;
-use crate::verbs::value;
 
 /// `root`, with [`ALL_ENDPOINTS`] if `arguments` have `--endpoints` on both sides of a verb.
 ///

@@ -2,8 +2,7 @@
 
 use clap::Command;
 
-use crate::file_verbs::{OPENS, key_file, lock_timeout};
-use crate::verbs::{group, leaf, switch, value};
+use super::parts::{OPENS, group, key_file, leaf, lock_timeout, switch, value};
 
 /// `make-mirror`
 pub(crate) fn make_mirror() -> Command {

@@ -2,9 +2,8 @@
 
 use clap::{Arg, Command};
 
-use crate::archive_verbs::past;
-use crate::file_verbs::key_file;
-use crate::verbs::{leaf, switch, value};
+use super::archive::past;
+use super::parts::{key_file, leaf, switch, value};
 
 const PAST: &str = "a revision, a time (2026-01-31T14:05:00Z, '2026-01-31 14:05', 14:05:30, or \
     an age such as 10m or 2d) or a backup file";

@@ -5,14 +5,14 @@ use quoin_offline::archive::{ArchiveError, Catalog, Past, Position, REVISION_BUM
 use serde_json::{Value, json};
 
 use super::source::{Source, Told};
-use crate::command::moment::time_text;
 use crate::failure::Failure;
+use crate::past::moment::time_text;
 
 /// A state that was read.
 #[derive(Debug)]
-pub(super) struct Point {
-    pub(super) timeline: String,
-    pub(super) position: Position,
+pub(crate) struct Point {
+    pub(crate) timeline: String,
+    pub(crate) position: Position,
     time: i64,
     /// The target was a time after the timeline's last object.
     is_after_end: bool,
@@ -27,7 +27,7 @@ pub(super) struct Point {
 
 impl Point {
     /// Passes the state at `target` to `work`, and prints warnings about its keys. Blocks.
-    pub(super) fn read<T>(
+    pub(crate) fn read<T>(
         source: &Source,
         catalog: &Catalog,
         target: Target,
@@ -94,7 +94,7 @@ impl Point {
     }
 
     /// Warns if only the keys are exact.
-    pub(super) fn warn_of_rows(&self) {
+    pub(crate) fn warn_of_rows(&self) {
         if self.is_followed {
             crate::complain(
                 "Warning: the keys are those of this revision, but a standby has the users, roles \
@@ -112,7 +112,7 @@ impl Point {
 
     /// A `--bump-revision` that passes every timeline's end by at least half of [`REVISION_BUMP`].
     /// It is a round number, so that it stays the same while the archive grows.
-    pub(super) fn bump(&self, catalogs: &[Catalog]) -> i64 {
+    pub(crate) fn bump(&self, catalogs: &[Catalog]) -> i64 {
         let last = highest_revision(catalogs);
         (last - self.position.revision).saturating_add(REVISION_BUMP + REVISION_BUMP / 2)
             / REVISION_BUMP
@@ -120,7 +120,7 @@ impl Point {
     }
 
     /// The fields of the JSON output.
-    pub(super) fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         json!({
             "timeline": self.timeline,
             "revision": self.position.revision,
@@ -148,13 +148,13 @@ impl std::fmt::Display for Point {
 }
 
 /// The highest revision in any timeline, which a client may have seen.
-pub(super) fn highest_revision(catalogs: &[Catalog]) -> i64 {
+pub(crate) fn highest_revision(catalogs: &[Catalog]) -> i64 {
     let ends = catalogs.iter().map(|it| it.end().revision);
     ends.max().unwrap_or(0)
 }
 
 /// Whether `target` is a revision or time that the timeline has not reached.
-pub(super) fn is_after_end(catalog: &Catalog, target: Target) -> bool {
+pub(crate) fn is_after_end(catalog: &Catalog, target: Target) -> bool {
     match target {
         Target::Revision(revision) => revision > catalog.end().revision,
         // While the clock is still behind the parent's, the time may also be before the timeline.
@@ -169,7 +169,7 @@ pub(super) fn is_after_end(catalog: &Catalog, target: Target) -> bool {
 }
 
 /// The `--to` that names exactly this position.
-pub(super) fn position_text(position: Position) -> String {
+pub(crate) fn position_text(position: Position) -> String {
     match position.index {
         0 => position.revision.to_string(),
         index => format!("{}.{index}", position.revision),

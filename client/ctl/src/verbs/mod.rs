@@ -4,14 +4,25 @@
 //! wins but endpoints add up, a boolean takes its value only after `=`, a value
 //! may begin with `-`, and commands may be cut to an unambiguous prefix.
 
+mod archive;
+mod auth;
+mod file;
+mod help;
+mod history;
+mod moving;
+mod parsing;
+mod parts;
+mod tool;
+
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
+use self::parsing::{suggestion, with_all_endpoints};
+use self::parts::{OPENS, OPENS_AND_SEALS, group, key_file, leaf, lock_timeout, switch, value};
 use crate::failure::{Failure, STATUS_ERROR};
-use crate::flags::{ARGUMENTS, USAGE};
-use crate::parsing::{suggestion, with_all_endpoints};
+use crate::flags::USAGE;
 
 /// Reads the command line; `None` if help was asked for and given.
 pub(crate) fn read(
@@ -74,11 +85,11 @@ pub(crate) fn root() -> Command {
         .arg_required_else_help(true)
         .infer_subcommands(true)
         .args_override_self(true)
-        .version(crate::command::VERSION)
+        .version(VERSION)
         .subcommands(kv_commands())
-        .subcommands(crate::history_verbs::commands())
+        .subcommands(history::commands())
         .subcommands(cluster_commands())
-        .subcommands(crate::auth_verbs::commands())
+        .subcommands(auth::commands())
         .subcommands(other_commands());
     // Scripts may use these abbreviations, which later verbs would make ambiguous.
     for (verb, short) in [
@@ -92,7 +103,7 @@ pub(crate) fn root() -> Command {
     for argument in global_flags() {
         root = root.arg(argument.global(true).help_heading("Global options"));
     }
-    crate::help::complete(root)
+    help::complete(root)
 }
 
 /// Lists the global flags.
@@ -181,7 +192,7 @@ pub(crate) fn global_flags() -> Vec<Arg> {
 }
 
 fn kv_commands() -> Vec<Command> {
-    let get = get().args(crate::history_verbs::of_get());
+    let get = get().args(history::of_get());
     vec![get, put(), del(), txn(), compaction(), watch(), lease()]
 }
 
@@ -331,8 +342,8 @@ fn cluster_commands() -> Vec<Command> {
         ]),
         leaf("defrag", "Give free space back to the file system", "").args([
             cluster(),
-            crate::file_verbs::lock_timeout(),
-            crate::file_verbs::key_file(crate::file_verbs::OPENS),
+            lock_timeout(),
+            key_file(OPENS),
             value(
                 "data-dir",
                 "",
@@ -350,10 +361,10 @@ fn cluster_commands() -> Vec<Command> {
             "member id or name",
         )
         .aliases(["mo", "mov"]),
-        crate::move_verbs::command(),
-        crate::file_verbs::snapshot(),
-        crate::archive_verbs::archive(),
-        crate::tool_verbs::upgrade(),
+        moving::command(),
+        file::snapshot(),
+        archive::archive(),
+        tool::upgrade(),
         group("downgrade", "Going back to an earlier release").subcommands([
             leaf("validate", "Check that it is possible", "version"),
             leaf("enable", "Start", "version"),
@@ -424,19 +435,17 @@ fn recover() -> Command {
         "mark-compacted",
         "forget all history; needed with --bump-revision, refused without",
     ))
-    .arg(crate::file_verbs::key_file(
-        crate::file_verbs::OPENS_AND_SEALS,
-    ))
+    .arg(key_file(OPENS_AND_SEALS))
     .args(founder.map(|(name, default, help)| value(name, default, help)))
 }
 
 fn other_commands() -> Vec<Command> {
     vec![
         recover(),
-        crate::file_verbs::import(),
-        crate::file_verbs::export(),
-        crate::file_verbs::verify(),
-        crate::file_verbs::encryption(),
+        file::import(),
+        file::export(),
+        file::verify(),
+        file::encryption(),
         leaf("lock", "Hold a lock", "name [command]").arg(value(
             "ttl",
             "10",
@@ -444,10 +453,10 @@ fn other_commands() -> Vec<Command> {
         )),
         leaf("elect", "Take part in an election", "name [proposal]")
             .arg(switch("listen", "observe").short('l')),
-        crate::tool_verbs::make_mirror(),
-        crate::tool_verbs::check(),
-        crate::tool_verbs::hash_kv(),
-        crate::tool_verbs::migrate(),
+        tool::make_mirror(),
+        tool::check(),
+        tool::hash_kv(),
+        tool::migrate(),
         leaf(
             "completion",
             "Print the completion script for a shell",
@@ -458,51 +467,9 @@ fn other_commands() -> Vec<Command> {
     ]
 }
 
-/// A verb with verbs below it.
-pub(crate) fn group(name: &'static str, about: &'static str) -> Command {
-    Command::new(name)
-        .about(about)
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .infer_subcommands(true)
-        .args_override_self(true)
-}
-
-/// A verb that does something with its arguments.
-pub(crate) fn leaf(name: &'static str, about: &'static str, arguments: &'static str) -> Command {
-    Command::new(name)
-        .about(about)
-        .args_override_self(true)
-        .arg(
-            Arg::new(ARGUMENTS)
-                .num_args(0..)
-                .value_parser(clap::value_parser!(OsString))
-                .help(arguments),
-        )
-}
-
-pub(crate) fn value(name: &'static str, default: &'static str, help: &'static str) -> Arg {
-    Arg::new(name)
-        .long(name)
-        .action(ArgAction::Set)
-        .allow_hyphen_values(true)
-        .default_value(default)
-        .hide_default_value(default.is_empty())
-        .help(help)
-}
-
-pub(crate) fn switch(name: &'static str, help: &'static str) -> Arg {
-    Arg::new(name)
-        .long(name)
-        .action(ArgAction::Set)
-        .num_args(0..=1)
-        .require_equals(true)
-        .default_value("false")
-        .default_missing_value("true")
-        .hide_default_value(true)
-        .value_name("bool")
-        .help(help)
-}
+/// What follows the program's name in `version` and `--version`.
+pub(crate) const VERSION: &str =
+    concat!("version: ", env!("CARGO_PKG_VERSION"), "\nAPI version: 3.7");
 
 #[cfg(test)]
 mod tests {

@@ -8,7 +8,7 @@ use tonic::Code;
 
 /// Marks `catalogs` for a reader of the cluster's past, and returns the timeline that the cluster
 /// writes. `cluster` was read after the listing, and `named` is the value of `--timeline`.
-pub(super) async fn locate(
+pub(crate) async fn locate(
     client: &Client,
     catalogs: &mut [Catalog],
     cluster: &ResponseHeader,

@@ -19,8 +19,8 @@ use tonic::Code;
 use super::connected::locate;
 use super::point::{Point, is_after_end};
 use super::source::{Source, refuse_flags};
-use crate::command::{etcd_file::failure, recover::aside};
 use crate::failure::{Failure, STATUS_ERROR};
+use crate::files::{aside, failure};
 use crate::flags::Flags;
 
 /// The pairs of a range, by key.

@@ -2,8 +2,7 @@
 
 use clap::{Arg, Command};
 
-use crate::file_verbs::{OPENS, OPENS_AND_SEALS, key_file};
-use crate::verbs::{group, leaf, switch, value};
+use super::parts::{OPENS, OPENS_AND_SEALS, group, key_file, leaf, switch, value};
 
 const URL: &str = "the URL of the members' --archive, or its directory";
 

@@ -15,27 +15,27 @@ const CONTEXT_CHARACTERS_MAX: usize = 100;
 
 /// Decodes pairs as the flags say.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Decoder {
+pub(crate) struct Decoder {
     secrets: Secrets,
 }
 
 /// A pair with its decoded value.
 #[derive(Debug)]
-pub(super) struct Decoded<'a> {
+pub(crate) struct Decoded<'a> {
     pair: &'a KeyValue,
     content: Result<Option<Object>, Error>,
 }
 
 /// A key at two points. A side is absent where the key did not exist.
 #[derive(Debug)]
-pub(super) struct Transition<'a> {
-    pub(super) before: Option<Decoded<'a>>,
-    pub(super) after: Option<Decoded<'a>>,
+pub(crate) struct Transition<'a> {
+    pub(crate) before: Option<Decoded<'a>>,
+    pub(crate) after: Option<Decoded<'a>>,
 }
 
 impl Decoder {
     /// `None` without `--decode`. Refuses it together with any of the switches in `excluded`.
-    pub(super) fn of(flags: Flags<'_>, excluded: &[&str]) -> Result<Option<Self>, Failure> {
+    pub(crate) fn of(flags: Flags<'_>, excluded: &[&str]) -> Result<Option<Self>, Failure> {
         let secrets = match (flags.switch("decode")?, flags.switch("show-secrets")?) {
             (true, true) => Secrets::Show,
             (true, false) => Secrets::Hide,
@@ -52,7 +52,7 @@ impl Decoder {
         Ok(Some(Self { secrets }))
     }
 
-    pub(super) fn transition<'a>(
+    pub(crate) fn transition<'a>(
         self,
         before: Option<&'a KeyValue>,
         after: Option<&'a KeyValue>,
@@ -62,7 +62,7 @@ impl Decoder {
     }
 
     /// Prints a YAML document for each pair.
-    pub(super) fn print_yaml(self, pairs: &[KeyValue], value_only: bool) -> Result<(), Failure> {
+    pub(crate) fn print_yaml(self, pairs: &[KeyValue], value_only: bool) -> Result<(), Failure> {
         let mut has_hidden = false;
         for (index, pair) in pairs.iter().enumerate() {
             let mut text = String::from(if index == 0 { "" } else { "---\n" });
@@ -80,7 +80,7 @@ impl Decoder {
     }
 
     /// Prints pair by pair, because a decoded object takes many times its stored size.
-    pub(super) fn print_json(self, reply: &RangeResponse) -> Result<(), Failure> {
+    pub(crate) fn print_json(self, reply: &RangeResponse) -> Result<(), Failure> {
         let revision = reply.header.unwrap_or_default().revision;
         let (count, more) = (reply.count, reply.more);
         let head = format!(r#"{{"revision":{revision},"count":{count},"more":{more},"kvs":["#);
@@ -100,7 +100,7 @@ impl Decoder {
 
 impl Decoded<'_> {
     /// The pair's usual JSON. An object, or the reason why it cannot be shown, replaces `value`.
-    pub(super) fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let mut fields = pair_json(self.pair);
         match &self.content {
             Ok(None) => return fields,
@@ -117,7 +117,7 @@ impl Decoded<'_> {
     }
 
     /// The whole value, with `sign` before each line.
-    pub(super) fn lines(&self, sign: char) -> String {
+    pub(crate) fn lines(&self, sign: char) -> String {
         self.text()
             .lines()
             .map(|line| format!("  {sign}{line}\n"))
@@ -139,7 +139,7 @@ impl Decoded<'_> {
 
 impl Transition<'_> {
     /// The field managers that made the change; empty if they are unknown.
-    pub(super) fn authors(&self) -> Vec<String> {
+    pub(crate) fn authors(&self) -> Vec<String> {
         match self.objects() {
             [None, _] if self.before.is_some() => Vec::new(),
             [_, None] => Vec::new(),
@@ -152,7 +152,7 @@ impl Transition<'_> {
     }
 
     /// The end of a heading, such as ` by kubectl-edit (Update)`; may be empty.
-    pub(super) fn byline(&self) -> String {
+    pub(crate) fn byline(&self) -> String {
         match &self.authors()[..] {
             [] => String::new(),
             authors => format!(" by {}", authors.join(", ")),
@@ -160,7 +160,7 @@ impl Transition<'_> {
     }
 
     /// Whether `status` has changed, and nothing else but `managedFields`.
-    pub(super) fn is_of_status(&self) -> bool {
+    pub(crate) fn is_of_status(&self) -> bool {
         let [Some(mut before), Some(mut after)] = self.objects().map(|it| Some(it?.json().clone()))
         else {
             return false;
@@ -174,7 +174,7 @@ impl Transition<'_> {
     }
 
     /// The diff, indented.
-    pub(super) fn lines(&self) -> String {
+    pub(crate) fn lines(&self) -> String {
         if let [before @ Some(_), after @ Some(_)] = self.objects() {
             return match quoin_kubernetes::diff(before, after).as_str() {
                 "" => "  (the same, apart from managedFields, encoding or lease)\n".to_owned(),

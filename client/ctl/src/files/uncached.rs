@@ -10,14 +10,14 @@ use std::io::{self, Write};
 const STEP_BYTES: usize = 4 << 20;
 
 /// Writes to a file, which the caller must still sync.
-pub(super) struct Uncached<'a> {
+pub(crate) struct Uncached<'a> {
     file: &'a File,
     /// Written since the last request.
     pending_bytes: usize,
 }
 
 impl<'a> Uncached<'a> {
-    pub(super) fn new(file: &'a File) -> Self {
+    pub(crate) fn new(file: &'a File) -> Self {
         Self {
             file,
             pending_bytes: 0,

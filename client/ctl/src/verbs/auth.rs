@@ -2,7 +2,7 @@
 
 use clap::Command;
 
-use crate::verbs::{group, leaf, switch, value};
+use super::parts::{group, leaf, switch, value};
 
 pub(crate) fn commands() -> Vec<Command> {
     let range = || {

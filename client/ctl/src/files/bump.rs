@@ -4,7 +4,7 @@ use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 
 /// The revisions to skip, if the operator has chosen. Texts: etcdutl 3.7.
-pub(super) fn asked(flags: Flags<'_>) -> Result<Option<u64>, Failure> {
+pub(crate) fn asked(flags: Flags<'_>) -> Result<Option<u64>, Failure> {
     let given = flags.text("bump-revision");
     let amount = flags
         .is_given("bump-revision")

@@ -4,7 +4,7 @@
 
 use clap::{Arg, ArgAction, Command};
 
-use crate::verbs::{group, leaf, switch, value};
+use super::parts::{OPENS, OPENS_AND_SEALS, group, key_file, leaf, lock_timeout, switch, value};
 
 /// `snapshot`
 pub(crate) fn snapshot() -> Command {
@@ -18,7 +18,7 @@ pub(crate) fn snapshot() -> Command {
             "file, or the archive's URL or directory",
         )
         .args(new_member())
-        .args(crate::archive_verbs::point(
+        .args(crate::verbs::archive::point(
             "place for an archive's working copies; in --data-dir by default",
         ))
         .arg(switch(
@@ -37,24 +37,6 @@ pub(crate) fn snapshot() -> Command {
         )),
     ])
 }
-
-/// etcdutl's `--timeout`. It is not global, where it would pass for `--command-timeout`.
-pub(crate) fn lock_timeout() -> Arg {
-    let help = "etcdutl's wait for a file lock; accepted and ignored";
-    value("timeout", "", help)
-}
-
-/// `--encryption-key-file`
-pub(crate) fn key_file(help: &'static str) -> Arg {
-    value("encryption-key-file", "", help)
-        .env("ETCDCTL_ENCRYPTION_KEY_FILE")
-        .hide_env_values(true)
-}
-
-/// Help of [`key_file`] in a verb that only reads.
-pub(crate) const OPENS: &str = "key of what is encrypted";
-/// Help of [`key_file`] in a verb that reads and makes something.
-pub(crate) const OPENS_AND_SEALS: &str = "key of what is encrypted; also encrypts what is made";
 
 /// `encryption`
 pub(crate) fn encryption() -> Command {

@@ -1,0 +1,229 @@
+//! Downloads a member's snapshot and checks its hash.
+
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use futures_util::future::join_all;
+use quoin_client::proto::etcdserverpb::StatusRequest;
+use quoin_client::{Client, Error};
+use quoin_offline::{BackupWriter, KeyFile, Unfinished};
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+use crate::connect::{self, Patience};
+use crate::failure::{Failure, STATUS_CONNECTION, STATUS_INTERRUPTED, describe};
+use crate::files::part::{create, file, rename};
+use crate::files::uncached::Uncached;
+use crate::flags::Flags;
+use crate::output::{duration, size};
+use crate::progress::{Progress, Unit};
+use crate::{log, stream_target};
+
+/// Length of the SHA-256 at the end of the file.
+const HASH_BYTES: usize = 32;
+
+/// Bytes of one write to the file.
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Returns the version that the server names.
+pub(crate) async fn save(
+    flags: Flags<'_>,
+    path: &str,
+    key: Option<KeyFile>,
+) -> Result<String, Failure> {
+    connect::printer(flags)?;
+    let client = connect::client(flags, Patience::Endless).await;
+    let client = client.map_err(|failure| match failure.status {
+        STATUS_CONNECTION => failure.with_status(STATUS_INTERRUPTED),
+        _ => failure,
+    })?;
+    let client = match flags.is_given("endpoints") {
+        true => client,
+        false => freshest_member(flags, client).await?,
+    };
+    let endpoints: Vec<&str> = client.endpoints().collect();
+    let [endpoint] = &endpoints[..] else {
+        let text = format!(
+            "snapshot must be requested to one selected node, not multiple [{}]",
+            endpoints.join(" ")
+        );
+        return Err(Failure::new(STATUS_INTERRUPTED, text));
+    };
+    let path = Path::new(path);
+    if stream_target::is_stream(path) {
+        let out = stream_target::open(path).map_err(|error| file(path, &error))?;
+        return download(&client, endpoint, path, &out, key).await;
+    }
+    let part = PathBuf::from(format!("{}.part", path.display()));
+    // Open until the end, which keeps others from the temporary name.
+    let out = create(&part).map_err(|error| file(&part, &error))?;
+    let unfinished = Unfinished::new(&part);
+    let name = json!(part.display().to_string());
+    log::json("created temporary db file", &[("path", name)]);
+    let version = download(&client, endpoint, &part, &out, key).await?;
+    rename(unfinished, path).map_err(|error| file(path, &error))?;
+    log::json("saved", &[("path", json!(path.display().to_string()))]);
+    Ok(version)
+}
+
+/// Of several endpoints from `ETCDCTL_ENDPOINTS` or DNS, which name a cluster for every verb, the
+/// leader, else the member that has applied most.
+async fn freshest_member(flags: Flags<'_>, client: Client) -> Result<Client, Failure> {
+    if client.endpoints().count() < 2 {
+        return Ok(client);
+    }
+    let limit = flags.global_duration("dial-timeout")?;
+    let ask = async |endpoint: &str| {
+        let member = client.with_endpoints([endpoint]).ok()?;
+        let status = tokio::time::timeout(limit, member.status(StatusRequest {}));
+        let status = status.await.ok()?.ok().filter(|it| !it.is_learner)?;
+        let is_leader = status.header?.member_id == status.leader;
+        Some((
+            (
+                status.leader != 0,
+                status.raft_term,
+                is_leader,
+                status.raft_applied_index,
+            ),
+            member,
+        ))
+    };
+    let answers = join_all(client.endpoints().map(|endpoint| ask(endpoint))).await;
+    let freshest = answers.into_iter().flatten().max_by_key(|(rank, _)| *rank);
+    freshest.map(|(_, member)| member).ok_or_else(|| {
+        let text = "no voting member answers; `quoinctl endpoint health` says why";
+        Failure::new(STATUS_INTERRUPTED, text)
+    })
+}
+
+async fn download(
+    client: &Client,
+    endpoint: &str,
+    part: &Path,
+    target: &File,
+    key: Option<KeyFile>,
+) -> Result<String, Failure> {
+    let started = Instant::now();
+    let mut snapshot = client.snapshot().await.map_err(stream)?;
+    log::json("opened snapshot stream; downloading", &[]);
+    log::json("fetching snapshot", &[("endpoint", json!(endpoint))]);
+    let out = BufWriter::with_capacity(BUFFER_BYTES, Uncached::new(target));
+    let mut out = BackupWriter::new(out, key.as_ref()).map_err(|error| file(part, &error))?;
+    let mut version = String::new();
+    let mut written = Written::default();
+    let progress = Progress::start("saving");
+    while let Some(piece) = snapshot.next().await.map_err(stream)? {
+        out.write_all(&piece.blob)
+            .map_err(|error| file(part, &error))?;
+        written.note(&piece.blob);
+        progress.set(
+            written.bytes,
+            written.bytes.saturating_add(piece.remaining_bytes),
+            Unit::Bytes,
+        );
+        version = piece.version;
+    }
+    drop(progress);
+    log::json("completed snapshot read; closing", &[]);
+    written.verify()?;
+    let synced = out
+        .finish()
+        .and_then(|()| match target.metadata()?.is_file() {
+            true => target.sync_all(),
+            false => Ok(()),
+        });
+    synced.map_err(|error| file(part, &error))?;
+    log::json(
+        "fetched snapshot",
+        &[
+            ("endpoint", json!(endpoint)),
+            ("size", json!(size(written.bytes))),
+            ("took", json!(duration(started.elapsed()))),
+            ("etcd-version", json!(version)),
+        ],
+    );
+    Ok(version)
+}
+
+/// What was written, and the last bytes of it, which may be the hash.
+#[derive(Default)]
+struct Written {
+    bytes: u64,
+    hasher: Sha256,
+    tail: Vec<u8>,
+}
+
+impl Written {
+    fn note(&mut self, piece: &[u8]) {
+        self.bytes += piece.len() as u64;
+        self.tail.extend_from_slice(piece);
+        let settled = self.tail.len().saturating_sub(HASH_BYTES);
+        self.hasher.update(&self.tail[..settled]);
+        self.tail.drain(..settled);
+    }
+
+    /// Pages of 512 bytes and a SHA-256 of them.
+    fn verify(&self) -> Result<(), Failure> {
+        let text = if self.bytes % 512 != HASH_BYTES as u64 {
+            format!("sha256 checksum not found [bytes: {}]", self.bytes)
+        } else {
+            let found = self.hasher.clone().finalize();
+            if found[..] == self.tail[..] {
+                return Ok(());
+            }
+            let (expected, found) = (&self.tail, &found[..]);
+            format!("expected sha256 {expected:?}, got {found:?}: take the snapshot again")
+        };
+        Err(Failure::new(STATUS_INTERRUPTED, text))
+    }
+}
+
+fn stream(error: Error) -> Failure {
+    let text = match &error {
+        Error::Server(server) => crate::failure::status_text(server.code, &server.message),
+        other => describe(other),
+    };
+    Failure::new(STATUS_INTERRUPTED, text).because(&error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_file_with_its_own_hash_is_whole() {
+        let pages = vec![7; 1024];
+        let hash = Sha256::digest(&pages);
+        let whole = [&pages[..], &hash].concat();
+        let written = |bytes: &[u8], piece| {
+            let mut written = Written::default();
+            bytes.chunks(piece).for_each(|piece| written.note(piece));
+            written.verify().map_err(|failure| failure.text)
+        };
+        for piece in [1, 31, 33, 512, 4096] {
+            assert_eq!(written(&whole, piece), Ok(()));
+        }
+        let mut changed = whole.clone();
+        changed[5] ^= 1;
+        assert!(written(&changed, 100).is_err_and(|text| text.starts_with("expected sha256")));
+        let text = "sha256 checksum not found [bytes: 1024]";
+        assert_eq!(written(&pages, 100), Err(text.to_owned()));
+    }
+
+    #[test]
+    fn a_file_is_written_by_one_program_at_a_time() {
+        let name = format!("quoinctl-{}.part", std::process::id());
+        let path = std::env::temp_dir().join(name);
+        let mut first = create(&path).unwrap();
+        first.write_all(b"half").unwrap();
+        assert!(create(&path).is_err());
+        assert_eq!(std::fs::read(&path).unwrap(), b"half");
+        // Closing is not enough while a child of another test has the descriptor before its exec.
+        first.unlock().unwrap();
+        // What a killed program left is no hindrance.
+        assert_eq!(create(&path).unwrap().metadata().unwrap().len(), 0);
+        std::fs::remove_file(&path).unwrap();
+    }
+}

@@ -1,0 +1,8 @@
+//! An archive as the source of a command.
+
+mod connected;
+mod past;
+pub(crate) mod point;
+pub(crate) mod source;
+
+pub(crate) use past::{ArchivedPast, Pairs, State};
