@@ -53,7 +53,7 @@ impl Writer {
             is_next_requested: false,
             last_records_count: 0,
             usual_frame_bytes: 0,
-            zeros: Vec::new(),
+            zeros: vec![0; EXTEND_BYTES as usize],
         }
     }
 
@@ -149,7 +149,7 @@ impl Writer {
         let checksum = seal_frame(frame, sequence, offset, self.previous);
         let length = frame.len();
         Self::extend(
-            &mut self.zeros,
+            &self.zeros,
             &self.shared,
             &self.segment,
             self.offset + length as u64,
@@ -226,19 +226,13 @@ impl Writer {
 
     /// Keeps written bytes ahead of the end of the log, in steps, so that only
     /// one sync per step has to commit a new file length.
-    fn extend(
-        zeros: &mut Vec<u8>,
-        shared: &Shared,
-        segment: &Segment,
-        end: u64,
-    ) -> Result<(), Error> {
+    fn extend(zeros: &[u8], shared: &Shared, segment: &Segment, end: u64) -> Result<(), Error> {
         let extent = segment.extent();
         if end <= extent {
             return Ok(());
         }
         let full = shared.config.segment_bytes.max(end);
         let target = (end + EXTEND_BYTES).min(full);
-        zeros.resize(EXTEND_BYTES as usize, 0);
         let ahead = usize::try_from(target - end).unwrap_or(0);
         failpoint!("wal-extend-before-write", |text| Err(Error::failpoint(
             "extend",

@@ -163,8 +163,11 @@ impl<'a> SegmentReader<'a> {
 
     fn fill(&mut self, offset: u64, length: usize) -> Result<(), Error> {
         let available = usize::try_from(self.length - offset).unwrap_or(usize::MAX);
-        self.window
-            .resize(length.max(WINDOW_BYTES).min(available), 0);
+        let wanted = length.max(WINDOW_BYTES).min(available);
+        if self.window.len() < wanted {
+            self.window = vec![0; wanted];
+        }
+        self.window.truncate(wanted);
         self.window_start = offset;
         let count = self
             .segment
