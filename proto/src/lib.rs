@@ -28,6 +28,14 @@ pub const POINT_KEY: &str = "quoin-point";
 /// cluster id in decimal.
 pub const SOURCE_ID_KEY: &str = "quoin-source-id";
 
+/// A member that does not serve yet answers only a connection that is marked as an inspection. In
+/// plain text, the mark is this value of SETTINGS_MAX_CONCURRENT_STREAMS in the client's first
+/// frame. Other servers lose nothing by it, because it limits only their pushes.
+pub const INSPECTION_SETTING: u32 = u32::from_be_bytes(*b"QUOI");
+
+/// Over TLS, the mark is this protocol beside `h2` in the client's ALPN list. No server selects it.
+pub const INSPECTION_PROTOCOL: &str = "quoin-inspection";
+
 /// Package mvccpb: key-value pairs and events.
 #[allow(
     missing_docs,

@@ -77,6 +77,7 @@ mod secrets;
 mod shutdown;
 mod space;
 mod stalls;
+mod status_cli;
 mod support;
 mod time_machine;
 mod tls_flags;

@@ -30,6 +30,7 @@ pub(crate) struct Options {
     pub(crate) tls: Option<Loaded>,
     pub(crate) listeners: Listeners,
     pub(crate) credentials: Option<CredentialSource>,
+    pub(crate) is_inspection: bool,
 }
 
 impl ClientBuilder {
@@ -45,6 +46,14 @@ impl ClientBuilder {
     /// Uses TLS with these options for every endpoint except `http://` ones.
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
+        self
+    }
+
+    /// Also reaches a Quoin member that has had no quorum since its start, and is silent to other
+    /// clients. It answers [`Client::status`], [`Client::member_list`], [`Client::links`] and
+    /// [`Client::metrics`], and refuses other calls as if it had no leader.
+    pub fn for_inspection(mut self) -> Self {
+        self.options.is_inspection = true;
         self
     }
 

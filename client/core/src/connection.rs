@@ -78,6 +78,7 @@ impl Connection {
         received: Arc<Received>,
         place: Place,
         config: &Config,
+        is_inspection: bool,
     ) -> hyper::Result<Self> {
         let facts = Arc::new(Facts {
             place,
@@ -95,6 +96,7 @@ impl Connection {
             .keep_alive_while_idle(false)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_concurrent_streams(is_inspection.then_some(quoin_proto::INSPECTION_SETTING))
             .max_frame_size(FRAME_BYTES_MAX)
             // h2 counts late replies to cancelled calls, and would close the connection at 1,024.
             .max_local_error_reset_streams(None)

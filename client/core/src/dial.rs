@@ -12,13 +12,14 @@ use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::time::timeout;
 use tonic::Status;
 
+use crate::builder::Options;
 use crate::config::Config;
 use crate::connection::{Connection, Place};
 use crate::counted::count;
 use crate::endpoint::{self, Address};
 use crate::error::{EndpointError, Error};
 use crate::preface::{self, Prefaced, Transport};
-use crate::tls::{Loaded, Rejection, Tls};
+use crate::tls::{Rejection, Tls};
 
 /// The addresses of one name that one pass of a search tries.
 const ADDRESSES_COUNT_MAX: usize = 32;
@@ -31,6 +32,7 @@ pub(crate) struct Target {
     /// `None` for plain text.
     tls: Option<Connector>,
     config: Arc<Config>,
+    is_inspection: bool,
 }
 
 /// A target for each endpoint of the configuration.
@@ -39,11 +41,12 @@ pub(crate) struct Target {
 /// No endpoint, or one that cannot be used.
 pub(crate) fn targets(
     config: &Config,
-    given: Option<&Loaded>,
+    options: &Options,
 ) -> Result<Vec<Arc<Target>>, EndpointError> {
     if config.endpoints.is_empty() {
         return Err(EndpointError::None);
     }
+    let (given, is_inspection) = (options.tls.as_ref(), options.is_inspection);
     let (config, mut tls, mut targets) = (Arc::new(config.clone()), given.cloned(), Vec::new());
     for name in &config.endpoints {
         let name = name.trim().to_owned();
@@ -58,7 +61,8 @@ pub(crate) fn targets(
             tls: tls
                 .as_ref()
                 .filter(|_| address.is_secure)
-                .map(Loaded::connector),
+                .map(|it| it.connector(is_inspection)),
+            is_inspection,
             name,
             address,
             config: config.clone(),
@@ -106,7 +110,8 @@ impl Target {
                 .uri(if self.tls.is_some() { "https" } else { "http" }),
         };
         let (stream, spoken) = count(stream);
-        let opened = Connection::open(stream, received, place, &self.config).await;
+        let opened =
+            Connection::open(stream, received, place, &self.config, self.is_inspection).await;
         let connection = opened.map_err(|error| self.explain(&io::Error::other(error)))?;
         tokio::select! {
             biased;

@@ -62,7 +62,7 @@ impl Core {
         options: Options,
         token: TokenSource,
     ) -> Result<Arc<Self>, EndpointError> {
-        let targets = dial::targets(&config, options.tls.as_ref())?;
+        let targets = dial::targets(&config, &options)?;
         Ok(Arc::new_cyclic(|core| {
             let (searcher, balancer) =
                 Searcher::new(targets, Prober(core.clone()), options.listeners.clone());

@@ -94,8 +94,11 @@ impl Tls {
 }
 
 impl Loaded {
-    pub(crate) fn connector(&self) -> Connector {
-        self.0.connector(&["h2"])
+    pub(crate) fn connector(&self, is_inspection: bool) -> Connector {
+        match is_inspection {
+            true => self.0.connector(&["h2", quoin_proto::INSPECTION_PROTOCOL]),
+            false => self.0.connector(&["h2"]),
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use quoin_client::{Client, Config, Credentials, Error, Tls};
+use quoin_client::{Client, ClientBuilder, Config, Credentials, Error, Tls};
 use quoin_discovery::Resolver;
 
 use crate::diagnosis::Probe;
@@ -52,6 +52,15 @@ pub(crate) async fn logged_in(flags: Flags<'_>, config: Config) -> Result<Client
 /// A client for `config` with the TLS options of the command line.
 pub(crate) fn build(flags: Flags<'_>, config: Config) -> Result<Client, Failure> {
     build_with(flags, config, tls(flags)?)
+}
+
+/// Like [`build`], and reaches members that have had no quorum since their start.
+pub(crate) fn inspector(flags: Flags<'_>, config: Config) -> Result<Client, Failure> {
+    let builder = Client::builder(config).for_inspection();
+    Ok(tls(flags)?
+        .into_iter()
+        .fold(builder, ClientBuilder::tls)
+        .build()?)
 }
 
 /// A client for the destination of a mirror, with the limits of `source`.

@@ -201,7 +201,8 @@ const CLIENT_CERTIFICATE: &str = "Next: give --cert and --key of a client certif
 const TLS_SETTINGS: &str = "Next: read the reason in the member's log. It may want --cert and \
     --key, or other TLS versions or cipher suites";
 const SILENT: &str = "Next: read the member's log. It may be paused or overloaded, or have started \
-    without a majority of the members, which it waits for before it serves";
+    without a majority of the members, which it waits for before it serves; \
+    'quoinctl status' tells which";
 const NO_LEADER: &str = "Next: start or reconnect members until a majority is together. 'get \
     --consistency=s' reads meanwhile; if the majority is lost for good, see 'quoinctl recover \
     --help'";

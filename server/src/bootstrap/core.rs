@@ -257,6 +257,7 @@ impl Plan {
             meter: Meter::new(&config.memory, self.budgets.clone()),
             mover,
             replica: Arc::new(replica),
+            serves_clients: Arc::new(true.into()),
             closing: self.parts.hub.closed(),
             lease_ids: Arc::new(LeaseIds::new(self.parts.member_id, SystemTime::now())),
             metrics: Arc::clone(&self.parts.metrics),

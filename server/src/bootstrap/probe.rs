@@ -1,9 +1,6 @@
 //! What health checks and metrics ask of the member.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
-};
+use std::sync::atomic::Ordering;
 
 use quoin_base::{task_set::TaskSet, version};
 use quoin_proto::etcdserverpb::AlarmType;
@@ -18,8 +15,6 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct ServerProbe {
     pub(super) context: Context,
-    /// Not yet while the member starts: it is not ready before, whatever it can read.
-    pub(super) serves_clients: Arc<AtomicBool>,
     pub(super) hub: Hub,
     pub(super) registry: Registry,
     /// Everything that runs on the RPC runtime and has a name.
@@ -56,7 +51,7 @@ impl Probe for ServerProbe {
             if super::voters::lacks_vote(&self.context) {
                 return Err("this member does not count for the quorum".to_owned());
             }
-            match self.serves_clients.load(Ordering::Acquire) {
+            match self.context.serves_clients.load(Ordering::Acquire) {
                 true => Ok(()),
                 false => Err("clients are not served yet".to_owned()),
             }

@@ -2,10 +2,7 @@
 
 use std::{
     pin::pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -61,10 +58,9 @@ pub struct Server {
     context: Context,
     serving: Serving,
     attributes: MemberAttributes,
-    /// Client sockets, until the member is ready to serve them.
+    /// Client sockets, until [`Server::ready`] is called.
     client: Vec<Bound>,
-    /// Told to probes, which metrics ports answer earlier.
-    serves_clients: Arc<AtomicBool>,
+    held_ports: Vec<listener::OpenPort>,
     router: Router,
     client_http: Arc<dyn HttpHandler>,
     metrics_http: Arc<dyn HttpHandler>,
@@ -347,10 +343,9 @@ fn assemble(
             config.rpc_threads_count,
         );
     tls.watch_expiry(metrics, tasks);
-    let serves_clients = Arc::new(AtomicBool::new(false));
+    context.serves_clients.store(false, Ordering::Release);
     let probe = ServerProbe {
         context: context.clone(),
-        serves_clients: Arc::clone(&serves_clients),
         hub: hub.clone(),
         registry: registry.clone(),
         tasks: vec![tasks.clone(), serving.tasks().clone()],
@@ -376,7 +371,7 @@ fn assemble(
         attributes: witness::attributes(config, identity.member_id),
         halt: Halt::of(config),
         client,
-        serves_clients,
+        held_ports: Vec::new(),
         client_http,
         metrics_http: Arc::new(metrics_http),
         hub,
@@ -452,6 +447,14 @@ impl Server {
     }
 
     async fn publish_and_serve(&mut self) -> Result<(), StartError> {
+        for bound in self.client.drain(..) {
+            let url = bound.url.as_str().to_owned();
+            let (router, http) = (self.router.clone(), Arc::clone(&self.client_http));
+            let grpc = move |request, connection| router.clone().answer(request, connection);
+            let held = self.serving.serve_later(bound, grpc, http);
+            self.held_ports
+                .push(held.map_err(|source| StartError::Serve { url, source })?);
+        }
         let (context, attributes) = (&self.context, self.attributes.clone());
         Publisher(Replica::clone(&self.context))
             .publish_member(attributes)
@@ -465,16 +468,8 @@ impl Server {
         if std::mem::take(&mut self.checks_state) {
             quoin_duties::check_initial_state(context).await;
         }
-        self.serves_clients.store(true, Ordering::Release);
-        for bound in self.client.drain(..) {
-            let url = bound.url.as_str().to_owned();
-            let router = self.router.clone();
-            let grpc = move |request, connection| router.clone().answer(request, connection);
-            let served = self
-                .serving
-                .serve(bound, grpc, Arc::clone(&self.client_http));
-            served.map_err(|source| StartError::Serve { url, source })?;
-        }
+        context.serves_clients.store(true, Ordering::Release);
+        self.held_ports.drain(..).for_each(|open| open());
         Ok(())
     }
 

@@ -30,6 +30,7 @@ mod frame_head;
 mod frames;
 mod intake;
 mod linger;
+mod lobby;
 mod opening;
 mod rewind;
 mod schedule;
@@ -44,6 +45,7 @@ pub use bind::{BindError, Bound, BoundListeners, Traffic, bind_all};
 #[doc(hidden)]
 pub use frames::filter_frames;
 pub use linger::RequestBody;
+pub(crate) use serving::OpenPort;
 pub use serving::{Options, Serving};
 
 #[cfg(test)]

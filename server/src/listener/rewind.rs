@@ -25,7 +25,7 @@ pub(super) enum Protocol {
 /// A stream preceded by bytes that were read from it.
 #[derive(Debug)]
 pub(super) struct Rewind<T> {
-    prefix: [u8; PREFACE_START.len()],
+    prefix: Vec<u8>,
     /// Range of `prefix` that is still to be given.
     given_count: usize,
     read_count: usize,
@@ -39,19 +39,25 @@ pub(super) struct Rewind<T> {
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Rewind<T> {
+    /// `inner`, from which `prefix` has been read.
+    pub(super) fn after(prefix: Vec<u8>, inner: T) -> Self {
+        Self {
+            given_count: 0,
+            read_count: prefix.len(),
+            prefix,
+            inner,
+            permit: None,
+            open: None,
+        }
+    }
+
     /// Reads until the protocol is certain.
     ///
     /// # Errors
     /// The stream's, or its end before anything came.
     pub(super) async fn classify(inner: T) -> io::Result<(Protocol, Self)> {
-        let mut stream = Self {
-            prefix: [0; _],
-            given_count: 0,
-            read_count: 0,
-            inner,
-            permit: None,
-            open: None,
-        };
+        let mut stream = Self::after(Vec::new(), inner);
+        stream.prefix.resize(PREFACE_START.len(), 0);
         loop {
             let (read, rest) = stream.prefix.split_at_mut(stream.read_count);
             if read

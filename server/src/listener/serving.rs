@@ -22,10 +22,12 @@ use quoin_tls::{Credentials, RefusalLog};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     bind::{Bound, Socket, SocketFile, Traffic},
     connection::{self, GrpcService, Handlers},
+    lobby,
     opening::{Io, Opener},
     schedule::BulkGate,
 };
@@ -55,6 +57,9 @@ impl Options {
         }
     }
 }
+
+/// Lets the held and all later connections of a port in.
+pub(crate) type OpenPort = Box<dyn FnOnce() + Send + Sync>;
 
 /// The running accept loops of a process.
 #[derive(Debug)]
@@ -137,20 +142,35 @@ impl Serving {
         grpc: G,
         http: Arc<dyn HttpHandler>,
     ) -> io::Result<()> {
-        let (traffic, address) = (bound.traffic.as_str(), bound.address());
-        if bound.serves_plain {
-            tracing::info!(
-                traffic,
-                address,
-                "serving client traffic insecurely; this is strongly discouraged!"
-            );
-        }
-        if bound.serves_tls {
-            tracing::info!(traffic, address, "serving client traffic securely");
-        }
-        self.accept(bound, grpc, http, self.limits.clone(), self.gate.clone())
+        self.serve_later(bound, grpc, http).map(|open| open())
     }
 
+    /// Like [`Self::serve`], but holds all connections except inspections until the result is called.
+    pub(crate) fn serve_later<G: GrpcService>(
+        &self,
+        bound: Bound,
+        grpc: G,
+        http: Arc<dyn HttpHandler>,
+    ) -> io::Result<OpenPort> {
+        let (traffic, address) = (bound.traffic.as_str(), bound.address());
+        let (serves_plain, serves_tls) = (bound.serves_plain, bound.serves_tls);
+        let ready = self.accept(bound, grpc, http, self.limits.clone(), self.gate.clone())?;
+        Ok(Box::new(move || {
+            ready.cancel();
+            if serves_plain {
+                tracing::info!(
+                    traffic,
+                    address,
+                    "serving client traffic insecurely; this is strongly discouraged!"
+                );
+            }
+            if serves_tls {
+                tracing::info!(traffic, address, "serving client traffic securely");
+            }
+        }))
+    }
+
+    /// Connections wait in the lobby until the result is cancelled.
     fn accept<G: GrpcService>(
         &self,
         bound: Bound,
@@ -158,7 +178,8 @@ impl Serving {
         http: Arc<dyn HttpHandler>,
         limits: Limits,
         gate: BulkGate,
-    ) -> io::Result<()> {
+    ) -> io::Result<CancellationToken> {
+        let ready = CancellationToken::new();
         let opener = Opener::new(
             &bound,
             self.tls.as_ref(),
@@ -174,6 +195,7 @@ impl Serving {
         };
         let accept = Accept {
             handlers,
+            ready: ready.clone(),
             opener: Arc::new(opener),
             tasks: self.tasks.clone(),
             limits,
@@ -191,7 +213,7 @@ impl Serving {
                     .spawn("accept unix", accept.run(Acceptor::Unix(listener, file)));
             }
         }
-        Ok(())
+        Ok(ready)
     }
 
     /// Starts accepting HTTP only, whatever the socket was bound for.
@@ -204,6 +226,7 @@ impl Serving {
         // Clients that take all their connections must not keep probes out.
         let limits = Limits::new(METRICS_CONNECTIONS_MAX);
         self.accept(bound, no_grpc, http, limits, BulkGate::new(1))
+            .map(|ready| ready.cancel())
     }
 
     /// The accept loops and connections, to count them.
@@ -220,6 +243,7 @@ impl Serving {
 
 struct Accept<G> {
     handlers: Handlers<G>,
+    ready: CancellationToken,
     opener: Arc<Opener>,
     tasks: TaskSet,
     limits: Limits,
@@ -264,6 +288,7 @@ impl<G: GrpcService> Accept<G> {
     fn spawn_connection(&self, stream: Accepted, permit: OwnedSemaphorePermit, slot: Slot) {
         let (handlers, tasks) = (self.handlers.clone(), self.tasks.clone());
         let opener = Arc::clone(&self.opener);
+        let (ready, pending) = (self.ready.clone(), self.limits.pending.clone());
         let (socket, remote): (Box<dyn Io>, _) = match stream {
             Accepted::Tcp(stream, remote) => (Box::new(stream), Some(remote)),
             Accepted::Unix(stream) => (Box::new(stream), None),
@@ -275,8 +300,17 @@ impl<G: GrpcService> Accept<G> {
                 remote,
                 ..ConnectionInfo::default()
             };
+            let opening = async {
+                if ready.is_cancelled() {
+                    return opener.open(socket, info, slot).await;
+                }
+                // The member makes this client wait, so it must not be evicted as a stalled one.
+                drop(slot);
+                let socket = lobby::pass(socket, &ready).await?;
+                opener.open(socket, info, pending.admit().await).await
+            };
             let opened = tokio::select! {
-                opened = opener.open(socket, info, slot) => opened,
+                opened = opening => opened,
                 () = tasks.stopping() => None,
             };
             if let Some(mut opened) = opened {

@@ -23,6 +23,8 @@ pub struct Method {
     pub(super) in_quarantine: bool,
     /// A cluster that has no whole copy of its source serves it.
     pub(super) while_seeding: bool,
+    /// A member that is not ready yet serves it, to `quoinctl status`.
+    pub(super) before_ready: bool,
     /// It changes nothing by itself, so the audit log has only its refusals.
     pub(super) only_reads: bool,
 }
@@ -89,6 +91,7 @@ const fn method(path: &'static str, handler: Handler, permission: Permission) ->
         on_learner: false,
         in_quarantine: false,
         while_seeding: false,
+        before_ready: false,
         only_reads: false,
     }
 }
@@ -120,6 +123,11 @@ impl Method {
 
     const fn while_seeding(mut self) -> Self {
         self.while_seeding = true;
+        self
+    }
+
+    const fn before_ready(mut self) -> Self {
+        self.before_ready = true;
         self
     }
 
@@ -189,11 +197,11 @@ pub static METHODS: &[Method] = {
         tonic("/etcdserverpb.Cluster/MemberPromote", Cluster, Root).at(&["cluster/member/promote"]),
         // In quarantine a linearizable list fails at its read barrier.
         tonic("/etcdserverpb.Cluster/MemberList", Cluster, User).reading().in_quarantine()
-            .at(&["cluster/member/list"]),
+            .before_ready().at(&["cluster/member/list"]),
 
         tonic("/etcdserverpb.Maintenance/Alarm", Maintenance, User).at(&["maintenance/alarm"]),
         tonic("/etcdserverpb.Maintenance/Status", Maintenance, User)
-            .reading().on_learner().in_quarantine().at(&["maintenance/status"]),
+            .reading().on_learner().in_quarantine().before_ready().at(&["maintenance/status"]),
         tonic("/etcdserverpb.Maintenance/Defragment", Maintenance, Root)
             .at(&["maintenance/defragment"]),
         tonic("/etcdserverpb.Maintenance/Hash", Maintenance, Root).reading()
@@ -258,7 +266,7 @@ pub static METHODS: &[Method] = {
         tonic("/quoinapipb.Quoin/Top", Quoin, Root).reading().on_learner().at(&["quoin/top"]),
 
         tonic("/quoinapipb.Topology/Links", Topology, User)
-            .reading().on_learner().in_quarantine().at(&["quoin/links"]),
+            .reading().on_learner().in_quarantine().before_ready().at(&["quoin/links"]),
         tonic("/quoinapipb.Move/Status", Move, User).reading().on_learner().while_seeding()
             .at(&["quoin/move/status"]),
         tonic("/quoinapipb.Move/Act", Move, Root).while_seeding().at(&["quoin/move/act"]),

@@ -13,6 +13,7 @@ pub mod condition;
 pub mod kv;
 pub mod lease;
 pub mod maintenance;
+mod metrics;
 pub mod moving;
 pub mod quoin;
 pub mod repair;

@@ -107,7 +107,7 @@ fn replace(core: &Core, endpoints: Vec<String>) -> Result<(), EndpointError> {
         endpoints,
         ..core.config.clone()
     };
-    let endpoints = dial::targets(&config, core.options.tls.as_ref())?;
+    let endpoints = dial::targets(&config, &core.options)?;
     core.balancer.replace(endpoints);
     Ok(())
 }

@@ -32,6 +32,7 @@ mod retain;
 mod revert;
 mod role;
 mod snapshot;
+mod status;
 mod top;
 mod txn;
 mod upgrade;
@@ -77,6 +78,7 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<(), Failure> {
         "history" => history::run(flags).await,
         "diff" => diff::run(flags).await,
         "revert" => revert::run(flags).await,
+        "status" => status::run(flags).await,
         "top" => top::run(flags).await,
         "defrag" => defrag::run(flags).await,
         "move" if abbreviates_move_leader(flags) => move_leader::run(flags).await,

@@ -13,7 +13,7 @@ use quoin_client::{Compare, Delete, Get, Operation, Put, Txn};
 
 use crate::arguments::{input, split};
 use crate::connect::{self, Patience};
-use crate::failure::{Failure, STATUS_INPUT};
+use crate::failure::Failure;
 use crate::flags::Flags;
 use crate::output::{Reply, quote, unquote_prefix};
 use crate::{request, verbs};
@@ -148,6 +148,7 @@ fn operation(line: &str) -> Result<Operation, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::failure::STATUS_INPUT;
 
     #[test]
     fn comparisons_are_a_target_a_key_an_operator_and_a_value() {

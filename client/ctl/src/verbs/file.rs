@@ -8,34 +8,37 @@ use super::parts::{OPENS, OPENS_AND_SEALS, group, key_file, leaf, lock_timeout, 
 
 /// `snapshot`
 pub(crate) fn snapshot() -> Command {
-    group("snapshot", "Copies of a store in a file").subcommands([
-        leaf("save", "Save the state of a member to a file", "file")
-            .arg(key_file("seal the file with this key")),
-        leaf("status", "What a file holds", "file").args([lock_timeout(), key_file(OPENS)]),
-        leaf(
-            "restore",
-            "Make the data directory of a member of a new cluster from a file or an archive",
-            "file, or the archive's URL or directory",
-        )
-        .args(new_member())
-        .args(crate::verbs::archive::point(
-            "place for an archive's working copies; in --data-dir by default",
-        ))
-        .arg(switch(
-            "take-over",
-            "the new cluster replaces the archive's owner; leave it out for a drill or a copy",
-        ))
-        .arg(lock_timeout())
-        .arg(switch(
-            "skip-hash-check",
-            "take the file even without its SHA-256, or with a wrong one",
-        ))
-        .arg(value(
-            "initial-memory-map-size",
-            "0",
-            "accepted and ignored",
-        )),
-    ])
+    // etcdctl has no `status`, so `s` is a prefix of this verb alone there.
+    group("snapshot", "Copies of a store in a file")
+        .alias("s")
+        .subcommands([
+            leaf("save", "Save the state of a member to a file", "file")
+                .arg(key_file("seal the file with this key")),
+            leaf("status", "What a file holds", "file").args([lock_timeout(), key_file(OPENS)]),
+            leaf(
+                "restore",
+                "Make the data directory of a member of a new cluster from a file or an archive",
+                "file, or the archive's URL or directory",
+            )
+            .args(new_member())
+            .args(crate::verbs::archive::point(
+                "place for an archive's working copies; in --data-dir by default",
+            ))
+            .arg(switch(
+                "take-over",
+                "the new cluster replaces the archive's owner; leave it out for a drill or a copy",
+            ))
+            .arg(lock_timeout())
+            .arg(switch(
+                "skip-hash-check",
+                "take the file even without its SHA-256, or with a wrong one",
+            ))
+            .arg(value(
+                "initial-memory-map-size",
+                "0",
+                "accepted and ignored",
+            )),
+        ])
 }
 
 /// `encryption`

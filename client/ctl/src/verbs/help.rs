@@ -9,7 +9,7 @@ const GROUPS: [(&str, &str); 9] = [
     ("Keys", "get put del txn watch compaction"),
     ("Leases and locks", "lease lock elect"),
     ("The past", "history diff revert"),
-    ("Health and load", "endpoint top alarm defrag check"),
+    ("Health and load", "status endpoint top alarm defrag check"),
     ("Members", "member move-leader upgrade downgrade"),
     ("Access", "auth user role encryption"),
     ("Backup and recovery", "snapshot archive recover hashkv"),

@@ -453,6 +453,11 @@ fn other_commands() -> Vec<Command> {
         )),
         leaf("elect", "Take part in an election", "name [proposal]")
             .arg(switch("listen", "observe").short('l')),
+        leaf(
+            "status",
+            "Whether the cluster is well, and what to do if not",
+            "",
+        ),
         tool::make_mirror(),
         tool::check(),
         tool::hash_kv(),

@@ -1,5 +1,7 @@
 //! Admits a call by its row in the method table.
 
+use std::sync::atomic::Ordering;
+
 use quoin_state::auth::Identity;
 use tonic::Status;
 
@@ -22,6 +24,12 @@ impl Context {
         }
         if !method.in_quarantine {
             self.check_sound()?;
+        }
+        // The state of a member that has not caught up since its start lacks acknowledged writes.
+        if !self.serves_clients.load(Ordering::Acquire)
+            && (call.requires_leader || !method.before_ready)
+        {
+            return Err(status::no_leader());
         }
         if call.requires_leader && !self.has_leader() {
             return Err(status::no_leader());

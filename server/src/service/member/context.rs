@@ -54,6 +54,8 @@ pub(crate) struct Context {
     /// Cancelled when the member stops: streams without an end of their own
     /// end then.
     pub(crate) closing: CancellationToken,
+    /// False until a member with client ports has caught up after its start.
+    pub(crate) serves_clients: Arc<std::sync::atomic::AtomicBool>,
 }
 
 impl std::ops::Deref for Context {

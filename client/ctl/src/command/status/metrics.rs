@@ -1,0 +1,32 @@
+//! The samples of a member's page of metrics.
+
+/// A page in Prometheus' text format, whose samples have no timestamps.
+#[derive(Debug, Default)]
+pub(super) struct Metrics(pub(super) String);
+
+impl Metrics {
+    /// The samples of the family `name`: the text between their braces, and their values.
+    pub(super) fn samples(&self, name: &str) -> impl Iterator<Item = (&str, f64)> {
+        self.0.lines().filter_map(move |line| {
+            let (labels, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
+            let labels = match labels {
+                "" => "",
+                _ => labels.strip_prefix('{')?.strip_suffix('}')?,
+            };
+            Some((labels, value.parse().ok()?))
+        })
+    }
+
+    pub(super) fn value(&self, name: &str) -> Option<f64> {
+        self.samples(name).next().map(|(_, value)| value)
+    }
+
+    pub(super) fn is_set(&self, name: &str) -> bool {
+        self.samples(name).any(|(_, value)| value > 0.0)
+    }
+
+    pub(super) fn member_id(&self) -> Option<u64> {
+        let (labels, _) = self.samples("etcd_server_id").next()?;
+        u64::from_str_radix(labels.split('"').nth(1)?, 16).ok()
+    }
+}

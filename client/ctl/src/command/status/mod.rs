@@ -1,0 +1,64 @@
+//! status: one screen that says whether the cluster is well.
+
+mod metrics;
+mod problems;
+mod report;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+use quoin_client::Config;
+
+use self::survey::Survey;
+use crate::connect::{self, Patience};
+use crate::failure::{Failure, STATUS_CONNECTION, STATUS_ERROR, is_outage};
+use crate::flags::Flags;
+use crate::output;
+use crate::progress::Progress;
+
+pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
+    if !flags.arguments().is_empty() {
+        return Err(Failure::arguments("status takes no arguments"));
+    }
+    let printer = connect::printer(flags)?;
+    let is_json = printer.is_json()?;
+    let survey = take_survey(flags).await?;
+    let findings = problems::of(&survey);
+    match is_json {
+        true => output::write_json(&report::json(&survey, &findings))?,
+        false => output::write(report::text(printer, &survey, &findings).as_bytes())?,
+    }
+    if survey.answers().next().is_none() {
+        let endpoints = survey.members.into_iter().map(|it| it.endpoint).collect();
+        Err(Failure::new(STATUS_CONNECTION, "").suspecting(endpoints))
+    } else if !survey.has_quorum() {
+        Err(Failure::new(STATUS_CONNECTION, ""))
+    } else if findings.iter().any(problems::is_problem) {
+        Err(Failure::new(STATUS_ERROR, ""))
+    } else {
+        Ok(())
+    }
+}
+
+async fn take_survey(flags: Flags<'_>) -> Result<Survey, Failure> {
+    let config = connect::config(flags, Patience::Short)?;
+    let _progress = Progress::start("asking the members");
+    let mut client = connect::inspector(flags, config.clone())?;
+    if config.credentials.is_some()
+        && let Err(error) = client.login().await
+    {
+        if !is_outage(&error) {
+            return Err(Failure::from(error).with_status(STATUS_CONNECTION));
+        }
+        // A login needs a quorum, and the metrics do not.
+        let credentials = None;
+        client = connect::inspector(
+            flags,
+            Config {
+                credentials,
+                ..config
+            },
+        )?;
+    }
+    Ok(Survey::take(&client).await)
+}

@@ -1,0 +1,308 @@
+//! Derives problems and their remedies from a survey.
+
+use quoin_client::proto::etcdserverpb::StatusResponse;
+use quoin_client::proto::quoinapipb::MovePhase;
+use quoin_client::{ServerError, ServerErrorKind};
+
+use super::metrics::Metrics;
+use super::survey::{Answer, Member, Survey};
+use crate::link_findings::{self, Finding};
+use crate::output::plain;
+
+const QUOTA_PERCENT_MAX: f64 = 80.0;
+const CERTIFICATE_DAYS_MIN: f64 = 30.0;
+const ARCHIVE_LAG_SECONDS_MAX: f64 = 60.0;
+const MOVE_LAG_SECONDS_MAX: f64 = 30.0;
+
+/// These rest on one measurement, or may be intended, so they leave the exit status alone.
+const NOTES: [&str; 6] = [
+    "slow-disk",
+    "far-leader",
+    "zero-priorities",
+    "mixed-versions",
+    "upgrade-pending",
+    "learner",
+];
+
+const RECLAIM: &str = "run 'quoinctl compaction REVISION' and 'quoinctl defrag --cluster', or \
+    raise --quota-backend-bytes; 'quoinctl top' shows what takes the room";
+
+pub(super) fn is_problem(finding: &Finding) -> bool {
+    !NOTES.contains(&finding.kind)
+}
+
+/// The loss of the quorum comes first, and the notes last.
+pub(super) fn of(survey: &Survey) -> Vec<Finding> {
+    let mut found = Findings::default();
+    found.of_cluster(survey);
+    for member in &survey.members {
+        found.of_service(survey, member);
+        if let Some(answer) = &member.answer {
+            found.of_member(&member.name(), answer);
+        }
+    }
+    found.of_links(survey);
+    // A member without a leader knows neither the archive's lag nor that of a move.
+    for answer in survey.answers().filter(|it| it.has_leader()) {
+        found.of_archive(&answer.metrics, survey.time);
+        found.of_move(&answer.metrics);
+    }
+    found.0.sort_by_key(|it| !is_problem(it));
+    found.0
+}
+
+/// `None` without a quota, and for an etcd that does not report it.
+pub(super) fn quota_percent(status: &StatusResponse) -> Option<f64> {
+    (status.db_size_quota > 0).then(|| 100.0 * status.db_size as f64 / status.db_size_quota as f64)
+}
+
+pub(super) fn move_phase(metrics: &Metrics) -> Option<MovePhase> {
+    MovePhase::try_from(metrics.value("quoin_move_phase")? as i32).ok()
+}
+
+#[derive(Default)]
+struct Findings(Vec<Finding>);
+
+impl Findings {
+    /// Several members may report one problem.
+    fn add(&mut self, kind: &'static str, problem: impl Into<String>, next: &str) {
+        let (problem, next) = (problem.into(), next.to_owned());
+        if self.0.iter().all(|it| it.problem != problem) {
+            self.0.push(Finding {
+                kind,
+                problem,
+                next,
+            });
+        }
+    }
+
+    fn of_cluster(&mut self, survey: &Survey) {
+        let is_leaderless =
+            |it: &Answer| !it.has_leader() && (it.status.is_some() || !it.metrics.0.is_empty());
+        if survey.answers().next().is_some() && survey.answers().all(is_leaderless) {
+            let next = "start or reconnect members until a majority is together; if the majority \
+                        is lost for good, see 'quoinctl recover --help'";
+            self.add("no-quorum", "no member that answers has a leader", next);
+        }
+        if survey.voters().next().is_none() && survey.answers().any(|it| it.status.is_some()) {
+            let next = "put a voter into --endpoints; a learner does not list the members";
+            self.add("unchecked", "no endpoint has listed the members", next);
+        }
+        let versions = Vec::from_iter(survey.answers().filter_map(|it| it.quoin_version.as_ref()));
+        let next = "run 'quoinctl upgrade status'";
+        if versions.iter().any(|it| *it != versions[0]) {
+            self.add("mixed-versions", "the members run different releases", next);
+        }
+        let freshest = survey.freshest().filter(|it| it.has_quorum);
+        if freshest.is_some_and(|it| it.metrics.value("quoin_upgrade_finalized") == Some(0.0)) {
+            self.add("upgrade-pending", "the upgrade is not finalized", next);
+        }
+    }
+
+    /// Why the member does not count as serving, if it does not.
+    fn of_service(&mut self, survey: &Survey, member: &Member) {
+        let (name, error) = (member.name(), plain(member.error.as_bytes()));
+        let id = member.id().unwrap_or_default();
+        let Some(answer) = &member.answer else {
+            let mut peers = survey
+                .answers()
+                .flat_map(|it| &it.links)
+                .flat_map(|it| &it.peers);
+            let next = match peers.any(|it| it.id == id && it.round_trip_micros.is_some()) {
+                true => "its peers reach it; put an address that works from here into --endpoints",
+                false => "start it if it is down; otherwise read its log, and check the address",
+            };
+            return self.add(
+                "no-answer",
+                format!("{name} does not answer: {error}"),
+                next,
+            );
+        };
+        if answer.status.is_none() {
+            let next = "give --user, or --cert and --key; without a quorum no password is checked";
+            self.add(
+                "unchecked",
+                format!("{name} withholds its status: {error}"),
+                next,
+            );
+        } else if member.listed.is_none() && survey.voters().next().is_some() {
+            let next = "take it out of --endpoints, or run 'quoinctl status' on it alone";
+            self.add(
+                "stranger",
+                format!("{name} is no member of this cluster"),
+                next,
+            );
+        } else if answer.is_quarantined() {
+            let next = format!("read its log, and run 'quoinctl member repair {id:x}'");
+            self.add(
+                "quarantined",
+                format!("{name} is quarantined, and serves no keys"),
+                &next,
+            );
+        } else if !answer.has_leader() {
+            if self.0.iter().all(|it| it.kind != "no-quorum") {
+                let next = "run 'quoinctl endpoint links --cluster', and read its log";
+                self.add("no-leader", format!("{name} has no leader"), next);
+            }
+        } else if answer.is_learner() {
+            let next = format!("if it is to vote, run 'quoinctl member promote {id:x}'");
+            self.add("learner", format!("{name} is a learner"), &next);
+        } else if !answer.has_quorum {
+            let problem = format!("{name} has a leader, but served no read: {error}");
+            self.add(
+                "not-serving",
+                problem,
+                "read its log; it may still be catching up",
+            );
+        }
+    }
+
+    fn of_member(&mut self, name: &str, answer: &Answer) {
+        let metrics = &answer.metrics;
+        for text in answer.status.iter().flat_map(|it| &it.errors) {
+            self.of_error(name, answer, text);
+        }
+        if let Some(percent @ QUOTA_PERCENT_MAX..) = answer.status.as_ref().and_then(quota_percent)
+        {
+            self.add(
+                "quota",
+                format!("{name} uses {percent:.0} % of its quota"),
+                RECLAIM,
+            );
+        }
+        if answer.quoin_version.is_some() && metrics.0.is_empty() {
+            let problem = "a client port has no /metrics, so the backup, a move and the \
+                           certificates are not checked";
+            let next = "check --host-whitelist; with --listen-client-http-urls, rely on the alerts";
+            self.add("unchecked", problem, next);
+        }
+        for (labels, days) in metrics.samples("quoin_tls_certificate_expiry_days") {
+            let when = match days {
+                ..0.0 => "has expired".to_owned(),
+                0.0..CERTIFICATE_DAYS_MIN => format!("expires in {days:.1} days"),
+                _ => continue,
+            };
+            let problem = format!("a certificate of {name} ({}) {when}", shown(labels));
+            self.add(
+                "certificate",
+                problem,
+                "replace the file; the member needs no restart",
+            );
+        }
+        for (labels, _) in metrics
+            .samples("quoin_set_aside_bytes")
+            .filter(|it| it.1 > 0.0)
+        {
+            let problem = format!("{name} has set data aside ({})", shown(labels));
+            let next =
+                "it may have writes that the cluster lacks; run 'quoinctl recover --plan' on it";
+            self.add("set-aside", problem, next);
+        }
+    }
+
+    /// etcd's `Status` has its alarms only as texts, and the call that lists them needs a quorum.
+    fn of_error(&mut self, name: &str, answer: &Answer, text: &str) {
+        if text.contains("alarm:NOSPACE") {
+            let next = format!("{RECLAIM}. Then run 'quoinctl alarm disarm'");
+            self.add(
+                "alarm",
+                "the alarm NOSPACE is raised, so writes are refused",
+                &next,
+            );
+        } else if text.contains("alarm:") {
+            let problem = format!("an alarm is raised: {}", plain(text.trim().as_bytes()));
+            self.add(
+                "alarm",
+                problem,
+                "run 'quoinctl alarm list', and read that member's log",
+            );
+        } else if ServerError::new(tonic::Code::Unknown, text).kind != ServerErrorKind::NoLeader
+            && !answer.is_quarantined()
+        {
+            let problem = format!("{name} reports: {}", plain(text.as_bytes()));
+            self.add("member-error", problem, "read its log");
+        }
+    }
+
+    fn of_links(&mut self, survey: &Survey) {
+        let mut links = Vec::from_iter(survey.answers().filter_map(|it| it.links.clone()));
+        // A member that is down has its finding, which every other one would repeat.
+        let is_down = |id| {
+            survey
+                .members
+                .iter()
+                .any(|it| it.id() == Some(id) && it.answer.is_none())
+        };
+        for peer in links
+            .iter_mut()
+            .flat_map(|it| &mut it.peers)
+            .filter(|it| is_down(it.id))
+        {
+            peer.error.clear();
+            peer.dial_error.clear();
+        }
+        self.0.extend(link_findings::findings(&links));
+    }
+
+    fn of_archive(&mut self, metrics: &Metrics, now: f64) {
+        let value = |name| metrics.value(name).unwrap_or_default();
+        let next = "read the leader's log, and run 'quoinctl archive verify URL'";
+        if metrics.is_set("quoin_archive_check_failing") {
+            let problem = "an unattended restore would not bring this cluster back";
+            self.add("backup-unusable", problem, next);
+        }
+        if metrics.is_set("quoin_archive_gap_open") {
+            self.add(
+                "backup-gap",
+                "the archive has a gap, and waits for a new base",
+                next,
+            );
+        }
+        if value("quoin_archive_lag_seconds") > ARCHIVE_LAG_SECONDS_MAX {
+            self.add(
+                "backup-lags",
+                "the archive is more than a minute behind",
+                next,
+            );
+        }
+        let interval = value("quoin_archive_check_interval_seconds");
+        let age = now - value("quoin_archive_check_last_success_timestamp_seconds");
+        if interval > 0.0 && age.abs() > 2.0 * interval {
+            self.add(
+                "backup-unchecked",
+                "no recent check has read the archive back",
+                next,
+            );
+        }
+    }
+
+    fn of_move(&mut self, metrics: &Metrics) {
+        let next = "run 'quoinctl move status'";
+        let phase = move_phase(metrics).unwrap_or_default();
+        if !matches!(
+            phase,
+            MovePhase::None | MovePhase::Following | MovePhase::Open
+        ) {
+            self.add(
+                "move-blocks",
+                "a move keeps the cluster from taking writes",
+                next,
+            );
+        }
+        if metrics.is_set("quoin_move_has_problem") || metrics.is_set("quoin_move_stray_revisions")
+        {
+            self.add("move-problem", "the move or standby has a problem", next);
+        }
+        if metrics.value("quoin_move_lag_seconds") > Some(MOVE_LAG_SECONDS_MAX) {
+            self.add(
+                "move-lags",
+                "the copy is more than half a minute behind",
+                next,
+            );
+        }
+    }
+}
+
+fn shown(labels: &str) -> String {
+    plain(labels.replace('"', "").as_bytes())
+}

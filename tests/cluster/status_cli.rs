@@ -1,0 +1,115 @@
+//! `quoinctl status`, above all without a quorum.
+
+use std::time::Duration;
+
+use quoin_client::{Client, Config, Get, ServerErrorKind};
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::wait;
+use serde_json::Value;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+
+use crate::client_tls::{command, finish};
+
+fn run(cluster: &Cluster, line: &str) -> (i32, String, String) {
+    finish(
+        &mut command(&format!("--endpoints={} {line}", cluster.url(0))),
+        "",
+    )
+}
+
+/// Waits until the first member leads to this exit status and these kinds of problems.
+async fn wait_status(cluster: &Cluster, flags: &str, status: i32, kinds: &[&str]) -> Value {
+    let reported = wait::until("the status", wait::DEADLINE, async || {
+        let (found, output, errors) = run(cluster, &format!("status -w json {flags}"));
+        let report: Value = serde_json::from_str(&output).expect(&errors);
+        let findings = report["findings"].as_array().unwrap().iter();
+        let problems = findings
+            .filter(|it| it["is_problem"] == true)
+            .map(|it| &it["kind"]);
+        (found == status && problems.eq(kinds))
+            .then_some(report)
+            .ok_or(output)
+    });
+    reported.await.unwrap()
+}
+
+#[tokio::test]
+async fn it_follows_a_cluster_into_a_start_without_a_quorum_and_back() {
+    let mut cluster = Cluster::start(Options::new(3)).await.unwrap();
+    assert_eq!(
+        wait_status(&cluster, "", 0, &[]).await["failures_tolerated"],
+        1
+    );
+    cluster.kill(2).unwrap();
+    assert_eq!(
+        wait_status(&cluster, "", 1, &["no-answer"]).await["failures_tolerated"],
+        0
+    );
+    cluster.terminate(0).await.unwrap();
+    cluster.kill(1).unwrap();
+    cluster.start_member(0).unwrap();
+    let report = wait_status(&cluster, "", 2, &["no-quorum", "no-answer", "no-answer"]).await;
+    assert_eq!(report["members"][0]["state"], "no leader");
+
+    let address = cluster.url(0).replace("http://", "");
+    let mut other = TcpStream::connect(address).await.unwrap();
+    let opening = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    other.write_all(opening).await.unwrap();
+    let inspector = Client::builder(Config::new([cluster.url(0)]))
+        .for_inspection()
+        .build()
+        .unwrap();
+    inspector.metrics().await.unwrap();
+    let hasty = inspector.with_timeout(Duration::from_secs(1));
+    let refused = wait::until("a refusal", wait::DEADLINE, async || {
+        let error = hasty.get(Get::key("a").serializable()).await.unwrap_err();
+        error.server_kind().ok_or(error.to_string())
+    });
+    assert_eq!(refused.await.unwrap(), ServerErrorKind::NoLeader);
+    assert!(
+        other.try_read(&mut [0]).is_err(),
+        "another client got an answer"
+    );
+
+    cluster.start_member(1).unwrap();
+    cluster.start_member(2).unwrap();
+    wait_status(&cluster, "", 0, &[]).await;
+    assert_eq!(other.peek(&mut [0]).await.unwrap(), 1);
+}
+
+#[tokio::test]
+async fn a_password_that_nobody_can_check_does_not_hide_the_lost_quorum() {
+    let mut cluster = Cluster::start(Options::new(2)).await.unwrap();
+    for line in ["user add root:secret", "auth enable"] {
+        assert_eq!(run(&cluster, &format!("--command-timeout=60s {line}")).0, 0);
+    }
+    wait_status(&cluster, "--user=root:secret", 0, &[]).await;
+    wait_status(&cluster, "", 2, &["unchecked"]).await;
+    cluster.kill(1).unwrap();
+    let flags = "--user=root:secret --command-timeout=2s";
+    wait_status(&cluster, flags, 2, &["no-quorum", "unchecked"]).await;
+}
+
+#[tokio::test]
+async fn it_shows_the_backup_and_an_alarm() {
+    let archive = tempfile::tempdir().unwrap();
+    let url = format!("--archive=file://{}", archive.path().display());
+    let options = Options::new(1).flags([&url, "--archive-interval=100ms"]);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    let report = wait_status(&cluster, "", 0, &[]).await;
+    assert!(
+        report["backup"]["checked_at"]
+            .as_str()
+            .unwrap()
+            .starts_with("20"),
+        "{report}"
+    );
+    cluster.terminate(0).await.unwrap();
+    cluster.set_flags(0, &["--quota-backend-bytes=1"]).unwrap();
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    assert_eq!(run(&cluster, "--command-timeout=60s put a 1").0, 1);
+    wait_status(&cluster, "", 1, &["alarm", "quota"]).await;
+    assert!(run(&cluster, "status").1.contains("quoinctl alarm disarm"));
+}
