@@ -5,16 +5,17 @@ use std::{path::PathBuf, time::Duration};
 use tokio::task::LocalSet;
 
 use crate::{
-    Error, Result, archive, compaction,
+    Error, Result, archive, clients, compaction,
     compare::{costs, metric::Metric, sample::Sample, session, statistics::Spread},
     connection::Access,
     field,
-    flags::{Command, LoadFlags, RangeFlags, ReadyFlags, WatchFlags},
+    flags::{LoadFlags, RangeFlags, ReadyFlags, WatchFlags},
     large,
     load::{self, Options},
     moving, overload,
     progress::{note, print},
     ready,
+    verbs::Command,
     workload::{
         Workload,
         catch_up::CatchUps,
@@ -76,6 +77,7 @@ pub fn run(command: Command) -> Result<()> {
         Command::Costs(flags) => local(costs::run(&flags))?,
         Command::Archive(flags) => local(archive::run(&flags))?,
         Command::Move(flags) => local(moving::run(&flags))?,
+        Command::Clients(flags) => local(clients::run(&flags))?,
         Command::Large(flags) => local(large::run(&flags))?,
         Command::Compaction(flags) => local(compaction::run(&flags))?,
         Command::Overload(flags) => local(overload::run(&flags))?,

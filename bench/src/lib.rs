@@ -13,6 +13,7 @@
 
 pub mod archive;
 pub mod arrivals;
+pub mod clients;
 pub mod commands;
 pub mod compaction;
 pub mod compare;
@@ -33,6 +34,7 @@ pub mod recorder;
 pub mod report;
 pub mod scrape;
 pub mod usage;
+pub mod verbs;
 pub mod workload;
 
 pub use error::{Error, Result};

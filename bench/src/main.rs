@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use quoin_bench::{commands, flags::Flags, progress::note};
+use quoin_bench::{commands, progress::note, verbs::Flags};
 
 /// Less time per request than the system's allocator takes.
 #[global_allocator]

@@ -2,7 +2,7 @@
 #![cfg(target_os = "linux")]
 
 use clap::Parser;
-use quoin_bench::{commands, flags::Flags};
+use quoin_bench::{commands, verbs::Flags};
 
 #[test]
 fn every_put_is_archived_and_extracted() {

@@ -3,7 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use clap::Parser;
-use quoin_bench::{commands, flags::Flags};
+use quoin_bench::{commands, verbs::Flags};
 
 #[test]
 fn a_put_waits_for_the_delayed_links_and_syncs() {

@@ -146,7 +146,7 @@ async fn watchers_see_events() {
 #[test]
 fn large_keeps_its_rows_when_a_part_fails() {
     use clap::Parser;
-    use quoin_bench::{commands, flags::Flags};
+    use quoin_bench::{commands, verbs::Flags};
 
     let file = tempfile::NamedTempFile::new().unwrap();
     let line = "bench large --no-etcd --keys=300 --seconds=1 --only=restart,join,etcdctl \

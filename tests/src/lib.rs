@@ -19,5 +19,5 @@ pub mod upgrade;
 
 pub use clients::{history, http, nested, workload};
 pub use error::{Error, Result};
-pub use network::{certificates, dns, mutual_tls, noise, wires};
+pub use network::{certificates, dns, mutual_tls, noise, one_name, wires};
 pub use system::{binaries, golden, ports, process, wait};

@@ -327,7 +327,7 @@ pub(crate) mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::flags::{Command, Flags};
+    use crate::verbs::{Command, Flags};
 
     /// The flags of a plain comparison.
     pub(crate) fn flags() -> CompareFlags {

@@ -4,4 +4,5 @@ pub mod certificates;
 pub mod dns;
 pub mod mutual_tls;
 pub mod noise;
+pub mod one_name;
 pub mod wires;

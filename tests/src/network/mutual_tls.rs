@@ -99,6 +99,14 @@ fn material() -> io::Result<&'static Material> {
     material.map_err(|error| io::Error::other(error.to_string()))
 }
 
+/// The CA, a client's certificate and its key, in PEM, for every cluster of this process.
+///
+/// # Errors
+/// They cannot be generated.
+pub fn client_pems() -> io::Result<[&'static [u8]; 3]> {
+    material().map(|it| [&it.authority[..], &it.client.0, &it.client.1])
+}
+
 fn issue() -> io::Result<Material> {
     let folder = tempfile::tempdir()?;
     let issuer = Authority::new(folder.path(), "harness")?;

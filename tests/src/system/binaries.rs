@@ -140,19 +140,35 @@ fn build(folder: &Path) -> Result<()> {
     let lock = lock.map_err(Error::io("build lock"))?;
     flock(&lock, FlockOperation::LockExclusive)
         .map_err(|error| Error::io("build lock")(error.into()))?;
+    let build = ["build", "--quiet"];
+    if folder.ends_with("quick") {
+        // A further package would change the features, and so rebuild what `cargo quick` has made.
+        cargo(folder, &["quick", "--quiet"], &[])?;
+        return cargo(
+            folder,
+            &[build, ["--profile", "quick"]].concat(),
+            &["quoin-interpose"],
+        );
+    }
+    let profile = ["release", "faults"]
+        .into_iter()
+        .find(|it| folder.ends_with(it));
+    cargo(
+        folder,
+        &[build, ["--profile", profile.unwrap_or("dev")]].concat(),
+        &PACKAGES,
+    )
+}
+
+fn cargo(folder: &Path, arguments: &[&str], packages: &[&str]) -> Result<()> {
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
     command
-        .args(["build", "--quiet"])
-        .args(PACKAGES.map(|name| format!("--package={name}")))
+        .args(arguments)
+        .args(packages.iter().map(|name| format!("--package={name}")))
         .arg("--target-dir");
     command.arg(folder.parent().unwrap_or(folder));
-    for profile in ["release", "faults"] {
-        if folder.ends_with(profile) {
-            command.args(["--profile", profile]);
-        }
-    }
     let output = command.output().map_err(Error::io("cargo build"))?;
     if output.status.success() {
         return Ok(());

@@ -1,0 +1,124 @@
+//! Runs every row for each client, and writes the page.
+
+use std::num::NonZero;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use clap::Args;
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::wait;
+
+use super::{failover::Situation, worker::Worker};
+use crate::compare::statistics::Spread;
+use crate::report::figures::{Page, Target, row};
+use crate::{Error, Result, error::ensure, machine::Machine, progress::note, usage::Usage};
+
+/// Ours comes first.
+const CLIENTS: [&str; 3] = ["quoin-client", "clientv3", "etcd-client"];
+
+/// Flags of `clients`.
+#[derive(Args, Clone, Debug)]
+pub struct ClientsFlags {
+    /// The Quoin binary; without it, built first if necessary.
+    #[arg(long)]
+    pub quoin: Option<PathBuf>,
+    /// Rounds of each row about speed.
+    #[arg(long, default_value = "7")]
+    pub rounds: NonZero<usize>,
+    /// Leave out the rows about failover.
+    #[arg(long)]
+    pub speed_only: bool,
+    /// File of the report.
+    #[arg(long, default_value = "docs/benchmarks/clients.md")]
+    pub output: PathBuf,
+}
+
+/// Measures and writes the page. A missed target is no error.
+///
+/// # Errors
+/// A client does not build, a row has failed, or the page cannot be written.
+pub async fn run(flags: &ClientsFlags) -> Result<()> {
+    let programs = build()?;
+    let options = |count| Options::new(count).binary(flags.quoin.clone());
+    let (command, order) = (
+        format!("clients --rounds {}", flags.rounds),
+        CLIENTS.join(" / "),
+    );
+    let mut page = Page::new(
+        "Clients",
+        &command,
+        &Machine::survey()?,
+        ("measured", &order),
+    );
+    for (situation, title) in Situation::ALL.into_iter().filter(|_| !flags.speed_only) {
+        note(title);
+        let mut losses = [0.0; 3];
+        for (loss, program) in losses.iter_mut().zip(&programs) {
+            *loss = (situation.measure(options(3), program).await? * 10.0).round() / 10.0;
+        }
+        let target = Target::AtMost(losses[1].min(losses[2]));
+        let measured = losses.map(|it| it.to_string()).join(" / ");
+        page.add(
+            situation,
+            Ok(vec![row(title, &measured, losses[0], target)]),
+        );
+    }
+    let member = Cluster::start(options(1).flags(["--unsafe-no-fsync"])).await?;
+    for load in [("put", 1), ("put", 64), ("get", 1), ("get", 64)] {
+        page.add(
+            load,
+            speed(&programs, &member.urls(), load, flags.rounds.get()).await,
+        );
+    }
+    page.write(&flags.output)
+}
+
+fn build() -> Result<[PathBuf; 3]> {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/build");
+    let built = Command::new(script)
+        .stderr(Stdio::inherit())
+        .output()
+        .map_err(Error::io(script))?;
+    ensure(built.status.success(), || format!("{script} has failed"))?;
+    let folder = String::from_utf8_lossy(&built.stdout);
+    Ok(CLIENTS.map(|name| Path::new(folder.trim_end()).join(name)))
+}
+
+/// The rows of calls a second and of CPU per call, as ratios to the better of the others.
+async fn speed(
+    programs: &[PathBuf; 3],
+    urls: &[String],
+    (mode, tasks_count): (&str, usize),
+    rounds: usize,
+) -> Result<Vec<String>> {
+    let title = format!("{mode}, {tasks_count} at a time");
+    note(&title);
+    let (mut rates, mut costs) = ([const { Vec::new() }; 3], [const { Vec::new() }; 3]);
+    for client in (0..rounds).flat_map(|round| (0..3).map(move |it| (it + round) % 3)) {
+        let mut worker = Worker::start(&programs[client], mode, urls, tasks_count)?;
+        worker.process.wait_output("calls ", wait::DEADLINE).await?;
+        let output = worker.process.output();
+        let calls = output
+            .lines()
+            .find_map(|it| it.strip_prefix("calls ")?.parse::<f64>().ok());
+        let calls = calls.ok_or(Error::Check(output))?;
+        rates[client].push(calls);
+        costs[client].push(Usage::of(worker.process.id())?.cpu.as_secs_f64() * 1e6 / calls);
+    }
+    let [rates, costs] =
+        [rates, costs].map(|all| all.map(|it| Spread::of(&it).map_or(f64::NAN, |it| it.median)));
+    Ok(vec![
+        row(
+            &format!("{title}: calls a second"),
+            &rates.map(|it| format!("{it:.0}")).join(" / "),
+            rates[0] / rates[1].max(rates[2]),
+            Target::AtLeast(1.0),
+        ),
+        row(
+            &format!("{title}: the client's CPU per call, us"),
+            &costs.map(|it| format!("{it:.1}")).join(" / "),
+            costs[0] / costs[1].min(costs[2]),
+            Target::AtMost(1.0),
+        ),
+    ])
+}
