@@ -57,6 +57,9 @@ const RECOVERY_MAX: Duration = Duration::from_secs(60);
 /// Between two bases of an archive, so that a round has several and expires some.
 const BASE_SECONDS: u64 = 5;
 
+/// Faults must outlast the time that `quoin-client` has to find another member.
+const CLIENT_STRETCH: u32 = 3;
+
 /// What a round is made of.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -116,7 +119,14 @@ pub struct Outcome {
 /// of the verdict.
 pub async fn run(settings: &Settings) -> Result<Outcome> {
     let faults = possible(&settings.target, &settings.faults);
-    let plan = plan(settings.seed, &faults, settings.length);
+    let stretch = match Workload::draw(settings.seed, &settings.workloads) {
+        Workload::Client => CLIENT_STRETCH,
+        _ => 1,
+    };
+    let mut plan = plan(settings.seed, &faults, settings.length / stretch);
+    for planned in &mut plan {
+        (planned.from, planned.to) = (planned.from * stretch, planned.to * stretch);
+    }
     carry_out(settings, &plan).await
 }
 

@@ -1,5 +1,7 @@
 //! All judges over one round.
 
+mod served;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
@@ -91,6 +93,10 @@ pub fn judge(seen: &Seen, recorder: &Recorder) -> Verdict {
         Workload::Bank => money(seen, &log, recorder, &mut verdict),
         Workload::Kubernetes => caches(seen, &log, &mut verdict),
         Workload::Lock | Workload::Election => locks(seen, &mut verdict),
+        Workload::Client => {
+            locks(seen, &mut verdict);
+            served::judge(&seen.calls, &mut verdict);
+        }
         _ => {}
     }
     leases(seen, &mut verdict);

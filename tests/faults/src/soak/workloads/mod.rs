@@ -4,6 +4,7 @@
 mod append;
 pub(super) mod bank;
 pub mod contend;
+pub(super) mod embedded;
 pub mod informer;
 mod kubernetes;
 pub mod lease;
@@ -45,11 +46,13 @@ pub enum Workload {
     /// What Kubernetes does: optimistic updates, lists in pages, caches that follow a
     /// watch, events on leases, compaction by a leader.
     Kubernetes,
+    /// The crate `quoin-client` with its recipes, by all endpoints and by one name.
+    Client,
 }
 
 impl Workload {
     /// All of them.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Register,
         Self::Append,
         Self::Txn,
@@ -59,6 +62,7 @@ impl Workload {
         Self::Lock,
         Self::Election,
         Self::Kubernetes,
+        Self::Client,
     ];
 
     /// Its name on the command line.
@@ -74,6 +78,7 @@ impl Workload {
             Self::Lock => "lock",
             Self::Election => "election",
             Self::Kubernetes => "kubernetes",
+            Self::Client => "client",
         }
     }
 
@@ -90,6 +95,7 @@ impl Workload {
             Self::Lock => "locks on leases; work with and without fencing tokens",
             Self::Election => "elections on leases, proclamations, observers",
             Self::Kubernetes => "optimistic updates, paged lists, caches, compaction",
+            Self::Client => "quoin-client: sessions, locks, a cache, dropped calls",
         }
     }
 
@@ -149,6 +155,14 @@ impl Workload {
                 if is_election {
                     clients.spawn(contend::observe(caller(), noted.clone()));
                 }
+            }
+            Self::Client => {
+                clients.spawn(embedded::run(
+                    shared.clone(),
+                    seed,
+                    keys_count,
+                    noted.clone(),
+                ));
             }
             Self::Kubernetes => {
                 for _ in 0..4 {
