@@ -34,6 +34,9 @@ async fn a_command_whose_lock_is_lost_is_stopped_with_its_children() {
             succeed(&mut aimed_at(&cluster, "lock job true"));
             kill_process(Pid::from_child(&holder), Signal::CONT).unwrap();
         } else {
+            // A hangup leaves the command running, so it must leave its holder too.
+            succeed(&mut aimed_at(&cluster, "get job/ --prefix"));
+            kill_process(Pid::from_child(&holder), Signal::HUP).unwrap();
             succeed(&mut aimed_at(&cluster, "del job/ --prefix"));
         }
         let output = holder.wait_with_output().unwrap();

@@ -135,3 +135,18 @@ impl Rejection {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_given_provider_is_used_and_none_is_installed() {
+        let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+        Tls::new().load().unwrap();
+        Tls::new().provider(provider.clone()).load().unwrap();
+        provider.cipher_suites.clear();
+        Tls::new().provider(provider).load().unwrap_err();
+        assert!(CryptoProvider::get_default().is_none());
+    }
+}

@@ -212,23 +212,6 @@ async fn each_login_takes_the_present_credentials() {
 }
 
 #[tokio::test]
-async fn a_revision_that_has_gone_back_ends_a_watch() {
-    let cluster = Cluster::new();
-    let member = Member::start(&cluster).await;
-    let client = Client::new(Config::new([member.endpoint()])).unwrap();
-    cluster.put("a", "lost");
-    let mut watcher = client.watch("a").await.unwrap();
-    cluster.state.lock().unwrap().history.clear();
-    cluster.revision.send_replace(1);
-    member.break_connections();
-    let ended = timeout(PATIENCE, watcher.next()).await.unwrap().unwrap();
-    assert!(
-        matches!(ended, Err(Error::HistoryChanged { revision: 2 })),
-        "{ended:?}"
-    );
-}
-
-#[tokio::test]
 async fn a_long_event_on_a_slow_link_is_not_begun_again_and_again() {
     let cluster = Cluster::new();
     let member = Member::start(&cluster).await;

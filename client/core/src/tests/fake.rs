@@ -39,6 +39,7 @@ pub(crate) struct Cluster {
     pub(super) state: Mutex<State>,
     /// Carries the revision; changes wake watchers.
     pub(super) revision: watch::Sender<i64>,
+    pub(super) id: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -82,6 +83,7 @@ impl Cluster {
         let (revision, _) = watch::channel(1);
         Arc::new(Self {
             state: Mutex::default(),
+            id: watch::Sender::new(0),
             revision,
         })
     }
@@ -124,6 +126,7 @@ impl Cluster {
     pub(super) fn header(&self) -> Option<pb::ResponseHeader> {
         let revision = *self.revision.borrow();
         Some(pb::ResponseHeader {
+            cluster_id: *self.id.borrow(),
             revision,
             ..pb::ResponseHeader::default()
         })

@@ -115,7 +115,7 @@ fn next_event(cluster: &Cluster, watchers: &mut Watchers) -> Option<WatchRespons
     }
     let header = ResponseHeader {
         revision: pair.mod_revision,
-        ..ResponseHeader::default()
+        ..cluster.header()?
     };
     let event = Event {
         kv: Some(pair),

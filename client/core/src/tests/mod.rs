@@ -8,6 +8,7 @@ mod failover;
 pub(crate) mod fake;
 mod fake_auth;
 mod fake_watch;
+mod history;
 mod late_replies;
 mod lease;
 mod lock;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quoin_client::recipe::{Mutex, MutexGuard};
 use quoin_client::{Client, Get, LeaseKeeper};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::connect::{self, Patience};
 use crate::descendants::Family;
@@ -103,6 +104,9 @@ async fn execute(
             };
             Failure::new(STATUS_ERROR, format!("exec: {name}: {reason}"))
         })?;
+    // A hangup must not end the renewals of a command that survives it. After the spawn, so that
+    // the command inherits what `nohup` has set.
+    let _hangups = signal(SignalKind::hangup());
     let ended = tokio::select! {
         status = family.wait(&mut child) => Some(status),
         _ = keeper.lost() => None,

@@ -188,3 +188,35 @@ fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
         result => Ok(result.ok()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Config;
+    use crate::tests::fake::{Cluster, Member};
+
+    #[tokio::test]
+    async fn the_source_of_a_move_continues_only_what_it_has_reached() {
+        let source = Member::start(&Cluster::new()).await;
+        let client = Client::new(Config::new([source.endpoint()])).unwrap();
+        let mark = |cluster_id, revision, source_id| Mark {
+            header: ResponseHeader {
+                cluster_id,
+                revision,
+                ..ResponseHeader::default()
+            },
+            point: None,
+            source_id,
+        };
+        for (seen, continues) in [(1, true), (2, false)] {
+            let (witness, before, now) = (Witness::default(), mark(8, seen, 7), mark(7, 1, 0));
+            assert_eq!(
+                witness
+                    .continues(&client, before, now, "a".into())
+                    .await
+                    .unwrap(),
+                continues
+            );
+        }
+    }
+}

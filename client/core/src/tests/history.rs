@@ -1,0 +1,57 @@
+//! A changed history that only the headers show, as with etcd.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::fake::{Cluster, Member};
+use crate::{Client, Config, Error, recipe::PrefixCache};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+#[tokio::test]
+async fn a_revision_that_has_gone_back_ends_a_watch() {
+    let cluster = Cluster::new();
+    let member = Member::start(&cluster).await;
+    let client = Client::new(Config::new([member.endpoint()])).unwrap();
+    cluster.put("a", "lost");
+    let mut watcher = client.watch("a").await.unwrap();
+    cluster.state.lock().unwrap().history.clear();
+    cluster.revision.send_replace(1);
+    member.break_connections();
+    let ended = timeout(PATIENCE, watcher.next()).await.unwrap().unwrap();
+    assert!(
+        matches!(ended, Err(Error::HistoryChanged { revision: 2 })),
+        "{ended:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_stream_that_goes_on_with_another_cluster_ends_its_watch() {
+    let cluster = Cluster::new();
+    cluster.id.send_replace(1);
+    let member = Member::start(&cluster).await;
+    let client = Client::new(Config::new([member.endpoint()])).unwrap();
+    let mut watcher = client.watch("a").await.unwrap();
+    cluster.id.send_replace(2);
+    cluster.put("a", "restored");
+    let ended = timeout(PATIENCE, watcher.next()).await.unwrap().unwrap();
+    assert!(
+        matches!(ended, Err(Error::HistoryChanged { .. })),
+        "{ended:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_cache_loads_again_although_its_stream_has_outlived_the_restore() {
+    let cluster = Cluster::new();
+    let member = Member::start(&cluster).await;
+    let client = Client::new(Config::new([member.endpoint()])).unwrap();
+    cluster.put("a", "lost");
+    let cache = PrefixCache::new(&client, "a").await.unwrap();
+    assert!(cache.get("a").unwrap().is_some());
+    cluster.state.lock().unwrap().history.clear();
+    cluster.revision.send_replace(1);
+    cache.sync().await.unwrap();
+    assert_eq!(cache.get("a").unwrap(), None);
+}
