@@ -36,7 +36,7 @@ impl Probe {
         let builder = tls
             .into_iter()
             .fold(Client::builder(config), |b, tls| b.tls(tls));
-        builder.build().ok().map(Self)
+        builder.for_inspection().build().ok().map(Self)
     }
 
     /// Lines with a cause for each endpoint that has a fault, and the next steps.
@@ -201,8 +201,7 @@ const CLIENT_CERTIFICATE: &str = "Next: give --cert and --key of a client certif
 const TLS_SETTINGS: &str = "Next: read the reason in the member's log. It may want --cert and \
     --key, or other TLS versions or cipher suites";
 const SILENT: &str = "Next: read the member's log. It may be paused or overloaded, or have started \
-    without a majority of the members, which it waits for before it serves; \
-    'quoinctl status' tells which";
+    without a majority of the members, which it waits for before it serves";
 const NO_LEADER: &str = "Next: start or reconnect members until a majority is together. 'get \
     --consistency=s' reads meanwhile; if the majority is lost for good, see 'quoinctl recover \
     --help'";

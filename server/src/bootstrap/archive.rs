@@ -19,7 +19,13 @@ const JOURNAL_BYTES_MAX: u64 = 32 << 20;
 /// A metric's kind, name, help and value.
 type Family = (SourceKind, &'static str, &'static str, fn(&Figures) -> f64);
 
-const FAMILIES: [Family; 12] = [
+const FAMILIES: [Family; 13] = [
+    (
+        SourceKind::Gauge,
+        "quoin_archive_interval_seconds",
+        "The value of --archive-interval.",
+        |figures| figures.interval.as_secs_f64(),
+    ),
     (
         SourceKind::Gauge,
         "quoin_archive_owner",

@@ -22,6 +22,9 @@ pub(super) async fn its_objects_are_lost(observer: &Observer) {
     member.is("quoin_archive_gaps_total", 0.0).await;
     member.is("quoin_archive_owner", 1.0).await;
     member
+        .constant("quoin_archive_interval_seconds", 0.1..=0.1)
+        .await;
+    member
         .constant("quoin_archive_check_interval_seconds", 21_600.0..=21_600.0)
         .await;
     member

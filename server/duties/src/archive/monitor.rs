@@ -99,6 +99,7 @@ fn publish_notes(member: &Archivist, archive: &Archive, mark: &ArchiveMark) {
     let is_file_rejected = archive.target.keys.lock().is_file_rejected;
     let mut figures = archive.figures.lock();
     (figures.is_owner, figures.checked_at) = (standing.is_owner(), checked.succeeded_at);
+    figures.interval = archive.config.interval;
     figures.check_interval = archive.config.check_interval.unwrap_or_default();
     if lacks_key && !figures.lacks_key {
         tracing::warn!(

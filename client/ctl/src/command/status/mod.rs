@@ -1,5 +1,6 @@
 //! status: one screen that says whether the cluster is well.
 
+mod inquiry;
 mod metrics;
 mod problems;
 mod report;
@@ -28,7 +29,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         true => output::write_json(&report::json(&survey, &findings))?,
         false => output::write(report::text(printer, &survey, &findings).as_bytes())?,
     }
-    if survey.answers().next().is_none() {
+    if survey.members.iter().all(|it| it.answer.is_none()) {
         let endpoints = survey.members.into_iter().map(|it| it.endpoint).collect();
         Err(Failure::new(STATUS_CONNECTION, "").suspecting(endpoints))
     } else if !survey.has_quorum() {
@@ -60,5 +61,5 @@ async fn take_survey(flags: Flags<'_>) -> Result<Survey, Failure> {
             },
         )?;
     }
-    Ok(Survey::take(&client).await)
+    Ok(inquiry::survey(&client).await)
 }

@@ -2,10 +2,11 @@
 
 use quoin_client::proto::etcdserverpb::StatusResponse;
 use quoin_client::proto::quoinapipb::MovePhase;
-use quoin_client::{ServerError, ServerErrorKind};
+use quoin_client::{Error, ServerError, ServerErrorKind};
 
 use super::metrics::Metrics;
 use super::survey::{Answer, Member, Survey};
+use crate::failure::describe;
 use crate::link_findings::{self, Finding};
 use crate::output::plain;
 
@@ -34,6 +35,12 @@ pub(super) fn is_problem(finding: &Finding) -> bool {
 /// The loss of the quorum comes first, and the notes last.
 pub(super) fn of(survey: &Survey) -> Vec<Finding> {
     let mut found = Findings::default();
+    if survey.is_split {
+        let problem = "members with one cluster id serve from different quorums (split brain)";
+        let next = "do not reconnect them; save a snapshot of each side, and see docs/corruption.md";
+        found.add("split-brain", problem, next);
+        return found.0;
+    }
     found.of_cluster(survey);
     for member in &survey.members {
         found.of_service(survey, member);
@@ -84,9 +91,15 @@ impl Findings {
                         is lost for good, see 'quoinctl recover --help'";
             self.add("no-quorum", "no member that answers has a leader", next);
         }
-        if survey.voters().next().is_none() && survey.answers().any(|it| it.status.is_some()) {
+        if survey.voters().next().is_none() && survey.answers().any(|it| it.status.is_some() && it.has_leader()) {
             let next = "put a voter into --endpoints; a learner does not list the members";
             self.add("unchecked", "no endpoint has listed the members", next);
+        }
+        let pages = survey.answers().map(|it| &it.metrics).filter(|it| !it.0.is_empty());
+        let archives = Vec::from_iter(pages.map(|it| it.value("quoin_archive_revision").is_some()));
+        if archives.contains(&true) && archives.contains(&false) {
+            let problem = "the backup stops while a member without --archive leads";
+            self.add("backup-partial", problem, "give all members the same --archive");
         }
         let versions = Vec::from_iter(survey.answers().filter_map(|it| it.quoin_version.as_ref()));
         let next = "run 'quoinctl upgrade status'";
@@ -101,37 +114,23 @@ impl Findings {
 
     /// Why the member does not count as serving, if it does not.
     fn of_service(&mut self, survey: &Survey, member: &Member) {
-        let (name, error) = (member.name(), plain(member.error.as_bytes()));
-        let id = member.id().unwrap_or_default();
+        let (name, id) = (member.name(), member.id().unwrap_or_default());
+        let error = plain(cause(member).as_bytes());
         let Some(answer) = &member.answer else {
-            let mut peers = survey
-                .answers()
-                .flat_map(|it| &it.links)
-                .flat_map(|it| &it.peers);
-            let next = match peers.any(|it| it.id == id && it.round_trip_micros.is_some()) {
-                true => "its peers reach it; put an address that works from here into --endpoints",
-                false => "start it if it is down; otherwise read its log, and check the address",
+            let next = match member.error {
+                Some(Error::Handshake { .. }) => "check the scheme, --cacert, --cert and --key",
+                _ => "start it if it is down; otherwise read its log, and give its address from \
+                      here in --endpoints",
             };
-            return self.add(
-                "no-answer",
-                format!("{name} does not answer: {error}"),
-                next,
-            );
+            return self.add("no-answer", format!("{name} does not answer: {error}"), next);
         };
-        if answer.status.is_none() {
+        let is_anonymous = member.error.as_ref().and_then(Error::server_kind) == Some(ServerErrorKind::UserEmpty);
+        if is_anonymous || answer.id().is_none() {
             let next = "give --user, or --cert and --key; without a quorum no password is checked";
-            self.add(
-                "unchecked",
-                format!("{name} withholds its status: {error}"),
-                next,
-            );
-        } else if member.listed.is_none() && survey.voters().next().is_some() {
+            self.add("unchecked", format!("{name} cannot be checked: {error}"), next);
+        } else if survey.is_stranger(member) {
             let next = "take it out of --endpoints, or run 'quoinctl status' on it alone";
-            self.add(
-                "stranger",
-                format!("{name} is no member of this cluster"),
-                next,
-            );
+            self.add("stranger", format!("{name} is no member of this cluster"), next);
         } else if answer.is_quarantined() {
             let next = format!("read its log, and run 'quoinctl member repair {id:x}'");
             self.add(
@@ -141,7 +140,7 @@ impl Findings {
             );
         } else if !answer.has_leader() {
             if self.0.iter().all(|it| it.kind != "no-quorum") {
-                let next = "run 'quoinctl endpoint links --cluster', and read its log";
+                let next = "check the network to its peers, and read its log";
                 self.add("no-leader", format!("{name} has no leader"), next);
             }
         } else if answer.is_learner() {
@@ -169,6 +168,10 @@ impl Findings {
                 format!("{name} uses {percent:.0} % of its quota"),
                 RECLAIM,
             );
+        }
+        if answer.status.as_ref().is_some_and(|it| it.db_size_quota == 0) {
+            let next = "compare its size with its --quota-backend-bytes";
+            self.add("unchecked", format!("{name} does not tell its quota"), next);
         }
         if answer.quoin_version.is_some() && metrics.0.is_empty() {
             let problem = "a client port has no /metrics, so the backup, a move and the \
@@ -258,7 +261,7 @@ impl Findings {
                 next,
             );
         }
-        if value("quoin_archive_lag_seconds") > ARCHIVE_LAG_SECONDS_MAX {
+        if value("quoin_archive_lag_seconds") > ARCHIVE_LAG_SECONDS_MAX.max(2.0 * value("quoin_archive_interval_seconds")) {
             self.add(
                 "backup-lags",
                 "the archive is more than a minute behind",
@@ -300,6 +303,15 @@ impl Findings {
                 next,
             );
         }
+    }
+}
+
+fn cause(member: &Member) -> String {
+    match &member.error {
+        Some(error @ Error::Timeout { .. }) => error.to_string(),
+        Some(error) => describe(error),
+        None if member.endpoint.is_empty() => "it has published no client URL yet".to_owned(),
+        None => "another member answers at its client URL".to_owned(),
     }
 }
 

@@ -63,13 +63,16 @@ pub(super) fn json(survey: &Survey, findings: &[Finding]) -> Value {
 }
 
 fn verdict(survey: &Survey, findings: &[Finding]) -> String {
+    if survey.is_split {
+        return "The cluster is split.".to_owned();
+    }
     if !survey.has_quorum() {
         return "No member was seen to serve with a quorum.".to_owned();
     }
     let state = match findings.iter().filter(|it| is_problem(it)).count() {
         0 => "is well".to_owned(),
-        1 => "serves, but has a problem".to_owned(),
-        count => format!("serves, but has {count} problems"),
+        1 => "has a quorum, and a problem".to_owned(),
+        count => format!("has a quorum, and {count} problems"),
     };
     format!(
         "The cluster {state}.\nVoters seen to serve: {} of {}. Failures that it can still take: {}.",

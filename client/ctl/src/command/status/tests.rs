@@ -3,7 +3,7 @@
 use quoin_client::proto::etcdserverpb::{self as pb, StatusResponse};
 
 use super::metrics::Metrics;
-use super::problems;
+use super::{inquiry, problems};
 use super::survey::{Answer, Member, Survey};
 
 fn serving(metrics: &str) -> Member {
@@ -11,12 +11,12 @@ fn serving(metrics: &str) -> Member {
         listed: Some(pb::Member::default()),
         answer: Some(Answer {
             status: Some(StatusResponse {
-                leader: 1,
+                leader: 1, db_size_quota: 1, header: Some(pb::ResponseHeader::default()),
                 ..StatusResponse::default()
             }),
             quoin_version: Some("1".to_owned()),
             metrics: Metrics(metrics.to_owned()),
-            has_quorum: true,
+            has_quorum: true, members: vec![pb::Member::default()],
             ..Answer::default()
         }),
         ..Member::default()
@@ -30,6 +30,7 @@ fn each_metric_has_its_finding() {
         ("", "unchecked"),
         ("quoin_archive_lag_seconds 60", ""),
         ("quoin_archive_lag_seconds 61", "backup-lags"),
+        ("quoin_archive_lag_seconds 61\nquoin_archive_interval_seconds 60", ""),
         ("quoin_archive_gap_open 1", "backup-gap"),
         ("quoin_archive_check_failing 1", "backup-unusable"),
         ("quoin_archive_check_interval_seconds 50", ""),
@@ -57,7 +58,7 @@ fn each_metric_has_its_finding() {
         );
         let survey = Survey {
             members: vec![serving(sample), serving(sample)],
-            time: 100.0,
+            is_split: false, time: 100.0,
         };
         let found = String::from_iter(problems::of(&survey).iter().map(|it| it.kind));
         assert_eq!(found, kind, "{sample}");
@@ -67,7 +68,7 @@ fn each_metric_has_its_finding() {
 #[test]
 fn only_voters_that_were_seen_to_serve_add_to_the_tolerance() {
     let members = Vec::from([""; 7].map(serving));
-    let mut survey = Survey { members, time: 0.0 };
+    let mut survey = Survey { members, ..Survey::default() };
     assert_eq!(survey.tolerance(), 3);
     survey.members[0].listed.as_mut().unwrap().is_learner = true;
     assert_eq!(survey.tolerance(), 2);
@@ -75,4 +76,40 @@ fn only_voters_that_were_seen_to_serve_add_to_the_tolerance() {
     assert_eq!(survey.tolerance(), 1);
     survey.members[2] = serving("quoin_state_digest_quarantined 1");
     assert_eq!(survey.tolerance(), 0);
+    survey.members[2] = changed(|it| {
+        it.links.get_or_insert_default().sync_micros = Some(u64::MAX);
+    });
+    assert_eq!(survey.tolerance(), 0);
+}
+
+fn changed(change: impl FnOnce(&mut Answer)) -> Member {
+    let mut member = serving("process_start_time_seconds 1");
+    change(member.answer.as_mut().unwrap());
+    member
+}
+
+#[test]
+fn two_quorums_of_one_cluster_are_a_split() {
+    let splits = |other: Member| inquiry::disagree([changed(|_| {}), other].iter().flat_map(|it| &it.answer));
+    assert!(!splits(changed(|_| {})));
+    assert!(splits(changed(|it| it.status.as_mut().unwrap().leader = 2)));
+    assert!(splits(changed(|it| it.members[0].id = 2)));
+    assert!(splits(serving("process_start_time_seconds 2")));
+    assert!(!splits(changed(|it| (it.members[0].id, it.has_quorum) = (2, false))));
+}
+
+#[test]
+fn a_stranger_does_not_lend_its_quorum() {
+    let own = changed(|it| it.has_quorum = false);
+    let mut stranger = changed(|it| it.status.as_mut().unwrap().header.as_mut().unwrap().cluster_id = 9);
+    stranger.listed = None;
+    let survey = Survey { members: vec![own, stranger], ..Survey::default() };
+    assert!(!inquiry::reference(&survey.members).unwrap().has_quorum && !survey.has_quorum());
+}
+
+#[test]
+fn an_unknown_quota_and_a_member_without_the_archive_are_problems() {
+    let members = vec![serving("quoin_archive_revision 1"), changed(|it| it.status.as_mut().unwrap().db_size_quota = 0)];
+    let found = problems::of(&Survey { members, ..Survey::default() });
+    assert!(found.iter().map(|it| it.kind).eq(["backup-partial", "unchecked"]));
 }
