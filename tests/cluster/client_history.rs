@@ -1,6 +1,7 @@
 //! Watchers and caches of the client crate, when their cluster goes back in time.
 
-use quoin_client::{Client, Config, Error, recipe::PrefixCache};
+use quoin_client::recipe::{PrefixCache, Session};
+use quoin_client::{Client, Config, Error, Put};
 use quoin_tests::cluster::{Cluster, Options};
 
 use crate::client_recipes::soon;
@@ -81,4 +82,40 @@ async fn a_restore_ends_a_watch_and_one_with_a_bump_still_does_so_by_compaction(
             other => panic!("{round}: {other:?}"),
         }
     }
+}
+
+#[tokio::test]
+async fn a_released_lock_that_comes_back_is_released_again() {
+    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let client = Client::new(Config::new(cluster.urls()))
+        .unwrap()
+        .namespace("app/");
+    let session = Session::new(&client, std::time::Duration::from_secs(600))
+        .await
+        .unwrap();
+    let (released, held) = (
+        session.lock("a").await.unwrap(),
+        session.lock("b").await.unwrap(),
+    );
+    let own = format!("hosts/{:x}-0", session.lease());
+    client
+        .put(Put::from((&own, "")).lease(session.lease()))
+        .await
+        .unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    cluster.kill(0).unwrap();
+    copy(&data, &data.with_extension("old"));
+    start(&mut cluster, &[0]).await;
+    released.unlock().await.unwrap();
+    cluster.kill(0).unwrap();
+    replace(&data.with_extension("old"), &data);
+    start(&mut cluster, &[0]).await;
+    soon(session.lock("a"))
+        .await
+        .unwrap()
+        .unlock()
+        .await
+        .unwrap();
+    assert_eq!(client.get(held.key()).await.unwrap().count, 1);
+    assert_eq!(client.get(&own).await.unwrap().count, 1);
 }

@@ -13,13 +13,15 @@ use http::header::{HeaderValue, USER_AGENT};
 use http::{Request, Response, Uri};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper::rt::Executor as _;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::watch;
 use tonic::body::Body;
 use tower_service::Service;
 
 use crate::config::Config;
 use crate::counted::Received;
+use crate::executor::OneTask;
 use crate::preface::Transport;
 
 /// A handle; the connection closes after the last one and the last stream.
@@ -88,7 +90,8 @@ impl Connection {
             standing: watch::Sender::new(Standing::Trusted),
             serial: AtomicU64::new(0),
         });
-        let (sender, driver) = Builder::new(TokioExecutor::new())
+        let executor = OneTask::spawn();
+        let (sender, driver) = Builder::new(executor.clone())
             .timer(TokioTimer::new())
             .keep_alive_interval(config.keepalive_interval)
             .keep_alive_timeout(config.keepalive_timeout)
@@ -103,7 +106,7 @@ impl Connection {
             .handshake(TokioIo::new(stream))
             .await?;
         let standing = facts.standing.clone();
-        tokio::spawn(async move {
+        executor.execute(async move {
             // The calls that were under way report the error.
             let _ = driver.await;
             standing.send_replace(Standing::Left);
@@ -164,8 +167,10 @@ impl Connection {
         self.standing() == Standing::Left
     }
 
-    pub(crate) async fn left(&self) {
-        self.until(|standing| standing == Standing::Left).await;
+    /// The future does not keep the connection open.
+    pub(crate) fn left(&self) -> impl Future<Output = ()> + use<> {
+        let mut standing = self.facts.standing.subscribe();
+        async move { drop(standing.wait_for(|it| *it == Standing::Left).await) }
     }
 
     /// Waits until the standing meets `condition`. Cancel safe.

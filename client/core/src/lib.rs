@@ -11,6 +11,7 @@ mod counted;
 mod dial;
 mod endpoint;
 mod error;
+mod executor;
 mod namespace;
 mod notice;
 mod preface;

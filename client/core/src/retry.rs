@@ -21,7 +21,7 @@ use crate::api::renewal::RenewalStreams;
 use crate::api::watch::WatchStreams;
 use crate::builder::Options;
 use crate::config::Config;
-use crate::connection::Connection;
+use crate::connection::{Connection, Standing};
 use crate::dial;
 use crate::endpoint::{Balancer, Prober, Searcher};
 use crate::error::{EndpointError, Error, ServerErrorKind};
@@ -123,9 +123,13 @@ impl Core {
             "call",
             request = std::any::type_name::<M>().rsplit(':').next()
         );
-        let attempts = call.run(&message, &send).instrument(span);
         let limit = limit.unwrap_or(Duration::MAX);
-        match timeout(limit, attempts).await {
+        let ended = timeout(
+            limit,
+            std::pin::pin!(call.run(&message, &send)).instrument(span),
+        )
+        .await;
+        match ended {
             // A lease that is gone has taken along whatever an earlier attempt did.
             Ok(Err(error))
                 if repeat == Repeat::Idempotent
@@ -141,6 +145,12 @@ impl Core {
     /// Whether the client can log in.
     pub(crate) fn has_credentials(&self) -> bool {
         self.config.credentials.is_some() || self.options.credentials.is_some()
+    }
+
+    /// Whether `error` may be due to a password that is being rotated.
+    pub(crate) fn is_of_rotation(&self, error: &Error) -> bool {
+        let is_refused = error.server_kind() == Some(ServerErrorKind::AuthFailed);
+        matches!(error, Error::Credentials(_)) || is_refused && self.options.credentials.is_some()
     }
 
     /// Discards a rejected token. Returns whether to try again with a new one;
@@ -207,19 +217,23 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
     ) -> Result<Answer<R>, Error> {
         let (core, balancer) = (self.core, &self.core.balancer);
         loop {
-            let connection = self.before_giving_up(balancer.connection()).await?;
+            let connection = match balancer.in_use() {
+                Some(connection) => connection,
+                // The rare waits are boxed, or every call would copy their kilobytes several times.
+                None => Box::pin(self.before_giving_up(balancer.connection())).await?,
+            };
             let (mut request, generation) = match core.token.request(core, &connection).await {
                 Ok(request) => request,
                 Err(error) => {
-                    self.go_on(&connection, error, true).await?;
+                    Box::pin(self.go_on(&connection, error, true)).await?;
                     continue;
                 }
             };
             if self.repeat == Repeat::Proposal {
                 demand_leader(request.metadata_mut());
-                if !self
-                    .before_giving_up(balancer.keeps(&connection).map(Ok))
-                    .await?
+                let is_kept = || Box::pin(balancer.keeps(&connection).map(Ok));
+                if connection.standing() != Standing::Trusted
+                    && !self.before_giving_up(is_kept()).await?
                 {
                     continue;
                 }
@@ -256,7 +270,7 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
                 self.last = Some(error);
                 continue;
             }
-            self.go_on(&connection, error, is_harmless).await?;
+            Box::pin(self.go_on(&connection, error, is_harmless)).await?;
         }
     }
 
@@ -400,16 +414,18 @@ pub(crate) struct Answer<R> {
 
 /// Takes an answer that is late for a failure of the member, so that another one
 /// is asked.
-pub(crate) async fn within<T>(
+pub(crate) fn within<T>(
     limit: Option<Duration>,
     answer: impl Future<Output = Result<T, Status>>,
-) -> Result<T, Status> {
-    let Some(limit) = limit else {
-        return answer.await;
-    };
-    timeout(limit, answer)
-        .await
-        .unwrap_or_else(|_| Err(Status::unavailable("no answer in time")))
+) -> impl Future<Output = Result<T, Status>> {
+    // An `async fn` would hold `answer` twice, which has kilobytes.
+    let late = |_| Err(Status::unavailable("no answer in time"));
+    match limit {
+        None => answer.left_future(),
+        Some(limit) => timeout(limit, answer)
+            .map(move |it| it.unwrap_or_else(late))
+            .right_future(),
+    }
 }
 
 /// How long a call without a limit is repeated.

@@ -83,9 +83,10 @@ impl TokenSource {
         }
         core.config.token.as_deref().map(parse).transpose()?;
         // Boxed, or every call's future would have the size of a login's.
-        let login = core
-            .balancer
-            .attend_at(connection, Box::pin(self.current(core, connection)));
+        let login = Box::pin(
+            core.balancer
+                .attend_at(connection, self.current(core, connection)),
+        );
         let (token, generation) = login
             .await
             .ok_or_else(|| Error::left(connection.endpoint()))??;

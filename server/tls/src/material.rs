@@ -49,7 +49,7 @@ impl Material<2> for Chain {
             .and_then(|key| provider.load_private_key(key).ok());
         let key = key.ok_or_else(|| {
             let fault = "unsupported private key; use RSA with 2048 to 8192 bits, ECDSA with \
-                         P-256, P-384 or P-521, or Ed25519";
+                         P-256, P-384 or P-521, or Ed25519, as far as the TLS provider has them";
             in_key(fault.to_owned())
         })?;
         // Not `CertifiedKey::keys_match`: it cannot parse a version 1 certificate.

@@ -69,11 +69,15 @@ impl Balancer {
     pub(crate) fn replace(&self, targets: Vec<Arc<Target>>) {
         assert!(!targets.is_empty(), "checked by dial::targets");
         let is_gone = |it: &Connection| targets.iter().all(|target| target.name != it.endpoint());
-        let gone = self.view.borrow().in_use().filter(is_gone);
+        let gone = self.in_use().filter(is_gone);
         let position = rand::random_range(0..targets.len());
         self.next_position.store(position, Ordering::Relaxed);
         *lock(&self.targets) = targets;
         gone.inspect(Connection::leave);
+    }
+
+    pub(crate) fn in_use(&self) -> Option<Connection> {
+        self.view.borrow().in_use()
     }
 
     /// Waits until there is a connection in use.
@@ -139,14 +143,14 @@ impl Balancer {
         connection: &Connection,
         answer: impl Future<Output = T>,
     ) -> Option<T> {
-        self.attend(async {
+        let unless_left = std::pin::pin!(async {
             tokio::select! {
                 biased;
                 answer = answer => Some(answer),
                 () = connection.left() => None,
             }
-        })
-        .await
+        });
+        self.attend(unless_left).await
     }
 
     /// Waits until the search has decided about `connection`. Returns whether it stays in use.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::probe::Prober;
+use super::probe::{Prober, echo};
 use crate::connection::Connection;
 use crate::dial::Target;
 use crate::error::Error;
@@ -67,9 +67,18 @@ impl Entrant {
         // Another member would begin the long reply anew, over the same slow link.
         let is_busy = async {
             let is_congested = connection.congestion();
-            sleep(patience / 2).await;
-            while !is_congested() {
-                sleep(patience / 4).await;
+            sleep(patience / 4).await;
+            let congested = async {
+                sleep(patience / 2).await;
+                while !is_congested() {
+                    sleep(patience / 4).await;
+                }
+            };
+            // A member that lags sends events too, but its echo overtakes the probe.
+            tokio::select! {
+                biased;
+                () = echo(&connection) => std::future::pending().await,
+                () = congested => {}
             }
         };
         let probed = tokio::select! {

@@ -64,3 +64,11 @@ impl Prober {
         }
     }
 }
+
+/// A round trip for which the member needs neither its peers nor its log.
+pub(super) async fn echo(connection: &Connection) {
+    // A refusal is an answer too.
+    let _ = HealthClient::new(connection.clone())
+        .check(HealthCheckRequest::default())
+        .await;
+}

@@ -190,7 +190,11 @@ impl PrefixCache {
 impl Source {
     async fn run(self: Arc<Self>, mut watcher: Watcher, state: watch::Sender<State>) {
         let mut error = self.follow(&mut watcher, &state).await;
-        while is_overtaken(&error) || error.is_outage() || is_overload(&error) {
+        while is_overtaken(&error)
+            || error.is_outage()
+            || is_overload(&error)
+            || self.client.core.is_of_rotation(&error)
+        {
             tracing::debug!(%error, "cache lists again");
             if !is_overtaken(&error) {
                 tokio::time::sleep(RELOAD_PAUSE).await;

@@ -3,19 +3,20 @@
 //! A forgotten key would block the lock for as long as the session lives. So each acquisition
 //! has a key that no other one uses, and a [`Claim`] deletes it when it is dropped:
 //!
-//! 1. It waits for the write that creates the key, so the deletion cannot overtake it.
-//! 2. It repeats the deletion until that succeeds or the session ends.
-//! 3. A write that was never answered may be applied at any later time. In that case the claim
-//!    deletes the key again once per time to live, until the session ends.
-
-use std::time::Duration;
+//! 1. It repeats the deletion until that succeeds or the session ends.
+//! 2. A write that is not answered may be applied at any later time, but only once. So the claim
+//!    watches the key until it has deleted it.
+//! 3. A restore may bring a deleted key back, which the session's `Claims` then finds.
 
 use bytes::Bytes;
-use tokio::task::JoinHandle;
+use tokio::{task::JoinHandle, time::sleep};
 
 use super::mutex::RETRY_PAUSE;
 use super::{Mutex, MutexGuard, Session};
-use crate::{Client, Compare, Delete, Error, Put, ServerErrorKind, Txn};
+use crate::{
+    Client, Compare, CompareResult, Delete, Error, Event, EventType, Put, ServerErrorKind, Txn,
+    Watch,
+};
 
 /// A held lock or a won election. Dropping it releases it in the background.
 ///
@@ -132,6 +133,7 @@ impl Lock {
         if !session.is_alive() {
             return Err(expired);
         }
+        session.0.claims.add(mutex.key().clone());
         let mut claim = Claim {
             session: session.clone(),
             mutex,
@@ -167,6 +169,7 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
+        self.session.0.claims.remove(self.mutex.key());
         let state = std::mem::replace(&mut self.key, KeyState::Absent);
         if matches!(state, KeyState::Absent) {
             return;
@@ -174,11 +177,11 @@ impl Drop for Claim {
         // The task does not keep the session alive: the end of the lease deletes the key too.
         let session = &self.session.0;
         let (client, key) = (session.client.clone(), self.mutex.key().clone());
-        let (ended, ttl) = (session.keeper.loss(), session.ttl);
+        let ended = session.keeper.loss();
         session.runtime.spawn(async move {
             tokio::select! {
                 _ = ended => {}
-                () = state.delete(client, key, ttl) => {}
+                () = state.delete(client, key) => {}
             }
         });
     }
@@ -200,23 +203,54 @@ impl KeyState {
         entered
     }
 
-    /// A write with an unknown outcome may still arrive, so its key is deleted again and again
-    /// until the caller drops this future.
-    async fn delete(mut self, client: Client, key: Bytes, ttl: Duration) {
-        // Only the recorded outcome matters here.
-        let _ = self.settle().await;
-        if matches!(self, Self::Absent) {
-            return;
+    async fn delete(mut self, client: Client, key: Bytes) {
+        // The write may have been applied although its reply is lost.
+        let late = async {
+            sleep(RETRY_PAUSE).await;
+            delete_key(&client, &key, true).await;
+        };
+        tokio::select! {
+            _ = self.settle() => {}
+            () = late => return,
         }
-        loop {
-            let delete = Txn::new().then(Delete::key(key.clone()));
-            match (client.txn_repeated(delete).await, &self) {
-                (Ok(_), Self::Unknown) => tokio::time::sleep(ttl).await,
-                (Ok(_), _) => return,
-                (Err(error), _) => {
-                    tracing::warn!(%error, "cannot release a lock, trying again");
-                    tokio::time::sleep(RETRY_PAUSE).await;
-                }
+        if !matches!(self, Self::Absent) {
+            delete_key(&client, &key, matches!(self, Self::Unknown)).await;
+        }
+    }
+}
+
+/// If the key is absent and `may_come`, this waits for it.
+async fn delete_key(client: &Client, key: &Bytes, may_come: bool) {
+    let attempt = || async {
+        let is_absent = Compare::create_revision(key.clone(), CompareResult::Equal, 0);
+        let delete = Txn::new()
+            .when(is_absent)
+            .otherwise(Delete::key(key.clone()));
+        let reply = client.txn_repeated(delete).await?;
+        let waits = reply.succeeded && may_come;
+        if waits {
+            let from = reply.header.unwrap_or_default().revision;
+            let watch = Watch::key(key.clone()).start_revision(from);
+            let mut watcher = client.watch(watch).await?;
+            let is_new = |it: &Event| it.r#type() == EventType::Put;
+            while !watcher
+                .next()
+                .await
+                .ok_or(Error::Closed)??
+                .events
+                .iter()
+                .any(is_new)
+            {}
+        }
+        Ok::<_, Error>(!waits)
+    };
+    loop {
+        match attempt().await {
+            Ok(true) => return,
+            Ok(false) => {}
+            Err(error) => {
+                tracing::warn!(%error, "cannot release a lock, trying again");
+                sleep(RETRY_PAUSE).await;
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Recipes: what can be built of keys, leases and watches.
 
 mod cache;
+mod claims;
 mod election;
 mod lock;
 mod mutex;

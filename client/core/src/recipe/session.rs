@@ -9,9 +9,11 @@ use tokio::runtime::Handle;
 use quoin_proto::etcdserverpb::lease_client::LeaseClient;
 use quoin_proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 
+use super::claims::Claims;
 use super::{Lock, Mutex};
 use crate::api::call::send;
 use crate::api::range::copy;
+use crate::task::OwnedTask;
 use crate::{Client, Error, LeaseKeeper, ServerErrorKind};
 
 /// The presence of this process in the cluster: a lease, with the locks and keys attached to it.
@@ -43,14 +45,14 @@ pub struct Session(pub(super) Arc<Shared>);
 pub(super) struct Shared {
     pub(super) client: Client,
     pub(super) keeper: LeaseKeeper,
-    /// As granted.
-    pub(super) ttl: Duration,
+    pub(super) claims: Arc<Claims>,
     /// Runs the cleanup after a drop, which may happen outside the runtime.
     pub(super) runtime: Handle,
     /// Numbers the keys of this session's locks.
     locks_count: AtomicU64,
     is_closed: AtomicBool,
     is_revoked: AtomicBool,
+    _sweeper: OwnedTask,
 }
 
 impl Session {
@@ -64,10 +66,22 @@ impl Session {
         let request = LeaseGrantRequest { ttl, id: 0 };
         // Harmless to repeat: a lease whose grant was not answered has no keys, and expires.
         let lease = send!(client, Idempotent, LeaseClient::lease_grant, request).await?;
+        let (keeper, claims) = (client.keep_alive(lease.id).await?, Arc::<Claims>::default());
+        let (ended, sweep) = (
+            keeper.loss(),
+            claims.clone().sweep(client.clone(), lease.id),
+        );
+        let _sweeper = OwnedTask::spawn(async {
+            tokio::select! {
+                _ = ended => {}
+                () = sweep => {}
+            }
+        });
         Ok(Self(Arc::new(Shared {
             client: client.clone(),
-            keeper: client.keep_alive(lease.id).await?,
-            ttl: Duration::from_secs(lease.ttl.unsigned_abs()),
+            keeper,
+            claims,
+            _sweeper,
             runtime: Handle::current(),
             locks_count: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),

@@ -300,3 +300,31 @@ async fn a_refusal_does_not_deny_the_earlier_attempt_of_a_repeated_write() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_running_watcher_waits_for_the_next_password() {
+    let cluster = Cluster::new();
+    cluster.state.lock().unwrap().valid_token = Some(1);
+    let member = Member::start(&cluster).await;
+    let passwords = Mutex::new(vec![None, Some("old"), Some("secret")]);
+    let builder = Client::builder(Config::new([member.endpoint()])).credentials_from(move || {
+        let password = passwords.lock().unwrap().pop().unwrap_or(Some("secret"));
+        let password = password.ok_or(std::io::ErrorKind::NotFound)?.into();
+        Ok(Credentials {
+            name: "app".into(),
+            password,
+        })
+    });
+    let client = builder.build().unwrap();
+    let mut watcher = client.watch("a").await.unwrap();
+    let first = client.core.balancer.in_use().unwrap();
+    cluster.state.lock().unwrap().valid_token = Some(2);
+    member.break_connections();
+    first.left().await;
+    cluster.put("a", "1");
+    timeout(PATIENCE, watcher.next())
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
+}

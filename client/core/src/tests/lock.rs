@@ -83,7 +83,7 @@ async fn who_waits_for_a_lock_outlasts_a_compaction() {
 }
 
 #[tokio::test]
-async fn a_session_keeps_deleting_a_key_that_may_be_written_late() {
+async fn a_session_deletes_a_key_as_soon_as_its_late_write_lands() {
     let cluster = Cluster::new();
     let member = Member::start(&cluster).await;
     let client = Client::new(Config::new([member.endpoint()])).unwrap();
@@ -91,12 +91,19 @@ async fn a_session_keeps_deleting_a_key_that_may_be_written_late() {
         let mut state = cluster.state.lock().unwrap();
         (state.renewals_left_count, state.ttl_seconds) = (1, 600);
     }
-    let session = Session::new(&client, Duration::from_secs(1)).await.unwrap();
+    let session = Session::new(&client, Duration::from_secs(600))
+        .await
+        .unwrap();
     let refusal = Status::unavailable("etcdserver: request timed out");
     cluster.state.lock().unwrap().refusal = Some(refusal);
     session.lock("lock").await.unwrap_err();
     let repeated = async {
-        while cluster.state.lock().unwrap().deletes_count < 2 {
+        while cluster.state.lock().unwrap().watch_starts.is_empty() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        assert_eq!(cluster.state.lock().unwrap().deletes_count, 0);
+        cluster.put(&format!("lock/{:x}-0", session.lease()), "");
+        while cluster.state.lock().unwrap().deletes_count == 0 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };

@@ -62,16 +62,22 @@ impl Mark {
         self.header.cluster_id != 0 && ![0, self.header.cluster_id].contains(&header.cluster_id)
     }
 
-    /// Whether the headers of the cluster that is at `now` have come as far as this mark.
-    async fn is_reached(&self, client: &Client, now: Self, key: Bytes) -> Result<bool, Error> {
+    /// Whether the headers of the cluster that is at `now` have come as far as this mark; `None`
+    /// if it refuses the read that would tell.
+    async fn is_reached(
+        &self,
+        client: &Client,
+        now: Self,
+        key: Bytes,
+    ) -> Result<Option<bool>, Error> {
         if self.is_reached_by(now.header) {
-            return Ok(true);
+            return Ok(Some(true));
         }
         // The member may only lag.
         let read = unless_refused(client.get(Get::key(key).count_only()).await)?;
         Ok(read
             .and_then(|it| it.header)
-            .is_some_and(|it| self.is_reached_by(it)))
+            .map(|it| self.is_reached_by(it)))
     }
 
     fn is_reached_by(&self, header: ResponseHeader) -> bool {
@@ -112,16 +118,17 @@ impl Witness {
     ) -> Result<bool, Error> {
         let (former_id, cluster_id) = (before.header.cluster_id, now.header.cluster_id);
         if former_id != cluster_id {
-            // A follower may lag, and a promotion compacts what it lacks.
+            // A standby refuses the read. It may lag, and its promotion compacts what it lacks.
             if now.source_id == former_id {
-                return Ok(true);
+                return Ok(before.is_reached(client, now, key).await? != Some(false));
             }
             if before.source_id != 0 && [cluster_id, now.source_id].contains(&before.source_id) {
-                return before.is_reached(client, now, key).await;
+                return Ok(before.is_reached(client, now, key).await? == Some(true));
             }
             // Releases before 0.9.0 name their source only here.
             let status = unless_refused(client.move_status(MoveStatusRequest {}).await)?;
-            return Ok(status.is_some_and(|it| it.source_cluster_id == former_id));
+            return Ok(status.is_some_and(|it| it.source_cluster_id == former_id)
+                && before.is_reached(client, now, key).await? != Some(false));
         }
         if let Some(point) = before.point {
             let mut answers = self.0.lock().await;
@@ -136,7 +143,7 @@ impl Witness {
                 return Ok(answers.ancestor.is_some());
             }
         }
-        before.is_reached(client, now, key).await
+        Ok(before.is_reached(client, now, key).await? == Some(true))
     }
 }
 
@@ -196,7 +203,7 @@ mod tests {
     use crate::tests::fake::{Cluster, Member};
 
     #[tokio::test]
-    async fn the_source_of_a_move_continues_only_what_it_has_reached() {
+    async fn either_side_of_a_move_continues_only_what_it_has_reached() {
         let source = Member::start(&Cluster::new()).await;
         let client = Client::new(Config::new([source.endpoint()])).unwrap();
         let mark = |cluster_id, revision, source_id| Mark {
@@ -208,8 +215,13 @@ mod tests {
             point: None,
             source_id,
         };
-        for (seen, continues) in [(1, true), (2, false)] {
-            let (witness, before, now) = (Witness::default(), mark(8, seen, 7), mark(7, 1, 0));
+        for (before, now, continues) in [
+            (mark(8, 1, 7), mark(7, 1, 0), true),
+            (mark(8, 2, 7), mark(7, 1, 0), false),
+            (mark(7, 1, 0), mark(8, 1, 7), true),
+            (mark(7, 2, 0), mark(8, 1, 7), false),
+        ] {
+            let witness = Witness::default();
             assert_eq!(
                 witness
                     .continues(&client, before, now, "a".into())

@@ -23,8 +23,8 @@ use crate::retry::{Core, Repeat, demand_leader, within};
 use crate::task::{OwnedTask, lock};
 use crate::token::Generation;
 
-/// A stream that is silent for this long has its member probed, which may hang or be cut off.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// A stream cannot tell an idle or a busy member from one that hangs or lags.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The stream that new watchers join. Locked while one is opened, so that watchers which resume
 /// together open one stream.
@@ -175,15 +175,12 @@ impl Drop for FailOnDrop {
 async fn read(mut responses: Streaming<WatchResponse>, guard: FailOnDrop, balancer: Arc<Balancer>) {
     let state = &guard.state;
     let mut timer = std::pin::pin!(sleep(REFRESH_INTERVAL));
-    let mut silence = std::pin::pin!(sleep(SILENCE_MAX));
+    let mut probe = std::pin::pin!(sleep(PROBE_INTERVAL));
     let mut left = std::pin::pin!(guard.connection.left());
     let status = loop {
         let pause = tokio::select! {
             message = responses.message() => match message {
                 Ok(Some(response)) => {
-                    if !response.events.is_empty() {
-                        silence.as_mut().reset(Instant::now() + SILENCE_MAX);
-                    }
                     state.deliver(response).await;
                     continue;
                 }
@@ -191,9 +188,9 @@ async fn read(mut responses: Streaming<WatchResponse>, guard: FailOnDrop, balanc
                 Err(status) => break status,
             },
             () = &mut left => break Status::unavailable("the client has left this member"),
-            () = &mut silence => {
+            () = &mut probe => {
                 balancer.suspect();
-                silence.set(sleep(SILENCE_MAX));
+                probe.set(sleep(PROBE_INTERVAL));
                 continue;
             }
             () = state.asked.notified() => {

@@ -22,6 +22,9 @@ use super::stream::Subscription;
 use crate::error::{Error, ServerErrorKind};
 use crate::{Client, Get};
 
+/// Each refused login costs the member a bcrypt.
+const LOGIN_PAUSE: Duration = Duration::from_secs(1);
+
 /// Owned by the spawned future.
 #[derive(Debug)]
 pub(crate) struct Task {
@@ -118,6 +121,11 @@ impl Task {
         let watch_id = request.watch_id;
         let mut subscription = match Subscription::open(&core, request, is_private).await {
             Ok(subscription) => subscription,
+            // A running watcher waits for the next password; a new one reports the error.
+            Err(error) if self.created.is_none() && core.is_of_rotation(&error) => {
+                sleep(LOGIN_PAUSE).await;
+                return Ended::Lost(error);
+            }
             Err(error) => {
                 let ended = self.classify(error);
                 if matches!(ended, Ended::Lost(_)) {

@@ -37,7 +37,8 @@ pub(super) fn of(survey: &Survey) -> Vec<Finding> {
     let mut found = Findings::default();
     if survey.is_split {
         let problem = "members with one cluster id serve from different quorums (split brain)";
-        let next = "do not reconnect them; save a snapshot of each side, and see docs/corruption.md";
+        let next =
+            "do not reconnect them; save a snapshot of each side, and see docs/corruption.md";
         found.add("split-brain", problem, next);
         return found.0;
     }
@@ -91,15 +92,26 @@ impl Findings {
                         is lost for good, see 'quoinctl recover --help'";
             self.add("no-quorum", "no member that answers has a leader", next);
         }
-        if survey.voters().next().is_none() && survey.answers().any(|it| it.status.is_some() && it.has_leader()) {
+        if survey.voters().next().is_none()
+            && survey
+                .answers()
+                .any(|it| it.status.is_some() && it.has_leader())
+        {
             let next = "put a voter into --endpoints; a learner does not list the members";
             self.add("unchecked", "no endpoint has listed the members", next);
         }
-        let pages = survey.answers().map(|it| &it.metrics).filter(|it| !it.0.is_empty());
+        let pages = survey
+            .answers()
+            .map(|it| &it.metrics)
+            .filter(|it| !it.0.is_empty());
         let archives = Vec::from_iter(pages.map(|it| it.value("quoin_archive_revision").is_some()));
         if archives.contains(&true) && archives.contains(&false) {
             let problem = "the backup stops while a member without --archive leads";
-            self.add("backup-partial", problem, "give all members the same --archive");
+            self.add(
+                "backup-partial",
+                problem,
+                "give all members the same --archive",
+            );
         }
         let versions = Vec::from_iter(survey.answers().filter_map(|it| it.quoin_version.as_ref()));
         let next = "run 'quoinctl upgrade status'";
@@ -119,18 +131,33 @@ impl Findings {
         let Some(answer) = &member.answer else {
             let next = match member.error {
                 Some(Error::Handshake { .. }) => "check the scheme, --cacert, --cert and --key",
-                _ => "start it if it is down; otherwise read its log, and give its address from \
-                      here in --endpoints",
+                _ => {
+                    "start it if it is down; otherwise read its log, and give its address from \
+                      here in --endpoints"
+                }
             };
-            return self.add("no-answer", format!("{name} does not answer: {error}"), next);
+            return self.add(
+                "no-answer",
+                format!("{name} does not answer: {error}"),
+                next,
+            );
         };
-        let is_anonymous = member.error.as_ref().and_then(Error::server_kind) == Some(ServerErrorKind::UserEmpty);
+        let is_anonymous =
+            member.error.as_ref().and_then(Error::server_kind) == Some(ServerErrorKind::UserEmpty);
         if is_anonymous || answer.id().is_none() {
             let next = "give --user, or --cert and --key; without a quorum no password is checked";
-            self.add("unchecked", format!("{name} cannot be checked: {error}"), next);
+            self.add(
+                "unchecked",
+                format!("{name} cannot be checked: {error}"),
+                next,
+            );
         } else if survey.is_stranger(member) {
             let next = "take it out of --endpoints, or run 'quoinctl status' on it alone";
-            self.add("stranger", format!("{name} is no member of this cluster"), next);
+            self.add(
+                "stranger",
+                format!("{name} is no member of this cluster"),
+                next,
+            );
         } else if answer.is_quarantined() {
             let next = format!("read its log, and run 'quoinctl member repair {id:x}'");
             self.add(
@@ -169,7 +196,11 @@ impl Findings {
                 RECLAIM,
             );
         }
-        if answer.status.as_ref().is_some_and(|it| it.db_size_quota == 0) {
+        if answer
+            .status
+            .as_ref()
+            .is_some_and(|it| it.db_size_quota == 0)
+        {
             let next = "compare its size with its --quota-backend-bytes";
             self.add("unchecked", format!("{name} does not tell its quota"), next);
         }
@@ -261,7 +292,9 @@ impl Findings {
                 next,
             );
         }
-        if value("quoin_archive_lag_seconds") > ARCHIVE_LAG_SECONDS_MAX.max(2.0 * value("quoin_archive_interval_seconds")) {
+        if value("quoin_archive_lag_seconds")
+            > ARCHIVE_LAG_SECONDS_MAX.max(2.0 * value("quoin_archive_interval_seconds"))
+        {
             self.add(
                 "backup-lags",
                 "the archive is more than a minute behind",

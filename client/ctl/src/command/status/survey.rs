@@ -65,7 +65,10 @@ impl Survey {
 
     /// The voters that may still fail. One that could not be asked counts as failed.
     pub(super) fn tolerance(&self) -> usize {
-        let serving_count = self.voters().filter(|it| it.serves() && !self.is_split).count();
+        let serving_count = self
+            .voters()
+            .filter(|it| it.serves() && !self.is_split)
+            .count();
         serving_count.saturating_sub(self.voters().count() / 2 + 1)
     }
 }
@@ -124,7 +127,9 @@ impl Answer {
 
     /// Such a member serves reads, but acknowledges no entry.
     fn has_stalled_disk(&self) -> bool {
-        self.links.as_ref().is_some_and(|it| it.sync_micros >= Some(it.election_timeout_micros))
+        self.links
+            .as_ref()
+            .is_some_and(|it| it.sync_micros >= Some(it.election_timeout_micros))
     }
 
     pub(super) fn id(&self) -> Option<u64> {
@@ -143,4 +148,3 @@ impl Answer {
         (self.has_quorum, self.is_leader(), applied)
     }
 }
-

@@ -3,20 +3,23 @@
 use quoin_client::proto::etcdserverpb::{self as pb, StatusResponse};
 
 use super::metrics::Metrics;
-use super::{inquiry, problems};
 use super::survey::{Answer, Member, Survey};
+use super::{inquiry, problems};
 
 fn serving(metrics: &str) -> Member {
     Member {
         listed: Some(pb::Member::default()),
         answer: Some(Answer {
             status: Some(StatusResponse {
-                leader: 1, db_size_quota: 1, header: Some(pb::ResponseHeader::default()),
+                leader: 1,
+                db_size_quota: 1,
+                header: Some(pb::ResponseHeader::default()),
                 ..StatusResponse::default()
             }),
             quoin_version: Some("1".to_owned()),
             metrics: Metrics(metrics.to_owned()),
-            has_quorum: true, members: vec![pb::Member::default()],
+            has_quorum: true,
+            members: vec![pb::Member::default()],
             ..Answer::default()
         }),
         ..Member::default()
@@ -30,7 +33,10 @@ fn each_metric_has_its_finding() {
         ("", "unchecked"),
         ("quoin_archive_lag_seconds 60", ""),
         ("quoin_archive_lag_seconds 61", "backup-lags"),
-        ("quoin_archive_lag_seconds 61\nquoin_archive_interval_seconds 60", ""),
+        (
+            "quoin_archive_lag_seconds 61\nquoin_archive_interval_seconds 60",
+            "",
+        ),
         ("quoin_archive_gap_open 1", "backup-gap"),
         ("quoin_archive_check_failing 1", "backup-unusable"),
         ("quoin_archive_check_interval_seconds 50", ""),
@@ -58,7 +64,8 @@ fn each_metric_has_its_finding() {
         );
         let survey = Survey {
             members: vec![serving(sample), serving(sample)],
-            is_split: false, time: 100.0,
+            is_split: false,
+            time: 100.0,
         };
         let found = String::from_iter(problems::of(&survey).iter().map(|it| it.kind));
         assert_eq!(found, kind, "{sample}");
@@ -68,7 +75,10 @@ fn each_metric_has_its_finding() {
 #[test]
 fn only_voters_that_were_seen_to_serve_add_to_the_tolerance() {
     let members = Vec::from([""; 7].map(serving));
-    let mut survey = Survey { members, ..Survey::default() };
+    let mut survey = Survey {
+        members,
+        ..Survey::default()
+    };
     assert_eq!(survey.tolerance(), 3);
     survey.members[0].listed.as_mut().unwrap().is_learner = true;
     assert_eq!(survey.tolerance(), 2);
@@ -90,26 +100,52 @@ fn changed(change: impl FnOnce(&mut Answer)) -> Member {
 
 #[test]
 fn two_quorums_of_one_cluster_are_a_split() {
-    let splits = |other: Member| inquiry::disagree([changed(|_| {}), other].iter().flat_map(|it| &it.answer));
+    let splits = |other: Member| {
+        inquiry::disagree([changed(|_| {}), other].iter().flat_map(|it| &it.answer))
+    };
     assert!(!splits(changed(|_| {})));
     assert!(splits(changed(|it| it.status.as_mut().unwrap().leader = 2)));
     assert!(splits(changed(|it| it.members[0].id = 2)));
     assert!(splits(serving("process_start_time_seconds 2")));
-    assert!(!splits(changed(|it| (it.members[0].id, it.has_quorum) = (2, false))));
+    assert!(!splits(changed(
+        |it| (it.members[0].id, it.has_quorum) = (2, false)
+    )));
 }
 
 #[test]
 fn a_stranger_does_not_lend_its_quorum() {
     let own = changed(|it| it.has_quorum = false);
-    let mut stranger = changed(|it| it.status.as_mut().unwrap().header.as_mut().unwrap().cluster_id = 9);
+    let mut stranger = changed(|it| {
+        it.status
+            .as_mut()
+            .unwrap()
+            .header
+            .as_mut()
+            .unwrap()
+            .cluster_id = 9
+    });
     stranger.listed = None;
-    let survey = Survey { members: vec![own, stranger], ..Survey::default() };
+    let survey = Survey {
+        members: vec![own, stranger],
+        ..Survey::default()
+    };
     assert!(!inquiry::reference(&survey.members).unwrap().has_quorum && !survey.has_quorum());
 }
 
 #[test]
 fn an_unknown_quota_and_a_member_without_the_archive_are_problems() {
-    let members = vec![serving("quoin_archive_revision 1"), changed(|it| it.status.as_mut().unwrap().db_size_quota = 0)];
-    let found = problems::of(&Survey { members, ..Survey::default() });
-    assert!(found.iter().map(|it| it.kind).eq(["backup-partial", "unchecked"]));
+    let members = vec![
+        serving("quoin_archive_revision 1"),
+        changed(|it| it.status.as_mut().unwrap().db_size_quota = 0),
+    ];
+    let found = problems::of(&Survey {
+        members,
+        ..Survey::default()
+    });
+    assert!(
+        found
+            .iter()
+            .map(|it| it.kind)
+            .eq(["backup-partial", "unchecked"])
+    );
 }
