@@ -287,6 +287,23 @@ pub enum MovePart {
     Cut,
 }
 
+/// Flags of `clients`.
+#[derive(Args, Clone, Debug)]
+pub struct ClientsFlags {
+    /// The Quoin binary; without it, built first if necessary.
+    #[arg(long)]
+    pub quoin: Option<PathBuf>,
+    /// Rounds of each row about speed.
+    #[arg(long, default_value = "7")]
+    pub rounds: NonZero<usize>,
+    /// Leave out the rows about failover.
+    #[arg(long)]
+    pub speed_only: bool,
+    /// File of the report.
+    #[arg(long, default_value = "docs/benchmarks/clients.md")]
+    pub output: PathBuf,
+}
+
 /// Flags of `large`.
 #[derive(Args, Clone, Debug)]
 pub struct LargeFlags {
@@ -509,6 +526,7 @@ fn mebibytes(text: &str) -> Result<u64, String> {
 mod tests {
     use clap::Parser as _;
 
+    use super::*;
     use crate::verbs::{Command, Flags};
 
     #[test]

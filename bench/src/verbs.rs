@@ -2,11 +2,10 @@
 
 use clap::{Parser, Subcommand};
 
-use crate::clients::ClientsFlags;
 use crate::flags::{
-    ArchiveFlags, CatchUpFlags, CompactionFlags, CompareFlags, CostsFlags, FieldFlags, LargeFlags,
-    LeaseFlags, MixedFlags, MoveFlags, OverloadFlags, PutFlags, RangeFlags, ReadyFlags, TxnFlags,
-    WatchFlags,
+    ArchiveFlags, CatchUpFlags, ClientsFlags, CompactionFlags, CompareFlags, CostsFlags,
+    FieldFlags, LargeFlags, LeaseFlags, MixedFlags, MoveFlags, OverloadFlags, PutFlags, RangeFlags,
+    ReadyFlags, TxnFlags, WatchFlags,
 };
 
 /// Load generator for endpoints of the etcd v3 API.

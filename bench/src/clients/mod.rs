@@ -4,4 +4,4 @@ mod failover;
 mod session;
 mod worker;
 
-pub use session::{ClientsFlags, run};
+pub use session::run;

@@ -1,37 +1,19 @@
 //! Runs every row for each client, and writes the page.
 
-use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use clap::Args;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::wait;
 
 use super::{failover::Situation, worker::Worker};
 use crate::compare::statistics::Spread;
+use crate::flags::ClientsFlags;
 use crate::report::figures::{Page, Target, row};
 use crate::{Error, Result, error::ensure, machine::Machine, progress::note, usage::Usage};
 
 /// Ours comes first.
 const CLIENTS: [&str; 3] = ["quoin-client", "clientv3", "etcd-client"];
-
-/// Flags of `clients`.
-#[derive(Args, Clone, Debug)]
-pub struct ClientsFlags {
-    /// The Quoin binary; without it, built first if necessary.
-    #[arg(long)]
-    pub quoin: Option<PathBuf>,
-    /// Rounds of each row about speed.
-    #[arg(long, default_value = "7")]
-    pub rounds: NonZero<usize>,
-    /// Leave out the rows about failover.
-    #[arg(long)]
-    pub speed_only: bool,
-    /// File of the report.
-    #[arg(long, default_value = "docs/benchmarks/clients.md")]
-    pub output: PathBuf,
-}
 
 /// Measures and writes the page. A missed target is no error.
 ///

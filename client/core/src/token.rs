@@ -23,6 +23,8 @@ use crate::connection::Connection;
 use crate::error::{Error, ServerErrorKind};
 use crate::retry::{Core, within};
 
+const LOGIN_PAUSE: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// The current token of one client.
 #[derive(Debug, Default)]
 pub(crate) struct TokenSource {
@@ -120,6 +122,12 @@ impl TokenSource {
             && *refused_at > waiting_since
         {
             return Err(error.clone());
+        }
+        // All watchers wait for a rotated password, and each login costs the member a bcrypt.
+        if let Some((refused_at, error)) = &state.refusal
+            && core.is_of_rotation(error)
+        {
+            tokio::time::sleep(LOGIN_PAUSE.saturating_sub(refused_at.elapsed())).await;
         }
         match log_in(core, connection).await {
             Ok(token) => {

@@ -145,7 +145,7 @@ impl Serving {
         self.serve_later(bound, grpc, http).map(|open| open())
     }
 
-    /// Like [`Self::serve`], but holds all connections except inspections until the result is called.
+    /// Like [`Self::serve`], but holds all but inspections until the result is called.
     pub(crate) fn serve_later<G: GrpcService>(
         &self,
         bound: Bound,

@@ -1,6 +1,6 @@
 //! Deletes the keys of a session's released locks when a restore or a promotion brings them back.
 //!
-//! The session goes on renewing their lease, so they would block their locks for as long as it lives.
+//! The session goes on renewing their lease, so they would block their locks until it ends.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::mutex::RETRY_PAUSE;
-use crate::{Client, Delete, Error, task::lock};
+use crate::{Client, Delete, Error, ServerErrorKind, task::lock};
 
 /// Behind a proxy, and at a standby that is promoted, the connection outlives the history.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
@@ -57,15 +57,18 @@ impl Claims {
             checked = client.core.balancer.in_use().map(|it| it.left());
             if let Err(error) = self.delete_others(&client, lease).await {
                 tracing::debug!(%error, "cannot check the keys of a session");
-                checked.take_if(|_| error.is_outage());
+                checked.take_if(|_| {
+                    error.is_outage() || error.server_kind() == Some(ServerErrorKind::Standby)
+                });
             }
         }
     }
 
     async fn delete_others(&self, client: &Client, id: i64) -> Result<(), Error> {
         let request = LeaseTimeToLiveRequest { id, keys: true };
+        let stems: HashSet<_> = lock(&self.stems).iter().cloned().collect();
         for key in client.lease_time_to_live(request).await?.keys {
-            if lock(&self.stems).contains(&stem(&key)) && !lock(&self.keys).contains(&key) {
+            if stems.contains(&stem(&key)) && !lock(&self.keys).contains(&key) {
                 client.delete(Delete::key(key)).await?;
             }
         }

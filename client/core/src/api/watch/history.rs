@@ -118,9 +118,14 @@ impl Witness {
     ) -> Result<bool, Error> {
         let (former_id, cluster_id) = (before.header.cluster_id, now.header.cluster_id);
         if former_id != cluster_id {
-            // A standby refuses the read. It may lag, and its promotion compacts what it lacks.
+            // A standby refuses the read. It may lag or follow a restored source, so the watcher
+            // waits until it has caught up or opened.
+            let is_followed = async |key| {
+                let reached = before.is_reached(client, now, key).await?;
+                reached.ok_or_else(|| Error::silent("a standby that is behind the watcher"))
+            };
             if now.source_id == former_id {
-                return Ok(before.is_reached(client, now, key).await? != Some(false));
+                return is_followed(key).await;
             }
             if before.source_id != 0 && [cluster_id, now.source_id].contains(&before.source_id) {
                 return Ok(before.is_reached(client, now, key).await? == Some(true));
@@ -128,7 +133,7 @@ impl Witness {
             // Releases before 0.9.0 name their source only here.
             let status = unless_refused(client.move_status(MoveStatusRequest {}).await)?;
             return Ok(status.is_some_and(|it| it.source_cluster_id == former_id)
-                && before.is_reached(client, now, key).await? != Some(false));
+                && is_followed(key).await?);
         }
         if let Some(point) = before.point {
             let mut answers = self.0.lock().await;

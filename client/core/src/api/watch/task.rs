@@ -22,9 +22,6 @@ use super::stream::Subscription;
 use crate::error::{Error, ServerErrorKind};
 use crate::{Client, Get};
 
-/// Each refused login costs the member a bcrypt.
-const LOGIN_PAUSE: Duration = Duration::from_secs(1);
-
 /// Owned by the spawned future.
 #[derive(Debug)]
 pub(crate) struct Task {
@@ -123,7 +120,7 @@ impl Task {
             Ok(subscription) => subscription,
             // A running watcher waits for the next password; a new one reports the error.
             Err(error) if self.created.is_none() && core.is_of_rotation(&error) => {
-                sleep(LOGIN_PAUSE).await;
+                sleep(RETRY_PAUSE).await;
                 return Ended::Lost(error);
             }
             Err(error) => {

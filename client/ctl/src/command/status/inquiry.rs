@@ -13,6 +13,8 @@ use crate::diagnosis::http_get;
 
 /// Connections to a URL that leads to a random member. One of five is then missed once in 1,000.
 const DIALS_MAX: usize = 32;
+/// Connections to a single endpoint that is a name. One member of three is missed once in 100.
+const NAME_DIALS: usize = 12;
 const ETCD_METRICS_BYTES_MAX: u64 = 4 << 20;
 
 pub(super) async fn survey(client: &Client) -> Survey {
@@ -26,7 +28,8 @@ pub(super) async fn survey(client: &Client) -> Survey {
 }
 
 async fn survey_once(client: &Client) -> Survey {
-    let mut given = join_all(client.endpoints().map(|it| ask(client, it, None))).await;
+    let given = join_all(client.endpoints().map(|it| ask_behind(client, it))).await;
+    let mut given = Vec::from_iter(given.into_iter().flatten());
     let reference = reference(&given);
     let cluster_id = reference.and_then(Answer::cluster_id);
     let mut list = reference.map(|it| it.members.clone()).unwrap_or_default();
@@ -42,6 +45,8 @@ async fn survey_once(client: &Client) -> Survey {
         .chain(&given)
         .flat_map(|it| &it.answer);
     let is_split = disagree(answers.filter(|it| it.cluster_id() == cluster_id));
+    given.sort_by_key(|it| (it.endpoint.clone(), it.id()));
+    given.dedup_by_key(|it| (it.endpoint.clone(), it.id()));
     let members = list.into_iter().zip(found).map(|(listed, tried)| Member {
         listed: Some(listed),
         ..tried
@@ -57,6 +62,21 @@ async fn survey_once(client: &Client) -> Survey {
             .unwrap_or_default()
             .as_secs_f64(),
     }
+}
+
+/// A name may lead to members that do not list each other.
+async fn ask_behind(client: &Client, endpoint: &str) -> Vec<Member> {
+    let is_name = address(endpoint).parse::<std::net::SocketAddr>().is_err();
+    let count = if is_name && client.endpoints().count() == 1 {
+        NAME_DIALS
+    } else {
+        1
+    };
+    let mut asked = join_all((0..count).map(|_| ask(client, endpoint, None))).await;
+    if asked.iter().any(|it| it.answer.is_some()) {
+        asked.retain(|it| it.answer.is_some());
+    }
+    asked
 }
 
 /// The freshest answer of the cluster to which most endpoints belong, or else the first one.
@@ -87,7 +107,11 @@ pub(super) fn reference(given: &[Member]) -> Option<&Answer> {
 /// Whether those that have a quorum cannot all have the same one.
 pub(super) fn disagree<'a>(answers: impl Iterator<Item = &'a Answer>) -> bool {
     let serving = Vec::from_iter(answers.filter(|it| it.has_quorum && !it.members.is_empty()));
-    let leader = |it: &Answer| it.status.as_ref().map(|it| it.leader);
+    let have_two_leaders = |one: &Answer, other: &Answer| {
+        let both = one.status.as_ref().zip(other.status.as_ref());
+        let share_term = both.is_some_and(|it| it.0.raft_term == it.1.raft_term);
+        share_term && both.is_some_and(|it| it.0.leader != it.1.leader)
+    };
     let ids = |it: &Answer| Vec::from_iter(it.members.iter().map(|it| it.id));
     let are_twins = |one: &Answer, other: &Answer| {
         let [start, other_start] =
@@ -98,7 +122,7 @@ pub(super) fn disagree<'a>(answers: impl Iterator<Item = &'a Answer>) -> bool {
     };
     serving.iter().any(|one| {
         serving.iter().any(|other| {
-            leader(one) != leader(other) || ids(one) != ids(other) || are_twins(one, other)
+            have_two_leaders(one, other) || ids(one) != ids(other) || are_twins(one, other)
         })
     })
 }
@@ -186,6 +210,10 @@ async fn question(client: &Client, answer: &mut Option<Answer>) -> Result<(), Er
         members: list,
         has_quorum: false,
     });
+    // etcd's grpc-proxy lists only itself.
+    if answer.members.iter().all(|it| Some(it.id) != answer.id()) {
+        answer.members.clear();
+    }
     status?;
     add_quota_of_etcd(client, answer).await;
     if answer.has_leader() && !answer.is_learner() {

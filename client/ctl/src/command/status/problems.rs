@@ -97,7 +97,7 @@ impl Findings {
                 .answers()
                 .any(|it| it.status.is_some() && it.has_leader())
         {
-            let next = "put a voter into --endpoints; a learner does not list the members";
+            let next = "put a voter into --endpoints; a learner or a proxy lists no members";
             self.add("unchecked", "no endpoint has listed the members", next);
         }
         let pages = survey
@@ -152,7 +152,7 @@ impl Findings {
                 next,
             );
         } else if survey.is_stranger(member) {
-            let next = "take it out of --endpoints, or run 'quoinctl status' on it alone";
+            let next = "run 'quoinctl status' on it alone; either side may have the right data";
             self.add(
                 "stranger",
                 format!("{name} is no member of this cluster"),

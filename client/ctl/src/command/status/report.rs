@@ -46,7 +46,14 @@ pub(super) fn text(printer: Printer, survey: &Survey, findings: &[Finding]) -> S
 }
 
 pub(super) fn json(survey: &Survey, findings: &[Finding]) -> Value {
-    let finding = |it: &Finding| json!({"kind": it.kind, "is_problem": is_problem(it), "problem": it.problem, "next": it.next});
+    let finding = |it: &Finding| {
+        json!({
+            "kind": it.kind,
+            "is_problem": is_problem(it),
+            "problem": it.problem,
+            "next": it.next,
+        })
+    };
     let backup = backup(survey).map(|(revision, lag, checked_at)| {
         json!({"revision": revision, "lag_seconds": lag, "checked_at": checked_at})
     });

@@ -65,9 +65,19 @@ impl Survey {
 
     /// The voters that may still fail. One that could not be asked counts as failed.
     pub(super) fn tolerance(&self) -> usize {
+        let serves = |id| self.voters().any(|it| it.id() == Some(id) && it.serves());
+        // A voter that misses a link forms no quorum with the one at its other end.
+        let is_linked = |member: &Member| {
+            let mut peers = member
+                .answer
+                .iter()
+                .flat_map(|it| &it.links)
+                .flat_map(|it| &it.peers);
+            !peers.any(|it| it.round_trip_micros.is_none() && !it.error.is_empty() && serves(it.id))
+        };
         let serving_count = self
             .voters()
-            .filter(|it| it.serves() && !self.is_split)
+            .filter(|it| it.serves() && !self.is_split && is_linked(it))
             .count();
         serving_count.saturating_sub(self.voters().count() / 2 + 1)
     }

@@ -105,6 +105,10 @@ fn two_quorums_of_one_cluster_are_a_split() {
     };
     assert!(!splits(changed(|_| {})));
     assert!(splits(changed(|it| it.status.as_mut().unwrap().leader = 2)));
+    assert!(!splits(changed(|it| {
+        let status = it.status.as_mut().unwrap();
+        (status.leader, status.raft_term) = (2, 1);
+    })));
     assert!(splits(changed(|it| it.members[0].id = 2)));
     assert!(splits(serving("process_start_time_seconds 2")));
     assert!(!splits(changed(
