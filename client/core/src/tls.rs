@@ -13,7 +13,10 @@ use rustls::crypto::CryptoProvider;
 /// unusable leaves its last good content in force.
 #[derive(Clone, Debug, Default)]
 #[must_use]
-pub struct Tls {
+pub struct Tls(Options);
+
+#[derive(Clone, Debug, Default)]
+struct Options {
     settings: Settings,
     /// A provider is immutable, and `Tls` has been unwind safe since its release.
     provider: Option<Arc<AssertUnwindSafe<CryptoProvider>>>,
@@ -31,13 +34,13 @@ impl Tls {
 
     /// Trusts the CAs in this PEM file instead of the system's.
     pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.settings.trusted_ca = Some(Source::File(path.into()));
+        self.0.settings.trusted_ca = Some(Source::File(path.into()));
         self
     }
 
     /// Trusts the CAs in this PEM text instead of the system's.
     pub fn ca_pem(mut self, pem: impl AsRef<[u8]>) -> Self {
-        self.settings.trusted_ca = Some(Source::memory(pem));
+        self.0.settings.trusted_ca = Some(Source::memory(pem));
         self
     }
 
@@ -49,28 +52,28 @@ impl Tls {
         key: impl Into<PathBuf>,
     ) -> Self {
         let (certificate, key) = (Source::File(certificate.into()), Source::File(key.into()));
-        self.settings.identity = Some(Identity::new(certificate, key));
+        self.0.settings.identity = Some(Identity::new(certificate, key));
         self
     }
 
     /// Like [`Tls::identity_files`], from PEM text.
     pub fn identity_pem(mut self, certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
         let (certificate, key) = (Source::memory(certificate), Source::memory(key));
-        self.settings.identity = Some(Identity::new(certificate, key));
+        self.0.settings.identity = Some(Identity::new(certificate, key));
         self
     }
 
     /// Expects this name in the servers' certificates instead of each endpoint's host. The
     /// host of a Unix socket is its file name, up to a colon.
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
-        self.settings.server_name = Some(name.into());
+        self.0.settings.server_name = Some(name.into());
         self
     }
 
     /// Accepts any server certificate. Anyone on the network path can then pose as the
     /// server and read passwords and data: for tests only.
     pub fn insecure_skip_verify(mut self) -> Self {
-        self.settings.skip_verify = true;
+        self.0.settings.skip_verify = true;
         self
     }
 
@@ -79,15 +82,15 @@ impl Tls {
     /// Otherwise the client uses aws-lc-rs if `quoin-client` is part of the program, and else the
     /// provider that the process has installed as its default. It never installs one.
     pub fn provider(mut self, provider: CryptoProvider) -> Self {
-        self.provider = Some(Arc::new(AssertUnwindSafe(provider)));
+        self.0.provider = Some(Arc::new(AssertUnwindSafe(provider)));
         self
     }
 
     /// Reads the files. The error names the file and its fault.
     pub(crate) fn load(&self) -> Result<Loaded, String> {
-        let loaded = match &self.provider {
-            Some(provider) => Credentials::load_with(self.settings.clone(), provider.0.clone()),
-            None => Credentials::load(self.settings.clone()),
+        let loaded = match &self.0.provider {
+            Some(provider) => Credentials::load_with(self.0.settings.clone(), provider.0.clone()),
+            None => Credentials::load(self.0.settings.clone()),
         };
         loaded.map(Loaded).map_err(|error| error.to_string())
     }

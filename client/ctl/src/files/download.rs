@@ -90,7 +90,7 @@ async fn freshest_member(flags: Flags<'_>, client: Client) -> Result<Client, Fai
             member,
         ))
     };
-    let answers = join_all(client.endpoints().map(|endpoint| ask(endpoint))).await;
+    let answers = join_all(client.endpoints().map(&ask)).await;
     let freshest = answers.into_iter().flatten().max_by_key(|(rank, _)| *rank);
     freshest.map(|(_, member)| member).ok_or_else(|| {
         let text = "no voting member answers; `quoinctl endpoint health` says why";
