@@ -1,4 +1,4 @@
-//! What a client's user loses while a quorum of three members serves. Lower is better.
+//! Failed calls and pauses of a client while a quorum of three members serves.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
