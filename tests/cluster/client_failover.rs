@@ -7,6 +7,7 @@ use quoin_client::{Client, Config, EndpointError, Error, Put, Txn, Watcher, reci
 use quoin_tests::{
     cluster::{Cluster, Options},
     http, wait,
+    wires::{Line, Trouble, between},
 };
 
 use crate::client_recipes::soon;
@@ -192,4 +193,36 @@ async fn a_write_at_a_member_without_a_leader_is_certainly_not_executed() {
             .count,
         0
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_leader_that_stops_fails_no_write_of_a_far_follower() {
+    let options = Options::new(3)
+        .wired()
+        .flags(["--heartbeat-interval=600", "--election-timeout=3000"]);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    let leader = cluster.wait_leader().await.unwrap();
+    let (near, far) = ((leader + 1) % 3, (leader + 2) % 3);
+    let line = Trouble::Line(Line {
+        delay: Duration::from_millis(100),
+        jitter: Duration::ZERO,
+        loss_percent: 0,
+        rate: None,
+    });
+    cluster
+        .wires()
+        .unwrap()
+        .trouble(between(far, [leader, near]), line);
+    let client = Client::new(Config::new([cluster.url(far)])).unwrap();
+    let client = client.with_timeout(wait::DEADLINE);
+    client.put(("k", "v")).await.unwrap();
+    let put = async |turn: u32| {
+        tokio::time::sleep(Duration::from_millis(20) * turn).await;
+        client.put(("k", "v")).await.unwrap();
+    };
+    let stop = async {
+        put(0).await;
+        cluster.terminate(leader).await.unwrap();
+    };
+    tokio::join!(join_all((0..50).map(put)), stop);
 }

@@ -1,6 +1,6 @@
-//! From Raft's view of leadership to what waiting requests need to know.
+//! From Raft's view of leadership to what waiting requests need to know, and its hand-over.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quoin_raft::{Leadership, Node};
 use quoin_state::{agreement::Quarantine, proposal::LeaderView};
@@ -51,4 +51,31 @@ pub(super) fn current(node: &Node) -> LeaderView {
         term: status.term,
         changed: None,
     }
+}
+
+/// Moves leadership to another voter, so that the cluster need not wait
+/// for an election.
+pub(super) async fn hand_over(node: &Node, heartbeat: Duration, patience: Duration) {
+    let status = node.status();
+    if !status.running || status.leader != Some(status.member_id) {
+        tracing::info!("skipped leadership transfer; local server is not leader");
+        return;
+    }
+    let voters = node
+        .membership()
+        .iter()
+        .filter(|member| !member.is_learner)
+        .count();
+    if voters < 2 {
+        tracing::info!("skipped leadership transfer for single voting member cluster");
+        return;
+    }
+    tracing::info!("leadership transfer starting");
+    match node.transfer_leadership(None, patience).await {
+        Ok(()) => tracing::info!("leadership transfer finished"),
+        Err(error) => tracing::warn!(%error, "leadership transfer failed"),
+    }
+    // A follower that has yet to hear of the successor still forwards its writes here. It
+    // repeats one that is refused, but must fail one that the closed connection leaves open.
+    tokio::time::sleep((heartbeat + node.commit_delay()).min(patience)).await;
 }

@@ -67,6 +67,7 @@ pub struct Server {
     hub: Hub,
     archive: Option<Arc<Archive>>,
     _metrics: super::metrics::Registration,
+    heartbeat_interval: Duration,
     /// The initial corruption check comes before serving.
     checks_state: bool,
     /// Unused bytes from which the backend is defragmented before serving; 0 for never.
@@ -378,6 +379,7 @@ fn assemble(
         archive,
         _metrics: registration,
         checks_state,
+        heartbeat_interval: config.heartbeat_interval,
         defrag_bytes_min: config.backend.bootstrap_defrag_bytes_min,
         cleanup: None,
         failure: failure.subscribe(),
@@ -538,7 +540,7 @@ impl Server {
                 quoin_duties::archive::flush(Replica::clone(&self.context), archive, patience)
                     .await;
             }
-            self.hand_over(patience).await;
+            super::leadership::hand_over(&self.node, self.heartbeat_interval, patience).await;
         }
         self.context.tasks.stop();
         self.node.shutdown().await;
@@ -556,30 +558,5 @@ impl Server {
             blocking::spawn(move || observers.close()),
         )
         .await;
-    }
-
-    /// Moves leadership to another voter, so that the cluster need not wait
-    /// for an election.
-    async fn hand_over(&self, patience: Duration) {
-        let status = self.node.status();
-        if !status.running || status.leader != Some(status.member_id) {
-            tracing::info!("skipped leadership transfer; local server is not leader");
-            return;
-        }
-        let voters = self
-            .node
-            .membership()
-            .iter()
-            .filter(|member| !member.is_learner)
-            .count();
-        if voters < 2 {
-            tracing::info!("skipped leadership transfer for single voting member cluster");
-            return;
-        }
-        tracing::info!("leadership transfer starting");
-        match self.node.transfer_leadership(None, patience).await {
-            Ok(()) => tracing::info!("leadership transfer finished"),
-            Err(error) => tracing::warn!(%error, "leadership transfer failed"),
-        }
     }
 }
