@@ -6,7 +6,7 @@
 //! the flags say: as with etcd, `--initial-cluster` and its companions count on
 //! first boot only.
 
-use std::{fs, io, path::Path};
+use std::{fs, path::Path};
 
 use quoin_base::{
     config::{ClusterState, ServerConfig},
@@ -88,7 +88,7 @@ impl Identity {
             return Ok(Self::of(ids, config));
         }
         failpoint!("bootstrap-identity-before-write", |text| Err(
-            quoin_offline::identity::failed(&path, io::Error::other(text))
+            quoin_offline::identity::failed(&path, std::io::Error::other(text))
         ));
         write(&path, ids, &origin)?;
         failpoint!("bootstrap-identity-after-write");
