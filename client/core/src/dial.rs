@@ -24,6 +24,10 @@ use crate::tls::{Rejection, Tls};
 /// The addresses of one name that one pass of a search tries.
 const ADDRESSES_COUNT_MAX: usize = 32;
 
+/// A connection ends if the member takes none of the waiting bytes for this long.
+#[cfg(target_os = "linux")]
+const STALL_MAX: std::time::Duration = std::time::Duration::from_secs(60);
+
 /// One endpoint and how to connect to it.
 pub(crate) struct Target {
     /// As the user wrote it.
@@ -131,6 +135,9 @@ impl Target {
         let connect = TcpStream::connect(address.ok_or(ErrorKind::AddrNotAvailable)?);
         let socket = timeout(self.config.dial_timeout, connect).await??;
         socket.set_nodelay(true)?;
+        // hyper stops its pings with the last call, and waits for ever to flush what is left.
+        #[cfg(target_os = "linux")]
+        socket2::SockRef::from(&socket).set_tcp_user_timeout(Some(STALL_MAX))?;
         Ok(Box::new(socket))
     }
 

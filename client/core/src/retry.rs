@@ -348,7 +348,10 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
         is_harmless: bool,
     ) -> Result<(), Error> {
         let (core, balancer) = (self.core, &self.core.balancer);
-        if !error.is_of_member() {
+        // The endpoints may name both sites, so each gets one attempt.
+        let may_find_source = error.server_kind() == Some(ServerErrorKind::Standby)
+            && (self.failures_count as usize) < balancer.endpoints_count() - 1;
+        if !error.is_of_member() && !may_find_source {
             return Err(error);
         }
         balancer.failed(connection);
@@ -368,7 +371,7 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
         let needs_other = match error.server_kind() {
             Some(ServerErrorKind::NoLeader) => core.config.require_leader,
             Some(ServerErrorKind::NotSupportedForLearner) => is_alone,
-            _ => is_alone && !error.is_transient(),
+            _ => may_find_source || is_alone && !error.is_transient(),
         };
         let is_kept = balancer.keeps(connection).map(Ok);
         if needs_other

@@ -2,7 +2,7 @@
 //!
 //! The session goes on renewing their lease, so they would block their locks until it ends.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::mutex::RETRY_PAUSE;
-use crate::{Client, Delete, Error, ServerErrorKind, task::lock};
+use crate::{Client, Delete, Error, Get, ServerErrorKind, task::lock};
 
 /// Behind a proxy, and at a standby that is promoted, the connection outlives the history.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A session remembers this many of the names that it has released last.
+/// A session remembers at least this many of the names that it has released last.
 const NAMES_MAX: usize = 4096;
 
 /// The keys that a session holds or waits with. It never uses a key twice.
@@ -25,7 +25,8 @@ const NAMES_MAX: usize = 4096;
 pub(super) struct Claims {
     keys: Mutex<HashSet<Bytes>>,
     /// The released keys without their numbers, which tells them from the user's keys on the lease.
-    stems: Mutex<VecDeque<Bytes>>,
+    /// The newer set comes first.
+    stems: Mutex<[HashSet<Bytes>; 2]>,
     released: Notify,
 }
 
@@ -38,10 +39,11 @@ impl Claims {
 
     pub(super) fn remove(&self, key: &Bytes) {
         lock(&self.keys).remove(key);
-        let (mut stems, stem) = (lock(&self.stems), stem(key));
-        stems.retain(|it| *it != stem);
-        stems.truncate(NAMES_MAX - 1);
-        stems.push_front(stem);
+        let mut stems = lock(&self.stems);
+        stems[0].insert(stem(key));
+        if stems[0].len() == NAMES_MAX {
+            stems[1] = std::mem::take(&mut stems[0]);
+        }
         self.released.notify_one();
     }
 
@@ -66,14 +68,34 @@ impl Claims {
 
     async fn delete_others(&self, client: &Client, id: i64) -> Result<(), Error> {
         let request = LeaseTimeToLiveRequest { id, keys: true };
-        let stems: HashSet<_> = lock(&self.stems).iter().cloned().collect();
-        for key in client.lease_time_to_live(request).await?.keys {
+        let stems: HashSet<_> = lock(&self.stems).iter().flatten().cloned().collect();
+        let keys = match client.lease_time_to_live(request).await {
+            // Another user has attached a key to the lease.
+            Err(error) if is_denied(&error) => keys_below(client, &stems).await?,
+            listed => listed?.keys,
+        };
+        for key in keys {
             if stems.contains(&stem(&key)) && !lock(&self.keys).contains(&key) {
                 client.delete(Delete::key(key)).await?;
             }
         }
         Ok(())
     }
+}
+
+async fn keys_below(client: &Client, stems: &HashSet<Bytes>) -> Result<Vec<Bytes>, Error> {
+    let mut keys = Vec::new();
+    for stem in stems {
+        match client.get(Get::prefix(stem.clone()).keys_only()).await {
+            Err(error) if is_denied(&error) => {}
+            read => keys.extend(read?.kvs.into_iter().map(|it| it.key)),
+        }
+    }
+    Ok(keys)
+}
+
+fn is_denied(error: &Error) -> bool {
+    error.server_kind() == Some(ServerErrorKind::PermissionDenied)
 }
 
 fn stem(key: &Bytes) -> Bytes {

@@ -6,17 +6,19 @@
 //! 1. It repeats the deletion until that succeeds or the session ends.
 //! 2. A write that is not answered may be applied at any later time, but only once. So the claim
 //!    watches the key until it has deleted it.
-//! 3. A restore may bring a deleted key back, which the session's `Claims` then finds.
+//! 3. The session's `Claims` finds a key that comes after [`PURSUIT_MAX`], or back with a restore.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::{task::JoinHandle, time::sleep};
 
 use super::mutex::RETRY_PAUSE;
 use super::{Mutex, MutexGuard, Session};
-use crate::{
-    Client, Compare, CompareResult, Delete, Error, Event, EventType, Put, ServerErrorKind, Txn,
-    Watch,
-};
+use crate::{Client, Compare, Delete, Error, Event, EventType, Put, ServerErrorKind, Txn, Watch};
+
+/// About as long as TCP retransmits. A write that was lost must not cost a watcher for ever.
+const PURSUIT_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// A held lock or a won election. Dropping it releases it in the background.
 ///
@@ -181,6 +183,7 @@ impl Drop for Claim {
         session.runtime.spawn(async move {
             tokio::select! {
                 _ = ended => {}
+                () = sleep(PURSUIT_MAX) => {}
                 () = state.delete(client, key) => {}
             }
         });
@@ -222,7 +225,7 @@ impl KeyState {
 /// If the key is absent and `may_come`, this waits for it.
 async fn delete_key(client: &Client, key: &Bytes, may_come: bool) {
     let attempt = || async {
-        let is_absent = Compare::create_revision(key.clone(), CompareResult::Equal, 0);
+        let is_absent = Compare::missing(key.clone());
         let delete = Txn::new()
             .when(is_absent)
             .otherwise(Delete::key(key.clone()));

@@ -328,3 +328,23 @@ async fn a_running_watcher_waits_for_the_next_password() {
         .unwrap()
         .unwrap();
 }
+
+#[tokio::test]
+async fn a_write_passes_the_standbys_among_the_endpoints() {
+    let (standby, source) = (Cluster::new(), Cluster::new());
+    standby.become_standby();
+    let members = [
+        Member::start(&standby).await,
+        Member::start(&standby).await,
+        Member::start(&source).await,
+    ];
+    let client = client_of_first(&Config::new(members.iter().map(Member::endpoint)));
+    client.put(("a", "1")).await.unwrap();
+    assert_eq!(source.writes_count(), 1);
+    source.become_standby();
+    let error = client.put(("a", "2")).await.unwrap_err();
+    assert!(
+        matches!(error, Error::Server(_)) && error.certainly_not_executed(),
+        "{error:?}"
+    );
+}

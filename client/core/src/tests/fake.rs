@@ -40,6 +40,7 @@ pub(crate) struct Cluster {
     /// Carries the revision; changes wake watchers.
     pub(super) revision: watch::Sender<i64>,
     pub(super) id: watch::Sender<u64>,
+    pub(super) term: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -58,6 +59,8 @@ pub(super) struct State {
     pub(super) renewals_left_count: usize,
     /// Time to live of leases; 0 stands for 1.
     pub(super) ttl_seconds: i64,
+    /// Every call is refused.
+    is_standby: bool,
     /// Reads executed.
     pub(super) reads_count: usize,
     /// Deletions executed in transactions.
@@ -84,8 +87,13 @@ impl Cluster {
         Arc::new(Self {
             state: Mutex::default(),
             id: watch::Sender::new(0),
+            term: watch::Sender::new(0),
             revision,
         })
+    }
+
+    pub(crate) fn become_standby(&self) {
+        self.state.lock().unwrap().is_standby = true;
     }
 
     /// Writes one key; returns the revision.
@@ -127,6 +135,7 @@ impl Cluster {
         let revision = *self.revision.borrow();
         Some(pb::ResponseHeader {
             cluster_id: *self.id.borrow(),
+            raft_term: *self.term.borrow(),
             revision,
             ..pb::ResponseHeader::default()
         })
@@ -144,6 +153,11 @@ impl Cluster {
                 return Err(Status::unauthenticated("etcdserver: invalid auth token"));
             }
             _ => {}
+        }
+        if state.is_standby {
+            return Err(Status::failed_precondition(
+                "quoin: this standby serves only watches",
+            ));
         }
         state.refusal.take().map_or(Ok(()), Err)
     }

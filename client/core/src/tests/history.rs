@@ -27,19 +27,24 @@ async fn a_revision_that_has_gone_back_ends_a_watch() {
 }
 
 #[tokio::test]
-async fn a_stream_that_goes_on_with_another_cluster_ends_its_watch() {
-    let cluster = Cluster::new();
-    cluster.id.send_replace(1);
-    let member = Member::start(&cluster).await;
-    let client = Client::new(Config::new([member.endpoint()])).unwrap();
-    let mut watcher = client.watch("a").await.unwrap();
-    cluster.id.send_replace(2);
-    cluster.put("a", "restored");
-    let ended = timeout(PATIENCE, watcher.next()).await.unwrap().unwrap();
-    assert!(
-        matches!(ended, Err(Error::HistoryChanged { .. })),
-        "{ended:?}"
-    );
+async fn a_stream_that_goes_on_with_another_cluster_or_an_older_term_ends_its_watch() {
+    for (id, term, is_changed) in [(2, 5, true), (1, 2, true), (1, 6, false)] {
+        let cluster = Cluster::new();
+        cluster.id.send_replace(1);
+        cluster.term.send_replace(5);
+        let member = Member::start(&cluster).await;
+        let client = Client::new(Config::new([member.endpoint()])).unwrap();
+        let mut watcher = client.watch("a").await.unwrap();
+        cluster.id.send_replace(id);
+        cluster.term.send_replace(term);
+        cluster.put("a", "restored");
+        let next = timeout(PATIENCE, watcher.next()).await.unwrap().unwrap();
+        assert_eq!(
+            matches!(next, Err(Error::HistoryChanged { .. })),
+            is_changed,
+            "{next:?}"
+        );
+    }
 }
 
 #[tokio::test]

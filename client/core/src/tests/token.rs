@@ -147,3 +147,19 @@ fn debug_output_of_messages_has_no_secret() {
     let text = format!("{messages:?}");
     assert!(text.contains("app") && !text.contains("secret"), "{text}");
 }
+
+#[tokio::test]
+async fn logins_with_a_password_that_is_being_rotated_are_a_second_apart() {
+    let (cluster, member, wrong) = start("wrong").await;
+    let credentials = wrong.config().credentials.clone().unwrap();
+    let builder = Client::builder(Config::new([member.endpoint()]));
+    let client = builder
+        .credentials_from(move || Ok(credentials.clone()))
+        .build()
+        .unwrap();
+    let began = std::time::Instant::now();
+    for _ in 0..3 {
+        client.get("a").await.unwrap_err();
+    }
+    assert!(logins_count(&cluster) as u64 <= began.elapsed().as_secs() + 1);
+}

@@ -24,7 +24,7 @@ pub(crate) enum Fault {
     UnknownIssuer(String),
     #[error(
         "x509: certificate signed by unknown authority {0:?} (a CA has the issuer's name but \
-         another key)"
+         another key, or one that the TLS provider lacks)"
     )]
     Signature(String),
     #[error(

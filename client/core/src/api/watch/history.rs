@@ -57,8 +57,13 @@ impl Mark {
         self.header.revision
     }
 
-    /// Whether `header` names another cluster, as on a proxy's stream that outlives a restore.
-    pub(super) fn is_foreign(&self, header: ResponseHeader) -> bool {
+    /// Whether `header` may be of another history, as on a proxy's stream that outlives a restore.
+    pub(super) fn is_doubted_by(&self, header: ResponseHeader) -> bool {
+        let has_older_term = (1..self.header.raft_term).contains(&header.raft_term);
+        self.is_foreign(header) || has_older_term && header.revision > self.header.revision
+    }
+
+    fn is_foreign(&self, header: ResponseHeader) -> bool {
         self.header.cluster_id != 0 && ![0, self.header.cluster_id].contains(&header.cluster_id)
     }
 
@@ -95,7 +100,7 @@ impl Witness {
     ) -> Result<Mark, Error> {
         let mut answers = self.0.lock().await;
         if let Some(mut mark) = answers.newest
-            && !mark.is_foreign(header)
+            && !mark.is_doubted_by(header)
             && mark.advance(header)
         {
             return Ok(mark);
@@ -209,7 +214,8 @@ mod tests {
 
     #[tokio::test]
     async fn either_side_of_a_move_continues_only_what_it_has_reached() {
-        let source = Member::start(&Cluster::new()).await;
+        let cluster = Cluster::new();
+        let source = Member::start(&cluster).await;
         let client = Client::new(Config::new([source.endpoint()])).unwrap();
         let mark = |cluster_id, revision, source_id| Mark {
             header: ResponseHeader {
@@ -235,5 +241,10 @@ mod tests {
                 continues
             );
         }
+        // A standby cannot show by a read that it only lags, so the watcher tries again.
+        cluster.become_standby();
+        let witness = Witness::default();
+        let behind = witness.continues(&client, mark(7, 2, 0), mark(8, 1, 7), "a".into());
+        assert!(behind.await.unwrap_err().is_outage());
     }
 }

@@ -118,11 +118,6 @@ impl Task {
         let watch_id = request.watch_id;
         let mut subscription = match Subscription::open(&core, request, is_private).await {
             Ok(subscription) => subscription,
-            // A running watcher waits for the next password; a new one reports the error.
-            Err(error) if self.created.is_none() && core.is_of_rotation(&error) => {
-                sleep(RETRY_PAUSE).await;
-                return Ended::Lost(error);
-            }
             Err(error) => {
                 let ended = self.classify(error);
                 if matches!(ended, Ended::Lost(_)) {
@@ -237,7 +232,7 @@ impl Task {
     /// Moves the mark on to `header`. The first header of a stream must continue the mark.
     async fn witness(&mut self, header: ResponseHeader, from: &Subscription) -> Option<Ended> {
         let is_confirmation = self.serial.load(Ordering::Relaxed) == 0;
-        let is_first = is_confirmation || self.mark.is_some_and(|it| it.is_foreign(header));
+        let is_first = is_confirmation || self.mark.is_some_and(|it| it.is_doubted_by(header));
         if !is_first && self.mark.as_mut().is_some_and(|mark| mark.advance(header)) {
             self.failures_count = 0;
             return None;
@@ -320,6 +315,10 @@ impl Task {
         // A running watcher waits for the certificate to be fixed; a new one reports it.
         if self.created.is_some() && error.is_rejection() {
             return Ended::Failed(error);
+        }
+        // The same holds for the next password.
+        if self.created.is_none() && core.is_of_rotation(&error) {
+            return Ended::Lost(error);
         }
         let internal = matches!(&error, Error::Server(server) if server.code == Code::Internal);
         let may_wait = core.balancer.endpoints_count() > 1;
