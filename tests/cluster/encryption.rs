@@ -179,7 +179,8 @@ async fn a_cluster_turns_it_on_member_by_member_and_rotates_without_a_stop() {
     let rotated = ctl(&format!("encryption rotate {key}"));
     let id = rotated.split(' ').nth(2).unwrap();
     let changed = wait::until_true("the new key everywhere", wait::DEADLINE, || {
-        ctl(&format!("{endpoints} encryption status"))
+        finish(&mut command(&format!("{endpoints} encryption status")), "")
+            .1
             .matches(id)
             .count()
             == 3

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quoin_client::{Client, Config, Get, ServerErrorKind};
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::wait;
+use quoin_tests::{ports, wait};
 use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -112,4 +112,43 @@ async fn it_shows_the_backup_and_an_alarm() {
     assert_eq!(run(&cluster, "--command-timeout=60s put a 1").0, 1);
     wait_status(&cluster, "", 1, &["alarm", "quota"]).await;
     assert!(run(&cluster, "status").1.contains("quoinctl alarm disarm"));
+}
+
+#[tokio::test]
+async fn a_disk_that_hangs_in_an_idle_cluster_is_found() {
+    let cluster = Cluster::start(Options::new(3).interposed()).await.unwrap();
+    wait_status(&cluster, "", 0, &[]).await;
+    let follower = (cluster.wait_leader().await.unwrap() + 1) % 3;
+    cluster.control(follower).unwrap().hang_syncs(true).unwrap();
+    let (status, output, _) = run(&cluster, "status");
+    assert!(status != 0 && output.contains("disk"), "{output}");
+}
+
+#[tokio::test]
+async fn metrics_on_another_port_are_read_there() {
+    let url = format!("http://127.0.0.1:{}", ports::free().unwrap());
+    let options = Options::new(1).flags([format!("--listen-client-http-urls={url}")]);
+    let mut cluster = Cluster::prepare(options).unwrap();
+    cluster.start_all().unwrap();
+    wait_status(&cluster, "", 1, &["unchecked"]).await;
+    wait_status(&cluster, &format!("--metrics-endpoints={url}"), 0, &[]).await;
+}
+
+#[tokio::test]
+async fn other_commands_do_not_succeed_without_their_answers() {
+    let mut cluster = Cluster::start(Options::new(3)).await.unwrap();
+    cluster.kill(2).unwrap();
+    cluster.wait_leader().await.unwrap();
+    let (status, output, _) = run(&cluster, "--command-timeout=60s encryption status");
+    assert!(status == 1 && output.contains("unknown"), "{output}");
+    let granted = run(&cluster, "--command-timeout=60s lease grant 5").1;
+    let id = granted.split(' ').nth(1).unwrap();
+    let mut keeper = command(&format!(
+        "--endpoints={} lease keep-alive {id}",
+        cluster.url(0)
+    ));
+    let mut keeper = keeper.stdout(std::process::Stdio::piped()).spawn().unwrap();
+    std::io::Read::read_exact(keeper.stdout.as_mut().unwrap(), &mut [0]).unwrap();
+    cluster.kill(0).unwrap();
+    assert_eq!(keeper.wait().unwrap().code(), Some(2));
 }

@@ -6,6 +6,7 @@ use quoin_client::{Client, ServerErrorKind};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::failure::{Failure, STATUS_ERROR, is_outage};
+use crate::progress::Progress;
 
 /// How long the release is repeated. Its failure does not undo the work that was done.
 pub(crate) const RELEASE_TIME_MAX: Duration = Duration::from_secs(8);
@@ -42,6 +43,7 @@ impl Stop {
 pub(crate) async fn release(client: &Client, lease: i64) -> Result<(), Failure> {
     // A new one: signals that came while a command ran were for the command.
     let mut stop = Stop::new()?;
+    let _progress = Progress::start("releasing the lease; Ctrl-C leaves it to expire");
     let revoke = async {
         loop {
             match client

@@ -78,6 +78,8 @@ pub struct Serving {
 struct Limits {
     connections: Arc<Semaphore>,
     pending: PendingHandshakes,
+    /// Those in the lobby. They yield only to the limit of connections, so an inspection gets in.
+    held: PendingHandshakes,
 }
 
 impl Limits {
@@ -85,6 +87,7 @@ impl Limits {
         Self {
             connections: Arc::new(Semaphore::new(connections_max)),
             pending: PendingHandshakes::new(PENDING_MAX),
+            held: PendingHandshakes::new(usize::MAX),
         }
     }
 
@@ -94,6 +97,7 @@ impl Limits {
         loop {
             if self.connections.available_permits() == 0 {
                 self.pending.evict_oldest();
+                self.held.evict_oldest();
             }
             if let Ok(permit) = tokio::time::timeout(EVICTION_PAUSE, &mut permit).await {
                 return permit.map_err(|_| io::ErrorKind::NotConnected.into());
@@ -288,7 +292,7 @@ impl<G: GrpcService> Accept<G> {
     fn spawn_connection(&self, stream: Accepted, permit: OwnedSemaphorePermit, slot: Slot) {
         let (handlers, tasks) = (self.handlers.clone(), self.tasks.clone());
         let opener = Arc::clone(&self.opener);
-        let (ready, pending) = (self.ready.clone(), self.limits.pending.clone());
+        let (ready, limits) = (self.ready.clone(), self.limits.clone());
         let (socket, remote): (Box<dyn Io>, _) = match stream {
             Accepted::Tcp(stream, remote) => (Box::new(stream), Some(remote)),
             Accepted::Unix(stream) => (Box::new(stream), None),
@@ -306,8 +310,11 @@ impl<G: GrpcService> Accept<G> {
                 }
                 // The member makes this client wait, so it must not be evicted as a stalled one.
                 drop(slot);
-                let socket = lobby::pass(socket, &ready).await?;
-                opener.open(socket, info, pending.admit().await).await
+                let passing = async { lobby::pass(socket, &ready).await.ok_or(()) };
+                let socket = limits.held.admit().await.run(passing).await?.ok()?;
+                opener
+                    .open(socket, info, limits.pending.admit().await)
+                    .await
             };
             let opened = tokio::select! {
                 opened = opening => opened,

@@ -55,6 +55,13 @@ async fn status(flags: Flags<'_>) -> Result<(), Failure> {
     };
     let client = connect::client(flags, Patience::Short).await?;
     let members = client.top(request).await?.members;
+    let verdict = match members.iter().all(|it| it.error.is_empty()) {
+        true => Ok(()),
+        false => Err(Failure::new(
+            STATUS_ERROR,
+            "not every member has told its key; run 'quoinctl status'",
+        )),
+    };
     if is_json {
         let rows = members.iter().map(|member| {
             json!({
@@ -64,7 +71,7 @@ async fn status(flags: Flags<'_>) -> Result<(), Failure> {
                 "error": member.error,
             })
         });
-        return output::write_json(&rows.collect());
+        return output::write_json(&rows.collect()).and(verdict);
     }
     let rows = members.iter().map(|member| {
         let state = match (member.error.as_str(), member.encryption_key.as_str()) {
@@ -75,5 +82,5 @@ async fn status(flags: Flags<'_>) -> Result<(), Failure> {
         let line = format!("{:x}, {}, {state}", member.id, member.name);
         plain(line.as_bytes()) + "\n"
     });
-    output::write(rows.collect::<String>().as_bytes())
+    output::write(rows.collect::<String>().as_bytes()).and(verdict)
 }

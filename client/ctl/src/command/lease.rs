@@ -94,6 +94,16 @@ async fn keep_alive(flags: Flags<'_>) -> Result<(), Failure> {
             while let Some(reply) = keeper.renewed().await {
                 printer.print(&Reply::LeaseKeepAlive(reply))?;
             }
+            // The keeper also gives up when no member answers, and the lease may outlive that.
+            let hasty = client.with_timeout(client.config().dial_timeout);
+            let left = hasty
+                .lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false })
+                .await;
+            if !left.is_ok_and(|it| it.ttl <= 0) {
+                let text =
+                    format!("lease {id:016x} was not renewed in time; run 'quoinctl status'");
+                return Err(Failure::new(STATUS_CONNECTION, text));
+            }
         }
         Err(Error::LeaseExpired { .. }) => {}
         Err(error) => return Err(connection(error)),

@@ -457,7 +457,12 @@ fn other_commands() -> Vec<Command> {
             "status",
             "Whether the cluster is well, and what to do if not",
             "",
-        ),
+        )
+        .arg(value(
+            "metrics-endpoints",
+            "",
+            "URLs that serve the members' /metrics, if their client ports do not",
+        )),
         tool::make_mirror(),
         tool::check(),
         tool::hash_kv(),

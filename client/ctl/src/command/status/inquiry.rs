@@ -1,26 +1,28 @@
-//! Asks the endpoints, and then the other members that they list. Only one call needs a quorum.
+//! Asks the endpoints, and then the other members that they list.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::net::SocketAddr;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::join_all;
 use quoin_client::proto::etcdserverpb::{self as pb, MemberListRequest};
-use quoin_client::proto::quoinapipb::LinksRequest;
+use quoin_client::proto::quoinapipb::{LinksRequest, LinksResponse};
 use quoin_client::{Client, Error, ServerErrorKind};
 
 use super::metrics::Metrics;
 use super::survey::{Answer, Member, Survey};
-use crate::diagnosis::http_get;
+use crate::{diagnosis::http_get, output::plain};
 
 /// Connections to a URL that leads to a random member. One of five is then missed once in 1,000.
 const DIALS_MAX: usize = 32;
-/// Connections to a single endpoint that is a name. One member of three is missed once in 100.
-const NAME_DIALS: usize = 12;
-const ETCD_METRICS_BYTES_MAX: u64 = 4 << 20;
+/// Connections to what may be a load balancer. One member of three is missed once in 100.
+const BALANCER_DIALS: usize = 12;
+const SYNC_PAUSE_MIN: Duration = Duration::from_millis(20);
+const METRICS_BYTES_MAX: u64 = 4 << 20;
 
 pub(super) async fn survey(client: &Client) -> Survey {
     let first = survey_once(client).await;
     // Members also disagree for a moment during an election or a change of the members.
-    if first.is_split {
+    if first.is_split() {
         survey_once(client).await
     } else {
         first
@@ -39,12 +41,12 @@ async fn survey_once(client: &Client) -> Survey {
         find(client, cluster_id, listed, tried.collect())
     });
     let found = join_all(asked).await;
-    let answers = found
-        .iter()
-        .flatten()
-        .chain(&given)
-        .flat_map(|it| &it.answer);
-    let is_split = disagree(answers.filter(|it| it.cluster_id() == cluster_id));
+    let is_own = |it: &&Member| it.answer.iter().any(|it| it.cluster_id() == cluster_id);
+    let own = found.iter().flatten().chain(&given).filter(is_own);
+    let is_split = disagree(own.clone().flat_map(|it| &it.answer));
+    let mut sides = Vec::from_iter(own.filter(|_| is_split).filter_map(side));
+    sides.sort();
+    sides.dedup();
     given.sort_by_key(|it| (it.endpoint.clone(), it.id()));
     given.dedup_by_key(|it| (it.endpoint.clone(), it.id()));
     let members = list.into_iter().zip(found).map(|(listed, tried)| Member {
@@ -56,7 +58,8 @@ async fn survey_once(client: &Client) -> Survey {
     });
     Survey {
         members: members.chain(given).collect(),
-        is_split,
+        sides,
+        is_login_stuck: false,
         time: SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default()
@@ -64,15 +67,38 @@ async fn survey_once(client: &Client) -> Survey {
     }
 }
 
-/// A name may lead to members that do not list each other.
+/// What tells one side of a split from the other.
+fn side(member: &Member) -> Option<String> {
+    let answer = member.answer.as_ref().filter(|it| it.has_quorum)?;
+    let (status, id) = (answer.status.as_ref()?, answer.id()?);
+    let names = Vec::from_iter(answer.members.iter().map(|it| it.name.as_str())).join(", ");
+    let (leader, term, revision) = (status.leader, status.raft_term, status.header?.revision);
+    let line = format!(
+        "Leader {leader:x} of {names} in term {term}: member {id:x} at {} has revision {revision}.",
+        member.endpoint
+    );
+    Some(plain(line.as_bytes()))
+}
+
+/// A name or a load balancer may lead to members that do not list each other.
 async fn ask_behind(client: &Client, endpoint: &str) -> Vec<Member> {
-    let is_name = address(endpoint).parse::<std::net::SocketAddr>().is_err();
-    let count = if is_name && client.endpoints().count() == 1 {
-        NAME_DIALS
-    } else {
-        1
-    };
-    let mut asked = join_all((0..count).map(|_| ask(client, endpoint, None))).await;
+    let first = ask(client, endpoint, None).await;
+    // A member may advertise the balancer's address, but not as that of its peer port.
+    let is_direct = address(endpoint).parse().is_ok_and(|given: SocketAddr| {
+        let Some(answer) = &first.answer else {
+            return true;
+        };
+        let own = answer.members.iter().find(|it| Some(it.id) == answer.id());
+        own.is_some_and(|own| {
+            sockets(&own.client_urls).any(|it| it == given)
+                && sockets(&own.peer_urls).any(|it| it.ip() == given.ip())
+        })
+    });
+    if is_direct || client.endpoints().count() > 1 {
+        return vec![first];
+    }
+    let mut asked = join_all((1..BALANCER_DIALS).map(|_| ask(client, endpoint, None))).await;
+    asked.push(first);
     if asked.iter().any(|it| it.answer.is_some()) {
         asked.retain(|it| it.answer.is_some());
     }
@@ -142,6 +168,10 @@ fn address(url: &str) -> &str {
     url.split_once("://")
         .map_or(url, |(_, rest)| rest)
         .trim_end_matches('/')
+}
+
+fn sockets(urls: &[String]) -> impl Iterator<Item = SocketAddr> {
+    urls.iter().filter_map(|it| address(it).parse().ok())
 }
 
 /// Adds the answers at a listed member's own URLs, unless an endpoint has led to it.
@@ -233,9 +263,52 @@ async fn question(client: &Client, answer: &mut Option<Answer>) -> Result<(), Er
             }
             Err((_, error)) => return Err(error),
         }
-        answer.has_quorum = true;
+        // The list of alarms goes through the log. A disk that hangs shows only once it has work.
+        let committed = client.alarm(pb::AlarmRequest::default()).await;
+        if let Some(links) = &mut answer.links {
+            *links = links_after_sync(client).await?;
+        }
+        match committed {
+            Err(error) if !error.certainly_not_executed() => return Err(error),
+            _ => answer.has_quorum = true,
+        }
     }
     Ok(())
+}
+
+/// Asks until the sync that is under way has ended, or counts as stalled.
+async fn links_after_sync(client: &Client) -> Result<LinksResponse, Error> {
+    let mut before = None;
+    loop {
+        let links = client.links(LinksRequest {}).await?;
+        let micros = links.sync_micros.unwrap_or_default();
+        let time = Duration::from_micros(micros);
+        if before.is_some_and(|it| time < it) || micros >= links.election_timeout_micros {
+            return Ok(links);
+        }
+        tokio::time::sleep(*before.insert(time + SYNC_PAUSE_MIN)).await;
+    }
+}
+
+/// Gives each member the page that has its id. One that gets none is reported as unchecked.
+pub(super) async fn add_metrics(survey: &mut Survey, sources: &[Client]) {
+    let read = async |source| match metrics_by_http1(source)
+        .await
+        .filter(|it| it.member_id().is_some())
+    {
+        None => source.metrics().await.ok().map(Metrics),
+        page => page,
+    };
+    for page in join_all(sources.iter().map(&read))
+        .await
+        .into_iter()
+        .flatten()
+    {
+        let mut answers = survey.members.iter_mut().flat_map(|it| &mut it.answer);
+        if let Some(answer) = answers.find(|it| it.id().is_some() && it.id() == page.member_id()) {
+            answer.metrics = page;
+        }
+    }
 }
 
 async fn list_members(client: &Client) -> Vec<pb::Member> {
@@ -247,18 +320,19 @@ async fn list_members(client: &Client) -> Vec<pb::Member> {
     reply.map(|it| it.members).unwrap_or_default()
 }
 
-/// Before 3.6, etcd has its quota only in its metrics, which it serves in plain text by HTTP/1.
+/// Before 3.6, etcd has its quota only in its metrics.
 async fn add_quota_of_etcd(client: &Client, answer: &mut Answer) -> Option<()> {
     let status = answer.status.as_mut().filter(|it| it.db_size_quota == 0)?;
     if answer.metrics.0.is_empty() {
-        let page = http_get(
-            client.endpoints().next()?,
-            "/metrics",
-            ETCD_METRICS_BYTES_MAX,
-        );
-        let page = tokio::time::timeout(client.config().dial_timeout, page).await;
-        answer.metrics = Metrics(page.ok()?.ok()?);
+        answer.metrics = metrics_by_http1(client).await?;
     }
     status.db_size_quota = answer.metrics.value("etcd_server_quota_backend_bytes")? as i64;
     Some(())
+}
+
+/// Without TLS, neither etcd nor a port that has no gRPC serves the page by HTTP/2.
+async fn metrics_by_http1(client: &Client) -> Option<Metrics> {
+    let page = http_get(client.endpoints().next()?, "/metrics", METRICS_BYTES_MAX);
+    let page = tokio::time::timeout(client.config().dial_timeout, page).await;
+    page.ok()?.ok().map(Metrics)
 }

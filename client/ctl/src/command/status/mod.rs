@@ -45,9 +45,8 @@ async fn take_survey(flags: Flags<'_>) -> Result<Survey, Failure> {
     let config = connect::config(flags, Patience::Short)?;
     let _progress = Progress::start("asking the members");
     let mut client = connect::inspector(flags, config.clone())?;
-    if config.credentials.is_some()
-        && let Err(error) = client.login().await
-    {
+    let has_user = config.credentials.is_some();
+    if has_user && let Err(error) = client.login().await {
         if !is_outage(&error) {
             return Err(Failure::from(error).with_status(STATUS_CONNECTION));
         }
@@ -61,5 +60,13 @@ async fn take_survey(flags: Flags<'_>) -> Result<Survey, Failure> {
             },
         )?;
     }
-    Ok(inquiry::survey(&client).await)
+    let mut survey = inquiry::survey(&client).await;
+    survey.is_login_stuck = has_user && client.config().credentials.is_none();
+    let urls = flags
+        .text("metrics-endpoints")
+        .split(',')
+        .filter(|it| !it.is_empty());
+    let pages: Result<Vec<_>, _> = urls.map(|it| client.with_endpoints([it])).collect();
+    inquiry::add_metrics(&mut survey, &pages.map_err(quoin_client::Error::from)?).await;
+    Ok(survey)
 }

@@ -26,7 +26,7 @@ const NOTES: [&str; 6] = [
 ];
 
 const RECLAIM: &str = "run 'quoinctl compaction REVISION' and 'quoinctl defrag --cluster', or \
-    raise --quota-backend-bytes; 'quoinctl top' shows what takes the room";
+    raise --quota-backend-bytes; on Quoin, 'quoinctl top' shows what takes the room";
 
 pub(super) fn is_problem(finding: &Finding) -> bool {
     !NOTES.contains(&finding.kind)
@@ -35,7 +35,7 @@ pub(super) fn is_problem(finding: &Finding) -> bool {
 /// The loss of the quorum comes first, and the notes last.
 pub(super) fn of(survey: &Survey) -> Vec<Finding> {
     let mut found = Findings::default();
-    if survey.is_split {
+    if survey.is_split() {
         let problem = "members with one cluster id serve from different quorums (split brain)";
         let next =
             "do not reconnect them; save a snapshot of each side, and see docs/corruption.md";
@@ -136,16 +136,26 @@ impl Findings {
                       here in --endpoints"
                 }
             };
+            let unlisted = match survey.is_stranger(member) {
+                true => ", which this cluster does not list,",
+                false => "",
+            };
             return self.add(
                 "no-answer",
-                format!("{name} does not answer: {error}"),
+                format!("{name}{unlisted} does not answer: {error}"),
                 next,
             );
         };
         let is_anonymous =
             member.error.as_ref().and_then(Error::server_kind) == Some(ServerErrorKind::UserEmpty);
         if is_anonymous || answer.id().is_none() {
-            let next = "give --user, or --cert and --key; without a quorum no password is checked";
+            let next = match survey.is_login_stuck {
+                true => {
+                    "a password needs a quorum; give --cert and --key, or list all \
+                         members in --endpoints"
+                }
+                false => "give --user, or --cert and --key",
+            };
             self.add(
                 "unchecked",
                 format!("{name} cannot be checked: {error}"),
@@ -174,7 +184,7 @@ impl Findings {
             let next = format!("if it is to vote, run 'quoinctl member promote {id:x}'");
             self.add("learner", format!("{name} is a learner"), &next);
         } else if !answer.has_quorum {
-            let problem = format!("{name} has a leader, but served no read: {error}");
+            let problem = format!("{name} has a leader, but does not serve: {error}");
             self.add(
                 "not-serving",
                 problem,
@@ -207,7 +217,7 @@ impl Findings {
         if answer.quoin_version.is_some() && metrics.0.is_empty() {
             let problem = "a client port has no /metrics, so the backup, a move and the \
                            certificates are not checked";
-            let next = "check --host-whitelist; with --listen-client-http-urls, rely on the alerts";
+            let next = "give each member's HTTP URL in --metrics-endpoints; check --host-whitelist";
             self.add("unchecked", problem, next);
         }
         for (labels, days) in metrics.samples("quoin_tls_certificate_expiry_days") {

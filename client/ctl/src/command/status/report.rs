@@ -70,8 +70,8 @@ pub(super) fn json(survey: &Survey, findings: &[Finding]) -> Value {
 }
 
 fn verdict(survey: &Survey, findings: &[Finding]) -> String {
-    if survey.is_split {
-        return "The cluster is split.".to_owned();
+    if survey.is_split() {
+        return format!("The cluster is split.\n{}", survey.sides.join("\n"));
     }
     if !survey.has_quorum() {
         return "No member was seen to serve with a quorum.".to_owned();

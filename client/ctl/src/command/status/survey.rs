@@ -11,8 +11,10 @@ use crate::output::plain;
 pub(super) struct Survey {
     /// The listed members by name, and then the endpoints that lead to none of them.
     pub(super) members: Vec<Member>,
-    /// Members with one cluster id serve, but disagree on the leader or the members.
-    pub(super) is_split: bool,
+    /// If members with one cluster id serve from different quorums: a line about each of them.
+    pub(super) sides: Vec<String>,
+    /// No member could check the password.
+    pub(super) is_login_stuck: bool,
     /// Seconds since 1970.
     pub(super) time: f64,
 }
@@ -34,11 +36,15 @@ pub(super) struct Answer {
     pub(super) links: Option<LinksResponse>,
     pub(super) metrics: Metrics,
     pub(super) members: Vec<pb::Member>,
-    /// It has served a linearizable read.
+    /// It has served a linearizable read, and committed an entry.
     pub(super) has_quorum: bool,
 }
 
 impl Survey {
+    pub(super) fn is_split(&self) -> bool {
+        !self.sides.is_empty()
+    }
+
     /// Without the answers of strangers, which say nothing about this cluster.
     pub(super) fn answers(&self) -> impl Iterator<Item = &Answer> {
         let own = self.members.iter().filter(|it| !self.is_stranger(it));
@@ -77,7 +83,7 @@ impl Survey {
         };
         let serving_count = self
             .voters()
-            .filter(|it| it.serves() && !self.is_split && is_linked(it))
+            .filter(|it| it.serves() && !self.is_split() && is_linked(it))
             .count();
         serving_count.saturating_sub(self.voters().count() / 2 + 1)
     }

@@ -1,6 +1,7 @@
 //! The findings for made-up answers. tests/cluster/status_cli.rs has real ones.
 
 use quoin_client::proto::etcdserverpb::{self as pb, StatusResponse};
+use quoin_client::proto::quoinapipb::PeerLink;
 
 use super::metrics::Metrics;
 use super::survey::{Answer, Member, Survey};
@@ -64,8 +65,8 @@ fn each_metric_has_its_finding() {
         );
         let survey = Survey {
             members: vec![serving(sample), serving(sample)],
-            is_split: false,
             time: 100.0,
+            ..Survey::default()
         };
         let found = String::from_iter(problems::of(&survey).iter().map(|it| it.kind));
         assert_eq!(found, kind, "{sample}");
@@ -88,6 +89,13 @@ fn only_voters_that_were_seen_to_serve_add_to_the_tolerance() {
     assert_eq!(survey.tolerance(), 0);
     survey.members[2] = changed(|it| {
         it.links.get_or_insert_default().sync_micros = Some(u64::MAX);
+    });
+    assert_eq!(survey.tolerance(), 0);
+    survey.members[2] = changed(|it| {
+        it.links.get_or_insert_default().peers.push(PeerLink {
+            error: "refused".to_owned(),
+            ..PeerLink::default()
+        });
     });
     assert_eq!(survey.tolerance(), 0);
 }
