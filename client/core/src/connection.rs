@@ -90,7 +90,7 @@ impl Connection {
             standing: watch::Sender::new(Standing::Trusted),
             serial: AtomicU64::new(0),
         });
-        let executor = OneTask::spawn();
+        let (executor, stream) = OneTask::spawn(stream);
         let (sender, driver) = Builder::new(executor.clone())
             .timer(TokioTimer::new())
             .keep_alive_interval(config.keepalive_interval)

@@ -7,7 +7,7 @@
 //! itself and waits for the server's first byte before any call is sent. The same wait
 //! detects plain text sent to a TLS port.
 
-use std::io::{self, ErrorKind, IoSlice};
+use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -76,21 +76,6 @@ impl AsyncWrite for Prefaced {
         let skipped = self.skip_bytes.min(bytes.len());
         self.skip_bytes -= skipped;
         Poll::Ready(Ok(skipped))
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        match slices.iter().find(|slice| !slice.is_empty()) {
-            Some(first) if self.skip_bytes > 0 => self.poll_write(context, first),
-            _ => Pin::new(&mut self.stream).poll_write_vectored(context, slices),
-        }
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
