@@ -223,7 +223,7 @@ impl Error {
         match self {
             Self::Endpoint(_) | Self::Unreachable { .. } | Self::Handshake { .. } => true,
             Self::Conflict { .. } | Self::Credentials(_) => true,
-            Self::Server(error) => error.kind.certainly_not_executed(),
+            Self::Server(error) => error.kind.certainly_not_executed() || self.is_of_standby(),
             Self::Timeout {
                 source: Some(source),
                 ..
@@ -293,6 +293,12 @@ impl Error {
             Self::Server(error) => error.kind == ServerErrorKind::DeadlineExceeded,
             _ => false,
         }
+    }
+
+    /// Whether the call was refused at once because another cluster takes it.
+    pub(crate) fn is_of_standby(&self) -> bool {
+        matches!(self, Self::Server(error) if error.kind == ServerErrorKind::Standby
+            || Reason::of_text(&error.message) == Some(Reason::Deposed))
     }
 
     /// Whether the caller was not recognised, which a new token may mend. Nothing

@@ -348,13 +348,15 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
         is_harmless: bool,
     ) -> Result<(), Error> {
         let (core, balancer) = (self.core, &self.core.balancer);
-        // The endpoints may name both sites, so each gets one attempt.
-        let may_find_source = error.server_kind() == Some(ServerErrorKind::Standby)
-            && (self.failures_count as usize) < balancer.endpoints_count() - 1;
-        if !error.is_of_member() && !may_find_source {
+        // The endpoints may lead to both sites.
+        let may_find_source = !core.options.is_inspection && error.is_of_standby();
+        if error.is_of_member() {
+            balancer.failed(connection);
+        } else if may_find_source {
+            balancer.met_standby(connection);
+        } else {
             return Err(error);
         }
-        balancer.failed(connection);
         if self.repeat == Repeat::Proposal && error.server_kind() == Some(ServerErrorKind::NoLeader)
         {
             self.gives_up_at = self

@@ -134,6 +134,7 @@ impl Router {
                 context.closing.clone(),
                 context.quarantine.clone(),
                 defrag_calls.clone(),
+                context.moving.clone(),
             )),
             defrag_calls,
             repair: Arc::new(RepairService::new(context.clone())),

@@ -20,7 +20,7 @@ use quoin_store::mvcc;
 use tonic::{Code, Status};
 
 use super::methods::METHODS;
-pub(crate) use moving::{feed, moving};
+pub(crate) use moving::{feed, moving, probed};
 
 macro_rules! statuses {
     ($($(#[$meta:meta])* $name:ident = $code:ident $text:literal;)*) => {

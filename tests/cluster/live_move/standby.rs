@@ -1,9 +1,10 @@
 //! A cluster that follows a Quoin.
 
+use quoin_client::{Client, Config};
 use quoin_proto::etcdserverpb::MemberAddRequest;
 use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::moving;
+use quoin_tests::{moving, wait};
 
 use super::support::{assert_same, ctl, eventually, force, grant, pair, refusal};
 use crate::support::{Watch, get, key, put, put_once};
@@ -21,6 +22,7 @@ async fn a_switch_and_its_reverse_lose_nothing() {
         Watch::open(&first, 0, key("k")).await,
         Watch::open(&second, 1, key("k")).await,
     ];
+    let client = Client::new(Config::new([first.url(0), second.url(0)])).unwrap();
     for (round, source, standby) in [("there", &first, &second), ("back", &second, &first)] {
         assert!(refusal(standby).await.contains("standby"));
         assert!(
@@ -28,6 +30,10 @@ async fn a_switch_and_its_reverse_lose_nothing() {
                 .unwrap_err()
                 .contains("--consistency=s")
         );
+        // The client finds the source, although the last list of members has displaced it.
+        let write = async || client.put(("other", "")).await.map_err(|it| it.to_string());
+        wait::until("a write", wait::DEADLINE, write).await.unwrap();
+        client.sync_endpoints().await.unwrap();
         let lease = grant(source, 600);
         ctl(source, &format!("role add {round}")).unwrap();
         ctl(source, &format!("put k {round} --lease={lease}")).unwrap();
@@ -82,6 +88,14 @@ async fn a_promotion_cancels_watchers_and_deposes_the_source() {
         .await
         .unwrap();
     assert!(refusal(&source).await.contains("taken over"));
+    let client = Client::new(Config::new(source.urls())).unwrap();
+    assert!(
+        client
+            .put(("k", ""))
+            .await
+            .unwrap_err()
+            .certainly_not_executed()
+    );
     assert_eq!(ctl(&source, "get --consistency=s lost").unwrap(), "lost\n1");
 }
 

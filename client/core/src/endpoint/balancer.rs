@@ -29,6 +29,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct Balancer {
     /// Never empty.
     targets: Mutex<Vec<Arc<Target>>>,
+    /// They may name another site, which no list of members has.
+    configured: Vec<Arc<Target>>,
     /// The endpoint at which the next search begins. It starts at random, so that clients spread.
     pub(crate) next_position: AtomicUsize,
     view: watch::Receiver<View>,
@@ -58,6 +60,7 @@ impl Balancer {
         assert!(!targets.is_empty(), "checked by dial::targets");
         Self {
             next_position: rand::random_range(0..targets.len()).into(),
+            configured: targets.clone(),
             targets: Mutex::new(targets),
             view,
             demand: Notify::new(),
@@ -173,6 +176,12 @@ impl Balancer {
         self.suspect();
     }
 
+    /// The member works, but another cluster takes the call. Writes wait for the search.
+    pub(crate) fn met_standby(&self, connection: &Connection) {
+        self.served(connection);
+        connection.judge(&[Standing::Trusted], Standing::Doubted);
+    }
+
     /// Waits before a call's next attempt. The first ones go to a new member at once.
     pub(crate) async fn pause(&self, failed: &Connection, failures_count: u32) {
         tokio::select! {
@@ -200,6 +209,15 @@ impl Balancer {
             .iter()
             .map(|it| it.name.clone())
             .collect()
+    }
+
+    /// The configured endpoints that the list of members has displaced.
+    pub(super) fn displaced(&self) -> impl Iterator<Item = Arc<Target>> {
+        let names = self.names();
+        self.configured
+            .iter()
+            .filter(move |it| !names.contains(&it.name))
+            .cloned()
     }
 
     pub(super) fn targets(&self) -> Vec<Arc<Target>> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::probe::{Prober, echo};
+use super::probe::{Prober, Role, echo};
 use crate::connection::Connection;
 use crate::dial::Target;
 use crate::error::Error;
@@ -34,7 +34,7 @@ pub(super) enum Outcome {
     Resolved(Arc<Target>, Vec<Option<SocketAddr>>),
     Unreachable(String, Error),
     /// With the time that the probe took.
-    Serves(Connection, Duration),
+    Serves(Connection, Role, Duration),
     Refuses(Connection, Error),
 }
 
@@ -59,7 +59,7 @@ impl Entrant {
             }
             Self::Address(target, address) => match target.dial(address).await {
                 Ok(connection) if has_choice => (connection, OTHER_PROBE_LIMIT),
-                Ok(connection) => return Outcome::Serves(connection, Duration::ZERO),
+                Ok(connection) => return Outcome::Serves(connection, Role::Source, Duration::ZERO),
                 Err(error) => return Outcome::Unreachable(target.name.clone(), error),
             },
         };
@@ -83,11 +83,11 @@ impl Entrant {
         };
         let probed = tokio::select! {
             biased;
-            probed = prober.probe(&connection, limit) => probed.map(|()| began.elapsed()),
-            () = is_busy, if connection.serial() != 0 => Ok(patience),
+            probed = prober.probe(&connection, limit) => probed.map(|role| (role, began.elapsed())),
+            () = is_busy, if connection.serial() != 0 => Ok((Role::Source, patience)),
         };
         match probed {
-            Ok(time) => Outcome::Serves(connection, time),
+            Ok((role, time)) => Outcome::Serves(connection, role, time),
             Err(error) => Outcome::Refuses(connection, error),
         }
     }

@@ -10,11 +10,30 @@ use std::time::Duration;
 use quoin_proto::etcdserverpb::{MemberListRequest, cluster_client::ClusterClient};
 use quoin_proto::grpc::health::v1::health_check_response::ServingStatus;
 use quoin_proto::grpc::health::v1::{HealthCheckRequest, health_client::HealthClient};
-use tonic::Status;
+use quoin_proto::reason::Reason;
+use tonic::{Status, metadata::MetadataMap};
 
 use crate::connection::Connection;
 use crate::error::{Error, ServerErrorKind};
 use crate::retry::{Core, demand_leader};
+
+/// The part that the cluster of a member plays.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// It takes writes, as far as it has said.
+    Source,
+    /// Another cluster does. This one follows it, or is deposed.
+    Standby,
+}
+
+impl Role {
+    fn of(metadata: &MetadataMap) -> Self {
+        match metadata.contains_key(Reason::KEY) {
+            true => Self::Standby,
+            false => Self::Source,
+        }
+    }
+}
 
 /// Probes with a client's token, without keeping the client alive.
 #[derive(Clone, Debug)]
@@ -26,33 +45,52 @@ impl Prober {
         &self,
         connection: &Connection,
         limit: Duration,
-    ) -> Result<(), Error> {
+    ) -> Result<Role, Error> {
+        match self.ask(connection, limit, true).await? {
+            Some(role) => Ok(role),
+            // The other site knows no token of this one.
+            None => Ok(self
+                .ask(connection, limit, false)
+                .await?
+                .unwrap_or(Role::Source)),
+        }
+    }
+
+    /// `None` for a refusal that concerns the caller.
+    async fn ask(
+        &self,
+        connection: &Connection,
+        limit: Duration,
+        may_list: bool,
+    ) -> Result<Option<Role>, Error> {
         let (mut request, generation) = {
             let core = self.0.upgrade().ok_or(Error::Closed)?;
             core.token.request_now(&core)
         };
         demand_leader(request.metadata_mut());
         let ask = async {
-            if generation.is_some() {
+            if may_list && generation.is_some() {
                 let request = request.map(|()| MemberListRequest { linearizable: true });
                 return ClusterClient::new(connection.clone())
                     .member_list(request)
                     .await
-                    .map(drop);
+                    .map(|it| Role::of(it.metadata()));
             }
             let request = request.map(|()| HealthCheckRequest::default());
             let reply = HealthClient::new(connection.clone()).check(request).await?;
             match reply.get_ref().status() {
                 ServingStatus::NotServing => Err(Status::unavailable("the member is not serving")),
-                _ => Ok(()),
+                _ => Ok(Role::of(reply.metadata())),
             }
         };
         let answer = tokio::time::timeout(limit, ask).await;
-        let Err(status) = answer.map_err(|_| Error::silent(connection.endpoint()))? else {
-            return Ok(());
+        let status = match answer.map_err(|_| Error::silent(connection.endpoint()))? {
+            Ok(role) => return Ok(Some(role)),
+            Err(status) => status,
         };
         let error = Error::from_status(connection.endpoint(), status);
         if error.is_of_token()
+            && connection.serial() != 0
             && let Some((core, generation)) = self.0.upgrade().zip(generation)
         {
             core.token.forget(generation).await;
@@ -60,7 +98,7 @@ impl Prober {
         let is_learner = error.server_kind() == Some(ServerErrorKind::NotSupportedForLearner);
         match error.is_outage() || is_learner {
             true => Err(error),
-            false => Ok(()),
+            false => Ok(None),
         }
     }
 }

@@ -5,6 +5,8 @@
 //! that passes wins. So the client leaves a slow member only for a better one. Each pass resolves
 //! the names again, and dials the address in use too, which may be a load balancer's.
 //!
+//! A standby passes too, but wins only after the other addresses have had their turn.
+//!
 //! While no member passes, the client uses one that answers at all, because serializable reads and
 //! maintenance need no quorum. A search ends when no call has asked for it lately.
 
@@ -22,7 +24,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::balancer::{Balancer, PATIENCE_MAX, PATIENCE_MIN, View, backoff};
 use super::entrant::{Entrant, Key, Outcome};
-use super::probe::Prober;
+use super::probe::{Prober, Role};
 use crate::connection::{Connection, Standing};
 use crate::dial::Target;
 use crate::error::{Error, ServerErrorKind};
@@ -33,6 +35,11 @@ const BALANCER_DIALS: u32 = 4;
 /// Longer than the intervals at which waiting calls and idle watchers ask.
 const DEMAND_LASTS: Duration = Duration::from_secs(3);
 
+/// A standby waits this long for a source that is far, or is electing a leader.
+const SOURCE_WAIT: Duration = Duration::from_secs(2);
+/// The longest pause between two looks for a source while no call needs one.
+const IDLE_LOOK_INTERVAL: Duration = Duration::from_secs(30);
+
 /// Owns the choice of the connection in use.
 pub(crate) struct Searcher {
     balancer: Arc<Balancer>,
@@ -42,6 +49,8 @@ pub(crate) struct Searcher {
     /// The head start of each entrant, which follows the time of the last probe.
     patience: Duration,
     serial: u64,
+    /// The first and the last of the searches in a row that have found only standbys.
+    sourceless: Option<(Instant, Instant)>,
 }
 
 /// The state of one search.
@@ -58,6 +67,11 @@ struct Race {
     passes_count: u32,
     /// A member that has refused its probe, and whether it only lacks a leader.
     fallback: Option<(Connection, bool)>,
+    /// Whether a standby has to wait for the others.
+    seeks_source: bool,
+    standby: Option<Connection>,
+    /// A member has refused its probe, and may pass the next one.
+    has_hope: bool,
     /// The endpoints that have rejected a handshake.
     rejecting: HashSet<String>,
     /// The failure of a dial with the most [`weight`].
@@ -79,6 +93,7 @@ impl Searcher {
             listeners,
             patience: PATIENCE_MIN,
             serial: 0,
+            sourceless: None,
         };
         (searcher, balancer)
     }
@@ -110,9 +125,26 @@ impl Searcher {
     }
 
     async fn search(&mut self, in_use: Option<Connection>) {
-        let mut race = Race::new(in_use.filter(|it| !it.is_left()));
+        let is_idle = in_use
+            .as_ref()
+            .is_some_and(|it| it.standing() == Standing::Trusted);
+        let interval = if is_idle {
+            IDLE_LOOK_INTERVAL
+        } else {
+            PATIENCE_MAX
+        };
+        // A client that is meant to read from a standby must not dial all of it at each probe.
+        let is_due =
+            |(first, last): (Instant, Instant)| last.elapsed() >= interval.min(last - first);
+        let mut race = Race::new(
+            in_use.filter(|it| !it.is_left()),
+            self.sourceless.is_none_or(is_due),
+        );
         let (mut next_at, mut asked_at) = (race.began, race.began);
         while asked_at.elapsed() < DEMAND_LASTS {
+            if race.began.elapsed() >= SOURCE_WAIT && self.settle_for_standby(&mut race) {
+                return;
+            }
             if next_at <= Instant::now() {
                 next_at = Instant::now() + self.advance(&mut race);
             }
@@ -136,6 +168,10 @@ impl Searcher {
             if !race.waiting.is_empty() {
                 next_at = Instant::now();
             } else if race.running.is_empty() {
+                if !race.has_hope && self.has_tried_all(&race) && self.settle_for_standby(&mut race)
+                {
+                    return;
+                }
                 self.make_do(&mut race);
                 if self.is_rejected(&race) {
                     return;
@@ -144,7 +180,9 @@ impl Searcher {
             }
         }
         // The next write starts a new search, and waits for it.
-        if let Some(connection) = &race.in_use {
+        if !self.settle_for_standby(&mut race)
+            && let Some(connection) = &race.in_use
+        {
             connection.judge(&[Standing::Tolerated], Standing::Doubted);
         }
     }
@@ -181,6 +219,7 @@ impl Searcher {
             race.refusal.take_if(|_| key == Key::InUse);
             let has_choice = race.in_use.is_some()
                 || race.fallback.is_some()
+                || race.standby.is_some()
                 || !race.waiting.is_empty()
                 || !race.running.is_empty();
             race.started.insert(key.clone(), Instant::now());
@@ -199,17 +238,23 @@ impl Searcher {
     fn handle(&mut self, race: &mut Race, outcome: Outcome) -> bool {
         match outcome {
             Outcome::Resolved(target, addresses) => race.enter(&target, addresses),
-            Outcome::Serves(connection, _) | Outcome::Refuses(connection, _)
+            Outcome::Serves(connection, ..) | Outcome::Refuses(connection, _)
                 if connection.is_left() => {}
-            Outcome::Serves(connection, time) => {
-                self.patience = (time * 3).clamp(PATIENCE_MIN, PATIENCE_MAX);
-                match connection.serial() {
-                    0 => self.adopt(&connection),
-                    _ => self.acquit(race, &connection),
+            Outcome::Serves(connection, Role::Standby, _) if race.seeks_source => {
+                if race.standby.is_none() {
+                    race.standby = Some(connection);
+                    race.waiting
+                        .extend(self.balancer.displaced().map(Entrant::Name));
                 }
+            }
+            Outcome::Serves(connection, role, time) => {
+                self.patience = (time * 3).clamp(PATIENCE_MIN, PATIENCE_MAX);
+                self.sourceless.take_if(|_| role == Role::Source);
+                self.choose(race, &connection);
                 return true;
             }
             Outcome::Refuses(connection, error) => {
+                race.has_hope = true;
                 let endpoint = connection.endpoint();
                 self.listeners.tell(Notice::NotServing {
                     endpoint,
@@ -236,6 +281,28 @@ impl Searcher {
         false
     }
 
+    fn has_tried_all(&self, race: &Race) -> bool {
+        race.passes_count >= BALANCER_DIALS || self.balancer.endpoints_count() > 1
+    }
+
+    /// Returns whether there is one.
+    fn settle_for_standby(&mut self, race: &mut Race) -> bool {
+        let Some(standby) = race.standby.take().filter(|it| !it.is_left()) else {
+            return false;
+        };
+        let now = Instant::now();
+        self.sourceless.get_or_insert((now, now)).1 = now;
+        self.choose(race, &standby);
+        true
+    }
+
+    fn choose(&mut self, race: &Race, winner: &Connection) {
+        match winner.serial() {
+            0 => self.adopt(winner),
+            _ => self.acquit(race, winner),
+        }
+    }
+
     /// The member in use has passed its probe.
     fn acquit(&self, race: &Race, connection: &Connection) {
         connection.judge(&[Standing::Doubted, Standing::Tolerated], Standing::Trusted);
@@ -258,7 +325,7 @@ impl Searcher {
             self.adopt(&other);
             (race.in_use, race.has_failed) = (Some(other), false);
         } else if let (Some(connection), Some(_)) = (&race.in_use, &race.refusal)
-            && (race.passes_count >= BALANCER_DIALS || self.balancer.endpoints_count() > 1)
+            && self.has_tried_all(race)
         {
             connection.judge(&[Standing::Doubted, Standing::Failed], Standing::Tolerated);
             race.has_failed = false;
@@ -300,7 +367,7 @@ impl Searcher {
 }
 
 impl Race {
-    fn new(in_use: Option<Connection>) -> Self {
+    fn new(in_use: Option<Connection>, seeks_source: bool) -> Self {
         Self {
             has_failed: in_use
                 .as_ref()
@@ -313,6 +380,9 @@ impl Race {
             started: HashMap::new(),
             passes_count: 0,
             fallback: None,
+            seeks_source,
+            standby: None,
+            has_hope: false,
             rejecting: HashSet::new(),
             failure: None,
         }

@@ -67,6 +67,8 @@ struct State {
     serial: Arc<AtomicU64>,
     /// The newest connection whose member is known to continue the copy's history.
     checked_serial: u64,
+    /// A request for progress was answered. etcd's grpc-proxy answers none.
+    has_progress: bool,
     /// Why the cache has stopped.
     error: Option<Error>,
 }
@@ -134,12 +136,13 @@ impl PrefixCache {
         state.check()
     }
 
-    /// Waits until the cache has every write that was acknowledged before this call.
+    /// Waits until the cache has every write that was acknowledged before this call. Behind etcd's
+    /// grpc-proxy, which hides both progress and restores, that takes a second and a new list.
     ///
     /// # Errors
     /// As for [`PrefixCache::wait_for`] and [`Client::get`].
     pub async fn sync(&self) -> Result<(), Error> {
-        let (known, mut loads_count) = {
+        let (known, loads_count) = {
             let state = self.state.borrow();
             (state.revision, state.loads_count)
         };
@@ -147,10 +150,10 @@ impl PrefixCache {
         // Behind a proxy the connection outlives a restore, and so may the watch stream.
         if revision < known {
             self.source.outdated.notify_one();
-            loads_count += 1;
         }
-        let is_fed =
-            |it: &State| it.loads_count >= loads_count && it.serial.load(Ordering::Relaxed) != 0;
+        let is_current =
+            |it: &State| it.loads_count > loads_count || it.has_progress && revision >= known;
+        let is_fed = |it: &State| is_current(it) && it.serial.load(Ordering::Relaxed) != 0;
         self.reach(revision, is_fed).await
     }
 
@@ -172,9 +175,19 @@ impl PrefixCache {
         };
         // Writes outside the prefix cause no event, so the revision moves only on request.
         let ask = async {
+            let mut listed_after = None;
             loop {
-                self.source.progress.notify_one();
-                tokio::time::sleep(PROGRESS_PAUSE).await;
+                for _ in 0..PROGRESS_REQUESTS {
+                    self.source.progress.notify_one();
+                    tokio::time::sleep(PROGRESS_PAUSE).await;
+                }
+                let state = self.state.borrow();
+                let loads_count = Some(state.loads_count);
+                if !state.has_progress
+                    && std::mem::replace(&mut listed_after, loads_count) != loads_count
+                {
+                    self.source.outdated.notify_one();
+                }
             }
         };
         let limit = self.source.client.timeout;
@@ -301,6 +314,7 @@ impl State {
     fn apply(&mut self, response: WatchResponse) {
         let known = self.revision;
         if response.events.is_empty() {
+            self.has_progress = true;
             self.revision = known.max(response.header.map_or(0, |header| header.revision));
         }
         for event in &response.events {
@@ -370,3 +384,5 @@ const LISTS_COUNT_MAX: usize = 5;
 const RELOAD_PAUSE: Duration = Duration::from_millis(500);
 /// Between progress requests while a caller waits for a revision.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(50);
+/// Requests after which a cache that has never had an answer lists again.
+const PROGRESS_REQUESTS: usize = 20;

@@ -339,7 +339,12 @@ async fn a_write_passes_the_standbys_among_the_endpoints() {
         Member::start(&source).await,
     ];
     let client = client_of_first(&Config::new(members.iter().map(Member::endpoint)));
-    client.put(("a", "1")).await.unwrap();
+    members[2].hangs.send_replace(true);
+    let far = async {
+        tokio::time::sleep(Duration::from_millis(600)).await;
+        members[2].hangs.send_replace(false);
+    };
+    tokio::join!(client.put(("a", "1")), far).0.unwrap();
     assert_eq!(source.writes_count(), 1);
     source.become_standby();
     let error = client.put(("a", "2")).await.unwrap_err();

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -61,6 +62,8 @@ pub(super) struct State {
     pub(super) ttl_seconds: i64,
     /// Every call is refused.
     is_standby: bool,
+    /// No request for progress is answered.
+    pub(super) is_proxy: bool,
     /// Reads executed.
     pub(super) reads_count: usize,
     /// Deletions executed in transactions.
@@ -265,6 +268,12 @@ async fn route(
         Some("etcdserverpb.Auth") => {
             let mut grpc = tonic::server::Grpc::new(tonic_prost::ProstCodec::default());
             Ok(grpc.unary(Authenticate(service.cluster), request).await)
+        }
+        Some("etcdserverpb.Cluster") if service.cluster.state.lock().unwrap().is_standby => {
+            let trailers = async { Some(Ok(Status::ok("").into_http::<()>().headers().clone())) };
+            let empty_list = Full::new(Bytes::from_static(&[0; 5])).with_trailers(trailers);
+            let reply = http::Response::builder().header("quoin-reason", "standby");
+            Ok(reply.body(tonic::body::Body::new(empty_list)).unwrap())
         }
         Some(other) if other != "etcdserverpb.Watch" => Ok(Status::unimplemented("").into_http()),
         _ => {

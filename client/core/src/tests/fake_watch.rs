@@ -48,9 +48,10 @@ pub(super) async fn feed(
             }
             // Like a real server, silent while a watcher starts in the future.
             RequestUnion::ProgressRequest(_)
-                if starts
-                    .values()
-                    .any(|start| *start > *cluster.revision.borrow()) =>
+                if cluster.state.lock().unwrap().is_proxy
+                    || starts
+                        .values()
+                        .any(|start| *start > *cluster.revision.borrow()) =>
             {
                 Vec::new()
             }

@@ -60,3 +60,16 @@ async fn a_cache_loads_again_although_its_stream_has_outlived_the_restore() {
     cache.sync().await.unwrap();
     assert_eq!(cache.get("a").unwrap(), None);
 }
+
+#[tokio::test]
+async fn behind_a_proxy_a_sync_finds_a_restore_that_no_header_shows() {
+    let cluster = Cluster::new();
+    cluster.state.lock().unwrap().is_proxy = true;
+    let member = Member::start(&cluster).await;
+    let client = Client::new(Config::new([member.endpoint()])).unwrap();
+    cluster.put("a", "lost");
+    let cache = PrefixCache::new(&client, "a").await.unwrap();
+    cluster.forget("a");
+    cache.sync().await.unwrap();
+    assert_eq!(cache.get("a").unwrap(), None);
+}

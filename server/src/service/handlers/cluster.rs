@@ -118,10 +118,13 @@ impl Cluster for ClusterService {
         if request.get_ref().linearizable {
             self.context.linearize().await?;
         }
-        Ok(Response::new(MemberListResponse {
-            header: self.header(),
-            members: self.context.members(),
-        }))
+        Ok(status::probed(
+            &self.context.moving,
+            MemberListResponse {
+                header: self.header(),
+                members: self.context.members(),
+            },
+        ))
     }
 
     async fn member_add(

@@ -13,7 +13,7 @@ use quoin_proto::{
     },
     server::health::health_server::Health,
 };
-use quoin_state::agreement::Quarantine;
+use quoin_state::{agreement::Quarantine, moving::Moving};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -67,6 +67,7 @@ pub(crate) struct HealthService {
     closing: CancellationToken,
     quarantine: Quarantine,
     defrag: DefragCalls,
+    moving: Moving,
 }
 
 impl HealthService {
@@ -75,11 +76,13 @@ impl HealthService {
         closing: CancellationToken,
         quarantine: Quarantine,
         defrag: DefragCalls,
+        moving: Moving,
     ) -> Self {
         Self {
             closing,
             quarantine,
             defrag,
+            moving,
         }
     }
 
@@ -113,7 +116,10 @@ impl Health for HealthService {
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
-        self.of_server(request.get_ref()).map(Response::new)
+        Ok(status::probed(
+            &self.moving,
+            self.of_server(request.get_ref())?,
+        ))
     }
 
     async fn list(
@@ -176,7 +182,12 @@ mod tests {
         assert!(DefragCalls::new(&FeatureGates::default()).begin().is_none());
         let gates = FeatureGates::parse("StopGRPCServiceOnDefrag=true").unwrap();
         let calls = DefragCalls::new(&gates);
-        let health = HealthService::new(CancellationToken::new(), quarantine, calls.clone());
+        let health = HealthService::new(
+            CancellationToken::new(),
+            quarantine,
+            calls.clone(),
+            Moving::default(),
+        );
         let request = || Request::new(HealthCheckRequest::default());
         let mut changes = health.watch(request()).await.unwrap().into_inner();
         let mut next = || Some(changes.next().now_or_never()??.unwrap().status());

@@ -1,7 +1,9 @@
 //! The refusals of a cluster in a migration, and of a standby. Each has a [`Reason`].
 
 use quoin_follow::Refusal;
+use quoin_proto::quoinapipb::MovePhase;
 use quoin_proto::reason::Reason;
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
 use super::{auth, compacted, timed_out};
@@ -60,6 +62,21 @@ fn with(reason: Option<Reason>, code: Code, text: &str) -> Status {
         Some(reason) => reason.attach(status),
         None => status,
     }
+}
+
+/// Tells a client that probes this member that another cluster takes the writes, if one does.
+pub(crate) fn probed<T>(moving: &quoin_state::moving::Moving, reply: T) -> tonic::Response<T> {
+    let (mark, mut response) = (moving.mark(), tonic::Response::new(reply));
+    let reason = match mark.phase() {
+        MovePhase::Seeding => Reason::Seeding,
+        MovePhase::Deposed => Reason::Deposed,
+        MovePhase::Following if !mark.is_of_etcd() => Reason::Standby,
+        _ => return response,
+    };
+    response
+        .metadata_mut()
+        .insert(Reason::KEY, MetadataValue::from_static(reason.name()));
+    response
 }
 
 #[cfg(test)]

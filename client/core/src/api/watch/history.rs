@@ -103,6 +103,10 @@ impl Witness {
             && !mark.is_doubted_by(header)
             && mark.advance(header)
         {
+            // On a proxy's stream, the header of an earlier watcher may be from before a restore.
+            if mark.point.is_none() && header.revision > 0 {
+                mark.header = header;
+            }
             return Ok(mark);
         }
         let unknown = Mark {
@@ -129,10 +133,10 @@ impl Witness {
                 let reached = before.is_reached(client, now, key).await?;
                 reached.ok_or_else(|| Error::silent("a standby that is behind the watcher"))
             };
-            if now.source_id == former_id {
+            if now.source_id != 0 && [former_id, before.source_id].contains(&now.source_id) {
                 return is_followed(key).await;
             }
-            if before.source_id != 0 && [cluster_id, now.source_id].contains(&before.source_id) {
+            if before.source_id != 0 && cluster_id == before.source_id {
                 return Ok(before.is_reached(client, now, key).await? == Some(true));
             }
             // Releases before 0.9.0 name their source only here.
@@ -244,7 +248,9 @@ mod tests {
         // A standby cannot show by a read that it only lags, so the watcher tries again.
         cluster.become_standby();
         let witness = Witness::default();
-        let behind = witness.continues(&client, mark(7, 2, 0), mark(8, 1, 7), "a".into());
-        assert!(behind.await.unwrap_err().is_outage());
+        for before in [mark(7, 2, 0), mark(9, 2, 7)] {
+            let behind = witness.continues(&client, before, mark(8, 1, 7), "a".into());
+            assert!(behind.await.unwrap_err().is_outage());
+        }
     }
 }
