@@ -141,7 +141,8 @@ impl Cluster {
     /// # Errors
     /// No port or no folder can be had, or the binary does not build.
     pub fn prepare(options: Options) -> Result<Self> {
-        let threads = options.binary.is_none().then(Threads::of_this_test);
+        let is_ours = options.binary.is_none() && std::env::var_os("QUOIN_SERVER").is_none();
+        let threads = is_ours.then(Threads::of_this_test);
         let binary = options.binary.map_or_else(binaries::quoin, Ok)?;
         let mut builder = tempfile::Builder::new();
         let folder = match options.place {
