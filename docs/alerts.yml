@@ -155,6 +155,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a write of the log took longer than the election timeout."
 
+      - alert: quoinBackendStalls
+        expr: quoin_backend_step_seconds > 30
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the volume of the data does not answer, so writes will stop."
+
+      - alert: quoinVolumeFull
+        expr: quoin_volume_available_bytes < 128 * 1024 * 1024
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: a volume has {{ $value | humanize1024 }}B free, and the member stops when it is full."
+
       - alert: quoinCertificateExpiresSoon
         expr: quoin_tls_certificate_expiry_days < 30
         labels: {severity: warning}

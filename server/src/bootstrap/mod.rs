@@ -38,6 +38,7 @@ mod stores;
 mod tls;
 #[cfg(test)]
 mod trace_tests;
+mod volumes;
 mod voters;
 mod witness;
 

@@ -74,6 +74,14 @@ pub(super) async fn members_fail(observer: &Observer) {
     member
         .rises("etcd_server_heartbeat_send_failures_total")
         .await;
+    arm(
+        &cluster,
+        leader,
+        "backend-checkpoint-before-commit",
+        "pause",
+    )
+    .await;
+    put(&cluster, leader, "k", "v").await;
     for other in cluster.running().into_iter().filter(|one| *one != leader) {
         cluster.kill(other).unwrap();
     }
@@ -114,6 +122,8 @@ async fn without_a_quorum(member: Target<'_>, cluster: &Cluster, position: usize
     grown("etcd_server_read_indexes_failed_total", 1.0).await;
     member.is("etcd_server_has_leader", 0.0).await;
     member.rises("quoin_raft_disk_stalls_total").await;
+    member.rises("quoin_backend_step_seconds").await;
+    member.constant("quoin_volume_available_bytes", 1e6..).await;
 }
 
 pub(super) async fn a_state_differs(observer: &Observer) {

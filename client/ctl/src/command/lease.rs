@@ -99,7 +99,7 @@ async fn keep_alive(flags: Flags<'_>) -> Result<(), Failure> {
             let left = hasty
                 .lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false })
                 .await;
-            if !left.is_ok_and(|it| it.ttl <= 0) {
+            if !left.is_ok_and(|it| it.ttl < 0) {
                 let text =
                     format!("lease {id:016x} was not renewed in time; run 'quoinctl status'");
                 return Err(Failure::new(STATUS_CONNECTION, text));

@@ -1,8 +1,16 @@
-//! The free space of the backend's volume.
+//! The free space of the backend's volume, and whether it answers.
+
+use std::time::Duration;
 
 use super::{ReadTransaction, error::Error, handle::Backend};
 
 impl Backend {
+    /// Tells how long the checkpoint thread has been at its step, without keeping the backend open.
+    pub fn step_timer(&self) -> impl Fn() -> Duration + Send + Sync + use<> {
+        let began = self.shared().step_began.clone();
+        move || began.lock().map(|it| it.elapsed()).unwrap_or_default()
+    }
+
     /// What the volume has free. Blocks.
     pub fn available_bytes(&self) -> Result<u64, Error> {
         self.shared().available_bytes()

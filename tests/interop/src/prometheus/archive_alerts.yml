@@ -51,7 +51,11 @@ tests:
       - {series: 'quoin_forked_peers{job="split"}', values: 1+0x2600}
       - {series: 'quoin_set_aside_bytes{job="kept"}', values: 9+0x2600}
       - {series: 'quoin_upgrade_finalized{job="waits"}', values: 0+0x2600}
+      - {series: 'quoin_backend_step_seconds{job="hung"}', values: 0+240x2600}
+      - {series: 'quoin_volume_available_bytes{job="full"}', values: 100000000+0x2600}
       # None of these may fire.
+      - {series: 'quoin_backend_step_seconds{job="busy"}', values: 2+0x2600}
+      - {series: 'quoin_volume_available_bytes{job="roomy"}', values: 200000000+0x2600}
       - {series: 'quoin_forked_peers{job="healed"}', values: 1+0x10 0+0x2600}
       - {series: 'quoin_set_aside_bytes{job="deleted"}', values: 9+0x10 0+0x2600}
       - {series: 'quoin_upgrade_finalized{job="final"}', values: 0+0x10 1+0x2600}
@@ -59,6 +63,8 @@ tests:
       - expr: *firing
         eval_time: 169h
         exp_samples:
+          - {labels: '{alertname="quoinBackendStalls", job="hung"}', value: 1}
+          - {labels: '{alertname="quoinVolumeFull", job="full"}', value: 1}
           - {labels: '{alertname="quoinDataSetAside", job="kept"}', value: 1}
           - {labels: '{alertname="quoinHistoryForked", job="split"}', value: 1}
           - {labels: '{alertname="quoinUpgradeNotFinalized", job="waits"}', value: 1}

@@ -1,28 +1,27 @@
 //! Asks the endpoints, and then the other members that they list.
 
+use std::collections::HashSet;
 use std::net::SocketAddr;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures_util::future::join_all;
 use quoin_client::proto::etcdserverpb::{self as pb, MemberListRequest};
-use quoin_client::proto::quoinapipb::{LinksRequest, LinksResponse};
+use quoin_client::proto::quoinapipb::LinksRequest;
 use quoin_client::{Client, Error, ServerErrorKind};
 
 use super::metrics::Metrics;
 use super::survey::{Answer, Member, Survey};
-use crate::{diagnosis::http_get, output::plain};
+use crate::output::plain;
 
 /// Connections to a URL that leads to a random member. One of five is then missed once in 1,000.
 const DIALS_MAX: usize = 32;
 /// Connections to what may be a load balancer. One member of three is missed once in 100.
 const BALANCER_DIALS: usize = 12;
-const SYNC_PAUSE_MIN: Duration = Duration::from_millis(20);
-const METRICS_BYTES_MAX: u64 = 4 << 20;
 
 pub(super) async fn survey(client: &Client) -> Survey {
     let first = survey_once(client).await;
     // Members also disagree for a moment during an election or a change of the members.
-    if first.is_split() {
+    if first.is_split() || first.has_quorum() && first.answers().any(|it| !it.has_leader()) {
         survey_once(client).await
     } else {
         first
@@ -60,6 +59,7 @@ async fn survey_once(client: &Client) -> Survey {
         members: members.chain(given).collect(),
         sides,
         is_login_stuck: false,
+        unread_pages: Vec::new(),
         time: SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default()
@@ -73,9 +73,15 @@ fn side(member: &Member) -> Option<String> {
     let (status, id) = (answer.status.as_ref()?, answer.id()?);
     let names = Vec::from_iter(answer.members.iter().map(|it| it.name.as_str())).join(", ");
     let (leader, term, revision) = (status.leader, status.raft_term, status.header?.revision);
+    let own = answer.members.iter().find(|it| it.id == id)?;
+    let urls = own.client_urls.join(",");
     let line = format!(
-        "Leader {leader:x} of {names} in term {term}: member {id:x} at {} has revision {revision}.",
-        member.endpoint
+        "Leader {leader:x} of {names} in term {term}: {urls} on {} has revision {revision}.",
+        own.peer_urls
+            .iter()
+            .map(|it| host(it))
+            .collect::<Vec<_>>()
+            .join(",")
     );
     Some(plain(line.as_bytes()))
 }
@@ -83,18 +89,19 @@ fn side(member: &Member) -> Option<String> {
 /// A name or a load balancer may lead to members that do not list each other.
 async fn ask_behind(client: &Client, endpoint: &str) -> Vec<Member> {
     let first = ask(client, endpoint, None).await;
+    let is_lone_name =
+        client.endpoints().count() == 1 && address(endpoint).parse::<SocketAddr>().is_err();
     // A member may advertise the balancer's address, but not as that of its peer port.
-    let is_direct = address(endpoint).parse().is_ok_and(|given: SocketAddr| {
-        let Some(answer) = &first.answer else {
-            return true;
-        };
+    let is_direct = first.answer.iter().all(|answer| {
         let own = answer.members.iter().find(|it| Some(it.id) == answer.id());
         own.is_some_and(|own| {
-            sockets(&own.client_urls).any(|it| it == given)
-                && sockets(&own.peer_urls).any(|it| it.ip() == given.ip())
+            own.client_urls
+                .iter()
+                .any(|it| address(it) == address(endpoint))
+                && own.peer_urls.iter().any(|it| host(it) == host(endpoint))
         })
     });
-    if is_direct || client.endpoints().count() > 1 {
+    if is_direct && !is_lone_name {
         return vec![first];
     }
     let mut asked = join_all((1..BALANCER_DIALS).map(|_| ask(client, endpoint, None))).await;
@@ -118,7 +125,8 @@ pub(super) fn reference(given: &[Member]) -> Option<&Answer> {
                 .iter()
                 .any(|listed| leads_to(it, answer.cluster_id(), listed))
         };
-        given.iter().filter(is_its).count()
+        let endpoints: HashSet<_> = given.iter().filter(is_its).map(|it| &it.endpoint).collect();
+        endpoints.len()
     };
     let cluster_id = listing
         .clone()
@@ -170,8 +178,8 @@ fn address(url: &str) -> &str {
         .trim_end_matches('/')
 }
 
-fn sockets(urls: &[String]) -> impl Iterator<Item = SocketAddr> {
-    urls.iter().filter_map(|it| address(it).parse().ok())
+fn host(url: &str) -> &str {
+    address(url).rsplit_once(':').map_or(url, |(host, _)| host)
 }
 
 /// Adds the answers at a listed member's own URLs, unless an endpoint has led to it.
@@ -239,13 +247,13 @@ async fn question(client: &Client, answer: &mut Option<Answer>) -> Result<(), Er
         metrics: Metrics(metrics.unwrap_or_default()),
         members: list,
         has_quorum: false,
+        client: Some(client.clone()),
     });
     // etcd's grpc-proxy lists only itself.
     if answer.members.iter().all(|it| Some(it.id) != answer.id()) {
         answer.members.clear();
     }
     status?;
-    add_quota_of_etcd(client, answer).await;
     if answer.has_leader() && !answer.is_learner() {
         match client
             .get("health")
@@ -263,52 +271,9 @@ async fn question(client: &Client, answer: &mut Option<Answer>) -> Result<(), Er
             }
             Err((_, error)) => return Err(error),
         }
-        // The list of alarms goes through the log. A disk that hangs shows only once it has work.
-        let committed = client.alarm(pb::AlarmRequest::default()).await;
-        if let Some(links) = &mut answer.links {
-            *links = links_after_sync(client).await?;
-        }
-        match committed {
-            Err(error) if !error.certainly_not_executed() => return Err(error),
-            _ => answer.has_quorum = true,
-        }
+        answer.has_quorum = true;
     }
     Ok(())
-}
-
-/// Asks until the sync that is under way has ended, or counts as stalled.
-async fn links_after_sync(client: &Client) -> Result<LinksResponse, Error> {
-    let mut before = None;
-    loop {
-        let links = client.links(LinksRequest {}).await?;
-        let micros = links.sync_micros.unwrap_or_default();
-        let time = Duration::from_micros(micros);
-        if before.is_some_and(|it| time < it) || micros >= links.election_timeout_micros {
-            return Ok(links);
-        }
-        tokio::time::sleep(*before.insert(time + SYNC_PAUSE_MIN)).await;
-    }
-}
-
-/// Gives each member the page that has its id. One that gets none is reported as unchecked.
-pub(super) async fn add_metrics(survey: &mut Survey, sources: &[Client]) {
-    let read = async |source| match metrics_by_http1(source)
-        .await
-        .filter(|it| it.member_id().is_some())
-    {
-        None => source.metrics().await.ok().map(Metrics),
-        page => page,
-    };
-    for page in join_all(sources.iter().map(&read))
-        .await
-        .into_iter()
-        .flatten()
-    {
-        let mut answers = survey.members.iter_mut().flat_map(|it| &mut it.answer);
-        if let Some(answer) = answers.find(|it| it.id().is_some() && it.id() == page.member_id()) {
-            answer.metrics = page;
-        }
-    }
 }
 
 async fn list_members(client: &Client) -> Vec<pb::Member> {
@@ -318,21 +283,4 @@ async fn list_members(client: &Client) -> Vec<pb::Member> {
         })
         .await;
     reply.map(|it| it.members).unwrap_or_default()
-}
-
-/// Before 3.6, etcd has its quota only in its metrics.
-async fn add_quota_of_etcd(client: &Client, answer: &mut Answer) -> Option<()> {
-    let status = answer.status.as_mut().filter(|it| it.db_size_quota == 0)?;
-    if answer.metrics.0.is_empty() {
-        answer.metrics = metrics_by_http1(client).await?;
-    }
-    status.db_size_quota = answer.metrics.value("etcd_server_quota_backend_bytes")? as i64;
-    Some(())
-}
-
-/// Without TLS, neither etcd nor a port that has no gRPC serves the page by HTTP/2.
-async fn metrics_by_http1(client: &Client) -> Option<Metrics> {
-    let page = http_get(client.endpoints().next()?, "/metrics", METRICS_BYTES_MAX);
-    let page = tokio::time::timeout(client.config().dial_timeout, page).await;
-    page.ok()?.ok().map(Metrics)
 }

@@ -1,7 +1,9 @@
 //! status: one screen that says whether the cluster is well.
 
+mod disks;
 mod inquiry;
 mod metrics;
+mod pages;
 mod problems;
 mod report;
 mod survey;
@@ -66,7 +68,8 @@ async fn take_survey(flags: Flags<'_>) -> Result<Survey, Failure> {
         .text("metrics-endpoints")
         .split(',')
         .filter(|it| !it.is_empty());
-    let pages: Result<Vec<_>, _> = urls.map(|it| client.with_endpoints([it])).collect();
-    inquiry::add_metrics(&mut survey, &pages.map_err(quoin_client::Error::from)?).await;
+    let sources: Result<Vec<_>, _> = urls.map(|it| client.with_endpoints([it])).collect();
+    pages::add(&mut survey, &sources.map_err(quoin_client::Error::from)?).await;
+    disks::try_out(&mut survey).await;
     Ok(survey)
 }

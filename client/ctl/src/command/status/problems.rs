@@ -85,9 +85,15 @@ impl Findings {
     }
 
     fn of_cluster(&mut self, survey: &Survey) {
-        let is_leaderless =
-            |it: &Answer| !it.has_leader() && (it.status.is_some() || !it.metrics.0.is_empty());
-        if survey.answers().next().is_some() && survey.answers().all(is_leaderless) {
+        for page in &survey.unread_pages {
+            self.add(
+                "unchecked",
+                format!("no /metrics at {page}"),
+                "check --metrics-endpoints",
+            );
+        }
+        let tells = |it: &&Answer| it.status.is_some() || !it.metrics.0.is_empty();
+        if survey.answers().filter(tells).map(Answer::has_leader).max() == Some(false) {
             let next = "start or reconnect members until a majority is together; if the majority \
                         is lost for good, see 'quoinctl recover --help'";
             self.add("no-quorum", "no member that answers has a leader", next);
@@ -133,7 +139,7 @@ impl Findings {
                 Some(Error::Handshake { .. }) => "check the scheme, --cacert, --cert and --key",
                 _ => {
                     "start it if it is down; otherwise read its log, and give its address from \
-                      here in --endpoints"
+                      here in --endpoints, or a longer --dial-timeout"
                 }
             };
             let unlisted = match survey.is_stranger(member) {
@@ -148,7 +154,15 @@ impl Findings {
         };
         let is_anonymous =
             member.error.as_ref().and_then(Error::server_kind) == Some(ServerErrorKind::UserEmpty);
-        if is_anonymous || answer.id().is_none() {
+        if is_anonymous
+            || answer.id().is_none()
+            || answer.status.is_none() && member.error.is_none()
+        {
+            let error = match survey.is_login_stuck {
+                true => "the login got no answer, as without a quorum or with a disk that hangs",
+                false if member.error.is_none() => "it serves only /metrics",
+                false => &error,
+            };
             let next = match survey.is_login_stuck {
                 true => {
                     "a password needs a quorum; give --cert and --key, or list all \
@@ -195,6 +209,23 @@ impl Findings {
 
     fn of_member(&mut self, name: &str, answer: &Answer) {
         let metrics = &answer.metrics;
+        if answer.has_room() == Some(false) {
+            let next = "enlarge the volume or delete other files; a member with a full one stops";
+            self.add(
+                "volume-full",
+                format!("{name} has less than 128 MiB free"),
+                next,
+            );
+        }
+        if answer.has_stalled_backend() {
+            let problem =
+                format!("the volume of {name}'s data does not answer, so writes will stop");
+            self.add(
+                "backend-stalls",
+                problem,
+                "read the kernel's log on its machine",
+            );
+        }
         for text in answer.status.iter().flat_map(|it| &it.errors) {
             self.of_error(name, answer, text);
         }
@@ -215,8 +246,10 @@ impl Findings {
             self.add("unchecked", format!("{name} does not tell its quota"), next);
         }
         if answer.quoin_version.is_some() && metrics.0.is_empty() {
-            let problem = "a client port has no /metrics, so the backup, a move and the \
-                           certificates are not checked";
+            let problem = format!(
+                "{name} has shown no /metrics, so its volumes, its certificates, the backup and a \
+                 move are not checked"
+            );
             let next = "give each member's HTTP URL in --metrics-endpoints; check --host-whitelist";
             self.add("unchecked", problem, next);
         }
@@ -354,7 +387,7 @@ fn cause(member: &Member) -> String {
         Some(error @ Error::Timeout { .. }) => error.to_string(),
         Some(error) => describe(error),
         None if member.endpoint.is_empty() => "it has published no client URL yet".to_owned(),
-        None => "another member answers at its client URL".to_owned(),
+        None => "only other members answer at its client URL".to_owned(),
     }
 }
 

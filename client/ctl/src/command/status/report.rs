@@ -62,6 +62,7 @@ pub(super) fn json(survey: &Survey, findings: &[Finding]) -> Value {
         "has_quorum": survey.has_quorum(),
         "failures_tolerated": survey.tolerance(),
         "members": survey.members.iter().map(member_json).collect::<Value>(),
+        "sides": survey.sides,
         "backup": backup,
         "move_phase": phase(survey),
         "certificate_days": certificate_days(survey),

@@ -1,11 +1,15 @@
 //! The members' answers, and what follows from them for the quorum.
 
-use quoin_client::Error;
 use quoin_client::proto::etcdserverpb::{self as pb, StatusResponse};
 use quoin_client::proto::quoinapipb::LinksResponse;
+use quoin_client::{Client, Error};
 
 use super::metrics::Metrics;
 use crate::output::plain;
+
+/// Room for the next segment of the log and a checkpoint.
+const AVAILABLE_BYTES_MIN: f64 = (128 << 20) as f64;
+const BACKEND_STEP_SECONDS_MAX: f64 = 30.0;
 
 #[derive(Debug, Default)]
 pub(super) struct Survey {
@@ -15,6 +19,8 @@ pub(super) struct Survey {
     pub(super) sides: Vec<String>,
     /// No member could check the password.
     pub(super) is_login_stuck: bool,
+    /// Each of `--metrics-endpoints` that has failed, with the reason.
+    pub(super) unread_pages: Vec<String>,
     /// Seconds since 1970.
     pub(super) time: f64,
 }
@@ -36,8 +42,10 @@ pub(super) struct Answer {
     pub(super) links: Option<LinksResponse>,
     pub(super) metrics: Metrics,
     pub(super) members: Vec<pb::Member>,
-    /// It has served a linearizable read, and committed an entry.
+    /// It has served a linearizable read, and has not failed to commit an entry.
     pub(super) has_quorum: bool,
+    /// Its connection leads to this member, also behind a load balancer.
+    pub(super) client: Option<Client>,
 }
 
 impl Survey {
@@ -141,11 +149,22 @@ impl Answer {
         self.metrics.is_set("quoin_state_digest_quarantined")
     }
 
+    /// `None` for etcd and for earlier releases.
+    pub(super) fn has_room(&self) -> Option<bool> {
+        Some(self.metrics.value("quoin_volume_available_bytes")? >= AVAILABLE_BYTES_MIN)
+    }
+
+    pub(super) fn has_stalled_backend(&self) -> bool {
+        self.metrics.value("quoin_backend_step_seconds") > Some(BACKEND_STEP_SECONDS_MAX)
+    }
+
     /// Such a member serves reads, but acknowledges no entry.
     fn has_stalled_disk(&self) -> bool {
-        self.links
-            .as_ref()
-            .is_some_and(|it| it.sync_micros >= Some(it.election_timeout_micros))
+        self.has_stalled_backend()
+            || self
+                .links
+                .as_ref()
+                .is_some_and(|it| it.sync_micros >= Some(it.election_timeout_micros))
     }
 
     pub(super) fn id(&self) -> Option<u64> {

@@ -5,7 +5,7 @@ use quoin_client::proto::quoinapipb::PeerLink;
 
 use super::metrics::Metrics;
 use super::survey::{Answer, Member, Survey};
-use super::{inquiry, problems};
+use super::{disks, inquiry, pages, problems};
 
 fn serving(metrics: &str) -> Member {
     Member {
@@ -45,6 +45,10 @@ fn each_metric_has_its_finding() {
             "quoin_archive_check_interval_seconds 49",
             "backup-unchecked",
         ),
+        ("quoin_volume_available_bytes 134217728", ""),
+        ("quoin_volume_available_bytes 134217727", "volume-full"),
+        ("quoin_backend_step_seconds 30", ""),
+        ("quoin_backend_step_seconds 31", "backend-stalls"),
         ("quoin_move_phase 2", ""),
         ("quoin_move_phase 7", "move-blocks"),
         ("quoin_move_lag_seconds 31", "move-lags"),
@@ -160,4 +164,42 @@ fn an_unknown_quota_and_a_member_without_the_archive_are_problems() {
             .map(|it| it.kind)
             .eq(["backup-partial", "unchecked"])
     );
+}
+
+#[tokio::test]
+async fn no_entry_is_proposed_unless_every_member_has_room() {
+    let config = quoin_client::Config::new(["unix:///dev/null/nobody"]);
+    let nobody = quoin_client::Client::new(config).unwrap();
+    let roomy = "quoin_volume_available_bytes 1e9";
+    for other in [roomy, "quoin_volume_available_bytes 1e7", ""] {
+        let members = vec![serving(roomy), serving(other)];
+        let mut survey = Survey {
+            members,
+            ..Survey::default()
+        };
+        survey.members[0].answer.as_mut().unwrap().client =
+            Some(nobody.with_timeout(std::time::Duration::ZERO));
+        disks::try_out(&mut survey).await;
+        assert_eq!(survey.members[0].error.is_some(), other == roomy);
+    }
+}
+
+#[test]
+fn a_given_page_replaces_none_and_shows_a_lost_quorum_without_a_login() {
+    let refusing = Member {
+        answer: Some(Answer::default()),
+        ..Member::default()
+    };
+    for (member, kind) in [
+        (serving("quoin_archive_gap_open 1"), "backup-gap"),
+        (refusing, "no-quorum"),
+    ] {
+        let mut survey = Survey {
+            members: vec![member],
+            ..Survey::default()
+        };
+        let page = Metrics(r#"etcd_server_id{server_id="0"} 1"#.to_owned());
+        pages::assign(&mut survey, String::new(), page);
+        assert_eq!(problems::of(&survey)[0].kind, kind);
+    }
 }

@@ -91,6 +91,8 @@ pub(crate) struct Shared {
     pub(crate) durable: Mutex<Recovered>,
     pub(crate) space: Space,
     pub(crate) scrubbed: Arc<ScrubCounters>,
+    /// When the checkpoint thread began its task; `None` while it waits for one.
+    pub(crate) step_began: Arc<Mutex<Option<std::time::Instant>>>,
 }
 
 impl Shared {
@@ -139,6 +141,7 @@ impl Shared {
             durable: Mutex::default(),
             space: Space::default(),
             scrubbed: Arc::default(),
+            step_began: Arc::default(),
         }
     }
 

@@ -227,6 +227,7 @@ impl Checkpointer {
         let explained = |error: Error| error.explained(&directory);
         loop {
             let task = self.next_task(last, &mut looked);
+            *self.shared.step_began.lock() = (!matches!(task, Task::Wait(_))).then(Instant::now);
             if !matches!(task, Task::Wait(_) | Task::Scrub) {
                 self.scrub.reader = None;
             }
