@@ -7,7 +7,7 @@
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -147,10 +147,21 @@ impl Core {
         self.config.credentials.is_some() || self.options.credentials.is_some()
     }
 
-    /// Whether `error` may be due to a password that is being rotated.
-    pub(crate) fn is_of_rotation(&self, error: &Error) -> bool {
-        let is_refused = error.server_kind() == Some(ServerErrorKind::AuthFailed);
-        matches!(error, Error::Credentials(_)) || is_refused && self.options.credentials.is_some()
+    /// Whether `error` may be due to a password that is being rotated, or to the outdated users of
+    /// a standby that stands in for the source.
+    pub(crate) fn may_admit_later(&self, error: &Error) -> bool {
+        let has_lost_source = self.balancer.has_lost_source.load(Ordering::Relaxed);
+        match error.server_kind() {
+            Some(ServerErrorKind::AuthFailed | ServerErrorKind::PermissionDenied)
+                if has_lost_source =>
+            {
+                // No stream is open that would keep the search going.
+                self.balancer.suspect();
+                true
+            }
+            Some(ServerErrorKind::AuthFailed) => self.options.credentials.is_some(),
+            _ => matches!(error, Error::Credentials(_)),
+        }
     }
 
     /// Discards a rejected token. Returns whether to try again with a new one;

@@ -4,7 +4,7 @@
 //! Calls only report what they meet. The searcher's task decides, so a caller that drops its future
 //! neither cancels a dial nor hides a silent member.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -37,6 +37,8 @@ pub(crate) struct Balancer {
     /// Wakes the searcher, or keeps it going.
     pub(super) demand: Notify,
     served_serial: AtomicU64,
+    /// The client has used a source, and now has only a standby.
+    pub(crate) has_lost_source: AtomicBool,
 }
 
 /// What the searcher publishes.
@@ -65,6 +67,7 @@ impl Balancer {
             view,
             demand: Notify::new(),
             served_serial: AtomicU64::new(0),
+            has_lost_source: AtomicBool::new(false),
         }
     }
 

@@ -59,7 +59,9 @@ impl Entrant {
             }
             Self::Address(target, address) => match target.dial(address).await {
                 Ok(connection) if has_choice => (connection, OTHER_PROBE_LIMIT),
-                Ok(connection) => return Outcome::Serves(connection, Role::Source, Duration::ZERO),
+                Ok(connection) => {
+                    return Outcome::Serves(connection, Role::Unknown, Duration::ZERO);
+                }
                 Err(error) => return Outcome::Unreachable(target.name.clone(), error),
             },
         };
@@ -84,7 +86,7 @@ impl Entrant {
         let probed = tokio::select! {
             biased;
             probed = prober.probe(&connection, limit) => probed.map(|role| (role, began.elapsed())),
-            () = is_busy, if connection.serial() != 0 => Ok((Role::Source, patience)),
+            () = is_busy, if connection.serial() != 0 => Ok((Role::Unknown, patience)),
         };
         match probed {
             Ok((role, time)) => Outcome::Serves(connection, role, time),

@@ -24,6 +24,8 @@ pub(super) enum Role {
     Source,
     /// Another cluster does. This one follows it, or is deposed.
     Standby,
+    /// It serves, but was not asked or has refused to tell.
+    Unknown,
 }
 
 impl Role {
@@ -52,7 +54,7 @@ impl Prober {
             None => Ok(self
                 .ask(connection, limit, false)
                 .await?
-                .unwrap_or(Role::Source)),
+                .unwrap_or(Role::Unknown)),
         }
     }
 

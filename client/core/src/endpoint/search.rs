@@ -49,6 +49,7 @@ pub(crate) struct Searcher {
     /// The head start of each entrant, which follows the time of the last probe.
     patience: Duration,
     serial: u64,
+    has_had_source: bool,
     /// The first and the last of the searches in a row that have found only standbys.
     sourceless: Option<(Instant, Instant)>,
 }
@@ -70,7 +71,7 @@ struct Race {
     /// Whether a standby has to wait for the others.
     seeks_source: bool,
     standby: Option<Connection>,
-    /// A member has refused its probe, and may pass the next one.
+    /// The source has only just failed, or a member has refused its probe and may pass the next.
     has_hope: bool,
     /// The endpoints that have rejected a handshake.
     rejecting: HashSet<String>,
@@ -93,6 +94,7 @@ impl Searcher {
             listeners,
             patience: PATIENCE_MIN,
             serial: 0,
+            has_had_source: false,
             sourceless: None,
         };
         (searcher, balancer)
@@ -140,6 +142,7 @@ impl Searcher {
             in_use.filter(|it| !it.is_left()),
             self.sourceless.is_none_or(is_due),
         );
+        race.has_hope = self.has_had_source && self.sourceless.is_none();
         let (mut next_at, mut asked_at) = (race.began, race.began);
         while asked_at.elapsed() < DEMAND_LASTS {
             if race.began.elapsed() >= SOURCE_WAIT && self.settle_for_standby(&mut race) {
@@ -249,7 +252,12 @@ impl Searcher {
             }
             Outcome::Serves(connection, role, time) => {
                 self.patience = (time * 3).clamp(PATIENCE_MIN, PATIENCE_MAX);
-                self.sourceless.take_if(|_| role == Role::Source);
+                if role == Role::Source {
+                    (self.has_had_source, self.sourceless) = (true, None);
+                    self.balancer
+                        .has_lost_source
+                        .store(false, Ordering::Relaxed);
+                }
                 self.choose(race, &connection);
                 return true;
             }
@@ -292,6 +300,9 @@ impl Searcher {
         };
         let now = Instant::now();
         self.sourceless.get_or_insert((now, now)).1 = now;
+        self.balancer
+            .has_lost_source
+            .store(self.has_had_source, Ordering::Relaxed);
         self.choose(race, &standby);
         true
     }

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::sync::{Notify, watch};
@@ -67,10 +67,19 @@ struct State {
     serial: Arc<AtomicU64>,
     /// The newest connection whose member is known to continue the copy's history.
     checked_serial: u64,
-    /// A request for progress was answered. etcd's grpc-proxy answers none.
-    has_progress: bool,
+    progress: Progress,
     /// Why the cache has stopped.
     error: Option<Error>,
+}
+
+/// What has become of the requests for progress on one connection. etcd's grpc-proxy answers none.
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    serial: u64,
+    is_answered: bool,
+    /// Those of concurrent callers count once.
+    requests_count: u32,
+    counted_at: Option<Instant>,
 }
 
 impl PrefixCache {
@@ -137,7 +146,7 @@ impl PrefixCache {
     }
 
     /// Waits until the cache has every write that was acknowledged before this call. Behind etcd's
-    /// grpc-proxy, which hides both progress and restores, that takes a second and a new list.
+    /// grpc-proxy, which hides both progress and restores, that takes a new list.
     ///
     /// # Errors
     /// As for [`PrefixCache::wait_for`] and [`Client::get`].
@@ -151,8 +160,9 @@ impl PrefixCache {
         if revision < known {
             self.source.outdated.notify_one();
         }
-        let is_current =
-            |it: &State| it.loads_count > loads_count || it.has_progress && revision >= known;
+        let is_current = |it: &State| {
+            it.loads_count > loads_count || it.progress().is_answered && revision >= known
+        };
         let is_fed = |it: &State| is_current(it) && it.serial.load(Ordering::Relaxed) != 0;
         self.reach(revision, is_fed).await
     }
@@ -177,16 +187,16 @@ impl PrefixCache {
         let ask = async {
             let mut listed_after = None;
             loop {
-                for _ in 0..PROGRESS_REQUESTS {
-                    self.source.progress.notify_one();
-                    tokio::time::sleep(PROGRESS_PAUSE).await;
-                }
-                let state = self.state.borrow();
-                let loads_count = Some(state.loads_count);
-                if !state.has_progress
-                    && std::mem::replace(&mut listed_after, loads_count) != loads_count
-                {
+                self.source.progress.notify_one();
+                tokio::time::sleep(PROGRESS_PAUSE).await;
+                let (progress, loads_count) = {
+                    let state = self.state.borrow();
+                    (state.progress(), state.loads_count)
+                };
+                let is_mute = !progress.is_answered && progress.requests_count >= PROGRESS_REQUESTS;
+                if is_mute && listed_after.replace(loads_count) != Some(loads_count) {
                     self.source.outdated.notify_one();
+                    tokio::time::sleep(RELOAD_PAUSE).await;
                 }
             }
         };
@@ -205,8 +215,9 @@ impl Source {
         let mut error = self.follow(&mut watcher, &state).await;
         while is_overtaken(&error)
             || error.is_outage()
+            || error.is_of_standby()
             || is_overload(&error)
-            || self.client.core.is_of_rotation(&error)
+            || self.client.core.may_admit_later(&error)
         {
             tracing::debug!(%error, "cache lists again");
             if !is_overtaken(&error) {
@@ -230,8 +241,7 @@ impl Source {
                 },
                 // If the watch has ended, the next response says why.
                 () = self.progress.notified() => {
-                    let serial = watcher.serial.load(Ordering::Relaxed);
-                    state.send_modify(|it| it.checked_serial = it.checked_serial.max(serial));
+                    state.send_modify(State::note_request);
                     let _ = watcher.request_progress();
                 }
                 () = self.outdated.notified() => {
@@ -311,10 +321,37 @@ impl Source {
 }
 
 impl State {
+    /// Of the connection that feeds the cache now.
+    fn progress(&self) -> Progress {
+        match self.serial.load(Ordering::Relaxed) {
+            serial if serial != 0 && serial == self.progress.serial => self.progress,
+            serial => Progress {
+                serial,
+                ..Progress::default()
+            },
+        }
+    }
+
+    fn note_request(&mut self) {
+        self.progress = self.progress();
+        let progress = &mut self.progress;
+        self.checked_serial = self.checked_serial.max(progress.serial);
+        if progress
+            .counted_at
+            .is_none_or(|at| at.elapsed() >= PROGRESS_PAUSE / 2)
+        {
+            progress.counted_at = Some(Instant::now());
+            progress.requests_count = progress.requests_count.saturating_add(1);
+        }
+    }
+
     fn apply(&mut self, response: WatchResponse) {
         let known = self.revision;
         if response.events.is_empty() {
-            self.has_progress = true;
+            self.progress = Progress {
+                is_answered: true,
+                ..self.progress()
+            };
             self.revision = known.max(response.header.map_or(0, |header| header.revision));
         }
         for event in &response.events {
@@ -384,5 +421,5 @@ const LISTS_COUNT_MAX: usize = 5;
 const RELOAD_PAUSE: Duration = Duration::from_millis(500);
 /// Between progress requests while a caller waits for a revision.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(50);
-/// Requests after which a cache that has never had an answer lists again.
-const PROGRESS_REQUESTS: usize = 20;
+/// Requests without any answer after which a list takes their place.
+const PROGRESS_REQUESTS: u32 = 20;

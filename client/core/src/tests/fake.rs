@@ -61,7 +61,7 @@ pub(super) struct State {
     /// Time to live of leases; 0 stands for 1.
     pub(super) ttl_seconds: i64,
     /// Every call is refused.
-    is_standby: bool,
+    pub(super) is_standby: bool,
     /// No request for progress is answered.
     pub(super) is_proxy: bool,
     /// Reads executed.
@@ -157,7 +157,7 @@ impl Cluster {
             }
             _ => {}
         }
-        if state.is_standby {
+        if state.is_standby && state.refusal.is_none() {
             return Err(Status::failed_precondition(
                 "quoin: this standby serves only watches",
             ));
@@ -269,11 +269,14 @@ async fn route(
             let mut grpc = tonic::server::Grpc::new(tonic_prost::ProstCodec::default());
             Ok(grpc.unary(Authenticate(service.cluster), request).await)
         }
-        Some("etcdserverpb.Cluster") if service.cluster.state.lock().unwrap().is_standby => {
+        Some("etcdserverpb.Cluster" | "grpc.health.v1.Health") => {
             let trailers = async { Some(Ok(Status::ok("").into_http::<()>().headers().clone())) };
-            let empty_list = Full::new(Bytes::from_static(&[0; 5])).with_trailers(trailers);
-            let reply = http::Response::builder().header("quoin-reason", "standby");
-            Ok(reply.body(tonic::body::Body::new(empty_list)).unwrap())
+            let empty = Full::new(Bytes::from_static(&[0; 5])).with_trailers(trailers);
+            let mut reply = http::Response::builder();
+            if service.cluster.state.lock().unwrap().is_standby {
+                reply = reply.header("quoin-reason", "standby");
+            }
+            Ok(reply.body(tonic::body::Body::new(empty)).unwrap())
         }
         Some(other) if other != "etcdserverpb.Watch" => Ok(Status::unimplemented("").into_http()),
         _ => {

@@ -73,3 +73,27 @@ async fn behind_a_proxy_a_sync_finds_a_restore_that_no_header_shows() {
     cache.sync().await.unwrap();
     assert_eq!(cache.get("a").unwrap(), None);
 }
+
+#[tokio::test]
+async fn a_cache_outlasts_a_standby_that_knows_neither_its_user_nor_the_present() {
+    let cluster = Cluster::new();
+    let member = Member::start(&cluster).await;
+    let client = Client::new(Config::new([member.endpoint(), member.endpoint()])).unwrap();
+    let cache = PrefixCache::new(&client, "a").await.unwrap();
+    cluster.become_standby();
+    client.get("a").await.unwrap_err();
+    for text in [
+        "etcdserver: authentication failed, invalid user ID or password",
+        "quoin: this standby serves only",
+        "etcdserver: permission denied",
+    ] {
+        cluster.state.lock().unwrap().refusal = Some(tonic::Status::failed_precondition(text));
+        member.break_connections();
+        while cluster.state.lock().unwrap().refusal.is_some() {
+            cache.get("a").unwrap();
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+    cluster.state.lock().unwrap().is_standby = false;
+    cache.wait_for(cluster.put("a", "1")).await.unwrap();
+}

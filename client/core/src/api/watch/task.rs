@@ -207,6 +207,13 @@ impl Task {
             Step::Skip => None,
             Step::Reopen => Some(Ended::Reopened),
             Step::End(error) if error.is_of_token() => Some(self.renew(error, from).await),
+            Step::End(error)
+                if self.created.is_none() && self.client.core.may_admit_later(&error) =>
+            {
+                self.serial.store(0, Ordering::Relaxed);
+                sleep(RETRY_PAUSE).await;
+                Some(Ended::Lost(error))
+            }
             Step::End(error) => Some(Ended::Failed(error)),
             Step::Created => {
                 let created = self.created.take()?;
@@ -317,7 +324,7 @@ impl Task {
             return Ended::Failed(error);
         }
         // The same holds for the next password.
-        if self.created.is_none() && core.is_of_rotation(&error) {
+        if self.created.is_none() && core.may_admit_later(&error) {
             return Ended::Lost(error);
         }
         let internal = matches!(&error, Error::Server(server) if server.code == Code::Internal);
