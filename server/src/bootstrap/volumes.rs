@@ -1,6 +1,6 @@
 //! Exports what would stop the member's next write: a volume that is full, or one that hangs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,6 +11,7 @@ use quoin_base::{blocking, task_set::TaskSet};
 use quoin_raft::storage::volume_available_bytes;
 use quoin_store::backend::Backend;
 
+const INODES_MIN: u64 = 16;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn export(config: &ServerConfig, backend: &Backend, metrics: &Metrics, tasks: &TaskSet) {
@@ -32,9 +33,7 @@ pub(super) fn export(config: &ServerConfig, backend: &Backend, metrics: &Metrics
 /// A task measures, so that no scrape waits for the disk.
 fn export_available(paths: [PathBuf; 2], metrics: &Metrics, tasks: &TaskSet) {
     let measure = move || {
-        let measured = paths
-            .iter()
-            .map(|it| volume_available_bytes(it).unwrap_or(0));
+        let measured = paths.iter().map(|it| usable_bytes(it));
         measured.min().unwrap_or(0)
     };
     let bytes = Arc::new(AtomicU64::new(measure()));
@@ -42,7 +41,7 @@ fn export_available(paths: [PathBuf; 2], metrics: &Metrics, tasks: &TaskSet) {
     metrics.add_source(
         SourceKind::Gauge,
         "quoin_volume_available_bytes",
-        "Free bytes on the volume of the data or of the log, whichever has fewer.",
+        "Free bytes on the volume of the data or of the log, whichever has fewer; 0 without inodes.",
         &[],
         move || exported.load(Ordering::Relaxed) as f64,
     );
@@ -52,4 +51,12 @@ fn export_available(paths: [PathBuf; 2], metrics: &Metrics, tasks: &TaskSet) {
             tokio::time::sleep(MEASURE_INTERVAL).await;
         }
     });
+}
+
+/// The log needs a new file for each segment. File systems without a limit count no inodes.
+fn usable_bytes(path: &Path) -> u64 {
+    match rustix::fs::statvfs(path) {
+        Ok(volume) if volume.f_files > 0 && volume.f_favail < INODES_MIN => 0,
+        _ => volume_available_bytes(path).unwrap_or(0),
+    }
 }

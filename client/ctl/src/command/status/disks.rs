@@ -7,16 +7,17 @@ use quoin_client::proto::etcdserverpb::AlarmRequest;
 use quoin_client::proto::quoinapipb::{LinksRequest, LinksResponse};
 use quoin_client::{Client, Error};
 
-use super::survey::{Answer, Member, Survey};
+use super::survey::{Member, Survey};
 
 const SYNC_PAUSE_MIN: Duration = Duration::from_millis(20);
 
 pub(super) async fn try_out(survey: &mut Survey) {
     // The entry reaches every member, and one with a full volume would stop over it.
     let has_room = |it: &Member| {
-        it.listed.is_some() && it.answer.as_ref().and_then(Answer::has_room) == Some(true)
+        it.listed.is_some() && it.answer.as_ref().and_then(|it| it.metrics.has_room()) == Some(true)
     };
-    if !survey.is_split() && survey.members.iter().all(has_room) {
+    survey.are_disks_untried = survey.is_split() || !survey.members.iter().all(has_room);
+    if !survey.are_disks_untried {
         join_all(survey.members.iter_mut().map(commit)).await;
         join_all(survey.members.iter_mut().map(time_sync)).await;
     }

@@ -58,12 +58,11 @@ async fn survey_once(client: &Client) -> Survey {
     Survey {
         members: members.chain(given).collect(),
         sides,
-        is_login_stuck: false,
-        unread_pages: Vec::new(),
         time: SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default()
             .as_secs_f64(),
+        ..Survey::default()
     }
 }
 

@@ -1,5 +1,8 @@
 //! The samples of a member's page of metrics.
 
+/// Room for the next segment of the log and a checkpoint.
+const AVAILABLE_BYTES_MIN: f64 = (128 << 20) as f64;
+
 /// A page in Prometheus' text format, whose samples have no timestamps.
 #[derive(Debug, Default)]
 pub(super) struct Metrics(pub(super) String);
@@ -23,6 +26,11 @@ impl Metrics {
 
     pub(super) fn is_set(&self, name: &str) -> bool {
         self.samples(name).any(|(_, value)| value > 0.0)
+    }
+
+    /// `None` for etcd and for earlier releases.
+    pub(super) fn has_room(&self) -> Option<bool> {
+        Some(self.value("quoin_volume_available_bytes")? >= AVAILABLE_BYTES_MIN)
     }
 
     pub(super) fn member_id(&self) -> Option<u64> {

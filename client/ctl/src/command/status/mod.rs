@@ -10,7 +10,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
-use quoin_client::Config;
+use quoin_client::{Client, Config, Error};
 
 use self::survey::Survey;
 use crate::connect::{self, Patience};
@@ -46,30 +46,57 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
 async fn take_survey(flags: Flags<'_>) -> Result<Survey, Failure> {
     let config = connect::config(flags, Patience::Short)?;
     let _progress = Progress::start("asking the members");
-    let mut client = connect::inspector(flags, config.clone())?;
-    let has_user = config.credentials.is_some();
-    if has_user && let Err(error) = client.login().await {
-        if !is_outage(&error) {
-            return Err(Failure::from(error).with_status(STATUS_CONNECTION));
-        }
-        // A login needs a quorum, and the metrics do not.
-        let credentials = None;
-        client = connect::inspector(
-            flags,
-            Config {
-                credentials,
-                ..config
-            },
-        )?;
-    }
-    let mut survey = inquiry::survey(&client).await;
-    survey.is_login_stuck = has_user && client.config().credentials.is_none();
-    let urls = flags
-        .text("metrics-endpoints")
-        .split(',')
-        .filter(|it| !it.is_empty());
-    let sources: Result<Vec<_>, _> = urls.map(|it| client.with_endpoints([it])).collect();
-    pages::add(&mut survey, &sources.map_err(quoin_client::Error::from)?).await;
+    let credentials = None;
+    let anonymous = connect::inspector(
+        flags,
+        Config {
+            credentials,
+            ..config.clone()
+        },
+    )?;
+    let urls = flags.text("metrics-endpoints").split(',');
+    let sources = each_alone(&anonymous, urls.filter(|it| !it.is_empty()))?;
+    let user = connect::inspector(flags, config)?;
+    let no_login = log_in(&user, &anonymous, &sources).await?;
+    let mut survey = inquiry::survey(if no_login.is_some() {
+        &anonymous
+    } else {
+        &user
+    })
+    .await;
+    survey.no_login = no_login;
+    pages::add(&mut survey, &sources).await;
     disks::try_out(&mut survey).await;
     Ok(survey)
+}
+
+/// Returns why the survey has to do without the password, as the metrics can.
+async fn log_in(
+    user: &Client,
+    anonymous: &Client,
+    sources: &[Client],
+) -> Result<Option<&'static str>, Failure> {
+    if user.config().credentials.is_none() {
+        return Ok(None);
+    }
+    let endpoints = each_alone(anonymous, anonymous.endpoints())?;
+    if pages::show_full_volume(endpoints.iter().chain(sources)).await {
+        return Ok(Some(
+            "a login is a write, and would stop a member whose volume is full",
+        ));
+    }
+    match user.login().await {
+        Ok(()) => Ok(None),
+        Err(error) if is_outage(&error) => Ok(Some(
+            "the login got no answer, as without a quorum or with a disk that hangs",
+        )),
+        Err(error) => Err(Failure::from(error).with_status(STATUS_CONNECTION)),
+    }
+}
+
+fn each_alone<'a>(
+    client: &Client,
+    urls: impl Iterator<Item = &'a str>,
+) -> Result<Vec<Client>, Error> {
+    urls.map(|it| Ok(client.with_endpoints([it])?)).collect()
 }

@@ -43,6 +43,12 @@ pub(super) fn assign(survey: &mut Survey, endpoint: String, metrics: Metrics) {
     }
 }
 
+pub(super) async fn show_full_volume(sources: impl Iterator<Item = &Client>) -> bool {
+    let reads = sources.map(|it| tokio::time::timeout(it.config().dial_timeout, read(it)));
+    let mut pages = join_all(reads).await.into_iter().flatten().flatten();
+    pages.any(|it| it.has_room() == Some(false))
+}
+
 async fn read(source: &Client) -> Result<Metrics, Error> {
     match read_by_http1(source).await {
         Some(page) => Ok(page),

@@ -16,7 +16,8 @@ const ARCHIVE_LAG_SECONDS_MAX: f64 = 60.0;
 const MOVE_LAG_SECONDS_MAX: f64 = 30.0;
 
 /// These rest on one measurement, or may be intended, so they leave the exit status alone.
-const NOTES: [&str; 6] = [
+const NOTES: [&str; 7] = [
+    "disks-untried",
     "slow-disk",
     "far-leader",
     "zero-priorities",
@@ -25,6 +26,7 @@ const NOTES: [&str; 6] = [
     "learner",
 ];
 
+const LOG_IN: &str = "give --user, or --cert and --key";
 const RECLAIM: &str = "run 'quoinctl compaction REVISION' and 'quoinctl defrag --cluster', or \
     raise --quota-backend-bytes; on Quoin, 'quoinctl top' shows what takes the room";
 
@@ -85,6 +87,14 @@ impl Findings {
     }
 
     fn of_cluster(&mut self, survey: &Survey) {
+        if survey.are_disks_untried && survey.has_quorum() {
+            let problem = "no write was tried, because not every member has reported room for one";
+            self.add(
+                "disks-untried",
+                problem,
+                "run 'quoinctl endpoint health --cluster' if the volumes have room",
+            );
+        }
         for page in &survey.unread_pages {
             self.add(
                 "unchecked",
@@ -158,17 +168,13 @@ impl Findings {
             || answer.id().is_none()
             || answer.status.is_none() && member.error.is_none()
         {
-            let error = match survey.is_login_stuck {
-                true => "the login got no answer, as without a quorum or with a disk that hangs",
-                false if member.error.is_none() => "it serves only /metrics",
-                false => &error,
-            };
-            let next = match survey.is_login_stuck {
-                true => {
-                    "a password needs a quorum; give --cert and --key, or list all \
-                         members in --endpoints"
-                }
-                false => "give --user, or --cert and --key",
+            let (error, next) = match survey.no_login {
+                Some(reason) => (
+                    reason,
+                    "give --cert and --key, or all members in --endpoints",
+                ),
+                None if member.error.is_none() => ("it serves only /metrics", LOG_IN),
+                None => (&*error, LOG_IN),
             };
             self.add(
                 "unchecked",
@@ -209,17 +215,17 @@ impl Findings {
 
     fn of_member(&mut self, name: &str, answer: &Answer) {
         let metrics = &answer.metrics;
-        if answer.has_room() == Some(false) {
+        if metrics.has_room() == Some(false) {
             let next = "enlarge the volume or delete other files; a member with a full one stops";
             self.add(
                 "volume-full",
-                format!("{name} has less than 128 MiB free"),
+                format!("the volume of {name}'s data or log has under 128 MiB, or no inodes, free"),
                 next,
             );
         }
         if answer.has_stalled_backend() {
             let problem =
-                format!("the volume of {name}'s data does not answer, so writes will stop");
+                format!("the volume of {name}'s data does not answer, so it will stop serving");
             self.add(
                 "backend-stalls",
                 problem,

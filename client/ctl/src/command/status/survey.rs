@@ -7,8 +7,6 @@ use quoin_client::{Client, Error};
 use super::metrics::Metrics;
 use crate::output::plain;
 
-/// Room for the next segment of the log and a checkpoint.
-const AVAILABLE_BYTES_MIN: f64 = (128 << 20) as f64;
 const BACKEND_STEP_SECONDS_MAX: f64 = 30.0;
 
 #[derive(Debug, Default)]
@@ -17,8 +15,10 @@ pub(super) struct Survey {
     pub(super) members: Vec<Member>,
     /// If members with one cluster id serve from different quorums: a line about each of them.
     pub(super) sides: Vec<String>,
-    /// No member could check the password.
-    pub(super) is_login_stuck: bool,
+    /// Why the given password was not used.
+    pub(super) no_login: Option<&'static str>,
+    /// No entry was committed, because a member may lack the room.
+    pub(super) are_disks_untried: bool,
     /// Each of `--metrics-endpoints` that has failed, with the reason.
     pub(super) unread_pages: Vec<String>,
     /// Seconds since 1970.
@@ -147,11 +147,6 @@ impl Answer {
 
     pub(super) fn is_quarantined(&self) -> bool {
         self.metrics.is_set("quoin_state_digest_quarantined")
-    }
-
-    /// `None` for etcd and for earlier releases.
-    pub(super) fn has_room(&self) -> Option<bool> {
-        Some(self.metrics.value("quoin_volume_available_bytes")? >= AVAILABLE_BYTES_MIN)
     }
 
     pub(super) fn has_stalled_backend(&self) -> bool {

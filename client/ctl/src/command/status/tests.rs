@@ -181,6 +181,10 @@ async fn no_entry_is_proposed_unless_every_member_has_room() {
             Some(nobody.with_timeout(std::time::Duration::ZERO));
         disks::try_out(&mut survey).await;
         assert_eq!(survey.members[0].error.is_some(), other == roomy);
+        let is_noted = problems::of(&survey)
+            .iter()
+            .any(|it| it.kind == "disks-untried");
+        assert_eq!(is_noted, other != roomy);
     }
 }
 
