@@ -52,6 +52,8 @@ struct Shared {
     queue: Mutex<Queue>,
     /// Notified by the first reader of the next round.
     arrived: Notify,
+    /// Notified by the reader that brings the queue to `Queue::expected_count`.
+    gathered: Notify,
     delay: DelayFn,
 }
 
@@ -61,6 +63,8 @@ type Reader = oneshot::Sender<Result<(), ReadError>>;
 struct Queue {
     waiting: Vec<Reader>,
     running: bool,
+    /// The length of `waiting` once all readers of the last crowd have come back.
+    expected_count: usize,
     /// Since when each round that waits for apply has waited, oldest first.
     applying_since: Vec<Instant>,
 }
@@ -98,6 +102,7 @@ impl ReadGate {
             shared: Arc::new(Shared {
                 read_index,
                 applied,
+                gathered: Notify::new(),
                 queue: Mutex::default(),
                 arrived: Notify::new(),
                 delay,
@@ -127,6 +132,9 @@ impl ReadGate {
             queue.waiting.push(waiter);
             if queue.running && queue.waiting.len() == 1 {
                 self.shared.arrived.notify_one();
+            }
+            if queue.waiting.len() == queue.expected_count {
+                self.shared.gathered.notify_waiters();
             }
             !std::mem::replace(&mut queue.running, true)
         };
@@ -187,18 +195,23 @@ impl ReadGate {
             let applying = &mut self.shared.queue.lock().applying_since;
             applying.extract_if(.., |other| *other == since).next();
         }
+        let gathered = (count >= CROWD_COUNT).then(|| {
+            let mut queue = self.shared.queue.lock();
+            queue.expected_count = queue.waiting.len() + readers.len();
+            self.shared.gathered.notified()
+        });
         for reader in readers {
             // A reader that timed out has left.
             let _ = reader.send(position.map(drop));
         }
         // A round costs the same whatever its size, so after a crowd the next readers gather.
-        if count >= CROWD_COUNT {
-            tokio::time::sleep(gathering(count)).await;
+        if let Some(gathered) = gathered {
+            let _ = tokio::time::timeout(gathering(count), gathered).await;
         }
     }
 }
 
-/// How long a round with this many readers keeps its place after it has answered them.
+/// How long a round with this many readers waits at most for them to come back.
 fn gathering(readers_count: u32) -> Duration {
     GATHER_PAUSE
         .saturating_mul(readers_count / CROWD_COUNT)
@@ -226,6 +239,20 @@ mod tests {
         assert_eq!(gathering(CROWD_COUNT - 1), Duration::ZERO);
         assert_eq!(gathering(2 * CROWD_COUNT), 2 * GATHER_PAUSE);
         assert_eq!(gathering(u32::MAX), GATHER_PAUSE_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_crowd_that_has_come_back_waits_for_no_timer() {
+        let read_index: ReadIndexFn = Arc::new(|_| Box::pin(async { Ok(LogId::default()) }));
+        let (gate, began) = (
+            ReadGate::new(read_index, Applied::new(1, 1)),
+            Instant::now(),
+        );
+        for (count, waited) in [(64, 0), (64, 0), (64, 0), (63, 2)] {
+            let readers = (0..count).map(|_| gate.pass());
+            futures_util::future::try_join_all(readers).await.unwrap();
+            assert_eq!(began.elapsed(), waited * GATHER_PAUSE);
+        }
     }
 
     #[tokio::test]
