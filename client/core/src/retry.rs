@@ -148,8 +148,8 @@ impl Core {
     }
 
     /// Whether `error` may be due to a password that is being rotated, or to the outdated users of
-    /// a standby that stands in for the source.
-    pub(crate) fn may_admit_later(&self, error: &Error) -> bool {
+    /// a standby that stands in for the source. The latter restarts the search for the source.
+    pub(crate) fn excuse_refusal(&self, error: &Error) -> bool {
         let has_lost_source = self.balancer.has_lost_source.load(Ordering::Relaxed);
         match error.server_kind() {
             Some(ServerErrorKind::AuthFailed | ServerErrorKind::PermissionDenied)

@@ -125,7 +125,7 @@ impl TokenSource {
         }
         // All watchers wait for a rotated password, and each login costs the member a bcrypt.
         if let Some((refused_at, error)) = &state.refusal
-            && core.may_admit_later(error)
+            && core.excuse_refusal(error)
         {
             tokio::time::sleep(LOGIN_PAUSE.saturating_sub(refused_at.elapsed())).await;
         }

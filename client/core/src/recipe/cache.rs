@@ -217,7 +217,7 @@ impl Source {
             || error.is_outage()
             || error.is_of_standby()
             || is_overload(&error)
-            || self.client.core.may_admit_later(&error)
+            || self.client.core.excuse_refusal(&error)
         {
             tracing::debug!(%error, "cache lists again");
             if !is_overtaken(&error) {

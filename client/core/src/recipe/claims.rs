@@ -71,7 +71,7 @@ impl Claims {
         let stems: HashSet<_> = lock(&self.stems).iter().flatten().cloned().collect();
         let keys = match client.lease_time_to_live(request).await {
             // Another user has attached a key to the lease.
-            Err(error) if is_denied(&error) => keys_below(client, &stems).await?,
+            Err(error) if is_denied(&error) => keys_below(client, &stems, id).await?,
             listed => listed?.keys,
         };
         for key in keys {
@@ -83,12 +83,23 @@ impl Claims {
     }
 }
 
-async fn keys_below(client: &Client, stems: &HashSet<Bytes>) -> Result<Vec<Bytes>, Error> {
+async fn keys_below(
+    client: &Client,
+    stems: &HashSet<Bytes>,
+    lease: i64,
+) -> Result<Vec<Bytes>, Error> {
     let mut keys = Vec::new();
     for stem in stems {
-        match client.get(Get::prefix(stem.clone()).keys_only()).await {
+        // With `keys_only`, etcd may leave the lease out.
+        match client.get(Get::prefix(stem.clone())).await {
             Err(error) if is_denied(&error) => {}
-            read => keys.extend(read?.kvs.into_iter().map(|it| it.key)),
+            read => keys.extend(
+                read?
+                    .kvs
+                    .into_iter()
+                    .filter(|it| it.lease == lease)
+                    .map(|it| it.key),
+            ),
         }
     }
     Ok(keys)

@@ -208,7 +208,7 @@ impl Task {
             Step::Reopen => Some(Ended::Reopened),
             Step::End(error) if error.is_of_token() => Some(self.renew(error, from).await),
             Step::End(error)
-                if self.created.is_none() && self.client.core.may_admit_later(&error) =>
+                if self.created.is_none() && self.client.core.excuse_refusal(&error) =>
             {
                 self.serial.store(0, Ordering::Relaxed);
                 sleep(RETRY_PAUSE).await;
@@ -324,7 +324,7 @@ impl Task {
             return Ended::Failed(error);
         }
         // The same holds for the next password.
-        if self.created.is_none() && core.may_admit_later(&error) {
+        if self.created.is_none() && core.excuse_refusal(&error) {
             return Ended::Lost(error);
         }
         let internal = matches!(&error, Error::Server(server) if server.code == Code::Internal);
