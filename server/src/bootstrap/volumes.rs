@@ -1,6 +1,6 @@
 //! Exports what would stop the member's next write: a volume that is full, or one that hangs.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -23,40 +23,41 @@ pub(super) fn export(config: &ServerConfig, backend: &Backend, metrics: &Metrics
         &[],
         move || step_time().as_secs_f64(),
     );
-    export_available(
-        [config.data_directory.clone(), config.wal_directory.clone()],
-        metrics,
-        tasks,
-    );
-}
-
-/// A task measures, so that no scrape waits for the disk.
-fn export_available(paths: [PathBuf; 2], metrics: &Metrics, tasks: &TaskSet) {
-    let measure = move || {
-        let measured = paths.iter().map(|it| usable_bytes(it));
-        measured.min().unwrap_or(0)
-    };
-    let bytes = Arc::new(AtomicU64::new(measure()));
-    let exported = Arc::clone(&bytes);
+    let paths = [config.data_directory.clone(), config.wal_directory.clone()];
+    // `min` ignores NaN, so one full volume shows even if the other does not tell.
+    let measure = move || usable_bytes(&paths[0]).min(usable_bytes(&paths[1]));
     metrics.add_source(
         SourceKind::Gauge,
         "quoin_volume_available_bytes",
         "Free bytes on the volume of the data or of the log, whichever has fewer; 0 without inodes.",
         &[],
-        move || exported.load(Ordering::Relaxed) as f64,
+        sampled(tasks, "free space", MEASURE_INTERVAL, measure(), measure),
     );
-    tasks.spawn_until_stopped("free space", async move {
+}
+
+/// Returns the last result of `measure`, which a task repeats so that no scrape waits for the disk.
+pub(super) fn sampled<F: Fn() -> f64 + Clone + Send + 'static>(
+    tasks: &TaskSet,
+    name: &'static str,
+    interval: Duration,
+    first: f64,
+    measure: F,
+) -> impl Fn() -> f64 + use<F> {
+    let bits = Arc::new(AtomicU64::new(first.to_bits()));
+    let exported = Arc::clone(&bits);
+    tasks.spawn_until_stopped(name, async move {
         while let Ok(measured) = blocking::spawn(measure.clone()).await {
-            bytes.store(measured, Ordering::Relaxed);
-            tokio::time::sleep(MEASURE_INTERVAL).await;
+            bits.store(measured.to_bits(), Ordering::Relaxed);
+            tokio::time::sleep(interval).await;
         }
     });
+    move || f64::from_bits(exported.load(Ordering::Relaxed))
 }
 
 /// The log needs a new file for each segment. File systems without a limit count no inodes.
-fn usable_bytes(path: &Path) -> u64 {
+fn usable_bytes(path: &Path) -> f64 {
     match rustix::fs::statvfs(path) {
-        Ok(volume) if volume.f_files > 0 && volume.f_favail < INODES_MIN => 0,
-        _ => volume_available_bytes(path).unwrap_or(0),
+        Ok(volume) if volume.f_files > 0 && volume.f_favail < INODES_MIN => 0.0,
+        _ => volume_available_bytes(path).map_or(f64::NAN, |bytes| bytes as f64),
     }
 }

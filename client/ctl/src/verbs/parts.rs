@@ -25,6 +25,7 @@ pub(crate) fn leaf(name: &'static str, about: &'static str, arguments: &'static 
             Arg::new(ARGUMENTS)
                 .num_args(0..)
                 .value_parser(clap::value_parser!(OsString))
+                .hide(arguments.is_empty())
                 .help(arguments),
         )
 }

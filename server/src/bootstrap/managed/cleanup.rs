@@ -4,7 +4,6 @@
 //! for a working copy. It is compared once the member has caught up.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use quoin_base::telemetry::metrics::{Metrics, SourceKind};
@@ -14,7 +13,7 @@ use quoin_offline::{KeyFile, Progress, Source};
 use quoin_store::backend::disk_bytes;
 
 use super::{directory::Directory, waiting::Waiting};
-use crate::service::Context;
+use crate::{bootstrap::volumes::sampled, service::Context};
 
 /// How often progress is reported, and how often kept data is measured.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -113,26 +112,17 @@ pub(crate) fn warn_of(config: &ServerConfig, source: &Source) {
     );
 }
 
-/// A task measures the size, so that no scrape waits for the disk.
 fn export_size(source: Source, metrics: &Metrics, tasks: &TaskSet) {
-    let bytes = Arc::new(AtomicU64::new(0));
-    let exported = Arc::clone(&bytes);
+    let log = source
+        .wal_directory
+        .filter(|it| !it.starts_with(&source.data_directory));
+    let paths = Vec::from_iter(log.into_iter().chain([source.data_directory.clone()]));
+    let measure = move || paths.iter().map(|path| disk_bytes(path) as f64).sum();
     metrics.add_source(
         SourceKind::Gauge,
         "quoin_set_aside_bytes",
         "Size of data that the cluster may lack; inspect it with quoinctl recover --plan PATH.",
         &[("path", &source.data_directory.to_string_lossy())],
-        move || exported.load(Ordering::Relaxed) as f64,
+        sampled(tasks, "set-aside data", REPORT_INTERVAL, 0.0, measure),
     );
-    let log = source
-        .wal_directory
-        .filter(|it| !it.starts_with(&source.data_directory));
-    let paths = Vec::from_iter(log.into_iter().chain([source.data_directory]));
-    let measure = move || paths.iter().map(|path| disk_bytes(path)).sum();
-    tasks.spawn_until_stopped("set-aside data", async move {
-        while let Ok(measured) = blocking::spawn(measure.clone()).await {
-            bytes.store(measured, Ordering::Relaxed);
-            tokio::time::sleep(REPORT_INTERVAL).await;
-        }
-    });
 }

@@ -28,9 +28,10 @@ impl Metrics {
         self.samples(name).any(|(_, value)| value > 0.0)
     }
 
-    /// `None` for etcd and for earlier releases.
+    /// `None` for etcd, for earlier releases, and if the volume does not tell.
     pub(super) fn has_room(&self) -> Option<bool> {
-        Some(self.value("quoin_volume_available_bytes")? >= AVAILABLE_BYTES_MIN)
+        let bytes = self.value("quoin_volume_available_bytes")?;
+        (!bytes.is_nan()).then_some(bytes >= AVAILABLE_BYTES_MIN)
     }
 
     pub(super) fn member_id(&self) -> Option<u64> {

@@ -46,6 +46,7 @@ fn each_metric_has_its_finding() {
             "backup-unchecked",
         ),
         ("quoin_volume_available_bytes 134217728", ""),
+        ("quoin_volume_available_bytes NaN", ""),
         ("quoin_volume_available_bytes 134217727", "volume-full"),
         ("quoin_backend_step_seconds 30", ""),
         ("quoin_backend_step_seconds 31", "backend-stalls"),
