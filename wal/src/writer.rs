@@ -241,7 +241,7 @@ impl Writer {
         )));
         let written = segment
             .file
-            .write_at(end, zeros.get(..ahead).unwrap_or_default());
+            .fill_at(end, zeros.get(..ahead).unwrap_or_default());
         written.map_err(|source| Error::io("extend", &segment.path, source))?;
         segment.extend_to(target);
         Ok(())

@@ -371,7 +371,7 @@ pub(crate) fn create_segment(
     loop {
         let chunk = usize::try_from(length.saturating_sub(extent)).unwrap_or(usize::MAX);
         let bytes = zeros.get(..chunk.min(ZERO_CHUNK_BYTES)).unwrap_or_default();
-        file.write_at(extent, bytes)
+        file.fill_at(extent, bytes)
             .map_err(|source| Error::io("zero", &path, source))?;
         extent += bytes.len() as u64;
         failpoint!("wal-prepare-before-sync", |text| Err(Error::failpoint(

@@ -107,6 +107,16 @@ impl StorageFile for OpenFile {
         self.0.write_all_at(bytes, offset)
     }
 
+    fn fill_at(&self, mut offset: u64, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            let room = (FOLIO_BYTES - offset % FOLIO_BYTES) as usize;
+            let (piece, rest) = bytes.split_at(room.min(bytes.len()));
+            self.write_at(offset, piece)?;
+            (offset, bytes) = (offset + piece.len() as u64, rest);
+        }
+        Ok(())
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()
     }
@@ -216,6 +226,9 @@ pub(super) fn read_at(file: &File, offset: u64, buffer: &mut [u8]) -> io::Result
     Ok(done)
 }
 
+/// Linux makes a folio of the page cache as large as the write that creates it, and each later
+/// append and sync goes through its whole folio.
+const FOLIO_BYTES: u64 = 32 << 10;
 /// The log has every value in it: nobody but its owner gets into the directory,
 const DIRECTORY_MODE: u32 = 0o700;
 /// nor reads a file in one that others made.

@@ -101,6 +101,14 @@ pub trait StorageFile: Send + Sync + Debug {
     /// Whatever the file system reports; how much was written is then unknown.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
+    /// As [`Self::write_at`], for bytes that small appends will overwrite.
+    ///
+    /// # Errors
+    /// As for that.
+    fn fill_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.write_at(offset, bytes)
+    }
+
     /// Makes everything written (and the length) durable.
     ///
     /// # Errors
