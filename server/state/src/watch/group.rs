@@ -4,29 +4,41 @@
 //! interval map; a change finds its watchers in O(log ranges + matches). A
 //! watcher is in the group from its creation until it is cancelled or
 //! overtaken by compaction; one that lags stays and is passed over, so that
-//! falling behind and catching up never touch the index.
+//! falling behind and catching up never touch the index. Only a crowd that the
+//! worker has shed leaves the index, so that its events cost nothing meanwhile.
 //!
-//! Lock order: shard or range lock, then the queue of a stream. Closures given
+//! Lock order: `shed`, shard or range lock, then the queue of a stream. Closures given
 //! to this module run under the former.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use quoin_base::interval_map::IntervalMap;
 use quoin_base::key_range::KeyRange;
 use quoin_base::sharded_map::ShardedMap;
-use quoin_store::mvcc::Event;
+use quoin_store::mvcc::{Event, EventKind};
 
-use super::watcher::Watcher;
+use super::watcher::{Mode, Watcher};
 
-/// The index of watchers by key.
+/// Watchers of one key, or of ranges around one key, from which they count as a crowd.
+const CROWD_WATCHERS_MIN: usize = 32;
+
+/// Every watcher is in exactly one of its sets.
 #[derive(Debug, Default)]
 pub(super) struct Group {
-    keys: ShardedMap<WatcherSet>,
-    ranges: RwLock<IntervalMap<WatcherSet>>,
+    /// Those who want puts, and those who do not.
+    indexes: [Index; 2],
+    /// Lagging members of crowds. Locked for every move of a watcher, and for its removal.
+    shed: Mutex<WatcherSet>,
     /// Watchers that want previous pairs.
     previous_count: AtomicUsize,
+}
+
+#[derive(Debug, Default)]
+struct Index {
+    keys: ShardedMap<WatcherSet>,
+    ranges: RwLock<IntervalMap<WatcherSet>>,
 }
 
 /// Watchers of the same key or range; removal takes constant time.
@@ -42,17 +54,123 @@ impl Group {
         if watcher.wish.previous {
             self.previous_count.fetch_add(1, Ordering::Relaxed);
         }
+        self.index_of(watcher).insert(watcher);
+    }
+
+    /// Removes a watcher that was inserted, and has been closed or overtaken.
+    pub(super) fn remove(&self, watcher: &Watcher) {
+        debug_assert!(matches!(watcher.mode(), Mode::Closed | Mode::Compacted));
+        if watcher.wish.previous {
+            self.previous_count.fetch_sub(1, Ordering::Relaxed);
+        }
+        let mut shed = self.shed.lock();
+        match watcher.is_shed.load(Ordering::Relaxed) {
+            true => _ = shed.remove(watcher),
+            false => self.index_of(watcher).remove(watcher),
+        }
+    }
+
+    /// Moves a lagging watcher out of the index, or back before it goes live. Only for the worker.
+    pub(super) fn set_shed(&self, watcher: &Arc<Watcher>, is_shed: bool) {
+        if watcher.is_shed.load(Ordering::Relaxed) == is_shed {
+            return;
+        }
+        let mut shed = self.shed.lock();
+        // Its stream may have closed and removed it meanwhile.
+        if watcher.mode() != Mode::Lagging {
+            return;
+        }
+        watcher.is_shed.store(is_shed, Ordering::Relaxed);
+        if is_shed {
+            self.index_of(watcher).remove(watcher);
+            shed.insert(watcher);
+        } else {
+            shed.remove(watcher);
+            self.index_of(watcher).insert(watcher);
+        }
+    }
+
+    /// Runs `f` on the indexed watchers that may want `event`.
+    pub(super) fn for_each_around(&self, event: &Event, mut f: impl FnMut(&Arc<Watcher>)) {
+        self.for_each_set_around(event, |set| set.watchers.iter().for_each(&mut f));
+    }
+
+    /// Those of them that form a crowd. A crowd on a prefix does not include the few who watch
+    /// one key below it, nor the other way round.
+    pub(super) fn crowd_around(&self, event: &Event) -> Vec<Arc<Watcher>> {
+        let kind = |watcher: &Watcher| usize::from(matches!(watcher.wish.range, KeyRange::One(_)));
+        let (mut counts, mut crowd) = ([0, 0], Vec::new());
+        self.for_each_around(event, |watcher| counts[kind(watcher)] += 1);
+        self.for_each_around(event, |watcher| {
+            if counts[kind(watcher)] >= CROWD_WATCHERS_MIN {
+                crowd.push(Arc::clone(watcher));
+            }
+        });
+        crowd
+    }
+
+    fn for_each_set_around(&self, event: &Event, mut f: impl FnMut(&WatcherSet)) {
+        for index in &self.indexes[..=usize::from(event.kind != EventKind::Put)] {
+            index.keys.with(&event.key, |set| f(set));
+            index.ranges.read().for_each_around(&event.key, &mut f);
+        }
+    }
+
+    fn index_of(&self, watcher: &Watcher) -> &Index {
+        &self.indexes[usize::from(watcher.wish.no_put)]
+    }
+
+    /// Whether a watcher wants the previous pair of `event`. Adds its effort to `visits`.
+    pub(super) fn wants_previous_of(&self, event: &Event, visits: &mut usize) -> bool {
+        let mut is_wanted = false;
+        let look = |set: &WatcherSet| {
+            *visits += 1;
+            if !is_wanted && set.previous_count > 0 {
+                is_wanted = set.watchers.iter().any(|watcher| {
+                    *visits += 1;
+                    watcher.wish.previous && watcher.lets_through(event)
+                });
+            }
+        };
+        self.for_each_set_around(event, look);
+        is_wanted
+    }
+
+    /// Runs `f` on every watcher.
+    pub(super) fn for_each(&self, mut f: impl FnMut(&Arc<Watcher>)) {
+        let shed = self.shed.lock();
+        let mut visit = |set: &WatcherSet| set.watchers.iter().for_each(&mut f);
+        visit(&shed);
+        for index in &self.indexes {
+            index.keys.for_each(|_, set| visit(set));
+            index.ranges.read().for_each(&mut visit);
+        }
+    }
+
+    /// Whether any watcher wants previous pairs.
+    pub(super) fn wants_previous(&self) -> bool {
+        self.previous_count.load(Ordering::Relaxed) > 0
+    }
+
+    /// Whether no watcher is left.
+    #[cfg(test)]
+    pub(super) fn is_empty(&self) -> bool {
+        let is_empty = |it: &Index| it.keys.is_empty() && it.ranges.read().is_empty();
+        self.indexes.iter().all(is_empty)
+            && self.shed.lock().watchers.is_empty()
+            && !self.wants_previous()
+    }
+}
+
+impl Index {
+    fn insert(&self, watcher: &Arc<Watcher>) {
         match &watcher.wish.range {
             KeyRange::One(key) => self.keys.with_or_default(key, |set| set.insert(watcher)),
             range => self.ranges.write().value_or_default(range).insert(watcher),
         }
     }
 
-    /// Removes a watcher that was inserted.
-    pub(super) fn remove(&self, watcher: &Watcher) {
-        if watcher.wish.previous {
-            self.previous_count.fetch_sub(1, Ordering::Relaxed);
-        }
+    fn remove(&self, watcher: &Watcher) {
         match &watcher.wish.range {
             KeyRange::One(key) => self.keys.remove_if(key, |set| set.remove(watcher)),
             range => {
@@ -65,52 +183,6 @@ impl Group {
                 }
             }
         }
-    }
-
-    /// Runs `f` on every watcher whose range holds `key`.
-    pub(super) fn for_each_around(&self, key: &[u8], mut f: impl FnMut(&Arc<Watcher>)) {
-        self.keys
-            .with(key, |set| set.watchers.iter().for_each(&mut f));
-        self.ranges
-            .read()
-            .for_each_around(key, |set| set.watchers.iter().for_each(&mut f));
-    }
-
-    /// Whether a watcher wants the previous pair of `event`. Adds its effort to `visits`.
-    pub(super) fn wants_previous_of(&self, event: &Event, visits: &mut usize) -> bool {
-        let mut is_wanted = false;
-        let mut look = |set: &WatcherSet| {
-            *visits += 1;
-            if !is_wanted && set.previous_count > 0 {
-                is_wanted = set.watchers.iter().any(|watcher| {
-                    *visits += 1;
-                    watcher.wish.previous && watcher.lets_through(event)
-                });
-            }
-        };
-        self.keys.with(&event.key, |set| look(set));
-        self.ranges.read().for_each_around(&event.key, &mut look);
-        is_wanted
-    }
-
-    /// Runs `f` on every watcher.
-    pub(super) fn for_each(&self, mut f: impl FnMut(&Arc<Watcher>)) {
-        self.keys
-            .for_each(|_, set| set.watchers.iter().for_each(&mut f));
-        self.ranges
-            .read()
-            .for_each(|set| set.watchers.iter().for_each(&mut f));
-    }
-
-    /// Whether any watcher wants previous pairs.
-    pub(super) fn wants_previous(&self) -> bool {
-        self.previous_count.load(Ordering::Relaxed) > 0
-    }
-
-    /// Whether no watcher is left.
-    #[cfg(test)]
-    pub(super) fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.ranges.read().is_empty() && !self.wants_previous()
     }
 }
 

@@ -201,6 +201,12 @@ impl Hub {
         self.shared.metrics.snapshot()
     }
 
+    /// How long the oldest revision of each batch took from apply to the live watchers' queues.
+    #[must_use]
+    pub fn dispatch_delays(&self) -> Arc<quoin_raft::Histogram> {
+        Arc::clone(&self.shared.metrics.dispatch_delays)
+    }
+
     /// Watchers that are open now.
     #[must_use]
     pub fn watchers_count(&self) -> usize {

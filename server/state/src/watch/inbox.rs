@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use quoin_base::key_range::KeyRange;
@@ -26,6 +27,8 @@ pub struct Published {
     /// Of a revision too large to be kept: a range around its keys. Only the watchers of that
     /// range need to read it from the store.
     pub(super) omitted: Option<KeyRange>,
+    /// When the inbox took it.
+    pub(super) at: Option<Instant>,
 }
 
 impl Published {
@@ -43,6 +46,7 @@ impl Published {
             bytes: memory_bytes(&events),
             events,
             omitted: None,
+            at: None,
         }
     }
 
@@ -57,6 +61,7 @@ impl Published {
             events: Arc::new([]),
             bytes: size_of::<Self>() + key_bytes(&omitted),
             omitted: Some(omitted),
+            at: None,
         })
     }
 }
@@ -122,6 +127,7 @@ impl Inbox {
 
     /// Adds the next revisions; true if the worker should be woken.
     pub(super) fn publish(&mut self, commits: Vec<impl Into<Published>>) -> bool {
+        let at = self.has_listeners().then(Instant::now);
         for published in commits.into_iter().map(Into::into) {
             let revision = published.revision;
             if revision <= self.last {
@@ -137,7 +143,7 @@ impl Inbox {
                 continue;
             }
             self.bytes += published.bytes;
-            self.queued.push_back(published);
+            self.queued.push_back(Published { at, ..published });
             if self.bytes > self.bytes_max || self.queued.len() > self.revisions_max {
                 self.forget();
             }

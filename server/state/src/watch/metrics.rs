@@ -1,6 +1,9 @@
 //! Counts of the watch hub, for the metrics endpoint and for tests.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+
+use quoin_raft::Histogram;
 
 /// Live counters; each is exact on its own, together they are not one instant.
 #[derive(Debug, Default)]
@@ -11,6 +14,7 @@ pub(super) struct Metrics {
     pub(super) pending_events: AtomicI64,
     pub(super) events_sent: AtomicU64,
     pub(super) store_reads: AtomicU64,
+    pub(super) dispatch_delays: Arc<Histogram>,
 }
 
 /// The counters at one moment.

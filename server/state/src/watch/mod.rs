@@ -35,6 +35,7 @@ mod sending;
 
 mod catch_up;
 mod inbox;
+mod laggards;
 mod loader;
 mod progress;
 mod worker;

@@ -53,6 +53,8 @@ pub(super) struct Watcher {
     next: AtomicI64,
     /// Its place in its [`super::group::WatcherSet`], guarded by that set.
     pub(super) position: AtomicUsize,
+    /// It lags with a crowd, outside the index. Written by the worker, under `Group::shed`.
+    pub(super) is_shed: AtomicBool,
     /// Its place among the watchers touched by the revision being dispatched;
     /// used by the worker alone, stale values are recognized.
     pub(super) touched: AtomicUsize,
@@ -91,6 +93,7 @@ impl Watcher {
             mode: AtomicU8::new(Mode::Lagging as u8),
             next: AtomicI64::new(next),
             position: AtomicUsize::new(0),
+            is_shed: AtomicBool::new(false),
             touched: AtomicUsize::new(0),
             _charge: charge,
         }

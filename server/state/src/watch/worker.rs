@@ -6,7 +6,8 @@
 //! live has no gap: a watcher goes live exactly when it lacks nothing up to the
 //! last dispatched revision, and no revision is dispatched at that moment.
 //!
-//! Each step does a bounded amount of work, plus at most a few passes over the watchers.
+//! Each step does a bounded amount of work, plus at most a few passes over the watchers. A crowd
+//! of watchers that would hold a batch up is shed: it lags, and gets a fixed share of each step.
 //!
 //! Lock order: `processed`, then the group, then a stream's queue.
 
@@ -14,6 +15,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Waker;
+use std::time::Instant;
 
 use bytes::Bytes;
 use quoin_failpoint::planted;
@@ -26,6 +28,7 @@ use super::fragment::encoded_bytes;
 use super::history::{ChangesLimits, History, HistoryError};
 use super::hub::Shared;
 use super::inbox::hull;
+use super::laggards::{Laggards, Readers, WATCHERS_PER_STEP};
 use super::loader::{Loader, PieceJob, PieceRead};
 use super::queue::{Effects, Offered};
 use super::watcher::{Mode, Watcher};
@@ -39,17 +42,18 @@ pub(super) struct Worker {
     processed: i64,
     /// Taken from the inbox and not yet dispatched.
     batch: VecDeque<Arc<RevisionEvents>>,
+    /// Pairs of an event and a watcher that the batch has had so far.
+    batch_visits: usize,
+    /// When its first revision was published, until it is dispatched.
+    batch_since: Option<Instant>,
     /// The inbox was not emptied.
     has_more: bool,
     loader: Loader,
     /// Lagging watchers that can go on now.
-    backlog: VecDeque<Arc<Watcher>>,
-    /// Lagging watchers that need a read which may block.
-    readers: VecDeque<Arc<Watcher>>,
+    backlog: Laggards,
+    readers: Readers,
     /// A job is out.
     is_reading: bool,
-    /// The last job ended before the revisions that some of its watchers lack.
-    has_passed_over: bool,
     /// Watchers of the revision being dispatched.
     touched: Vec<Touched>,
     effects: Effects,
@@ -72,8 +76,14 @@ struct Touched {
 /// ring, before other tasks of the runtime get a turn: about a millisecond.
 /// Whoever comes later in the step is served by a job, which looks for many at once.
 const COMPARISONS_PER_STEP: usize = 16 << 10;
-/// Watchers that one step advances, closes, or considers for a job.
-const WATCHERS_PER_STEP: usize = 4 << 10;
+/// What a step spends on shed watchers, in bytes that their streams then send: a few milliseconds.
+const SHED_BYTES_PER_STEP: usize = 2 << 20;
+/// What a response, and the comparison of an event with a range, count for in that.
+const RESPONSE_COST_BYTES: usize = 4 << 10;
+const COMPARISON_COST_BYTES: usize = 32;
+/// Pairs of an event and a watcher in one batch, after which the crowds of its later revisions are
+/// shed. They get many revisions in one response then, which also costs less.
+const BATCH_VISITS_MAX: usize = 8 << 10;
 /// Events taken from the inbox at once. With a longer backlog no previous pairs are looked up for
 /// live watchers: those who want them lag, and the others do not wait for the disk.
 const BATCH_EVENTS_MAX: usize = 1 << 10;
@@ -96,13 +106,14 @@ impl Worker {
             ring,
             processed,
             batch: VecDeque::new(),
+            batch_visits: 0,
+            batch_since: None,
             has_more: false,
             loader: Loader::new(config),
             shared,
-            backlog: VecDeque::new(),
-            readers: VecDeque::new(),
+            backlog: Laggards::default(),
+            readers: Readers::default(),
             is_reading: false,
-            has_passed_over: false,
             touched: Vec::new(),
             effects: Effects::default(),
         }
@@ -122,6 +133,7 @@ impl Worker {
         self.has_more = inbox.holds_more_than(0);
         drop(inbox);
         self.batch.clear();
+        (self.batch_visits, self.batch_since) = (0, taken.first().and_then(|first| first.at));
         if is_restored {
             self.loader.forget();
         }
@@ -145,8 +157,15 @@ impl Worker {
         while visits < VISITS_PER_STEP
             && let Some(events) = self.batch.pop_front()
         {
+            if self.batch_visits + visits > BATCH_VISITS_MAX {
+                self.shed_crowds(&events);
+            }
             visits += self.dispatch_revision(&events);
             self.ring.push(events);
+        }
+        self.batch_visits += visits;
+        if let Some(since) = self.batch_since.take_if(|_| self.batch.is_empty()) {
+            self.shared.metrics.dispatch_delays.observe(since.elapsed());
         }
         self.answer_progress();
         self.wake_streams();
@@ -155,13 +174,21 @@ impl Worker {
     /// Lets laggards catch up as far as that is possible without blocking.
     pub(super) fn catch_up(&mut self) {
         self.shared.close_abandoned(WATCHERS_PER_STEP);
-        self.backlog.append(&mut self.shared.ready.lock());
+        self.backlog.extend(self.shared.ready.lock().drain(..));
         let mut comparisons = 0;
-        for _ in 0..self.backlog.len().min(WATCHERS_PER_STEP) {
-            let Some(watcher) = self.backlog.pop_front() else {
+        for _ in 0..self.backlog.light.len().min(WATCHERS_PER_STEP) {
+            let Some(watcher) = self.backlog.light.pop_front() else {
                 break;
             };
             self.advance(watcher, &mut comparisons);
+        }
+        let mut bytes = 0;
+        while bytes < SHED_BYTES_PER_STEP
+            && let Some(watcher) = self.backlog.shed.pop_front()
+        {
+            let mut comparisons = 0;
+            bytes += self.advance(watcher, &mut comparisons);
+            bytes += RESPONSE_COST_BYTES + comparisons * COMPARISON_COST_BYTES;
         }
         self.wake_streams();
     }
@@ -217,19 +244,10 @@ impl Worker {
         if self.is_reading {
             return None;
         }
-        let mut next = std::iter::from_fn(|| self.next_reader()).take(WATCHERS_PER_STEP);
-        let first = next.find(|watcher| watcher.mode() == Mode::Lagging)?;
-        let from = first.next();
-        let mut watchers = vec![(first, from)];
-        let watchers_max = self.shared.config.catch_up_watchers_max;
-        let mut index = 0;
-        while index < self.readers.len().min(WATCHERS_PER_STEP) && watchers.len() < watchers_max {
-            let next = self.readers[index].next();
-            match next >= from {
-                true => watchers.extend(self.readers.swap_remove_back(index).zip(Some(next))),
-                false => index += 1,
-            }
-        }
+        let watchers = self
+            .readers
+            .take(self.shared.config.catch_up_watchers_max)?;
+        let from = watchers.first()?.1;
         self.is_reading = true;
         let config = &self.shared.config;
         let limits = ChangesLimits {
@@ -265,7 +283,7 @@ impl Worker {
             if watcher.next() == portion.from && portion.from < portion.next {
                 self.offer_missed(watcher, findings.revision, portion);
             } else {
-                self.has_passed_over = true;
+                self.readers.note_passed_over();
                 self.backlog.push_back(watcher);
             }
         }
@@ -277,7 +295,7 @@ impl Worker {
         self.has_more
             || !self.batch.is_empty()
             || !self.backlog.is_empty()
-            || (!self.is_reading && !self.readers.is_empty())
+            || (!self.is_reading && !self.readers.waiting.is_empty())
             || self.loader.has_work()
             || self.shared.has_abandoned()
     }
@@ -314,16 +332,20 @@ impl Worker {
         share.min(self.shared.config.catch_up_bytes_max)
     }
 
-    /// Takes out the one whose revisions are read next. After a read that did not reach
-    /// everybody it is who lacks least: it need not wait while another one reads through
-    /// a long history.
-    fn next_reader(&mut self) -> Option<Arc<Watcher>> {
-        if !std::mem::take(&mut self.has_passed_over) {
-            return self.readers.pop_front();
+    /// Lets the crowds around the events of a revision lag.
+    fn shed_crowds(&mut self, events: &RevisionEvents) {
+        let _no_marks = self.shared.processed.write();
+        let (group, mut were_queued) = (&self.shared.group, false);
+        for watcher in events.events().iter().flat_map(|it| group.crowd_around(it)) {
+            let was_live = watcher.stream.fall_behind(&watcher, events.revision);
+            group.set_shed(&watcher, true);
+            self.backlog.extend(was_live.then_some(watcher));
+            were_queued |= !was_live;
         }
-        let readers = self.readers.iter().take(WATCHERS_PER_STEP).enumerate();
-        let (index, _) = readers.max_by_key(|(_, watcher)| watcher.next())?;
-        self.readers.swap_remove_back(index)
+        if were_queued {
+            self.backlog.regroup();
+            self.readers.waiting.regroup();
+        }
     }
 
     /// Returns how many pairs of an event and a watcher it looked at.
@@ -341,7 +363,7 @@ impl Worker {
                 omitted = hull(events.events());
                 break;
             }
-            shared.group.for_each_around(&event.key, |watcher| {
+            shared.group.for_each_around(event, |watcher| {
                 visits += 1;
                 let is_live = watcher.mode() == Mode::Live && watcher.next() <= revision;
                 if is_live && watcher.lets_through(event) {
@@ -394,30 +416,31 @@ impl Worker {
         self.processed = revision;
     }
 
-    /// One step of one lagging watcher.
-    fn advance(&mut self, watcher: Arc<Watcher>, comparisons: &mut usize) {
+    /// One step of one lagging watcher. Returns the bytes of the events that it was offered.
+    fn advance(&mut self, watcher: Arc<Watcher>, comparisons: &mut usize) -> usize {
         if watcher.mode() != Mode::Lagging {
-            return;
+            return 0;
         }
         let compact_revision = self.shared.history.compact_revision();
         if watcher.next() < compact_revision {
             self.overtake(&watcher, compact_revision);
-            return;
+            return 0;
         }
         if watcher.next() > self.processed - i64::from(planted!("watch-event-lost-at-hand-over")) {
-            self.backlog.extend(watcher.stream.go_live(&watcher));
-            return;
+            self.go_live(&watcher);
+            return 0;
         }
         if watcher.stream.park_if_starved(&watcher) {
-            return;
+            return 0;
         }
-        match self.missed_in_ring(&watcher, comparisons) {
-            Some((events, next)) => {
-                let portion = Portion::of(watcher.next(), events, next);
-                self.offer_missed(watcher, self.processed, portion);
-            }
-            None => self.readers.push_back(watcher),
-        }
+        let Some((events, next)) = self.missed_in_ring(&watcher, comparisons) else {
+            self.readers.waiting.push_back(watcher);
+            return 0;
+        };
+        let bytes = events.iter().map(Bytes::len).sum();
+        let portion = Portion::of(watcher.next(), events, next);
+        self.offer_missed(watcher, self.processed, portion);
+        bytes
     }
 
     /// What the ring has for a lagging watcher, and the revision after that; nothing
@@ -471,11 +494,16 @@ impl Worker {
         let offered = stream.offer_missed(&watcher, revision, portion, &mut self.effects);
         if offered == Offered::Advanced {
             if next > self.processed {
-                self.backlog.extend(stream.go_live(&watcher));
+                self.go_live(&watcher);
             } else {
                 self.backlog.push_back(watcher);
             }
         }
+    }
+
+    fn go_live(&mut self, watcher: &Arc<Watcher>) {
+        self.shared.group.set_shed(watcher, false);
+        self.backlog.extend(watcher.stream.go_live(watcher));
     }
 
     fn overtake(&mut self, watcher: &Arc<Watcher>, compact_revision: i64) {

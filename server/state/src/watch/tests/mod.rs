@@ -7,6 +7,7 @@
 mod budget;
 mod catch_up;
 mod create;
+mod crowd;
 mod delivery;
 mod limits;
 mod model;
