@@ -114,7 +114,8 @@ groups:
 
       - alert: etcdDatabaseQuotaLowSpace
         expr: >
-          100 * last_over_time(etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"}[5m])
+          100 * (last_over_time(quoin_quota_used_bytes{job=~".*etcd.*"}[5m])
+          or last_over_time(etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"}[5m]))
           / last_over_time(etcd_server_quota_backend_bytes{job=~".*etcd.*"}[5m]) > 95
         for: 10m
         labels: {severity: critical}
@@ -124,7 +125,8 @@ groups:
       # Drop this rule if the quota is disabled: the metric is -1 then.
       - alert: etcdExcessiveDatabaseGrowth
         expr: >
-          predict_linear(etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"}[4h], 4 * 3600)
+          (predict_linear(quoin_quota_used_bytes{job=~".*etcd.*"}[4h], 4 * 3600)
+          or predict_linear(etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"}[4h], 4 * 3600))
           > etcd_server_quota_backend_bytes{job=~".*etcd.*"}
         for: 10m
         labels: {severity: warning}

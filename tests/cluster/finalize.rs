@@ -132,7 +132,7 @@ async fn an_upgrade_waits_for_the_operator_and_for_every_member() {
         assert_eq!(finish(&mut ctl(cluster, line), "").0, status);
     }
     for was_finalized in [false, true] {
-        let expected = json!({"finalized": true, "was_finalized": was_finalized, "level": 1});
+        let expected = json!({"finalized": true, "was_finalized": was_finalized, "level": 2});
         assert_eq!(json_of(cluster, "upgrade finalize --yes"), expected);
     }
     assert_eq!(finish(&mut ctl(cluster, "endpoint status"), "").2, "");
@@ -146,6 +146,30 @@ async fn an_upgrade_waits_for_the_operator_and_for_every_member() {
         true
     );
     assert!(killed_at(&mut recorded.cluster).is_some());
+}
+
+/// `v7-redb` has level 1, and its blocks in redb.
+#[tokio::test]
+async fn a_state_gets_its_block_file_only_once_the_upgrade_is_finalized() {
+    let mut recorded = recorded_member(&recordings(), "v7-redb", &[]).unwrap();
+    let cluster = &mut recorded.cluster;
+    let has_block_file = |cluster: &Cluster| state(cluster).read().backend().has_block_file();
+    start(cluster, &[0]).await;
+    assert_waits_for_the_operator(cluster).await;
+    succeed(&mut ctl(cluster, "defrag"));
+    cluster.terminate(0).await.unwrap();
+    assert!(!has_block_file(cluster));
+    start(cluster, &[0]).await;
+    succeed(&mut ctl(cluster, "upgrade finalize --yes"));
+    let converted = cluster
+        .process(0)
+        .unwrap()
+        .wait_output("converted the state", wait::DEADLINE);
+    converted.await.unwrap();
+    cluster.kill_all().unwrap();
+    assert!(has_block_file(cluster));
+    start(cluster, &[0]).await;
+    assert_as_recorded(&recorded, 0).await;
 }
 
 #[tokio::test]

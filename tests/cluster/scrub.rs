@@ -18,7 +18,8 @@ const MARK: &str = "a value that only its block holds";
 async fn a_page_that_redb_cannot_parse_is_reported_and_ends_no_member() {
     let options = Options::new(1).flags(["--backend-scrub-interval=200ms"]);
     let mut cluster = Cluster::start(options).await.unwrap();
-    put(&cluster, 0, "mark", MARK).await;
+    // redb has the keys; the values are in the block file.
+    put(&cluster, 0, MARK, "v").await;
     // The shutdown writes a checkpoint.
     cluster.terminate(0).await.unwrap();
     cluster.start_member(0).unwrap();

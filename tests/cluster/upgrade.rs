@@ -86,6 +86,11 @@ async fn a_finalized_directory_opens_with_everything_it_had() {
     opens_with_everything("v7-redb", &[]).await;
 }
 
+#[tokio::test]
+async fn a_directory_with_a_block_file_opens_with_everything_it_had() {
+    opens_with_everything("v9-redb", &[]).await;
+}
+
 /// Three members that an older build left are started one by one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_format_1_is_started_member_by_member() {

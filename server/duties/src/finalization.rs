@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quoin_base::budget::Client;
-use quoin_state::{cluster::Feature, proposal::Envelope};
+use quoin_state::proposal::Envelope;
 use tokio::time::sleep;
 
 use super::publish::{Publisher, RETRY_PAUSE};
@@ -50,7 +50,7 @@ impl Publisher {
         self.mark_if_upgraded().await;
         while !self.is_finalized() {
             tracing::warn!(
-                "the upgrade is not finalized, so the cluster records no epochs; when every member \
+                "the upgrade is not finalized, so the newer formats are off; when every member \
                  is upgraded and you need no rollback, run `quoinctl upgrade finalize`"
             );
             sleep(REMINDER_INTERVAL).await;
@@ -59,12 +59,15 @@ impl Publisher {
 
     fn have_all_announced(&self) -> bool {
         let members = self.0.node.membership();
-        let has_announced = |id| self.0.cluster.has_announced(id, Feature::Epochs);
+        let has_announced = |id| self.0.cluster.has_announced_level(id);
         !members.is_empty() && members.iter().all(|member| has_announced(member.id))
     }
 
     fn is_new(&self) -> bool {
-        self.0.backend.read().began_empty_or_imported()
+        let state = self.0.backend.read();
+        // Only an older release finalizes to a lower level than this one's.
+        state.level() == 0
+            && state.began_empty_or_imported()
             && !self
                 .0
                 .cluster

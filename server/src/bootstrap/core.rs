@@ -94,6 +94,9 @@ impl Plan {
             warn_apply_above: config.warning_apply_duration,
             ..Parts::new(stores, owner, Arc::clone(&metrics))
         };
+        if let Some(quota_bytes) = parts.quota_bytes {
+            stores.backend.keep_below(quota_bytes);
+        }
         Self {
             peer_calls: PeerCalls {
                 cluster: stores.cluster.clone(),

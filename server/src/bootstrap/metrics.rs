@@ -66,6 +66,13 @@ pub(super) fn connect(
     metrics.server.set_identity(member_id, version::ETCD);
     raft_gauges(metrics, &member);
     member.on_scrape(store_gauges);
+    let delays = hub.dispatch_delays();
+    metrics.add_histogram_source(
+        "quoin_watch_dispatch_delay_seconds",
+        "Time from the apply of a batch of events until its synced watchers have it queued.",
+        &[],
+        move || reading(&delays),
+    );
     wal_sources(&member);
     raft_sources(&member);
     snapshot_sources(&member);
@@ -73,6 +80,7 @@ pub(super) fn connect(
     member.on_scrape(digest_gauges);
     alarm_gauges(&member);
     upgrade_gauge(&member);
+    quota_gauge(&member);
     fork_gauge(&member);
     peer_counters(metrics, context);
     Registration(member)
@@ -92,6 +100,18 @@ fn upgrade_gauge(member: &Arc<Scraped>) {
         "1 if the cluster uses the formats of this release, 0 while an upgrade waits for that.",
         &[],
         move || f64::from(weak.upgrade().is_some_and(is_finalized)),
+    );
+}
+
+fn quota_gauge(member: &Arc<Scraped>) {
+    let weak = Arc::downgrade(member);
+    let bytes = |member: Arc<Scraped>| member.context.backend.charged_bytes();
+    member.context.metrics.add_source(
+        SourceKind::Gauge,
+        "quoin_quota_used_bytes",
+        "What counts against the quota: the data, or the files if their volume is short of room.",
+        &[],
+        move || weak.upgrade().map_or(0, bytes) as f64,
     );
 }
 
@@ -184,12 +204,11 @@ fn raft_gauges(metrics: &Metrics, member: &Arc<Scraped>) {
             .is_leader
             .set(i64::from(status.leader == Some(status.member_id)));
         server.is_learner.set(i64::from(status.is_learner));
+        let applied_index = context.header.applied.index();
         server
             .proposals_committed
-            .set(signed(status.committed_index));
-        server
-            .proposals_applied
-            .set(signed(context.header.applied.index()));
+            .set(signed(status.committed_index.max(applied_index)));
+        server.proposals_applied.set(signed(applied_index));
         server
             .proposals_pending
             .set(signed(registry.undecided_count()));

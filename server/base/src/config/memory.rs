@@ -77,7 +77,7 @@ impl MemoryConfig {
         let split = |bytes: usize| [bytes / 4, bytes - bytes / 4];
         // One processor is left to Raft and the connections.
         let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-        let scans_count = (processors - 1).clamp(2, 4);
+        let scans_count = (processors - 1).clamp(2, (processors / 2).clamp(4, 16));
         Budgets {
             calls: budget("calls", [self.calls_bytes, self.waiting_bytes]),
             requests: budget("requests", split(self.requests_bytes)),

@@ -481,7 +481,8 @@ fn rpc_threads_on(processors: usize) -> usize {
     if processors <= 2 {
         0
     } else {
-        RPC_THREADS_COUNT
+        // Raft and the log keep one processor each.
+        (processors - 2).clamp(2, AUTO_RPC_THREADS_MAX)
     }
 }
 
@@ -516,7 +517,8 @@ const REQUEST_RECOMMENDED_BYTES_MAX: u64 = 10 * 1024 * 1024;
 const REQUEST_BYTES_MAX: u64 = 48 << 20;
 /// Fewer unsaved bytes than one revision segment would stall every write.
 const HOT_BYTES_MIN: u64 = 8 * 1024 * 1024;
-const RPC_THREADS_COUNT: usize = 2;
+/// So many bring the Raft thread more calls than it can take, also with TLS.
+const AUTO_RPC_THREADS_MAX: usize = 16;
 const RPC_THREADS_COUNT_MAX: usize = 1024;
 
 #[cfg(test)]

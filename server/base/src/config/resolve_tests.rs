@@ -234,7 +234,10 @@ fn threads_are_counted_or_chosen() {
     assert_eq!((count("0"), count("3")), (0, 3));
     let processors = std::thread::available_parallelism().unwrap().get();
     assert_eq!(count("auto"), super::rpc_threads_on(processors));
-    assert_eq!([1, 2, 3, 64].map(super::rpc_threads_on), [0, 0, 2, 2]);
+    assert_eq!(
+        [1, 2, 3, 8, 64].map(super::rpc_threads_on),
+        [0, 0, 2, 6, 16]
+    );
     assert_eq!(
         refusal(&["--rpc-threads=many"]),
         "--rpc-threads must be 'auto' or a number from 0 to 1024, not \"many\""

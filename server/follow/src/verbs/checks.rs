@@ -67,7 +67,7 @@ impl Verb {
     /// A follower takes its source's data beyond its own quota, and would refuse writes once open.
     pub(super) async fn check_quotas(&mut self, source: &Connection) -> Result<()> {
         let is_tight = |bytes: u64, quota: u64| quota > 0 && bytes > quota / 10 * 9;
-        let bytes = self.local.backend.sizes().allocated_bytes;
+        let bytes = self.local.backend.charged_bytes();
         if let Some(quota) = self
             .local
             .quota_bytes

@@ -23,7 +23,8 @@ export function clusterPage(main, signal) {
     // Status of 0.7.0 and earlier reports the default for a member without a quota.
     const quota = metrics?.etcd_server_quota_backend_bytes;
     const move = moveCard(monitor.move);
-    refresh(main, warnings, summary(quota), move, members(), backup, hasLoad() && plots());
+    const figures = summary(quota, metrics?.quoin_quota_used_bytes);
+    refresh(main, warnings, figures, move, members(), backup, hasLoad() && plots());
   };
   monitor.addEventListener("change", draw, { signal });
   draw();
@@ -36,15 +37,15 @@ export function clusterPage(main, signal) {
 /** @param {keyof Member} name */
 const column = (name) => monitor.members.map((member) => Number(member[name] ?? 0));
 
-/** @param {number} [quota] */
-function summary(quota) {
+/** @param {number} [quota] @param {number} [used] Earlier releases count their files. */
+function summary(quota, used) {
   const leader = monitor.members.find((member) => member.is_leader);
   const total = (/** @type {keyof Member} */ name) => column(name).reduce((a, b) => a + b);
   const entries = facts({
     Leader: leader ? showText(nameOf(leader)) : "None",
     Term: count(monitor.header?.raft_term),
     Revision: `${Math.max(...column("revision"))}`,
-    Database: usage(Math.max(...column("db_size")), quota),
+    Database: usage(used ?? Math.max(...column("db_size")), quota),
     "Calls per second": hasLoad() && rate(total("calls_per_second")),
     Watchers: hasLoad() && count(total("watchers")),
     Alarms: `${alarms().length || "None"}`,

@@ -43,6 +43,7 @@ impl MaintenanceService {
 
     fn member_status(&self) -> StatusResponse {
         let context = &self.context;
+        let applied_index = context.header.applied.index();
         let raft = context.node.status();
         let sizes = context.backend.sizes();
         let mut errors = Vec::new();
@@ -63,9 +64,10 @@ impl MaintenanceService {
             version: version::ETCD.to_owned(),
             db_size: signed(sizes.allocated_bytes),
             leader: raft.leader.unwrap_or(0),
-            raft_index: raft.committed_index,
+            // Raft publishes its status after apply has seen the commit.
+            raft_index: raft.committed_index.max(applied_index),
             raft_term: context.header.applied.term(),
-            raft_applied_index: context.header.applied.index(),
+            raft_applied_index: applied_index,
             errors,
             db_size_in_use: signed(sizes.in_use_bytes),
             is_learner: raft.is_learner,

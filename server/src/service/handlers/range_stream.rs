@@ -7,11 +7,14 @@
 use std::pin::Pin;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use futures_util::{Stream, stream};
+use futures_util::{FutureExt as _, Stream, future::BoxFuture, stream};
 use prost::Message;
+use quoin_base::budget::Charge;
 use quoin_proto::{etcdserverpb::RangeRequest, raw};
 use quoin_state::apply::{is_long_range, range_query};
 use quoin_store::mvcc::{self, RangeQuery, RangeResult, ReadTransaction, record};
+use tokio::task::yield_now;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
 use crate::service::{Call, Context, offload::beside::read, status};
@@ -28,6 +31,13 @@ const LONG_CHUNK_KEYS: i64 = 4096;
 
 /// gRPC's default limit for a received message, less room for the header.
 const CHUNK_BYTES_MAX: usize = (4 << 20) - 128;
+
+/// Sending a smaller chunk takes less than handing the next read to another thread.
+const AHEAD_BYTES_MIN: usize = 256 << 10;
+
+/// Yields the cursor unless the stream is at its end, a chunk, and its charge if it was read ahead.
+type Step =
+    BoxFuture<'static, Result<(Option<Cursor>, raw::RangeResponse, Option<Charge>), Status>>;
 
 /// What remains to be sent.
 struct Cursor {
@@ -55,28 +65,56 @@ pub(crate) fn open(context: Context, call: Call, request: RangeRequest) -> Range
         wanted,
         first: None,
     };
-    Box::pin(stream::unfold(Some(cursor), |cursor| async move {
-        let mut cursor = cursor?;
-        if cursor.first.is_some() {
-            // tonic polls ahead to fill its buffer, and may then not be polled for long. This
-            // makes it hand the buffer over before the next chunk takes a charge and a lane.
-            tokio::task::yield_now().await;
-        }
-        match cursor.next_chunk().await {
-            Ok((response, last)) => {
-                let item = raw::RangeStreamResponse {
-                    range_response: Some(response),
-                };
-                Some((Ok(item), (!last).then_some(cursor)))
-            }
-            Err(status) => Some((Err(status), None)),
-        }
+    Box::pin(stream::unfold(Some(cursor.step(None)), |step| async move {
+        let (cursor, chunk, _spare) = match step?.await {
+            Ok(read) => read,
+            Err(status) => return Some((Err(status), None)),
+        };
+        let next = match cursor {
+            Some(cursor) => Some(cursor.follow(&chunk).await),
+            None => None,
+        };
+        let range_response = Some(chunk);
+        Some((Ok(raw::RangeStreamResponse { range_response }), next))
     }))
 }
 
 impl Cursor {
-    /// The next chunk, and whether it is the last.
-    async fn next_chunk(&mut self) -> Result<(raw::RangeResponse, bool), Status> {
+    /// The step after `chunk`. If that is large and the budget has room to spare, it begins at once,
+    /// so that it reads while `chunk` is sent.
+    async fn follow(self, chunk: &raw::RangeResponse) -> Step {
+        let replies = &self.context.meter.budgets.replies;
+        let spare = || replies.try_acquire_spare(self.call.client(), CHUNK_BYTES_MAX);
+        let step = match (chunk.encoded_len() >= AHEAD_BYTES_MIN)
+            .then(spare)
+            .flatten()
+        {
+            None => self.step(None),
+            spare => {
+                let task = AbortOnDropHandle::new(tokio::spawn(self.step(spare)));
+                // The task may share this thread, and has yet to hand its read to another.
+                yield_now().await;
+                task.map(|it| it.map_err(|_aborted| status::stopped())?)
+                    .boxed()
+            }
+        };
+        // tonic polls ahead to fill its buffer, and may then not be polled for long. This
+        // makes it hand the buffer over before the next chunk takes a charge and a lane.
+        yield_now().then(|()| step).boxed()
+    }
+
+    fn step(mut self, mut spare: Option<Charge>) -> Step {
+        Box::pin(async move {
+            let (chunk, is_last) = self.next_chunk(spare.is_some()).await?;
+            if let Some(spare) = &mut spare {
+                spare.shrink_to(chunk.encoded_len().min(CHUNK_BYTES_MAX));
+            }
+            Ok(((!is_last).then_some(self), chunk, spare))
+        })
+    }
+
+    /// The next chunk, and whether it is the last. One that `is_ahead` is paid for.
+    async fn next_chunk(&mut self, is_ahead: bool) -> Result<(raw::RangeResponse, bool), Status> {
         self.context.check_sound()?;
         let mut query = range_query(&self.request);
         let keys = self
@@ -90,11 +128,14 @@ impl Cursor {
         query.counts = self.first.is_none();
         let store = &self.context.store;
         let is_long = (query.counts || whole) && is_long_range(&self.request, store);
-        let is_long = is_long || keys >= LONG_CHUNK_KEYS;
+        let is_long = is_long || is_ahead || keys >= LONG_CHUNK_KEYS;
         let needs_disk = mvcc::Error::is_not_in_memory;
         let meter = self.context.meter.of(self.call.client());
         // For the pairs until tonic has encoded them; the router charges the encoding.
-        let _charge = meter.reply(CHUNK_BYTES_MAX).await?;
+        let _charge = match is_ahead {
+            true => None,
+            false => Some(meter.reply(CHUNK_BYTES_MAX).await?),
+        };
         let work = move |view: &ReadTransaction| read_chunk(view, &query);
         let result = read(store, is_long, needs_disk, work).await?;
         if self.first.is_none() {

@@ -17,7 +17,7 @@ use quoin_proto::{
     server::quoinapipb::upgrade_server::Upgrade,
 };
 use quoin_raft::ForwardError;
-use quoin_state::{auth::Identity, cluster::Feature, proposal::Envelope, replica::Tag};
+use quoin_state::{auth::Identity, proposal::Envelope, replica::Tag};
 use quoin_store::backend::RELEASE_LEVEL;
 use tonic::{Request, Response, Status};
 
@@ -90,8 +90,7 @@ impl UpgradeService {
             let asked = context.node.request_member(id, Tag::Release.call(&[]));
             tokio::time::timeout(ANSWER_TIMEOUT, asked).await.ok()
         };
-        let (version, obstacle) =
-            assess(answer, context.cluster.has_announced(id, Feature::Epochs));
+        let (version, obstacle) = assess(answer, context.cluster.has_announced_level(id));
         let obstacle = obstacle.map(|it| it.to_string()).unwrap_or_default();
         MemberRelease {
             id,

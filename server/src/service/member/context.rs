@@ -168,7 +168,7 @@ impl Context {
         let Some(quota) = self.limits.quota_bytes else {
             return Ok(());
         };
-        if cost == 0 || self.backend.sizes().allocated_bytes + (cost as u64) < quota {
+        if cost == 0 || self.backend.charged_bytes() + (cost as u64) < quota {
             return Ok(());
         }
         if !self.moving.takes_writes() {

@@ -4,6 +4,8 @@
 //! share a thread with Raft, so nothing there may run for long or wait for a
 //! disk.
 
+use std::sync::LazyLock;
+
 use quoin_base::blocking;
 use quoin_store::mvcc::{ReadTransaction, Store};
 use tokio::sync::Semaphore;
@@ -31,12 +33,18 @@ pub(crate) enum Lane {
     Gzip,
 }
 
-static WALKS: Semaphore = Semaphore::const_new(4);
-static SHORT_READS: Semaphore = Semaphore::const_new(4);
+static WALKS: LazyLock<Semaphore> = LazyLock::new(by_processors);
+static SHORT_READS: LazyLock<Semaphore> = LazyLock::new(by_processors);
 static DISK_READS: Semaphore = Semaphore::const_new(16);
 static HASHES: Semaphore = Semaphore::const_new(1);
 static SORTS: Semaphore = Semaphore::const_new(1);
-static GZIPS: Semaphore = Semaphore::const_new(4);
+static GZIPS: LazyLock<Semaphore> = LazyLock::new(by_processors);
+
+/// Places for work that needs only a processor: half of those that the cgroup allows.
+fn by_processors() -> Semaphore {
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    Semaphore::new((processors / 2).clamp(4, 16))
+}
 
 /// Reads the newest state: here, unless it `is_long`, the thread has no time left for
 /// reads, or it turns out to need the disk, which is what `needs_disk` tells of a failure.
@@ -86,7 +94,7 @@ pub(crate) async fn run<T: Send + 'static>(
     lane: Lane,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
-    let places = match lane {
+    let places: &Semaphore = match lane {
         Lane::Walk => &WALKS,
         Lane::Short => &SHORT_READS,
         Lane::Disk => &DISK_READS,
@@ -125,7 +133,10 @@ mod tests {
         let config = Config::new(directory.path(), EngineKind::Memory, Identity::default());
         let backend = Backend::open(config, Arc::new(Unlogged)).unwrap();
         let store = Store::open(backend).unwrap();
-        let _walks = WALKS.acquire_many(4).await.unwrap();
+        let _walks = WALKS
+            .acquire_many(by_processors().available_permits() as u32)
+            .await
+            .unwrap();
         inline_time::use_up();
         let work = |view: &ReadTransaction| Ok::<_, ()>(view.revision());
         let answer = read(&store, false, |_| false, work);

@@ -317,7 +317,7 @@ impl Applier {
     /// is answered, not what is done, and so may differ between members.
     fn is_full(&self) -> bool {
         let quota = self.parts.quota_bytes;
-        quota.is_some_and(|quota| self.state.backend.sizes().allocated_bytes >= quota)
+        quota.is_some_and(|quota| self.state.backend.charged_bytes() >= quota)
     }
 
     fn compact(context: &mut EntryContext<'_>, request: &CompactionRequest) -> Reply {

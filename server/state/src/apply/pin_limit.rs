@@ -47,7 +47,7 @@ impl PinLimit {
         let free = blocking::spawn(move || backend.available_bytes()).await;
         let free_bytes = free.ok().and_then(Result::ok).unwrap_or(u64::MAX);
         let room_bytes = (self.quota_bytes.unwrap_or(u64::MAX))
-            .saturating_sub(before.allocated_bytes)
+            .saturating_sub(self.backend.charged_bytes())
             .min(free_bytes);
         let growth_bytes_max = (room_bytes / ROOM_DIVISOR).min(self.memory_bytes / MEMORY_DIVISOR);
         loop {

@@ -66,7 +66,7 @@ pub fn announcement(member_id: u64) -> MemberAttributes {
     .map(Feature::name);
     MemberAttributes {
         member_id: !member_id,
-        name: format!("{PREFIX}{}", names.join(",")),
+        name: format!("{PREFIX}{},{LEVEL}", names.join(",")),
         client_urls: Vec::new(),
     }
 }
@@ -83,7 +83,15 @@ pub fn upgrade_mark() -> MemberAttributes {
 impl Cluster {
     /// Whether the last announcement of the member `id` lists `feature`.
     pub fn has_announced(&self, id: u64, feature: Feature) -> bool {
-        lists(&self.published_name(!id).unwrap_or_default(), feature)
+        lists(
+            &self.published_name(!id).unwrap_or_default(),
+            feature.name(),
+        )
+    }
+
+    /// Whether it lists the level of this release's formats.
+    pub fn has_announced_level(&self, id: u64) -> bool {
+        lists(&self.published_name(!id).unwrap_or_default(), LEVEL)
     }
 
     /// Whether one of `members`, or a removed one, has ever published itself on an older release.
@@ -94,8 +102,7 @@ impl Cluster {
                 .any(|id| self.published_name(*id).is_some())
         };
         let mut ids = members.iter().map(|it| it.id).chain(self.removed());
-        ids.any(|id| has_run(id) && !self.has_announced(id, Feature::Epochs))
-            || self.has(&upgrade_mark())
+        ids.any(|id| has_run(id) && !self.has_announced_level(id)) || self.has(&upgrade_mark())
     }
 
     /// Whether `member` has joined the cluster on a release without `feature`, and has not been
@@ -105,12 +112,14 @@ impl Cluster {
     }
 }
 
-fn lists(announced: &str, feature: Feature) -> bool {
+fn lists(announced: &str, feature: &str) -> bool {
     let names = announced.strip_prefix(PREFIX).unwrap_or_default();
-    names.split(',').any(|name| name == feature.name())
+    names.split(',').any(|name| name == feature)
 }
 
 const PREFIX: &str = "features:";
+/// The word for `RELEASE_LEVEL`. A later level adds its own, and goes on announcing this one.
+const LEVEL: &str = "block-file";
 
 #[cfg(test)]
 mod tests {
@@ -128,9 +137,9 @@ mod tests {
         cluster.publish(announcement(1));
         cluster.remove(9);
         assert!(!cluster.has_had_older_member(&[members(1), members(2)].concat()));
-        // The member goes back to 0.7.1, and is then replaced.
+        // The member goes back to 0.9.0, and is then replaced.
         cluster.publish(MemberAttributes {
-            name: "features:auth,deep-txn,revert,archive,move".into(),
+            name: "features:auth,deep-txn,revert,archive,move,epochs".into(),
             ..announcement(1)
         });
         assert!(cluster.has_had_older_member(&members(1)));
@@ -144,7 +153,8 @@ mod tests {
 
     #[test]
     fn a_release_has_the_features_that_it_announces() {
-        let of = |announced| [Feature::Auth, Feature::DeepTxn].map(|it| lists(announced, it));
+        let of =
+            |announced| [Feature::Auth, Feature::DeepTxn].map(|it| lists(announced, it.name()));
         let current = announcement(1).name;
         assert_eq!(of(""), [false, false]);
         assert_eq!(of("features:auth"), [true, false]);

@@ -137,7 +137,7 @@ impl Envelope {
         }
     }
 
-    /// A client's finalization of an upgrade. Every member must have `Feature::Epochs`.
+    /// A client's finalization of an upgrade. Every member must have announced the level.
     pub fn finalize(identity: Option<&Identity>) -> Self {
         Self {
             level: RELEASE_LEVEL,

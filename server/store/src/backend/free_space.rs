@@ -1,5 +1,6 @@
-//! The free space of the backend's volume, and whether it answers.
+//! The free space of the backend's volume and of its quota, and whether the volume answers.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{ReadTransaction, error::Error, handle::Backend};
@@ -9,6 +10,20 @@ impl Backend {
     pub fn step_timer(&self) -> impl Fn() -> Duration + Send + Sync + use<> {
         let began = self.shared().step_began.clone();
         move || began.lock().map(|it| it.elapsed()).unwrap_or_default()
+    }
+
+    /// The bytes that count against the quota, from counters and without a lock.
+    pub fn charged_bytes(&self) -> u64 {
+        let hot_bytes = self.shared().unwritten_stored_bytes.load(Ordering::Relaxed);
+        self.shared().space.charged_bytes(hot_bytes as u64)
+    }
+
+    /// Has the backend give space back sooner while its files are near `quota_bytes`.
+    pub fn keep_below(&self, quota_bytes: u64) {
+        self.shared()
+            .space
+            .quota_bytes
+            .store(quota_bytes, Ordering::Relaxed);
     }
 
     /// What the volume has free. Blocks.

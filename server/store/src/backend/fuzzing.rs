@@ -43,6 +43,12 @@ pub fn block_records(key_row: Bytes, block: Bytes) -> Option<usize> {
     (found.count() == records).then_some(records)
 }
 
+/// A layout, decoded and encoded again; `None` if it is refused.
+pub fn layout_again(bytes: &[u8]) -> Option<Bytes> {
+    let row = super::format::layout::LayoutRow::decode(bytes).ok()?;
+    (!row.layout.extent(1).is_empty()).then(|| row.encode())
+}
+
 /// Reads marks of dead records: how many; `None` if they are refused.
 pub fn dead_marks_count(bytes: &[u8]) -> Option<usize> {
     Some(dead_marks::decode(bytes).ok()?.len())

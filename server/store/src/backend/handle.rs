@@ -20,7 +20,7 @@ use super::checkpoint::space::Sizes;
 use super::checkpoint::thread::Stop;
 use super::config::{Config, Durability, Unlogged};
 use super::engine::state_directory::StateDirectory;
-use super::engine::{Engine, EngineKind, OpenEngine, SealedCopy};
+use super::engine::{EngineKind, OpenEngine, SealedCopy};
 use super::error::Error;
 use super::format::position::{Applied, Recovered};
 use super::format::record::RecordInfo;
@@ -115,7 +115,7 @@ impl Backend {
     pub fn is_sealed(&self) -> bool {
         let view = self.shared().view.load();
         let cold = view.directory.cold.as_ref();
-        cold.is_none_or(|cold| cold.engine().is_ok_and(Engine::is_sealed))
+        cold.is_none_or(|cold| cold.engine().is_ok_and(|it| it.cipher().is_some()))
     }
 
     /// Calls `f` for every record in revision order, without values. Records that

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::{Buf as _, BufMut as _, Bytes};
 use parking_lot::Mutex;
@@ -41,8 +41,9 @@ pub struct Keyring {
     keys: ArcSwap<Keys>,
     /// The session that seals, and its next counter.
     writer: Mutex<(Arc<Session>, u64)>,
-    /// The session that was read from last; neighbouring values mostly share one.
-    reader: ArcSwap<Session>,
+    /// The sessions that were read from last, by the first byte of their salts. The records of one
+    /// list can be from all sessions in the store's life.
+    readers: [ArcSwapOption<Session>; 256],
 }
 
 #[derive(Clone, Debug)]
@@ -121,8 +122,8 @@ impl Keyring {
         let session = keys.new_session();
         Self {
             keys: ArcSwap::from_pointee(keys),
-            writer: Mutex::new((Arc::clone(&session), 0)),
-            reader: ArcSwap::new(session),
+            writer: Mutex::new((session, 0)),
+            readers: std::array::from_fn(|_| ArcSwapOption::empty()),
         }
     }
 
@@ -208,13 +209,15 @@ impl Keyring {
     }
 
     fn session_of(&self, key_id: u32, salt: Salt) -> Option<Arc<Session>> {
-        let last = self.reader.load_full();
-        if (last.key_id, last.salt) == (key_id, salt) {
+        let reader = &self.readers[usize::from(salt[0])];
+        if let Some(last) = reader.load_full()
+            && (last.key_id, last.salt) == (key_id, salt)
+        {
             return Some(last);
         }
         let keys = self.keys.load();
         let session = Session::new(keys.data.iter().find(|(id, _)| *id == key_id)?, salt);
-        self.reader.store(Arc::clone(&session));
+        reader.store(Some(Arc::clone(&session)));
         Some(session)
     }
 }

@@ -8,6 +8,7 @@
 //! The hash covers the records up to the previous compact revision that stay alive, and then all
 //! newer ones. A compaction reads only the newer ones, and gets the checksums of the others from
 //! the compaction before it. The first one after a start has none, and reads every record.
+//! Of records in a block file it reads only the keys and the stored checksums.
 
 use std::ops::ControlFlow;
 
@@ -61,8 +62,20 @@ impl CompactionHasher {
         index: &RwLock<TreeIndex>,
     ) -> Result<bool, Error> {
         let mut bytes = 0;
+        while self.read_checksums(records, index, &mut bytes)? {
+            if bytes >= STEP_BYTES {
+                return Ok(true);
+            }
+        }
         records.scan_after(self.cursor, self.revision, &mut |revision, encoded| {
-            self.add(revision, encoded, index);
+            let is_tombstone = record::is_tombstone(encoded);
+            let crc = hash::append(Crc::default(), revision, encoded, is_tombstone);
+            self.add(
+                revision,
+                crc,
+                (!is_tombstone).then(|| record::key_of(encoded)),
+                index,
+            );
             let turn = bytes / TURN_BYTES;
             bytes += encoded.len() + RECORD_COST_BYTES;
             if bytes / TURN_BYTES != turn {
@@ -95,22 +108,46 @@ impl CompactionHasher {
         Some((hash, std::mem::take(&mut self.older)))
     }
 
-    fn add(&mut self, revision: Revision, encoded: &[u8], index: &RwLock<TreeIndex>) {
+    /// Takes the records of the next block from their stored checksums; false if it has taken none.
+    fn read_checksums(
+        &mut self,
+        records: &backend::ReadTransaction,
+        index: &RwLock<TreeIndex>,
+        bytes: &mut usize,
+    ) -> Result<bool, Error> {
+        let (after, turn) = (self.cursor, *bytes / TURN_BYTES);
+        records.next_checksums(after, |info, value, length| {
+            let revision = info.revision;
+            if revision <= after || revision.main > self.revision {
+                return;
+            }
+            let crc = match info.tombstone {
+                true => hash::of_tombstone(revision, info.key),
+                false => Crc::default().append(&revision.to_key()).concat(Crc {
+                    value,
+                    bytes: length as u64,
+                }),
+            };
+            self.add(revision, crc, (!info.tombstone).then_some(info.key), index);
+            *bytes += info.key.len() + 4 * RECORD_COST_BYTES;
+        })?;
+        if *bytes / TURN_BYTES != turn {
+            std::thread::yield_now();
+        }
+        Ok(self.cursor > after)
+    }
+
+    /// `key` is `None` for a tombstone.
+    fn add(&mut self, revision: Revision, crc: Crc, key: Option<&[u8]>, index: &RwLock<TreeIndex>) {
         self.cursor = revision;
-        let is_tombstone = record::is_tombstone(encoded);
-        let crc = hash::append(Crc::default(), revision, encoded, is_tombstone);
         let live = if revision.main > self.previous {
             self.newer_sum = self.newer_sum.concat(crc);
             &mut self.newer
         } else {
             &mut self.older
         };
-        let alive = || {
-            index
-                .read()
-                .alive_at(record::key_of(encoded), self.revision)
-        };
-        if !is_tombstone && alive().is_some_and(|change| change.revision() == revision) {
+        let alive = key.and_then(|key| index.read().alive_at(key, self.revision));
+        if alive.is_some_and(|change| change.revision() == revision) {
             live.push(revision, crc);
         }
     }

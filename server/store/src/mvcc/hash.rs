@@ -100,6 +100,17 @@ pub(super) fn append(hash: Crc, revision: Revision, encoded: &[u8], is_tombstone
     }
 }
 
+/// The checksum of a tombstone in that form.
+pub(super) fn of_tombstone(revision: Revision, key: &[u8]) -> Crc {
+    let mut encoded = bytes::BytesMut::new();
+    record::Fields {
+        key,
+        ..Default::default()
+    }
+    .encode(&mut encoded);
+    append(Crc::default(), revision, &encoded, true)
+}
+
 /// Revisions, ascending and up to `main_max`, of the puts alive at `main`.
 fn live_revisions(view: &ReadTransaction, main: i64, main_max: i64) -> Vec<Revision> {
     let mut revisions = Vec::new();

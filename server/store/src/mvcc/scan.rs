@@ -25,6 +25,9 @@ use super::{
     tree_index::{CHUNK_KEYS, TreeIndex, for_each_alive, for_each_key},
 };
 
+/// Looking up the length of a record takes about as long as reading this much.
+const LENGTH_COST_BYTES: usize = 256;
+
 /// A query and how far it has been read. A clone reads the same pairs again from there.
 #[derive(Clone, Debug)]
 pub struct Scan {
@@ -63,6 +66,8 @@ struct Batch {
     /// Each with the place of its pair in `keys`, if the query is for keys only.
     hits: Vec<(Change, Range<usize>)>,
     keys: Bytes,
+    /// The last key, if the batch has as many as it can.
+    last_key: Vec<u8>,
     /// The walk stopped before the end of the range.
     is_cut: bool,
 }
@@ -114,6 +119,47 @@ impl Scan {
         take: impl FnMut(&Bytes),
     ) -> Result<Option<Totals>, Error> {
         self.read_from(view.index(), view, bytes_left, take)
+    }
+
+    /// As [`Self::read`], but passes only the lengths of the pairs. In key order it reads no record
+    /// from a block file, and such a pair counts little against `bytes_left`.
+    ///
+    /// # Errors
+    /// The backend failed. The scan cannot go on afterwards.
+    pub fn measure(
+        &mut self,
+        view: &ReadTransaction,
+        bytes_left: &mut usize,
+        mut take: impl FnMut(usize),
+    ) -> Result<Option<Totals>, Error> {
+        let is_plain = !self.query.keys_only && !self.query.count_only && !self.is_sorted();
+        if !is_plain || !view.records.has_block_file() {
+            return self.read(view, bytes_left, |pair| take(pair.len()));
+        }
+        while *bytes_left > 0 {
+            let batch = self.next_batch(view.index(), usize::MAX);
+            let wanted = self.query.pairs_max() - self.returned_count;
+            for (change, _) in batch.hits.iter().take(wanted) {
+                take(match view.records.stored_length(change.revision()) {
+                    Some(length) => length,
+                    None => view.record(change.revision())?.len(),
+                });
+                self.returned_count += 1;
+            }
+            self.more = batch.hits.len() > wanted;
+            *bytes_left = bytes_left.saturating_sub(batch.hits.len() * LENGTH_COST_BYTES);
+            if self.more || !batch.is_cut {
+                let (more, count) = (self.more, self.count(view.index()));
+                return Ok(Some(Totals { more, count }));
+            }
+            self.rest = Some(self.query.range.after(&batch.last_key));
+        }
+        Ok(None)
+    }
+
+    /// An upper bound on the pairs of the whole scan.
+    pub fn pairs_max(&self, view: &ReadTransaction) -> usize {
+        count::stored(view.index(), &self.query.range).min(self.query.pairs_max())
     }
 
     /// An upper bound on the keys that the scan visits, capped at `keys_max`.
@@ -236,6 +282,9 @@ impl Scan {
                 keys_only_fields(key, change).encode(&mut keys);
             }
             batch.hits.push((change, start..keys.len()));
+            if batch.hits.len() == CHUNK_KEYS {
+                batch.last_key = key.to_vec();
+            }
             match batch.hits.len() < wanted {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),

@@ -21,7 +21,7 @@ pub struct Plant {
 
 impl Plant {
     /// All that are known.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::new("sled", NO_FSYNC, OF_LOG),
         Self::new("sled", "durability_cookie", OF_FILE),
         Self::new("sled", "slabs", OF_STATE),
@@ -29,6 +29,7 @@ impl Plant {
         Self::new("sled", "CURRENT", OF_FILE),
         Self::new("redb", NO_FSYNC, OF_LOG),
         Self::new("redb", "state.redb", OF_STATE),
+        Self::new("redb", "blocks", OF_STATE),
         Self::new("redb", "wal", OF_LOG),
     ];
 

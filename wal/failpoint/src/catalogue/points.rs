@@ -210,6 +210,15 @@ pub const POINTS: &[Listed] = &[
         "blocks and pages are handed to the engine",
     ),
     fallible(
+        "backend-blocks-before-write",
+        "a block is written to the block file",
+    ),
+    fallible("backend-blocks-before-sync", "the block file is synced"),
+    point(
+        "backend-blocks-after-sync",
+        "the engine commits the layouts of synced blocks",
+    ),
+    fallible(
         "backend-checkpoint-before-commit",
         "a checkpoint is committed, its entries are durable in the log",
     ),

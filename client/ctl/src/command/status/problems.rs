@@ -1,6 +1,5 @@
 //! Derives problems and their remedies from a survey.
 
-use quoin_client::proto::etcdserverpb::StatusResponse;
 use quoin_client::proto::quoinapipb::MovePhase;
 use quoin_client::{Error, ServerError, ServerErrorKind};
 
@@ -62,8 +61,13 @@ pub(super) fn of(survey: &Survey) -> Vec<Finding> {
 }
 
 /// `None` without a quota, and for an etcd that does not report it.
-pub(super) fn quota_percent(status: &StatusResponse) -> Option<f64> {
-    (status.db_size_quota > 0).then(|| 100.0 * status.db_size as f64 / status.db_size_quota as f64)
+pub(super) fn quota_percent(answer: &Answer) -> Option<f64> {
+    let status = answer.status.as_ref()?;
+    let used = answer
+        .metrics
+        .value("quoin_quota_used_bytes")
+        .unwrap_or(status.db_size as f64);
+    (status.db_size_quota > 0).then(|| 100.0 * used / status.db_size_quota as f64)
 }
 
 pub(super) fn move_phase(metrics: &Metrics) -> Option<MovePhase> {
@@ -235,8 +239,7 @@ impl Findings {
         for text in answer.status.iter().flat_map(|it| &it.errors) {
             self.of_error(name, answer, text);
         }
-        if let Some(percent @ QUOTA_PERCENT_MAX..) = answer.status.as_ref().and_then(quota_percent)
-        {
+        if let Some(percent @ QUOTA_PERCENT_MAX..) = quota_percent(answer) {
             self.add(
                 "quota",
                 format!("{name} uses {percent:.0} % of its quota"),

@@ -124,7 +124,7 @@ fn row(member: &Member) -> Vec<String> {
             .and_then(|it| it.header)
             .map(|it| it.revision.to_string()),
         status.map(|it| size(it.db_size.unsigned_abs())),
-        status
+        answer
             .and_then(quota_percent)
             .map(|it| format!("{it:.0} %")),
         links.and_then(|it| it.sync_micros).map(time),

@@ -224,7 +224,8 @@ pub(super) const REQUESTS: &[Flag] = &[
         Text,
         "auto",
         "threads that serve clients beside the Raft thread, 'auto' or a number; 0: the Raft \
-         thread serves them. 'auto' is 0 on up to two processors and 2 on more.",
+         thread serves them. 'auto' is 0 on up to two processors, and otherwise two fewer than \
+         the processors, from 2 to 16.",
     ),
     ineffective(
         "grpc-keepalive-min-time",

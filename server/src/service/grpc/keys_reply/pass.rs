@@ -49,8 +49,6 @@ pub(super) struct Pass {
     pub(super) measured: Vec<Measured>,
     /// The read after those, once it has begun; at the end, the last one.
     current: Option<(Scan, Measured)>,
-    /// Encoded pairs that do not make a chunk yet.
-    partial: Vec<u8>,
     /// Bytes of all chunks so far, and of the largest.
     pub(super) bytes: usize,
     pub(super) chunk_bytes_max: usize,
@@ -75,7 +73,6 @@ impl Pass {
             reads,
             measured: Vec::new(),
             current: None,
-            partial: Vec::new(),
             bytes: 0,
             chunk_bytes_max: 0,
             kept: Some(Vec::new()),
@@ -131,6 +128,9 @@ impl Pass {
             let work = move |pass: &mut Self, view: &_| {
                 let end = pass.bytes + SCAN_STEP_BYTES;
                 while !pass.is_done() && pass.bytes < end {
+                    if pass.kept.is_none() || pass.will_outgrow_kept(view) {
+                        return pass.measure_lengths(view);
+                    }
                     pass.measure_chunk(view, &own)?;
                 }
                 Ok(())
@@ -140,9 +140,15 @@ impl Pass {
         Ok(self)
     }
 
-    /// Reads the next chunk.
-    pub(super) async fn next(self, store: &Store, meter: &Meter) -> Result<(Self, Bytes), Status> {
-        self.step(store, meter, Self::read_chunk).await
+    /// Reads the next chunk, of about `bytes`.
+    pub(super) async fn next(
+        self,
+        store: &Store,
+        meter: &Meter,
+        bytes: usize,
+    ) -> Result<(Self, Bytes), Status> {
+        self.step(store, meter, move |pass, view| pass.read_chunk(view, bytes))
+            .await
     }
 
     async fn step<T: Send + 'static>(
@@ -206,7 +212,9 @@ impl Pass {
     }
 
     fn measure_chunk(&mut self, view: &ReadTransaction, meter: &Meter) -> Result<(), mvcc::Error> {
-        let chunk = self.read_chunk(view).inspect_err(|_| self.rewind_first())?;
+        let chunk = self
+            .read_chunk(view, CHUNK_BYTES)
+            .inspect_err(|_| self.rewind_first())?;
         let acquire = match self.kept.as_deref() {
             Some([]) => Budget::try_acquire,
             Some(_) if self.bytes <= KEPT_BYTES_MAX => Budget::try_acquire_spare,
@@ -223,6 +231,35 @@ impl Pass {
         Ok(())
     }
 
+    /// Whether the first chunk suggests a reply that is too long to be kept. A wrong guess costs
+    /// little only with a block file.
+    fn will_outgrow_kept(&self, view: &ReadTransaction) -> bool {
+        let (Some([_]), Some((scan, measured))) = (self.kept.as_deref(), &self.current) else {
+            return false;
+        };
+        let pair_bytes = measured.bytes / measured.pairs_count.max(1);
+        view.backend().has_block_file()
+            && pair_bytes.saturating_mul(scan.pairs_max(view)) > KEPT_BYTES_MAX
+    }
+
+    /// One step of a first pass that keeps nothing.
+    fn measure_lengths(&mut self, view: &ReadTransaction) -> Result<(), mvcc::Error> {
+        self.kept = None;
+        let (mut total_bytes, mut largest_bytes) = (0, 0);
+        self.advance(SCAN_STEP_BYTES, |scan, measured, field, bytes_left| {
+            scan.measure(view, bytes_left, |length| {
+                let bytes = encoding::key_len(field) + prost::length_delimiter_len(length) + length;
+                measured.pairs_count += 1;
+                measured.bytes += bytes;
+                total_bytes += bytes;
+                largest_bytes = bytes.max(largest_bytes);
+            })
+        })?;
+        self.bytes += total_bytes;
+        self.chunk_bytes_max = self.chunk_bytes_max.max(CHUNK_BYTES + largest_bytes);
+        Ok(())
+    }
+
     /// Forgets a first chunk that needs the disk, so that a read holds nothing while it waits.
     fn rewind_first(&mut self) {
         if self.bytes == 0 {
@@ -231,8 +268,46 @@ impl Pass {
     }
 
     /// Copies pairs out of their blocks until they make a chunk, or all are read.
-    fn read_chunk(&mut self, view: &ReadTransaction) -> Result<Bytes, mvcc::Error> {
-        let mut bytes_left = CHUNK_BYTES;
+    fn read_chunk(
+        &mut self,
+        view: &ReadTransaction,
+        chunk_bytes: usize,
+    ) -> Result<Bytes, mvcc::Error> {
+        let mut out = Vec::new();
+        self.advance(chunk_bytes, |scan, measured, field, bytes_left| {
+            scan.read(view, bytes_left, |pair| {
+                let (start, bytes) = (out.len(), encoding::bytes::encoded_len(field, pair));
+                // A list goes straight to a chunk's size, without the copies of doubling.
+                match start >= LIST_BYTES_MIN && start + bytes > out.capacity() {
+                    true => out.reserve_exact(
+                        bytes + (chunk_bytes + CHUNK_BYTES / 8).saturating_sub(start),
+                    ),
+                    false => out.reserve(bytes),
+                }
+                encoding::encode_key(field, WireType::LengthDelimited, &mut out);
+                encoding::encode_varint(pair.len() as u64, &mut out);
+                out.extend_from_slice(pair);
+                measured.pairs_count += 1;
+                measured.bytes += out.len() - start;
+            })
+        })?;
+        out.shrink_to_fit();
+        self.bytes += out.len();
+        self.chunk_bytes_max = self.chunk_bytes_max.max(out.len());
+        Ok(out.into())
+    }
+
+    /// Calls `step` with one scan after the other and its field, until it has spent `bytes_left`.
+    fn advance(
+        &mut self,
+        mut bytes_left: usize,
+        mut step: impl FnMut(
+            &mut Scan,
+            &mut Measured,
+            u32,
+            &mut usize,
+        ) -> Result<Option<Totals>, mvcc::Error>,
+    ) -> Result<(), mvcc::Error> {
         while bytes_left > 0
             && let Some(read) = self.reads.reads.get(self.measured.len())
         {
@@ -243,23 +318,7 @@ impl Pass {
                 };
                 (read.scan.clone(), measured)
             });
-            let (out, field) = (&mut self.partial, read.field as u32);
-            let totals = scan.read(view, &mut bytes_left, |pair| {
-                let (start, bytes) = (out.len(), encoding::bytes::encoded_len(field, pair));
-                // A list goes straight to a chunk's size, without the copies of doubling.
-                match start >= LIST_BYTES_MIN && start + bytes > out.capacity() {
-                    true => out.reserve_exact(
-                        bytes + (CHUNK_BYTES + CHUNK_BYTES / 8).saturating_sub(start),
-                    ),
-                    false => out.reserve(bytes),
-                }
-                encoding::encode_key(field, WireType::LengthDelimited, out);
-                encoding::encode_varint(pair.len() as u64, out);
-                out.extend_from_slice(pair);
-                measured.pairs_count += 1;
-                measured.bytes += out.len() - start;
-            })?;
-            if let Some(totals) = totals {
+            if let Some(totals) = step(scan, measured, read.field as u32, &mut bytes_left)? {
                 self.measured.push(Measured {
                     totals,
                     ..*measured
@@ -269,10 +328,6 @@ impl Pass {
                 }
             }
         }
-        self.partial.shrink_to_fit();
-        let chunk = Bytes::from(std::mem::take(&mut self.partial));
-        self.bytes += chunk.len();
-        self.chunk_bytes_max = self.chunk_bytes_max.max(chunk.len());
-        Ok(chunk)
+        Ok(())
     }
 }

@@ -19,7 +19,7 @@ use tonic::Status;
 
 use super::{
     framing::Framing,
-    pass::{Measured, Pass, view_for},
+    pass::{CHUNK_BYTES, Measured, Pass, view_for},
 };
 use crate::service::{
     Meter,
@@ -30,6 +30,9 @@ use crate::service::{
 
 /// Chunks of one reply between the store and the socket: in the channel, in hyper and in h2.
 const CHUNKS_IN_FLIGHT: usize = 3;
+/// Once a client has taken this much, a second pass reads chunks of this size while the one before
+/// is sent, as long as the budget has room to spare.
+const AHEAD_BYTES: usize = 1 << 20;
 
 /// A reply that is ready for the transport, and its figures for the log.
 #[derive(Debug)]
@@ -176,9 +179,12 @@ async fn produce(
     (mut framing, mut pairs_bytes): (Framing, usize),
     pieces: mpsc::Sender<[Bytes; 3]>,
 ) -> Result<(), Status> {
+    let replies = &meter.budgets.replies;
+    let free_slot = || async {
+        let slot = meter.unless_stalled(replies, pieces.reserve()).await?;
+        slot.map_err(|_closed| status::client_gone())
+    };
     loop {
-        let slot = meter.unless_stalled(&meter.budgets.replies, pieces.reserve());
-        let slot = slot.await?.map_err(|_closed| status::client_gone())?;
         let (pairs, charge, is_last);
         (chunks, pairs, charge, is_last) = match chunks {
             Chunks::Kept(mut kept) => {
@@ -187,9 +193,15 @@ async fn produce(
                 (Chunks::Kept(kept), pairs, charge, is_last)
             }
             Chunks::Unread(pass, admitted) => {
-                let (pass, pairs) = pass.next(&store, &meter).await?;
+                let is_taken = pass.bytes >= AHEAD_BYTES;
+                let spare = is_taken.then(|| replies.try_acquire_spare(meter.client, AHEAD_BYTES));
+                let bytes = match &spare {
+                    Some(Some(_)) => AHEAD_BYTES,
+                    _ => free_slot().await.map(|_slot| CHUNK_BYTES)?,
+                };
+                let (pass, pairs) = pass.next(&store, &meter, bytes).await?;
                 // A charge of its own: h2 may hold the piece for longer than this task lives.
-                let charge = meter.budgets.replies.force(meter.client, pairs.len());
+                let charge = replies.force(meter.client, pairs.len());
                 let is_last = pass.is_done();
                 (Chunks::Unread(pass, admitted), pairs, charge, is_last)
             }
@@ -199,7 +211,9 @@ async fn produce(
         let left = left.filter(|left| *left == 0 || !is_last);
         pairs_bytes = left.ok_or_else(status::state_replaced)?;
         let [before, pairs, after] = framing.surround(pairs);
-        slot.send([before, charge.attach(pairs), after]);
+        free_slot()
+            .await?
+            .send([before, charge.attach(pairs), after]);
         if is_last {
             return Ok(());
         }

@@ -92,8 +92,7 @@ impl QuoinService {
         let Some(quota_bytes) = context.limits.quota_bytes else {
             return Ok(request);
         };
-        let fits =
-            |cost: usize| context.backend.sizes().allocated_bytes + (cost as u64) < quota_bytes;
+        let fits = |cost: usize| context.backend.charged_bytes() + (cost as u64) < quota_bytes;
         if fits(REVERT_BYTES_MAX + REVERT_KEYS_MAX * PUT_OVERHEAD_BYTES) {
             return Ok(request);
         }

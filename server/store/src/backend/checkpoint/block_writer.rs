@@ -5,15 +5,15 @@
 
 use quoin_base::revision::Revision;
 
-use crate::backend::engine::{Change, Engine, EngineTable};
+use crate::backend::engine::Change;
 use crate::backend::error::Error;
 use crate::backend::format::block::{BlockBuilder, BlockEntry, PackedBlock, Shape};
-use crate::backend::view::cold::put_blob;
+use crate::backend::view::cold::ColdStore;
 
 /// Writes blocks to one engine.
 #[derive(Debug)]
 pub(crate) struct BlockWriter<'a> {
-    engine: &'a dyn Engine,
+    cold: &'a ColdStore,
     builder: BlockBuilder,
     /// Changes not yet handed to the engine.
     pub(super) changes: Vec<Change>,
@@ -26,9 +26,9 @@ pub(crate) struct BlockWriter<'a> {
 
 impl<'a> BlockWriter<'a> {
     /// A writer that uses ids from `next_id` on.
-    pub(crate) fn new(engine: &'a dyn Engine, next_id: u64) -> Self {
+    pub(crate) fn new(cold: &'a ColdStore, next_id: u64) -> Self {
         Self {
-            engine,
+            cold,
             builder: BlockBuilder::default(),
             changes: Vec::new(),
             changes_bytes: 0,
@@ -77,7 +77,7 @@ impl<'a> BlockWriter<'a> {
         if self.changes.is_empty() {
             return Ok(());
         }
-        self.engine.write(std::mem::take(&mut self.changes))
+        self.cold.engine()?.write(std::mem::take(&mut self.changes))
     }
 
     /// Adds a finished block.
@@ -88,9 +88,9 @@ impl<'a> BlockWriter<'a> {
     pub(crate) fn put(&mut self, packed: PackedBlock) -> Result<(), Error> {
         let id = packed.entry.id;
         self.next_id = self.next_id.max(id + 1);
-        put_blob(EngineTable::Block, id, &packed.block, &mut self.changes);
-        put_blob(EngineTable::KeyRow, id, &packed.key_row, &mut self.changes);
-        self.changes_bytes += packed.block.len() + packed.key_row.len();
+        self.cold
+            .put_block(id, &packed.block, &packed.key_row, &mut self.changes)?;
+        self.changes_bytes += packed.block.bytes().len() + packed.key_row.len();
         self.added.push((packed.entry, packed.shape));
         if self.changes_bytes >= GROUP_BYTES {
             self.flush()

@@ -31,7 +31,8 @@ use crate::backend::format::block::{Block, BlockEntry, Shape};
 use crate::backend::format::meta::Meta;
 use crate::backend::format::position::Recovered;
 use crate::backend::format::table::Table;
-use crate::backend::view::cold::{ColdStore, delete_blob};
+use crate::backend::format::version::StateVersion;
+use crate::backend::view::cold::ColdStore;
 use crate::backend::view::read_view::{Tables, View};
 use crate::backend::view::segment::HotItem;
 
@@ -78,7 +79,7 @@ impl Checkpointer {
         if job.view.applied.is_none() {
             return Ok(job.view.position());
         }
-        let cold = self.cold_store()?;
+        let cold = self.cold_store(job.tables.version())?;
         self.check_space(&mut job, effort)?;
         self.carry_out(&mut job, &cold).await
     }
@@ -93,7 +94,7 @@ impl Checkpointer {
             Error::failpoint(text)
         ));
         self.shared.give_way().await;
-        let mut writer = BlockWriter::new(cold.engine()?, self.next_id);
+        let mut writer = BlockWriter::new(cold, self.next_id);
         let checkpointed = pack_hot(job, &mut writer)?;
         let sum = |measure| (job.view.segments).sum(job.view.checkpointed, checkpointed, measure);
         let (memory_bytes, stored_bytes) = (sum(HotItem::memory_bytes), sum(HotItem::stored_bytes));
@@ -110,18 +111,7 @@ impl Checkpointer {
             &mut writer.changes,
         );
         for grave in &job.plan.graves {
-            delete_blob(
-                EngineTable::Block,
-                grave.id,
-                grave.block_bytes,
-                &mut writer.changes,
-            );
-            delete_blob(
-                EngineTable::KeyRow,
-                grave.id,
-                grave.key_row_bytes,
-                &mut writer.changes,
-            );
+            cold.delete_block(grave, &mut writer.changes);
         }
         failpoint!("backend-checkpoint-before-flush", |text| Err(
             Error::failpoint(text)
@@ -174,11 +164,12 @@ impl Checkpointer {
 
     /// The engine; created by the first checkpoint, so that a fresh member need
     /// not wait for it to start.
-    fn cold_store(&mut self) -> Result<Arc<ColdStore>, Error> {
+    fn cold_store(&mut self, version: StateVersion) -> Result<Arc<ColdStore>, Error> {
         if let Some(cold) = &self.cold {
             return Ok(Arc::clone(cold));
         }
         let cold = Arc::new(self.shared.create_cold_store()?);
+        cold.format_for(version)?;
         self.cold = Some(Arc::clone(&cold));
         Ok(cold)
     }
@@ -186,7 +177,7 @@ impl Checkpointer {
     /// Refuses to begin what the disk may not hold: sled cannot survive a full disk. What
     /// only gives space back is left for later when it would need too much first.
     fn check_space(&mut self, job: &mut Job, effort: Effort) -> Result<(), Error> {
-        let available_bytes = self.shared.available_bytes()?;
+        let available_bytes = self.measure_volume()?;
         let hot_bytes = job.view.checkpoint_bytes() as u64;
         let rewritten_bytes = effort.budget_bytes.min(hot_bytes + SPACE_RESERVE_BYTES);
         let needed_bytes = 2 * hot_bytes + SPACE_RESERVE_BYTES;
@@ -226,7 +217,10 @@ impl Checkpointer {
             is_partial: false,
             version: job.view.tables.version(),
             has_inventory: true,
+            has_block_file: cold.file().is_some(),
         };
+        // An older release ignores the flag, and would take the layouts for damaged blocks.
+        debug_assert!(!meta.has_block_file || meta.version == StateVersion::BlockFile);
         if let Some(applied) = job.view.applied {
             self.shared.wait_durable(applied.index).await?;
         }
@@ -234,7 +228,7 @@ impl Checkpointer {
             Error::failpoint(text)
         ));
         let started = Instant::now();
-        inventory.commit(cold.engine()?, &meta)?;
+        inventory.commit(cold, &meta)?;
         failpoint!("backend-checkpoint-after-commit");
         self.shared
             .config

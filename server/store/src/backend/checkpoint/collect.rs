@@ -17,6 +17,7 @@ use quoin_base::revision::Revision;
 
 use super::inventory::Tally;
 use crate::backend::format::block::{BLOCK_BYTES_MAX, BlockEntry, Shape};
+use crate::backend::format::layout::Layout;
 use crate::backend::format::meta::Grave;
 use crate::backend::format::table::Table;
 use crate::backend::view::dead_marks::{DeadMarks, DeadRecords, DeadSet, block_key};
@@ -44,6 +45,8 @@ pub(crate) struct Collector {
     /// Bytes of all blocks, and the part of them that is dead.
     total_bytes: u64,
     dead_bytes: u64,
+    /// The part of `total_bytes` that is in key rows.
+    key_row_bytes: u64,
     /// Count and checksum of `blocks`.
     tally: Tally,
     /// The marks as rows; up to date but for `changed_blocks`.
@@ -66,6 +69,8 @@ struct BlockLife {
     entry: BlockEntry,
     shape: Shape,
     dead: DeadSet,
+    /// Until the block is weighed, its live records count the same.
+    dead_bytes: u64,
 }
 
 /// How much a checkpoint may do for space.
@@ -131,9 +136,15 @@ impl BlockLife {
         u64::from(self.entry.block_bytes) + u64::from(self.entry.key_row_bytes)
     }
 
-    /// Estimate: records of a block count the same.
-    fn dead_bytes(&self) -> u64 {
-        self.bytes() * u64::from(self.dead.count) / u64::from(self.entry.records_count.max(1))
+    /// Corrects `dead_bytes` by the lengths of the records: a single one may be most of a block.
+    fn weigh(&mut self, layout: &Layout) {
+        let (mut rest, mut dead) = (self.bytes(), 0);
+        for (at, slot) in layout.slots(0).enumerate() {
+            rest -= slot.bytes as u64;
+            dead += slot.bytes as u64 * u64::from(self.dead.contains(at));
+        }
+        self.dead_bytes =
+            dead + rest * u64::from(self.dead.count) / u64::from(self.entry.records_count);
     }
 
     fn dead_revisions(&self) -> impl Iterator<Item = Revision> {
@@ -143,12 +154,11 @@ impl BlockLife {
     }
 
     fn live_bytes(&self) -> u64 {
-        self.bytes() - self.dead_bytes()
+        self.bytes() - self.dead_bytes
     }
 
     fn is_sparse(&self, live_percent_min: u64) -> bool {
-        let live = u64::from(self.entry.records_count - self.dead.count);
-        live * 100 < u64::from(self.entry.records_count) * live_percent_min
+        self.live_bytes() * 100 < self.bytes() * live_percent_min
     }
 
     fn is_small(&self) -> bool {
@@ -200,17 +210,34 @@ impl Collector {
         for revision in dead {
             collector.discard(revision);
         }
+        collector.refresh();
         collector
     }
 
     /// The marks as rows, up to date.
     pub(crate) fn marks(&mut self) -> RowTable {
+        self.refresh();
+        self.marks.rows()
+    }
+
+    /// Brings the marks and the dead bytes of the changed blocks up to date.
+    pub(super) fn refresh(&mut self) {
+        let directory = self.directories.back().and_then(|it| it.held.upgrade());
+        let file = directory.as_ref().and_then(|it| it.cold.as_ref()?.file());
         for first in std::mem::take(&mut self.changed_blocks) {
+            if let Some((file, life)) = file.zip(self.blocks.get_mut(&first)) {
+                self.dead_bytes -= life.dead_bytes;
+                file.with_layout(life.entry.id, |layout| life.weigh(layout));
+                self.dead_bytes += life.dead_bytes;
+                match life.is_small() || life.is_sparse(CANDIDATE_PERCENT) {
+                    true => self.candidates.insert(first),
+                    false => self.candidates.remove(&first),
+                };
+            }
             let life = self.blocks.get(&first);
             let dead = life.into_iter().flat_map(|life| life.dead_revisions());
             self.marks.set(block_key(first), dead);
         }
-        self.marks.rows()
     }
 
     /// The records that are marked dead now.
@@ -236,9 +263,11 @@ impl Collector {
         let Some(ordinal) = life.shape.ordinal(&life.entry, revision) else {
             return;
         };
-        let before = life.dead_bytes();
+        let live_count = life.entry.records_count - life.dead.count;
         if life.dead.insert(ordinal, life.entry.records_count) {
-            self.dead_bytes += life.dead_bytes() - before;
+            let bytes = life.live_bytes() / u64::from(live_count);
+            life.dead_bytes += bytes;
+            self.dead_bytes += bytes;
             self.changed_blocks.insert(*first);
             if life.is_sparse(CANDIDATE_PERCENT) {
                 self.candidates.insert(*first);
@@ -317,6 +346,12 @@ impl Collector {
         self.total_bytes.saturating_sub(self.dead_bytes)
     }
 
+    /// About the part of `live_bytes` that is in key rows.
+    pub(super) fn live_key_row_bytes(&self) -> u64 {
+        let live = u128::from(self.key_row_bytes) * u128::from(self.live_bytes());
+        (live / u128::from(self.total_bytes.max(1))) as u64
+    }
+
     /// Bytes of all blocks and key rows.
     pub(super) fn total_bytes(&self) -> u64 {
         self.total_bytes
@@ -349,7 +384,9 @@ impl Collector {
             entry,
             shape,
             dead: DeadSet::default(),
+            dead_bytes: 0,
         };
+        self.key_row_bytes += u64::from(entry.key_row_bytes);
         self.total_bytes += life.bytes();
         self.tally.add_block(&entry);
         self.next_id = self.next_id.max(entry.id + 1);
@@ -365,7 +402,8 @@ impl Collector {
         self.changed_blocks.insert(first);
         self.total_bytes -= life.bytes();
         self.tally.remove_block(&life.entry);
-        self.dead_bytes -= life.dead_bytes();
+        self.dead_bytes -= life.dead_bytes;
+        self.key_row_bytes -= u64::from(life.entry.key_row_bytes);
         Some(*life)
     }
 
@@ -489,6 +527,8 @@ impl Runs {
 pub(super) const CANDIDATE_PERCENT: u64 = 50;
 /// The same while much is dead: what lives then takes at most a third more.
 pub(super) const LITTERED_PERCENT: u64 = 75;
+/// The same while the files are near the quota.
+pub(super) const TIGHT_PERCENT: u64 = 85;
 /// The same when everything is to be collected: a single dead record may be most of a block.
 pub(super) const FULL_PERCENT: u64 = 100;
 /// Less is not worth a walk over all blocks.

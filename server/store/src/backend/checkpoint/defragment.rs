@@ -156,7 +156,7 @@ impl Checkpointer {
     /// What is left to do where the state cannot move.
     fn shrink_in_place(&mut self) -> Result<(), Error> {
         if let Some(cold) = &self.cold {
-            cold.engine()?.reclaim()?;
+            cold.reclaim()?;
             self.shared.space.note_disk(cold.disk_bytes());
         }
         self.note_rewritten();

@@ -12,7 +12,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
-use crate::backend::engine::{Change, Engine, EngineTable, RowKey};
+use crate::backend::engine::{Change, EngineTable, RowKey};
 use crate::backend::error::Error;
 use crate::backend::format::block::{BlockEntry, VERSION, open, seal};
 use crate::backend::format::meta::Meta;
@@ -40,7 +40,7 @@ impl Inventory {
     /// # Errors
     ///
     /// The engine failed.
-    pub(crate) fn commit(&self, engine: &dyn Engine, meta: &Meta) -> Result<(), Error> {
+    pub(crate) fn commit(&self, cold: &ColdStore, meta: &Meta) -> Result<(), Error> {
         debug_assert!(meta.has_inventory);
         let meta = meta.encode();
         let mut row = BytesMut::with_capacity(ROW_BYTES);
@@ -51,8 +51,9 @@ impl Inventory {
             row.put_u64_le(tally.count);
             row.put_u64_le(tally.sum);
         }
-        engine.write(vec![Change::Put(EngineTable::Inventory, KEY, seal(row))])?;
-        engine.commit(&meta)
+        cold.engine()?
+            .write(vec![Change::Put(EngineTable::Inventory, KEY, seal(row))])?;
+        cold.commit(&meta)
     }
 
     /// Compares these blobs with the ones that were committed with the encoded `meta` row.

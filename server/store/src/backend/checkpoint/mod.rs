@@ -10,7 +10,7 @@
 //!    blocks (`format/block`) and the small tables into pages.
 //! 3. It waits until the local WAL holds the applied position durably (`raft/log_store/durable`).
 //!    Then the engine, by default `engine/redb`, commits blocks, pages and that position
-//!    (`format/meta`) atomically.
+//!    (`format/meta`) atomically. With a `view/block_file`, it commits the layouts of the blocks.
 //! 4. Reads now find those records through `view/cold`. After a checkpoint that Raft asked for,
 //!    `raft/core/purge` drops old log entries.
 //!

@@ -63,6 +63,9 @@ pub(crate) fn load(cold: &Arc<ColdStore>) -> Result<Loaded, Error> {
         }
         found.check(cold, &meta_bytes)?;
     }
+    if meta.has_block_file {
+        cold.load_file(&blocks)?;
+    }
     let mut dead = Vec::new();
     for (_, marks) in tables.table(Table::Dead).rows() {
         let revisions = dead_marks::decode(&marks)

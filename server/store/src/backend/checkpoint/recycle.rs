@@ -9,6 +9,8 @@
 //! the last view that knows it. Until that rename a crash leaves the old state,
 //! and the next start removes the rest. Blocks keep their ids, so nothing above
 //! the engine changes, and the cache of blocks is carried over.
+//!
+//! The same move gives a state its block file once the upgrade is finalized.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
@@ -23,12 +25,11 @@ use quoin_failpoint::failpoint;
 use super::checkpointer::Checkpointer;
 use super::collect::Effort;
 use super::page::PageMap;
-use crate::backend::engine::EngineTable;
 use crate::backend::error::Error;
 use crate::backend::format::block::BlockEntry;
 use crate::backend::format::meta::{Grave, Identity, Meta};
 use crate::backend::format::table::Table;
-use crate::backend::view::cold::{ColdStore, delete_blob, put_blob};
+use crate::backend::view::cold::ColdStore;
 use crate::backend::view::directory::Directory;
 use crate::backend::view::read_view::Tables;
 
@@ -92,8 +93,8 @@ impl Recycling {
             }
             let block = cold.block_uncached(entry)?;
             let key_row = cold.key_row(entry)?;
-            put_blob(EngineTable::Block, entry.id, block.bytes(), &mut changes);
-            put_blob(EngineTable::KeyRow, entry.id, key_row.bytes(), &mut changes);
+            self.target
+                .put_block(entry.id, &block, key_row.bytes(), &mut changes)?;
             bytes += bytes_of(entry);
             self.copied.insert(entry.id, grave_of(entry));
         }
@@ -139,7 +140,7 @@ impl Recycling {
             is_partial: true,
             ..Meta::default()
         };
-        self.target.engine()?.commit(&meta.encode())?;
+        self.target.commit(&meta.encode())?;
         self.uncommitted_bytes = 0;
         Ok(())
     }
@@ -156,9 +157,7 @@ impl Recycling {
     fn remove_stale(&self, directory: &Directory) -> Result<(), Error> {
         let mut changes = Vec::new();
         for grave in self.stale(directory) {
-            let (id, out) = (grave.id, &mut changes);
-            delete_blob(EngineTable::Block, id, grave.block_bytes, out);
-            delete_blob(EngineTable::KeyRow, id, grave.key_row_bytes, out);
+            self.target.delete_block(grave, &mut changes);
         }
         self.target.engine()?.write(changes)
     }
@@ -174,8 +173,19 @@ impl Checkpointer {
         let needed = collector.total_bytes() + self.pages.bytes();
         let is_settled = !collector.is_littered();
         drop(collector);
-        let percent = USUAL_PERCENT.max(self.recycled_percent + SLACK_PERCENT);
+        let mut percent = USUAL_PERCENT.max(self.recycled_percent + SLACK_PERCENT);
+        if self.shared.space.is_near_quota() {
+            percent -= SLACK_PERCENT / 2;
+        }
         is_settled && self.shared.space.disk_bytes() > needed * percent / 100 + WASTE_BYTES_MIN
+    }
+
+    /// Whether a move would convert the state to a newer format.
+    fn is_outdated(&self) -> bool {
+        let version = self.shared.view.load().tables.version();
+        self.cold
+            .as_ref()
+            .is_some_and(|it| it.lacks_file_for(version))
     }
 
     /// Begins to move the state, unless a move is under way. False if there is no room, or
@@ -193,6 +203,7 @@ impl Checkpointer {
         if self.shared.available_bytes()? < needed_bytes {
             tracing::warn!(
                 needed_bytes,
+                converts = self.is_outdated(),
                 "cannot give space back: free this much on the volume"
             );
             self.recycle_not_before = Some(Instant::now() + RETRY_PAUSE);
@@ -215,6 +226,7 @@ impl Checkpointer {
         tracing::info!(
             from_bytes,
             live_bytes,
+            converts = self.is_outdated(),
             "giving space back: moving the state"
         );
         let now = Instant::now();
@@ -289,7 +301,8 @@ impl Checkpointer {
     pub(super) fn recycle_if_wasteful(&mut self) -> Result<(), Error> {
         let is_wanted = self.shared.config.space_bytes_per_second > 0;
         let is_ordered = self.defragmentation.is_some();
-        if is_wanted && !is_ordered && self.recycle_not_before.is_none() && self.is_wasteful() {
+        let is_free = !is_ordered && self.recycle_not_before.is_none();
+        if is_wanted && is_free && (self.is_outdated() || self.is_wasteful()) {
             self.begin_recycling()?;
         }
         Ok(())
@@ -330,6 +343,9 @@ impl Checkpointer {
         failpoint!("backend-recycle-after-switch");
         if let Some(old) = old {
             old.set_obsolete(true);
+            if old.file().is_none() && target.file().is_some() {
+                tracing::info!("converted the state: its records are in a block file");
+            }
         }
         let to_bytes = target.disk_bytes();
         self.learn_from(&recycling, to_bytes);
@@ -360,6 +376,19 @@ impl Checkpointer {
             let pause = (moved.began.elapsed() * IDLE_PARTS).min(RETRY_PAUSE);
             self.recycle_not_before = Some(Instant::now() + pause);
         }
+    }
+
+    /// What the volume has free. The quota is told that, plus what an unfinished copy takes.
+    pub(super) fn measure_volume(&self) -> Result<u64, Error> {
+        let available_bytes = self.shared.available_bytes()?;
+        let copy_bytes = self
+            .recycling
+            .as_ref()
+            .map_or(0, |it| it.target.disk_bytes());
+        self.shared
+            .space
+            .note_available(available_bytes.saturating_add(copy_bytes));
+        Ok(available_bytes)
     }
 
     /// Left alone by a move: what the checkpoints beside it may need.

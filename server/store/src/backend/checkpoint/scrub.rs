@@ -178,6 +178,7 @@ impl Checkpointer {
                     Some(entry) => {
                         reader.block_uncached(&entry)?;
                         reader.key_row(&entry)?;
+                        reader.layout_row(entry.id)?;
                         let next = Revision::new(entry.last.main, entry.last.sub + 1);
                         let bytes = u64::from(entry.block_bytes) + u64::from(entry.key_row_bytes);
                         (Cursor::Block(next), bytes)

@@ -242,7 +242,9 @@ impl Shared {
 
     /// As `create_cold_store`, for the blocks of `other` under the same ids.
     pub(super) fn create_cold_store_beside(&self, other: &ColdStore) -> Result<ColdStore, Error> {
-        Ok(self.create_cold_store()?.with_cache_of(other))
+        let cold = self.create_cold_store()?.with_cache_of(other);
+        cold.format_for(self.view.load().tables.version())?;
+        Ok(cold)
     }
 
     /// Fails when the checkpoint thread has ended.

@@ -9,7 +9,7 @@
 //! than a small quota. A fixed amount is reported in their place, so that the
 //! figures follow the data and a defragmentation always brings them down.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::collect::Collector;
 
@@ -41,6 +41,12 @@ pub(crate) struct Space {
     /// reused: a slow backup or Raft snapshot must not use up the quota. The difference outlasts
     /// the readers, as the files' length does, until the files shrink or are reopened.
     counted_disk_bytes: AtomicU64,
+    /// The part of `live_bytes` that repeats the keys, which etcd stores once.
+    key_row_bytes: AtomicU64,
+    /// Whether the last checkpoint found too little room for a rewrite and the log.
+    is_cramped: AtomicBool,
+    /// 0 without a quota.
+    pub(crate) quota_bytes: AtomicU64,
 }
 
 impl Space {
@@ -75,6 +81,8 @@ impl Space {
     pub(crate) fn note_collector(&self, collector: &Collector) {
         self.live_bytes
             .store(collector.live_bytes(), Ordering::Relaxed);
+        self.key_row_bytes
+            .store(collector.live_key_row_bytes(), Ordering::Relaxed);
         self.block_bytes
             .store(collector.total_bytes(), Ordering::Relaxed);
     }
@@ -99,6 +107,30 @@ impl Space {
         }
     }
 
+    /// The volume has `bytes` free.
+    pub(super) fn note_available(&self, bytes: u64) {
+        let live_bytes = self.live_bytes();
+        let needed_bytes = live_bytes + live_bytes / 4 + self.disk_bytes().min(LOG_BYTES_MAX);
+        self.is_cramped
+            .store(bytes < needed_bytes, Ordering::Relaxed);
+    }
+
+    /// What counts against the quota: the data, and the slack only if the volume is short.
+    pub(crate) fn charged_bytes(&self, hot_bytes: u64) -> u64 {
+        let sizes = self.sizes(hot_bytes);
+        match self.is_cramped.load(Ordering::Relaxed) {
+            true => sizes.allocated_bytes,
+            false => (sizes.in_use_bytes + BASE_FREE_BYTES)
+                .saturating_sub(self.key_row_bytes.load(Ordering::Relaxed)),
+        }
+    }
+
+    /// Whether slack should go sooner, because etcd's alerts compare the files with the quota.
+    pub(super) fn is_near_quota(&self) -> bool {
+        let quota_bytes = self.quota_bytes.load(Ordering::Relaxed);
+        quota_bytes > 0 && self.taken_bytes(0) > quota_bytes / 5 * 4
+    }
+
     fn taken_bytes(&self, hot_bytes: u64) -> u64 {
         let pages_bytes = self.pages_bytes.load(Ordering::Relaxed);
         let held_bytes = self.block_bytes.load(Ordering::Relaxed) + pages_bytes;
@@ -118,6 +150,8 @@ fn packed(hot_bytes: u64) -> u64 {
     hot_bytes + hot_bytes / 256
 }
 
+/// What the log grows to with the default flags, while a member is down.
+const LOG_BYTES_MAX: u64 = 512 << 20;
 /// In use in an empty store. Source: etcd 3.7, whose fresh file has four such pages.
 const BASE_BYTES: u64 = 16 << 10;
 /// Allocated beyond that. Source: etcd 3.7, whose fresh file has one free page.

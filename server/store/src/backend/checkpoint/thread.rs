@@ -17,7 +17,7 @@ use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
 use super::checkpointer::Checkpointer;
-use super::collect::{CANDIDATE_PERCENT, Effort, LITTERED_PERCENT};
+use super::collect::{CANDIDATE_PERCENT, Effort, LITTERED_PERCENT, TIGHT_PERCENT};
 use super::defragment::Waiter as DefragmentWaiter;
 use super::install::Staged;
 use super::shared::Shared;
@@ -354,9 +354,14 @@ impl Checkpointer {
 
     fn usual_effort(&self) -> Effort {
         let quarter = (self.shared.config.checkpoint_bytes / 4) as u64;
+        let mut collector = self.shared.collector.lock();
+        collector.refresh();
+        self.shared.space.note_collector(&collector);
         Effort {
             budget_bytes: quarter.max(BUDGET_BYTES_MIN),
-            live_percent_min: if self.shared.collector.lock().is_littered() {
+            live_percent_min: if self.shared.space.is_near_quota() {
+                TIGHT_PERCENT
+            } else if collector.is_littered() {
                 LITTERED_PERCENT
             } else {
                 CANDIDATE_PERCENT

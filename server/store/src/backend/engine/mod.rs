@@ -6,9 +6,11 @@
 //! (versions, snapshots, garbage) is done once, above, for every engine.
 //! `contract.rs` is the suite that every engine passes.
 
+pub(crate) mod block_storage;
 #[cfg(test)]
 mod contract;
 mod memory;
+mod page_cache;
 mod read_ahead;
 mod redb;
 mod redb_copy;
@@ -33,7 +35,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quoin_base::config;
+use quoin_raft::Cipher;
 
+use self::block_storage::{Access, BlockStorage};
 use super::engine::state_directory::disk_bytes;
 use super::error::Error;
 
@@ -104,7 +108,7 @@ impl EngineKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub(crate) enum EngineTable {
-    /// Parts of blocks.
+    /// Parts of blocks, or of their layouts if there is a block file.
     Block = 1,
     /// Parts of key rows.
     KeyRow = 2,
@@ -216,9 +220,9 @@ pub(crate) trait Engine: Debug + Send + Sync {
         Ok(())
     }
 
-    /// Whether the values of its rows are encrypted on disk.
-    fn is_sealed(&self) -> bool {
-        false
+    /// What encrypts the values of its rows on disk.
+    fn cipher(&self) -> Option<Arc<dyn Cipher>> {
+        None
     }
 }
 
@@ -248,6 +252,16 @@ pub(crate) trait OpenEngine: Debug + Send + Sync {
     /// be dropped before the next write; `None` if the engine has none to give.
     fn open_uncached(&self, _directory: &Path) -> Result<Option<Arc<dyn Engine>>, Error> {
         Ok(None)
+    }
+
+    /// Whether engines of this kind can have a block file beside them.
+    fn has_block_files(&self) -> bool {
+        false
+    }
+
+    /// The block file beside the engine in `directory`.
+    fn block_storage(&self, _directory: &Path, _: Access) -> io::Result<Box<dyn BlockStorage>> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// The directories of engines below `root`, whatever became of them.

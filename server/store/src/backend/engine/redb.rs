@@ -22,6 +22,7 @@ use redb::{
     ReadableTable, TableDefinition, WriteTransaction,
 };
 
+use super::block_storage::{Access, BLOCK_FILE, BlockStorage, DiskFile};
 use super::redb_nowait::{self, NowaitFile};
 use super::redb_uncached::UncachedFile;
 use super::state_directory::sync_directory;
@@ -62,6 +63,17 @@ impl OpenEngine for RedbOpener {
 
     fn open_verified(&self, directory: &Path) -> Result<Arc<dyn Engine>, Error> {
         self.open_file(directory, true)
+    }
+
+    fn has_block_files(&self) -> bool {
+        true
+    }
+
+    fn block_storage(&self, directory: &Path, access: Access) -> io::Result<Box<dyn BlockStorage>> {
+        Ok(match access {
+            Access::Uncached => Box::new(UncachedFile::open(&directory.join(BLOCK_FILE))?),
+            _ => Box::new(DiskFile::open(directory, access == Access::Create)?),
+        })
     }
 
     fn open_uncached(&self, directory: &Path) -> Result<Option<Arc<dyn Engine>>, Error> {

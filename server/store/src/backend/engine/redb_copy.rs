@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use quoin_raft::Cipher;
 use redb::{BackendError, StorageBackend};
 
+use super::block_storage::{Access, BLOCK_FILE, BlockStorage};
 use super::redb::{FILE_NAME, RedbOpener};
 use super::{Engine, OpenEngine};
 use crate::backend::Error;
@@ -50,13 +51,15 @@ impl SealedCopy {
         Self { cipher }
     }
 
-    /// Creates a file of the copy. It is sealed if it is redb's.
+    /// Creates a file of the copy. It is sealed if it is redb's, or the block file.
     pub fn create_file(&self, path: &Path) -> io::Result<Box<dyn Write>> {
         let file = File::create_new(path)?;
-        Ok(match path.ends_with(FILE_NAME) {
-            true => Box::new(self.wrap(file)),
-            false => Box::new(file),
-        })
+        Ok(
+            match path.ends_with(FILE_NAME) || path.ends_with(BLOCK_FILE) {
+                true => Box::new(self.wrap(file)),
+                false => Box::new(file),
+            },
+        )
     }
 
     /// Returns an opener for the copy's redb files.
@@ -87,6 +90,21 @@ impl OpenEngine for Opener {
         let path = directory.join(FILE_NAME);
         let file = File::create_new(&path).map_err(Error::io("create", path))?;
         super::redb_on(self.copy.wrap(file), true)
+    }
+
+    fn has_block_files(&self) -> bool {
+        true
+    }
+
+    fn block_storage(&self, directory: &Path, access: Access) -> io::Result<Box<dyn BlockStorage>> {
+        let mut options = File::options();
+        options
+            .read(true)
+            .write(true)
+            .create_new(access == Access::Create);
+        Ok(Box::new(
+            self.copy.wrap(options.open(directory.join(BLOCK_FILE))?),
+        ))
     }
 
     fn open(&self, directory: &Path) -> Result<Arc<dyn Engine>, Error> {
@@ -135,6 +153,8 @@ impl Write for SealedFile {
         Ok(())
     }
 }
+
+impl BlockStorage for SealedFile {}
 
 impl StorageBackend for SealedFile {
     fn len(&self) -> Result<u64, BackendError> {

@@ -9,7 +9,7 @@
 use std::cell::Cell;
 use std::fs::File;
 use std::io;
-use std::ops::{Bound, Range};
+use std::ops::Bound;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,6 +18,7 @@ use quoin_base::contained;
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
+use super::page_cache::{is_miss, read_cached, will_need};
 use super::read_ahead::ReadAhead;
 
 thread_local! {
@@ -62,10 +63,9 @@ impl StorageBackend for NowaitFile {
             }
             return self.backend.read(offset, out);
         }
-        use io::ErrorKind::{Interrupted, OutOfMemory, WouldBlock};
         match read_cached(&self.file, offset, out) {
             Ok(count) if count == out.len() => return Ok(()),
-            Err(error) if !matches!(error.kind(), WouldBlock | Interrupted | OutOfMemory) => {
+            Err(error) if !is_miss(&error) => {
                 self.is_supported.store(false, Ordering::Relaxed);
             }
             _ => {}
@@ -120,25 +120,3 @@ impl StorageBackend for NowaitFile {
 }
 
 type Edge = Bound<u64>;
-
-/// Advice only: the read itself reports a failure.
-#[cfg(target_os = "linux")]
-fn will_need(file: &File, range: Range<u64>) {
-    let length = std::num::NonZero::new(range.end - range.start);
-    let _ = rustix::fs::fadvise(file, range.start, length, rustix::fs::Advice::WillNeed);
-}
-
-#[cfg(not(target_os = "linux"))]
-fn will_need(_: &File, _: Range<u64>) {}
-
-#[cfg(target_os = "linux")]
-fn read_cached(file: &File, offset: u64, out: &mut [u8]) -> io::Result<usize> {
-    use rustix::io::{ReadWriteFlags, preadv2};
-    let buffers = &mut [io::IoSliceMut::new(out)];
-    Ok(preadv2(file, buffers, offset, ReadWriteFlags::NOWAIT)?)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn read_cached(_: &File, _: u64, _: &mut [u8]) -> io::Result<usize> {
-    Err(io::ErrorKind::Unsupported.into())
-}

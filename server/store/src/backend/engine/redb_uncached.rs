@@ -30,6 +30,8 @@ impl UncachedFile {
     }
 }
 
+impl super::block_storage::BlockStorage for UncachedFile {}
+
 impl StorageBackend for UncachedFile {
     fn len(&self) -> Result<u64, BackendError> {
         Ok(self.buffered.metadata()?.len())

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quoin_raft::Cipher;
 
+use super::block_storage::{Access, BlockStorage};
 use super::{Change, Engine, EngineTable, OpenEngine, ROW_KEY_BYTES, RowKey, RowVisitor};
 use crate::backend::{error::Error, format::meta::VERSION_SEALED};
 
@@ -76,6 +77,14 @@ impl OpenEngine for SealedOpener {
     fn open_uncached(&self, directory: &Path) -> Result<Option<Arc<dyn Engine>>, Error> {
         let inner = self.inner.open_uncached(directory)?;
         (inner.map(|inner| self.wrap_if_sealed(inner, directory))).transpose()
+    }
+
+    fn has_block_files(&self) -> bool {
+        self.inner.has_block_files()
+    }
+
+    fn block_storage(&self, directory: &Path, access: Access) -> io::Result<Box<dyn BlockStorage>> {
+        self.inner.block_storage(directory, access)
     }
 
     fn list(&self, root: &Path) -> io::Result<Vec<PathBuf>> {
@@ -169,8 +178,8 @@ impl Engine for SealedEngine {
         self.inner.drop_caches()
     }
 
-    fn is_sealed(&self) -> bool {
-        true
+    fn cipher(&self) -> Option<Arc<dyn Cipher>> {
+        Some(Arc::clone(&self.cipher))
     }
 }
 

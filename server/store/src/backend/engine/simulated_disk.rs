@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quoin_raft::storage::{FaultyStorage, Storage, StorageFile};
 
+use super::block_storage::{Access, BLOCK_FILE, BlockStorage};
 use super::{Change, Engine, EngineTable, MemoryOpener, OpenEngine, RowKey, RowVisitor, redb_on};
 use crate::backend::error::Error;
 
@@ -125,6 +126,24 @@ impl OpenEngine for SimulatedDisk {
         self.engine_on(directory, false)
     }
 
+    fn has_block_files(&self) -> bool {
+        true
+    }
+
+    fn block_storage(&self, directory: &Path, access: Access) -> io::Result<Box<dyn BlockStorage>> {
+        let (storage, path) = (self.storage.clone(), directory.join(BLOCK_FILE));
+        if access == Access::Create {
+            storage.create(&path)?;
+            storage.sync_directory(directory)?;
+        }
+        let file = storage.open(&path)?;
+        Ok(Box::new(RedbFile {
+            storage,
+            path,
+            file,
+        }))
+    }
+
     fn list(&self, root: &Path) -> io::Result<Vec<PathBuf>> {
         let files = self.storage.paths().into_iter();
         let directories = files.filter_map(|file| file.parent().map(Path::to_path_buf));
@@ -136,14 +155,16 @@ impl OpenEngine for SimulatedDisk {
     }
 
     fn remove(&self, directory: &Path) -> io::Result<()> {
-        match self.storage.remove(&directory.join(FILE_NAME)) {
+        let remove = |name| match self.storage.remove(&directory.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
-        }
+        };
+        [FILE_NAME, BLOCK_FILE].into_iter().try_for_each(remove)
     }
 
     fn disk_bytes(&self, directory: &Path) -> u64 {
         self.storage.length_of(&directory.join(FILE_NAME))
+            + self.storage.length_of(&directory.join(BLOCK_FILE))
     }
 
     fn available_bytes(&self, _root: &Path) -> io::Result<u64> {
@@ -193,7 +214,7 @@ impl Engine for RowsOnDisk {
     }
 }
 
-/// The file under redb.
+/// The file under redb, or the block file.
 struct RedbFile {
     storage: FaultyStorage,
     path: PathBuf,
@@ -205,6 +226,8 @@ impl fmt::Debug for RedbFile {
         write!(out, "RedbFile({})", self.path.display())
     }
 }
+
+impl BlockStorage for RedbFile {}
 
 impl redb::StorageBackend for RedbFile {
     fn len(&self) -> Result<u64, redb::BackendError> {

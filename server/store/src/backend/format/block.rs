@@ -29,7 +29,7 @@ pub(crate) struct BlockEntry {
 #[derive(Debug)]
 pub(crate) struct PackedBlock {
     pub(crate) entry: BlockEntry,
-    pub(crate) block: Bytes,
+    pub(crate) block: Block,
     pub(crate) key_row: Bytes,
     pub(crate) shape: Shape,
 }
@@ -132,14 +132,14 @@ impl BlockBuilder {
     pub(crate) fn finish(&mut self, id: u64) -> Option<PackedBlock> {
         let (first, last) = (*self.revisions.first()?, *self.revisions.last()?);
         let shape = Shape::of(&self.revisions);
-        let block = self.encode_block(first);
-        let key_row = self.encode_key_row(first, last, block.len() as u32, &shape);
+        let block = self.encode_block();
+        let key_row = self.encode_key_row(first, last, block.bytes.len() as u32, &shape);
         let entry = BlockEntry {
             id,
             first,
             last,
             records_count: self.revisions.len() as u32,
-            block_bytes: block.len() as u32,
+            block_bytes: block.bytes.len() as u32,
             key_row_bytes: key_row.len() as u32,
         };
         self.revisions.clear();
@@ -154,20 +154,12 @@ impl BlockBuilder {
         })
     }
 
-    fn encode_block(&self, first: Revision) -> Bytes {
-        let table = self.revisions.len() * TABLE_ENTRY_BYTES;
-        let mut out = BytesMut::with_capacity(HEADER_BYTES + table + self.records.len());
-        out.put_u32_le(0);
-        out.put_u32_le(VERSION);
-        out.put_u32_le(self.revisions.len() as u32);
-        out.put_i64_le(first.main);
-        for (revision, end) in self.revisions.iter().zip(&self.ends) {
-            out.put_u32_le((revision.main - first.main) as u32);
-            out.put_u32_le(revision.sub as u32);
-            out.put_u32_le(*end);
-        }
-        out.extend_from_slice(&self.records);
-        seal(out)
+    fn encode_block(&self) -> Block {
+        let starts = [0].iter().chain(&self.ends);
+        let records = starts
+            .zip(&self.ends)
+            .map(|(start, end)| &self.records[*start as usize..*end as usize]);
+        Block::from_records(self.revisions.iter().copied().zip(records))
     }
 
     fn encode_key_row(
@@ -202,6 +194,31 @@ pub(crate) struct Block {
 }
 
 impl Block {
+    /// Encodes records that are in revision order.
+    pub(crate) fn from_records<'a>(
+        records: impl Iterator<Item = (Revision, &'a [u8])> + Clone,
+    ) -> Self {
+        let first_main = records.clone().next().map_or(0, |(first, _)| first.main);
+        let (records_count, mut end) = (records.clone().count(), 0);
+        let mut out = BytesMut::with_capacity(block_bytes(records.clone().map(|it| it.1.len())));
+        out.put_u32_le(0);
+        out.put_u32_le(VERSION);
+        out.put_u32_le(records_count as u32);
+        out.put_i64_le(first_main);
+        for (revision, record) in records.clone() {
+            end += record.len();
+            out.put_u32_le((revision.main - first_main) as u32);
+            out.put_u32_le(revision.sub as u32);
+            out.put_u32_le(end as u32);
+        }
+        records.for_each(|(_, record)| out.extend_from_slice(record));
+        Self {
+            bytes: seal(out),
+            records_count,
+            first_main,
+        }
+    }
+
     /// Checks the bytes against the checksum, their own table and `entry`.
     ///
     /// # Errors
@@ -260,20 +277,28 @@ impl Block {
         (0..self.records_count).map(|at| (self.table_entry(at).0, self.record_at(at)))
     }
 
+    /// The same, without a reference count for each.
+    pub(crate) fn borrowed_records(&self) -> impl Iterator<Item = (Revision, &[u8])> {
+        (0..self.records_count).map(|at| (self.table_entry(at).0, &self.bytes[self.place_of(at)]))
+    }
+
     /// The verified bytes.
     pub(crate) fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
     fn record_at(&self, at: usize) -> Bytes {
+        self.bytes.slice(self.place_of(at))
+    }
+
+    fn place_of(&self, at: usize) -> std::ops::Range<usize> {
         let start = if at == 0 {
             0
         } else {
             self.table_entry(at - 1).1
         };
         let end = self.table_entry(at).1;
-        self.bytes
-            .slice(self.records_at() + start..self.records_at() + end)
+        self.records_at() + start..self.records_at() + end
     }
 
     fn records_at(&self) -> usize {
@@ -395,6 +420,11 @@ impl KeyRow {
     }
 }
 
+/// The length of a block whose records have these lengths.
+pub(super) fn block_bytes(lengths: impl Iterator<Item = usize>) -> usize {
+    HEADER_BYTES + lengths.map(|it| TABLE_ENTRY_BYTES + it).sum::<usize>()
+}
+
 /// Writes the checksum of everything behind it into the first four bytes.
 pub(crate) fn seal(mut bytes: BytesMut) -> Bytes {
     let checksum = crc32fast::hash(&bytes[CHECKSUM_BYTES..]);
@@ -487,7 +517,7 @@ mod tests {
             .collect();
         for revisions in [dense, sparse] {
             let packed = packed(&revisions);
-            let block = Block::parse(packed.block.clone(), &packed.entry).unwrap();
+            let block = Block::parse(packed.block.bytes.clone(), &packed.entry).unwrap();
             let found: Vec<_> = block.records().map(|(revision, _)| revision).collect();
             assert_eq!(found, revisions);
             for (at, revision) in revisions.iter().enumerate() {
@@ -512,7 +542,7 @@ mod tests {
     #[test]
     fn any_changed_or_missing_byte_is_refused() {
         let packed = packed(&[Revision::new(2, 0), Revision::new(4, 1)]);
-        for bytes in [&packed.block, &packed.key_row] {
+        for bytes in [&packed.block.bytes, &packed.key_row] {
             for at in 0..bytes.len() {
                 let mut bad = BytesMut::from(bytes.as_ref());
                 bad[at] ^= 0x10;

@@ -3,7 +3,10 @@
 //! The rows are in the table `Meta`. Bytes: docs/formats/backend.md.
 
 /// The highest level of this release. Releases up to 0.7.1 have level 0, and level 1 adds epochs.
-pub const RELEASE_LEVEL: u32 = 1;
+pub const RELEASE_LEVEL: u32 = BLOCK_FILE_LEVEL;
+
+/// The level from which a member may keep its blocks in a block file.
+pub(crate) const BLOCK_FILE_LEVEL: u32 = 2;
 
 /// The level as 4 bytes, big-endian. Absent at level 0.
 pub const LEVEL_ROW: &[u8] = b"quoinLevel";

@@ -29,6 +29,8 @@ pub(crate) struct Meta {
     pub(crate) version: StateVersion,
     /// The same commit wrote an inventory. Older releases ignore this flag and never set it.
     pub(crate) has_inventory: bool,
+    /// The blocks are in the block file, and the engine has their layouts.
+    pub(crate) has_block_file: bool,
 }
 
 /// A block whose rows are to be removed.
@@ -53,6 +55,7 @@ impl Meta {
             | (u8::from(membership.is_some()) * FLAG_MEMBERSHIP)
             | (u8::from(self.is_partial) * FLAG_PARTIAL)
             | (u8::from(self.has_inventory) * FLAG_INVENTORY)
+            | (u8::from(self.has_block_file) * FLAG_BLOCK_FILE)
             | (u8::from(self.position.digest.base.is_some()) * FLAG_DIGEST);
         out.put_u8(flags);
         out.put_u64_le(applied.map_or(0, |applied| applied.index));
@@ -136,6 +139,7 @@ impl Meta {
             is_partial,
             version: version.unwrap_or_default(),
             has_inventory: flags & FLAG_INVENTORY != 0,
+            has_block_file: flags & FLAG_BLOCK_FILE != 0,
         })
     }
 }
@@ -173,6 +177,7 @@ const FLAG_MEMBERSHIP: u8 = 2;
 const FLAG_PARTIAL: u8 = 4;
 const FLAG_DIGEST: u8 = 8;
 const FLAG_INVENTORY: u8 = 16;
+const FLAG_BLOCK_FILE: u8 = 32;
 /// Everything before the digest and the membership.
 const HEADER_BYTES: usize = 81;
 const GRAVE_BYTES: usize = 16;
@@ -207,6 +212,7 @@ mod tests {
             is_partial: true,
             version: StateVersion::Move,
             has_inventory: true,
+            has_block_file: true,
         };
         let bytes = meta.encode();
         assert_eq!(bytes.len(), HEADER_BYTES + DIGEST_BYTES + 7 + GRAVE_BYTES);
@@ -262,7 +268,7 @@ mod tests {
         meta.position.digest = Digest::UNKNOWN;
         assert_eq!(found, meta);
         assert_eq!(Meta::decode(&meta.encode()), Ok(meta.clone()));
-        let newer = Meta::decode(&rewritten(&meta, 7, 0..0));
-        assert_eq!(newer, Err(MetaError::Version(7)));
+        let newer = Meta::decode(&rewritten(&meta, 8, 0..0));
+        assert_eq!(newer, Err(MetaError::Version(8)));
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod block;
 pub(crate) mod digest;
+pub(crate) mod layout;
 pub(crate) mod level;
 pub(crate) mod meta;
 pub(crate) mod position;

@@ -15,13 +15,21 @@ pub(crate) enum StateVersion {
     Move = 5,
     /// The state has `LEVEL_ROW`.
     Epochs = 6,
+    /// That row has `BLOCK_FILE_LEVEL`.
+    BlockFile = 7,
 }
 
 impl StateVersion {
-    pub(crate) const LATEST: u32 = Self::Epochs as u32;
+    pub(crate) const LATEST: u32 = Self::BlockFile as u32;
 
     pub(crate) fn from_number(number: u32) -> Option<Self> {
-        let all = [Self::Plain, Self::Auth, Self::Move, Self::Epochs];
+        let all = [
+            Self::Plain,
+            Self::Auth,
+            Self::Move,
+            Self::Epochs,
+            Self::BlockFile,
+        ];
         all.into_iter().find(|version| *version as u32 == number)
     }
 }

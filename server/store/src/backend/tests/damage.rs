@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quoin_base::revision::Revision;
 
 use super::hooked::hooked;
-use super::space::{commit, discard_most, value};
+use super::space::{commit, commit_at_level, discard_most, value};
 use super::{KINDS, Place, wait};
 use crate::backend::engine::{Change, EngineTable};
 use crate::backend::{Backend, EngineKind, Error};
@@ -37,7 +37,7 @@ fn what_cannot_be_read_is_noted_and_left_where_it_is() {
     for kind in KINDS {
         let place = Place::new(kind);
         let backend = place.open();
-        (1..=4).for_each(|index| commit(&backend, index));
+        (1..=4).for_each(|index| commit_at_level(&backend, index, 1));
         wait(backend.checkpoint()).unwrap();
         let (lost, kept) = (Revision::new(1000, 0), Revision::new(4, 0));
         damage(&place, backend, &value(lost.main));

@@ -163,6 +163,6 @@ fn a_stream_of_version_1_has_no_digest_and_a_later_one_is_refused_by_number() {
         (old.digest, old.revision),
         (Digest::UNKNOWN, whole.revision)
     );
-    let newer = receive(&with_version(&stream, 7, 0..0)).unwrap_err();
-    assert!(newer.to_string().contains("stream version 7"), "{newer}");
+    let newer = receive(&with_version(&stream, 8, 0..0)).unwrap_err();
+    assert!(newer.to_string().contains("stream version 8"), "{newer}");
 }

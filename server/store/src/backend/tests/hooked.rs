@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::Place;
+use crate::backend::engine::block_storage::{Access, BlockStorage};
 use crate::backend::engine::{Change, Engine, EngineTable, OpenEngine, RowKey, RowVisitor};
 use crate::backend::{EngineKind, Error};
 
@@ -71,6 +72,14 @@ impl OpenEngine for HookedOpener {
 
     fn open(&self, directory: &Path) -> Result<Arc<dyn Engine>, Error> {
         self.inner.open(directory)
+    }
+
+    fn has_block_files(&self) -> bool {
+        self.inner.has_block_files()
+    }
+
+    fn block_storage(&self, directory: &Path, access: Access) -> io::Result<Box<dyn BlockStorage>> {
+        self.inner.block_storage(directory, access)
     }
 
     fn available_bytes(&self, _: &Path) -> io::Result<u64> {

@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::space::{commit, discard_most};
+use super::space::{commit_at_level, discard_most};
 use super::{KINDS, Place, wait};
 use crate::backend::engine::{Change, Engine, EngineTable, RowKey};
 use crate::backend::format::meta::Meta;
 use crate::backend::{Backend, EngineKind, Error, Table};
 
 /// Two checkpoints, with a row in every small table.
-fn filled(kind: EngineKind) -> Place {
+fn filled(kind: EngineKind, level: u32) -> Place {
     let place = Place::new(kind);
     let backend = place.open();
-    commit(&backend, 1);
+    commit_at_level(&backend, 1, level);
     wait(backend.checkpoint()).unwrap();
     discard_most(&backend, 100);
     put_rows(&backend, 2);
@@ -64,8 +64,12 @@ fn assert_refused(place: &Place, of: EngineTable) {
 #[test]
 fn a_lost_row_of_any_table_is_refused() {
     for kind in KINDS {
-        let place = filled(kind);
-        for table in [EngineTable::KeyRow, EngineTable::Page] {
+        let place = filled(kind, 2);
+        let layouts = (kind == EngineKind::Redb).then_some(EngineTable::Block);
+        for table in layouts
+            .into_iter()
+            .chain([EngineTable::KeyRow, EngineTable::Page])
+        {
             // The newest: older key rows may be graves.
             let tried = if kind == EngineKind::Memory { 10 } else { 1 };
             for (key, row) in rows(&place, table).into_iter().rev().take(tried) {
@@ -83,7 +87,7 @@ fn a_lost_row_of_any_table_is_refused() {
 
 #[test]
 fn rows_of_an_earlier_checkpoint_are_refused() {
-    let place = filled(EngineKind::Memory);
+    let place = filled(EngineKind::Memory, 2);
     let old = rows(&place, EngineTable::Page);
     let backend = place.open();
     put_rows(&backend, 3);
@@ -106,7 +110,7 @@ fn rows_of_an_earlier_checkpoint_are_refused() {
 #[test]
 fn an_inventory_that_an_older_release_has_outdated_is_ignored_and_then_replaced() {
     for kind in KINDS {
-        let place = filled(kind);
+        let place = filled(kind, 0);
         let mut pages = rows(&place, EngineTable::Page);
         let mut remove_a_page = || vec![Change::Delete(EngineTable::Page, pages.remove(0).0)];
         tamper(&place, remove_a_page(), |meta| meta.has_inventory = false);
@@ -122,7 +126,7 @@ fn an_inventory_that_an_older_release_has_outdated_is_ignored_and_then_replaced(
 
 #[test]
 fn without_an_inventory_redb_verifies_its_file() {
-    let place = filled(EngineKind::Redb);
+    let place = filled(EngineKind::Redb, 0);
     let (_, page) = rows(&place, EngineTable::Page).remove(0);
     tamper(&place, Vec::new(), |meta| meta.has_inventory = false);
     let path = place.directory.path().join("state-1/state.redb");

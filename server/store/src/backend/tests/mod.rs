@@ -3,6 +3,7 @@
 //! Every suite runs over all engines. `model` holds what the backend should
 //! answer; `crash` kills a child process and an engine's disk under it.
 
+mod block_file;
 mod cold;
 mod crash;
 mod damage;

@@ -17,9 +17,9 @@ const ENGINES: [SimulatedEngine; 2] = [SimulatedEngine::Memory, SimulatedEngine:
 
 /// The log of a member, as far as its backend sees it.
 #[derive(Clone, Debug, Default)]
-struct Log {
+pub(super) struct Log {
     written: Arc<AtomicU64>,
-    durable: Arc<AtomicU64>,
+    pub(super) durable: Arc<AtomicU64>,
     is_failed: Arc<AtomicBool>,
 }
 
@@ -38,7 +38,7 @@ impl Log {
         }
     }
 
-    fn open(&self, disk: &SimulatedDisk) -> Backend {
+    pub(super) fn open(&self, disk: &SimulatedDisk) -> Backend {
         let config = Config::new("/backend", EngineKind::Memory, IDENTITY);
         let (backend, pump) = Backend::open_pumped(config, self.ground(disk)).unwrap();
         tokio::spawn(pump.run());

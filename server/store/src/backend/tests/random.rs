@@ -134,6 +134,14 @@ impl Run {
         if is_one && !records.is_empty() {
             next.revision = next.revision.max(1) + 1;
         }
+        // Some entry finalizes an upgrade; the next move or transfer then makes a block file.
+        if rows.len() > 10 {
+            let level = crate::backend::RELEASE_LEVEL.to_be_bytes();
+            let key = crate::backend::LEVEL_ROW;
+            batch.put_row(Table::Meta, key, &level);
+            next.rows
+                .insert((Table::Meta, key.into()), level.to_vec().into());
+        }
         for (table, key, is_put) in rows {
             let table = Table::ALL[*table as usize];
             let key = Bytes::copy_from_slice(&[*key]);

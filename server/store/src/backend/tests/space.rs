@@ -9,7 +9,7 @@ use quoin_base::revision::Revision;
 
 use super::{Place, wait};
 use crate::backend::engine::state_directory::disk_bytes;
-use crate::backend::{Backend, Config, EngineKind, RecordInfo, Table};
+use crate::backend::{Backend, Config, EngineKind, LEVEL_ROW, RELEASE_LEVEL, RecordInfo, Table};
 
 /// Bytes of one record: about thirty fill a block.
 const VALUE_BYTES: usize = 1000;
@@ -35,7 +35,12 @@ pub(super) fn value(main: i64) -> Vec<u8> {
 
 /// Commits entry `index`, with a row that tells it.
 pub(super) fn commit(backend: &Backend, index: u64) {
+    commit_at_level(backend, index, RELEASE_LEVEL);
+}
+
+pub(super) fn commit_at_level(backend: &Backend, index: u64, level: u32) {
     let mut batch = backend.batch();
+    batch.put_row(Table::Meta, LEVEL_ROW, &level.to_be_bytes());
     for main in revisions_of(index) {
         let info = RecordInfo {
             revision: Revision::new(main, 0),

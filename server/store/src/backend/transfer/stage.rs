@@ -124,10 +124,9 @@ impl Staging {
             return self.commit(None);
         }
         let was_committable = std::mem::take(&mut self.is_committable);
-        let engine = self.cold.engine()?;
-        engine.settle()?;
+        self.cold.engine()?.settle()?;
         if is_due(WRITE_BEHIND_BYTES) {
-            engine.write_behind()?;
+            self.cold.write_behind()?;
         }
         self.is_committable = was_committable;
         Ok(())
@@ -189,6 +188,9 @@ impl Staging {
         if !self.is_complete() {
             return Err(self.refused("the stream is truncated"));
         }
+        if self.cold.file().is_some() && self.tables.version() != StateVersion::BlockFile {
+            return Err(self.refused("the state has a lower level than its manifest"));
+        }
         let cold = Arc::clone(&self.cold);
         let (mut pages, mut changes) = (PageMap::default(), Vec::new());
         pages.write(&self.rows, &self.tables, &mut self.next_id, &mut changes);
@@ -226,6 +228,7 @@ impl Staging {
             is_partial: inventory.is_none(),
             version: self.tables.version(),
             has_inventory: inventory.is_some(),
+            has_block_file: self.cold.file().is_some(),
         };
         failpoint!("backend-stage-before-commit", |text| Err(Error::failpoint(
             text
@@ -233,8 +236,8 @@ impl Staging {
         let engine = self.cold.engine()?;
         self.is_committable = false;
         match inventory {
-            Some(inventory) => inventory.commit(engine, &meta)?,
-            None => engine.commit(&meta.encode())?,
+            Some(inventory) => inventory.commit(&self.cold, &meta)?,
+            None => self.cold.commit(&meta.encode())?,
         }
         self.uncommitted_bytes = 0;
         engine.maintain()
@@ -315,7 +318,9 @@ impl Staging {
         let has_membership = payload.get_u8() != 0;
         self.position.membership = has_membership.then_some(payload);
         match self.position.is_possible() {
-            true => Ok(()),
+            true => self
+                .cold
+                .format_for(StateVersion::from_number(version).unwrap_or_default()),
             false => Err(self.refused("the manifest names an impossible position")),
         }
     }
@@ -333,7 +338,7 @@ impl Staging {
             KeyRow::parse(self.next_id, key_row.clone()).map_err(|reason| self.refused(reason))?;
         row.for_each_borrowed(|_, _| {})
             .map_err(|reason| self.refused(reason))?;
-        Block::parse(payload.clone(), &row.entry).map_err(|reason| self.refused(reason))?;
+        let block = Block::parse(payload, &row.entry).map_err(|reason| self.refused(reason))?;
         if row.entry.first <= self.last_record || row.entry.last.main > self.position.revision {
             return Err(self.refused("block out of order"));
         }
@@ -342,7 +347,7 @@ impl Staging {
         self.next_id += 1;
         self.pending.push(PackedBlock {
             entry: row.entry,
-            block: payload,
+            block,
             key_row,
             shape: row.shape,
         });
@@ -386,7 +391,7 @@ impl Staging {
         f: impl FnOnce(&mut BlockWriter<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         self.is_committable = false;
-        let mut writer = BlockWriter::new(self.cold.engine()?, self.next_id);
+        let mut writer = BlockWriter::new(&self.cold, self.next_id);
         f(&mut writer)?;
         writer.flush()?;
         for (entry, _) in &writer.added {

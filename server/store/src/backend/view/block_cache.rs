@@ -6,6 +6,7 @@
 //! before the first block. Two readers that miss the same block both fetch it.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -16,6 +17,8 @@ use crate::backend::format::block::Block;
 pub(super) struct BlockCache {
     shards: [Mutex<Shard>; SHARDS_COUNT],
     shard_bytes_max: usize,
+    /// For blocks that were missed lately: the id times [`ADMISSION_MISSES`], plus the misses.
+    missed: [AtomicU64; MISSED_COUNT],
 }
 
 #[derive(Debug, Default)]
@@ -37,6 +40,7 @@ impl BlockCache {
     pub(super) fn new(bytes_max: usize) -> Self {
         Self {
             shards: Default::default(),
+            missed: [const { AtomicU64::new(0) }; MISSED_COUNT],
             shard_bytes_max: bytes_max / SHARDS_COUNT,
         }
     }
@@ -47,6 +51,22 @@ impl BlockCache {
         let slot = shard.blocks.get_mut(&id)?;
         slot.is_read_again = true;
         Some(slot.block.clone())
+    }
+
+    /// Counts a miss, and returns whether the block is now worth fetching whole. Readers that race
+    /// may lose a count, which only delays that.
+    pub(super) fn admits(&self, id: u64) -> bool {
+        let (slot, none) = (
+            &self.missed[id as usize % MISSED_COUNT],
+            id.wrapping_mul(ADMISSION_MISSES),
+        );
+        let before = Some(slot.load(Ordering::Relaxed).wrapping_sub(none));
+        let count = before.filter(|it| *it < ADMISSION_MISSES).unwrap_or(0) + 1;
+        slot.store(
+            none.wrapping_add(count % ADMISSION_MISSES),
+            Ordering::Relaxed,
+        );
+        count == ADMISSION_MISSES && self.shard_bytes_max > 0
     }
 
     /// Keeps a block; one larger than a shard is not kept.
@@ -106,13 +126,15 @@ impl Shard {
     }
 }
 
+/// Reads in order and hot keys get this far at once; a list of an aged store hardly ever does.
+const ADMISSION_MISSES: u64 = 3;
+/// So many misses of other blocks make the cache forget one.
+const MISSED_COUNT: usize = 256;
 /// Keeps readers of different blocks apart.
 const SHARDS_COUNT: usize = 8;
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
     use crate::backend::format::block::BlockBuilder;
     use quoin_base::revision::Revision;
@@ -120,8 +142,7 @@ mod tests {
     fn block(id: u64) -> Block {
         let mut builder = BlockBuilder::default();
         builder.push(Revision::new(2, 0), &[id as u8; 900], &[]);
-        let packed = builder.finish(id).unwrap();
-        Block::parse(Bytes::clone(&packed.block), &packed.entry).unwrap()
+        builder.finish(id).unwrap().block
     }
 
     #[test]

@@ -1,10 +1,11 @@
-//! Reading what an engine holds: blobs from parts, blocks through the cache.
+//! One state directory: an engine, and the block file beside it.
 //!
 //! Blocks, key rows and pages are blobs of any size; an engine sees them in parts
 //! of at most 31 KB under one id. A cold store belongs to one state directory and
 //! is shared by every view that knows its blocks; when a newer state replaced it
 //! and the last such view is gone, it removes its directory.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -12,17 +13,22 @@ use std::sync::{Arc, OnceLock};
 use bytes::{Bytes, BytesMut};
 
 use super::block_cache::BlockCache;
+use super::block_file::BlockFile;
+use crate::backend::engine::block_storage::{Access, BLOCK_FILE, BlockStorage};
 use crate::backend::engine::{Change, Engine, EngineTable, OpenEngine, RowKey};
 use crate::backend::error::Error;
-use crate::backend::format::block::{BLOCK_BYTES_MAX, Block, BlockEntry, KeyRow};
+use crate::backend::format::block::{BLOCK_BYTES_MAX, BlockEntry, KeyRow};
+use crate::backend::format::version::StateVersion;
 
 /// One open state directory.
 #[derive(Debug)]
 pub(crate) struct ColdStore {
     /// `None` only while dropping.
     engine: Option<Arc<dyn Engine>>,
+    /// Set before the first block is written or read, or never.
+    file: OnceLock<BlockFile>,
     /// Shared with the store that these blocks were moved from.
-    cache: Arc<BlockCache>,
+    pub(super) cache: Arc<BlockCache>,
     path: PathBuf,
     /// Who made the engine, and removes it.
     opener: Arc<dyn OpenEngine>,
@@ -45,6 +51,7 @@ impl ColdStore {
         let cache = Arc::new(BlockCache::new(cache_bytes_max));
         Self {
             engine: Some(engine),
+            file: OnceLock::new(),
             cache,
             path,
             opener,
@@ -70,7 +77,10 @@ impl ColdStore {
             return Ok(Arc::clone(self));
         };
         let (opener, path) = (Arc::clone(&self.opener), self.path.clone());
-        let store = Self::new(engine, opener, path, self.generation, 0);
+        let mut store = Self::new(engine, opener, path, self.generation, 0);
+        if let Some(file) = self.file() {
+            store.file = file.reader(self.block_storage(Access::Uncached)?).into();
+        }
         Ok(Arc::new(store))
     }
 
@@ -103,46 +113,76 @@ impl ColdStore {
         self.is_obsolete.store(is_obsolete, Ordering::Release);
     }
 
-    /// The block, from the cache or the engine.
-    ///
-    /// # Errors
-    ///
-    /// It could not be read or is corrupt.
-    pub(super) fn block(&self, entry: &BlockEntry) -> Result<Block, Error> {
-        if let Some(block) = self.cache.block(entry.id) {
-            return Ok(block);
+    /// The block file, unless the blocks are in the engine.
+    pub(crate) fn file(&self) -> Option<&BlockFile> {
+        self.file.get()
+    }
+
+    /// Whether a new state of this version would have a block file, which this one lacks.
+    pub(crate) fn lacks_file_for(&self, version: StateVersion) -> bool {
+        version == StateVersion::BlockFile && self.opener.has_block_files() && self.file().is_none()
+    }
+
+    /// Gives a store that has no block yet the format for states of this version.
+    pub(crate) fn format_for(&self, version: StateVersion) -> Result<(), Error> {
+        if self.lacks_file_for(version) {
+            self.open_file(Access::Create)?;
         }
-        let block = self.block_uncached(entry)?;
-        self.cache.insert(entry.id, block.clone());
-        Ok(block)
+        Ok(())
     }
 
-    /// The block, if it is in the cache.
-    pub(super) fn cached_block(&self, entry: &BlockEntry) -> Option<Block> {
-        self.cache.block(entry.id)
-    }
-
-    /// The block, if the engine has it without waiting. Damage is left to `block` to report.
-    pub(super) fn try_fetch_block(&self, entry: &BlockEntry) -> Option<Block> {
-        if parts_count(entry.block_bytes as usize) > 1 {
-            return None;
+    /// Opens the block file, unless it is open.
+    pub(super) fn open_file(&self, access: Access) -> Result<&BlockFile, Error> {
+        if let Some(file) = self.file() {
+            return Ok(file);
         }
-        let (id, part) = (entry.id, 0);
-        let bytes = self.engine().ok()?.try_read_block(RowKey { id, part })?;
-        let block = Block::parse(bytes, entry).ok()?;
-        self.cache.insert(id, block.clone());
-        Some(block)
+        let file = BlockFile::new(self.block_storage(access)?, self.engine()?.cipher());
+        Ok(self.file.get_or_init(|| file))
     }
 
-    /// The block from the engine, leaving the cache alone.
-    ///
-    /// # Errors
-    ///
-    /// It could not be read or is corrupt.
-    pub(crate) fn block_uncached(&self, entry: &BlockEntry) -> Result<Block, Error> {
-        let bytes = self.blob(EngineTable::Block, entry.id, entry.block_bytes)?;
-        Block::parse(bytes, entry)
-            .map_err(|reason| self.corrupt(EngineTable::Block, entry.id, reason))
+    fn block_storage(&self, access: Access) -> Result<Box<dyn BlockStorage>, Error> {
+        let opened = self.opener.block_storage(&self.path, access);
+        opened.map_err(|error| match (error.kind(), access) {
+            (io::ErrorKind::NotFound, Access::Open) => self.damaged_file("any", &error),
+            _ => self.file_failed("open")(error),
+        })
+    }
+
+    pub(super) fn file_failed(&self, operation: &'static str) -> impl FnOnce(io::Error) -> Error {
+        move |error| Error::io(operation, self.path.join(BLOCK_FILE))(error)
+    }
+
+    pub(super) fn damaged_file(&self, key: impl ToString, error: &io::Error) -> Error {
+        self.unreadable(Error::Corrupt {
+            path: self.path.join(BLOCK_FILE),
+            table: EngineTable::Block.name(),
+            key: key.to_string(),
+            reason: error.to_string(),
+        })
+    }
+
+    /// As [`Engine::commit`], with the blocks. Every change must have been handed to the engine.
+    pub(crate) fn commit(&self, meta: &[u8]) -> Result<(), Error> {
+        let synced = self.file().map_or(Ok(()), BlockFile::sync);
+        synced.map_err(self.file_failed("sync"))?;
+        self.engine()?.commit(meta)?;
+        self.file().inspect(|file| file.note_committed());
+        Ok(())
+    }
+
+    /// As [`Engine::write_behind`], for the file that has the blocks.
+    pub(crate) fn write_behind(&self) -> Result<(), Error> {
+        match self.file() {
+            Some(file) => file.write_behind().map_err(self.file_failed("sync")),
+            None => self.engine()?.write_behind(),
+        }
+    }
+
+    /// As [`Engine::reclaim`], for all files.
+    pub(crate) fn reclaim(&self) -> Result<(), Error> {
+        let shrunk = self.file().map_or(Ok(()), BlockFile::reclaim);
+        shrunk.map_err(self.file_failed("shrink"))?;
+        self.engine()?.reclaim()
     }
 
     /// The key row of a block.
@@ -236,16 +276,16 @@ impl ColdStore {
 
 impl Drop for ColdStore {
     fn drop(&mut self) {
-        let engine = self.engine.take();
+        let files = (self.engine.take(), self.file.take());
         if !*self.is_obsolete.get_mut() {
             return;
         }
         let (opener, path) = (Arc::clone(&self.opener), self.path.clone());
         let remove = move || {
             // Closed before its files go.
-            drop(engine);
+            drop(files);
             if let Err(error) = opener.remove(&path)
-                && error.kind() != std::io::ErrorKind::NotFound
+                && error.kind() != io::ErrorKind::NotFound
             {
                 // Harmless: the next start removes what CURRENT does not name.
                 tracing::warn!(path = %path.display(), %error, "cannot remove old state");

@@ -4,9 +4,13 @@
 //! `cold`) and the small tables (`row_table`).
 
 mod block_cache;
+mod block_file;
+mod checksums;
 pub(crate) mod cold;
+mod cold_blocks;
 pub(crate) mod dead_marks;
 pub(crate) mod directory;
+mod extents;
 pub(crate) mod packed_keys;
 pub(crate) mod read_transaction;
 pub(crate) mod read_view;

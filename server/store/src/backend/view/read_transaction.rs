@@ -7,17 +7,19 @@
 
 use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use quoin_base::revision::Revision;
 
+use super::block_file::Wait;
 use super::cold::ColdStore;
 use super::read_view::View;
 use super::segment::HotRecord;
 use crate::backend::error::Error;
 use crate::backend::format::block::{BLOCK_BYTES_MAX, Block, BlockEntry};
 use crate::backend::format::digest::Digest;
+use crate::backend::format::layout::Slot;
 use crate::backend::format::level::{IMPORTED_ROW, LEVEL_ROW, RELEASE_LEVEL, level_of};
 use crate::backend::format::position::Applied;
 use crate::backend::format::table::Table;
@@ -28,7 +30,7 @@ pub struct ReadTransaction {
     pub(crate) view: Arc<View>,
     /// Fail rather than wait for the disk.
     in_memory: bool,
-    /// Blocks that may still be fetched from the system's page cache if `in_memory`.
+    /// Bytes that may still be fetched from the system's page cache if `in_memory`.
     fetches_left: Allowance,
     /// Whether scans put the blocks they read into the cache.
     fills_cache: bool,
@@ -36,14 +38,14 @@ pub struct ReadTransaction {
 
 /// A count that goes down to zero; a clone has its own.
 #[derive(Debug, Default)]
-struct Allowance(AtomicU8);
+struct Allowance(AtomicUsize);
 
 impl Allowance {
-    fn take(&self) -> bool {
+    fn take(&self, bytes: usize) -> bool {
         let order = Ordering::Relaxed;
-        (self
-            .0
-            .fetch_update(order, order, |left| left.checked_sub(1)))
+        (self.0.fetch_update(order, order, |left| {
+            left.checked_sub(bytes.max(FETCH_BYTES_MIN))
+        }))
         .is_ok()
     }
 }
@@ -76,21 +78,57 @@ impl ReadTransaction {
     #[must_use]
     pub fn in_memory(mut self) -> Self {
         self.in_memory = true;
-        self.fetches_left = Allowance(FETCHES_MAX.into());
+        self.fetches_left = Allowance(FETCHED_BYTES_MAX.into());
         self
     }
 
-    fn block(&self, cold: &ColdStore, entry: &BlockEntry) -> Result<Block, Error> {
-        if self.in_memory {
-            let fetch = || {
-                self.fetches_left
-                    .take()
-                    .then(|| cold.try_fetch_block(entry))?
-            };
-            let block = cold.cached_block(entry).or_else(fetch);
-            return block.ok_or(Error::NotInMemory);
+    /// How `bytes` may be fetched.
+    fn allow(&self, bytes: usize) -> Result<Wait, Error> {
+        match self.in_memory {
+            false => Ok(Wait::Allowed),
+            true if self.fetches_left.take(bytes) => Ok(Wait::Never),
+            true => Err(Error::NotInMemory),
         }
-        cold.block(entry)
+    }
+
+    /// A record of the block `entry`, and that block if the record was not read alone.
+    fn cold_record(
+        &self,
+        cold: &ColdStore,
+        entry: &BlockEntry,
+        revision: Revision,
+    ) -> Result<(Option<Bytes>, Option<Block>), Error> {
+        let of_block = |block: Block| (block.record(revision), Some(block));
+        let fetch_block = || {
+            let wait = self.allow((entry.block_bytes as usize).max(BLOCK_BYTES_MAX))?;
+            cold.fetch_block(entry, wait).map(of_block)
+        };
+        if let Some(block) = cold.cache.block(entry.id) {
+            return Ok(of_block(block));
+        }
+        let Some(file) = cold.file() else {
+            return fetch_block();
+        };
+        // The store has noted any damage, which may be in another record than this one.
+        if cold.cache.admits(entry.id)
+            && let Ok(found) = fetch_block()
+        {
+            return Ok(found);
+        }
+        let fetch = |slot: Slot| cold.fetch_record(file, entry.id, slot, self.allow(slot.bytes)?);
+        Ok((file.slot(entry.id, revision).map(fetch).transpose()?, None))
+    }
+
+    /// Whether the blocks are in a block file, from which records are read one at a time.
+    pub fn has_block_file(&self) -> bool {
+        let cold = self.view.directory.cold.as_ref();
+        cold.is_some_and(|cold| cold.file().is_some())
+    }
+
+    /// The length of a record, if the block file has it and so need not read it for that.
+    pub(crate) fn stored_length(&self, revision: Revision) -> Option<usize> {
+        let (cold, entry) = self.cold_block_of(revision)?;
+        Some(cold.file()?.slot(entry.id, revision)?.bytes)
     }
 
     /// Main revision of the store at this version.
@@ -143,7 +181,7 @@ impl ReadTransaction {
             return Ok(Some(record));
         }
         match self.cold_block_of(revision) {
-            Some((cold, entry)) => Ok(self.block(cold, entry)?.record(revision)),
+            Some((cold, entry)) => Ok(self.cold_record(cold, entry, revision)?.0),
             None => Ok(None),
         }
     }
@@ -171,12 +209,11 @@ impl ReadTransaction {
             let Some((cold, entry)) = self.cold_block_of(revision) else {
                 continue;
             };
-            let block = match last.take() {
-                Some((id, block)) if id == entry.id => block,
-                _ => self.block(cold, entry)?,
+            let (record, block) = match last.take() {
+                Some((id, block)) if id == entry.id => (block.record(revision), Some(block)),
+                _ => self.cold_record(cold, entry, revision)?,
             };
-            *slot = block.record(revision);
-            last = Some((entry.id, block));
+            (*slot, last) = (record, Some(entry.id).zip(block));
         }
         Ok(records)
     }
@@ -268,9 +305,9 @@ impl ReadTransaction {
             if is_past(entry.first) {
                 break;
             }
-            let block = match cold.cached_block(entry) {
+            let block = match cold.cache.block(entry.id) {
                 Some(block) => block,
-                None if self.fills_cache => cold.block(entry)?,
+                None if self.fills_cache => cold.fetch_block(entry, Wait::Allowed)?,
                 None => cold.block_uncached(entry)?,
             };
             for (revision, record) in block.records() {
@@ -307,5 +344,7 @@ impl ReadTransaction {
     }
 }
 
-/// Blocks that an `in_memory` view fetches at most: about 0.1 ms of its thread.
-const FETCHES_MAX: u8 = 8;
+/// What an `in_memory` view fetches at most: about 0.1 ms of its thread.
+const FETCHED_BYTES_MAX: usize = 8 * BLOCK_BYTES_MAX;
+/// A system call costs as much as copying and checking this.
+const FETCH_BYTES_MIN: usize = 2 << 10;

@@ -15,7 +15,7 @@ use super::row_table::RowTable;
 use super::segment::HotItem;
 use super::segment_list::SegmentList;
 use crate::backend::format::digest::Digest;
-use crate::backend::format::level::LEVEL_ROW;
+use crate::backend::format::level::{BLOCK_FILE_LEVEL, LEVEL_ROW, level_of};
 use crate::backend::format::position::{Applied, Recovered};
 use crate::backend::format::table::{AUTH_ENFORCED_ROW, MOVE_ROW, Table};
 use crate::backend::format::version::StateVersion;
@@ -29,7 +29,10 @@ pub(crate) struct Tables {
 impl Tables {
     /// The version under which these rows are stored and sent.
     pub(crate) fn version(&self) -> StateVersion {
-        if self.table(Table::Meta).row(LEVEL_ROW).is_some() {
+        let level = self.table(Table::Meta).row(LEVEL_ROW);
+        if level_of(level.as_deref()) >= BLOCK_FILE_LEVEL {
+            StateVersion::BlockFile
+        } else if level.is_some() {
             StateVersion::Epochs
         } else if self.table(Table::Meta).row(MOVE_ROW).is_some() {
             StateVersion::Move

@@ -8,7 +8,9 @@ use quoin_base::key_range::KeyRange;
 use quoin_proto::mvccpb::KeyValue;
 use tempfile::TempDir;
 
-use crate::backend::{Backend, Config, EngineKind, Identity, Unlogged};
+use crate::backend::{
+    Backend, Config, EngineKind, Identity, LEVEL_ROW, RELEASE_LEVEL, Table, Unlogged,
+};
 use crate::mvcc::{
     Commit, CompactionProgress, Previous, RangeQuery, ReadTransaction, Store, WriteTransaction,
 };
@@ -76,6 +78,9 @@ impl Harness {
             .iter()
             .map(|request| run(&mut writer, request))
             .collect();
+        if index == 1 {
+            writer.put_row(Table::Meta, LEVEL_ROW, &RELEASE_LEVEL.to_be_bytes());
+        }
         writer.commit((index as u64, 1));
         commits
     }

@@ -170,6 +170,19 @@ fn a_compaction_reads_only_the_records_since_the_one_before() {
 }
 
 #[test]
+fn the_first_compaction_after_a_start_reads_no_value() {
+    let (mut harness, value) = (history(), "v".repeat(1 << 20));
+    (0..10).for_each(|key| drop(harness.put(&key.to_string(), &value)));
+    let expected = harness.store.hash_kv(19).unwrap();
+    harness.checkpoint();
+    harness.restart();
+    harness.compact(19);
+    // A step reads 8 MiB at most.
+    harness.store.compaction_step(1000);
+    assert_eq!(harness.store.compaction_hash(19), Some(expected));
+}
+
+#[test]
 fn every_compaction_hashes_as_a_read_of_all_records_does() {
     let mut harness = Harness::new();
     harness.put("stays", "");
@@ -184,6 +197,9 @@ fn every_compaction_hashes_as_a_read_of_all_records_does() {
                 }
             });
             harness.apply(vec![Request::Write(writes.collect())]);
+            if u64::from(request) == round % 20 {
+                harness.checkpoint();
+            }
         }
         let revision = harness.store.revision() - (round % 7) as i64;
         let expected = harness.store.hash_kv(revision).unwrap();

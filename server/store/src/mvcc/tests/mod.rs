@@ -8,6 +8,7 @@ mod harness;
 mod hash;
 mod install;
 mod large_delete;
+mod lengths;
 mod model;
 mod property;
 mod range;

@@ -54,8 +54,8 @@ pub(super) const TARGETS: &[Target] = &[
     },
     Target {
         name: "state-rows",
-        about: "rows of an engine: meta row, page, key row and block, dead marks, the text of \
-                CURRENT",
+        about: "rows of an engine: meta row, page, key row and block, layout, dead marks, the \
+                text of CURRENT",
         run: engine_rows,
         seeds: row_seeds,
         shape: Shape::Bytes,
@@ -275,6 +275,9 @@ fn engine_rows(input: &[u8]) -> Verdict {
             let _ = rows::dead_marks_count(parts.rest());
             Ok(())
         }
+        5 => twice(&mended(parts.rest()), |bytes| {
+            Some(rows::layout_again(bytes)?.to_vec())
+        }),
         _ => {
             let mut text = String::from_utf8_lossy(parts.rest()).into_owned();
             if kind & 0x80 == 0 {
@@ -512,6 +515,8 @@ fn row_seeds() -> Vec<Vec<u8>> {
             }
         }
     }
+    // A layout of one record.
+    seeds.push(b"\x05crc!\x01\0\0\0\x01\0\0\0crc!\x02\x2b\x09\x01".to_vec());
     let mut meta = vec![0, 0, 0, 0, 0, 2, 0, 0, 0];
     meta.extend_from_slice(&[7; 16]);
     meta.push(11);

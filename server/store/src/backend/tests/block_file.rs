@@ -1,0 +1,159 @@
+//! The block file: what a read costs, damage, power loss, and the space that records count for.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::{Arc, atomic::Ordering};
+
+use quoin_base::revision::Revision;
+use quoin_raft::storage::{FaultyStorage, Loss};
+
+use super::space::{check_kept, commit, commit_at_level, discard_most, value};
+use super::{Place, hooked::hooked, limits, pumped::Log, wait};
+use crate::backend::{Backend, Config, EngineKind, Error, SimulatedDisk, SimulatedEngine};
+use crate::encryption::{KeyFile, Keyring};
+
+/// A closed state with the revisions 2 to 501, its settings, and its block file.
+fn written(place: &Place, is_sealed: bool) -> (Config, PathBuf) {
+    let mut config = place.config();
+    if is_sealed {
+        config.cipher = Some(Arc::new(Keyring::new(&KeyFile::ephemeral())));
+    }
+    let backend = place.try_open(config.clone()).unwrap();
+    commit(&backend, 1);
+    backend.close().unwrap();
+    (config, place.directory.path().join("state-1/blocks"))
+}
+
+/// Checks the others against what was written.
+fn unreadable(backend: &Backend) -> Vec<i64> {
+    let fails = |main: &i64| {
+        let read = backend.read().record(Revision::new(*main, 0));
+        read.map(|it| assert_eq!(it.unwrap(), value(*main)))
+            .is_err()
+    };
+    (2..502).filter(fails).collect()
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_scattered_record_is_read_alone_and_a_run_of_them_by_blocks() {
+    let counters = || {
+        let text = fs::read_to_string("/proc/thread-self/io").unwrap();
+        let numbers = Vec::from_iter(
+            text.split_whitespace()
+                .filter_map(|it| it.parse::<u64>().ok()),
+        );
+        (numbers[0], numbers[2])
+    };
+    for is_sealed in [false, true] {
+        let place = Place::new(EngineKind::Redb);
+        let backend = place.try_open(written(&place, is_sealed).0).unwrap();
+        let (bytes, calls) = counters();
+        for main in (2..502).step_by(25) {
+            let record = backend.read().record(Revision::new(main, 0));
+            assert_eq!(record.unwrap().unwrap(), value(main));
+        }
+        assert!(counters().0 - bytes < 2 * 20 * 1000);
+        assert_eq!(unreadable(&backend), [0; 0]);
+        assert!(counters().1 - calls < 150);
+    }
+}
+
+#[test]
+fn a_changed_or_misplaced_record_is_refused_alone_and_a_short_file_at_the_start() {
+    for (is_sealed, stored_bytes) in [(false, 1004), (true, 1044)] {
+        let place = Place::new(EngineKind::Redb);
+        let (config, path) = written(&place, is_sealed);
+        let mut bytes = fs::read(&path).unwrap();
+        assert_eq!(
+            bytes.windows(1000).take(100).any(|it| it == value(2)),
+            !is_sealed
+        );
+        bytes[stored_bytes + 500] ^= 1;
+        bytes.copy_within(..stored_bytes, 5 * stored_bytes);
+        fs::write(&path, &bytes).unwrap();
+        let backend = place.try_open(config.clone()).unwrap();
+        assert_eq!(unreadable(&backend), [3, 7]);
+        assert!(backend.damage().unwrap().is_damage());
+        discard_most(&backend, 502);
+        wait(backend.defragment()).unwrap();
+        check_kept(&backend, 1);
+        drop(backend);
+
+        let bytes = fs::read(&path).unwrap();
+        fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();
+        assert!(place.try_open(config.clone()).unwrap_err().is_damage());
+        fs::remove_file(&path).unwrap();
+        assert!(place.try_open(config).unwrap_err().is_damage());
+    }
+}
+
+/// Converts a state, and then repacks it so that the last checkpoint reuses extents.
+async fn convert_and_reuse(backend: &Backend) -> Result<(), Error> {
+    for index in 1..=5 {
+        commit_at_level(backend, index, index.min(2) as u32);
+        if index > 2 {
+            discard_most(backend, backend.read().revision());
+        }
+        backend.checkpoint().await?;
+        if index == 2 {
+            backend.defragment().await?;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_power_loss_in_the_conversion_or_the_reuse_of_extents_leaves_the_last_checkpoint() {
+    let log = Log::default();
+    log.durable.store(u64::MAX, Ordering::Relaxed);
+    for operation in 0.. {
+        let storage = FaultyStorage::new(operation);
+        let disk = SimulatedDisk::new(SimulatedEngine::Memory, storage.clone());
+        let backend = log.open(&disk);
+        storage.die_at(storage.operations_count() + operation);
+        let ended = convert_and_reuse(&backend).await;
+        let acknowledged = backend.recovered().applied.map(|it| it.index);
+        drop(backend);
+        let backend = log.open(&disk.after_crash(storage.after_crash(Loss::Mix)));
+        let found = backend.recovered().applied.map(|it| it.index);
+        assert!(found >= acknowledged, "operation {operation}");
+        found.inspect(|index| check_kept(&backend, *index));
+        if ended.is_ok() {
+            assert!(operation > 50 && backend.read().has_block_file());
+            break;
+        }
+    }
+}
+
+#[test]
+fn one_large_dead_record_among_small_ones_counts_with_its_length() {
+    let place = Place::new(EngineKind::Redb);
+    let backend = place.try_open(written(&place, false).0).unwrap();
+    let before = backend.charged_bytes();
+    let large = (510..900).step_by(10);
+    for index in 510..900 {
+        limits::commit(&backend, index, if index % 10 == 0 { 25_000 } else { 10 });
+    }
+    wait(backend.checkpoint()).unwrap();
+    backend.discard(&Vec::from_iter(
+        large.map(|index| Revision::new(index + 1, 0)),
+    ));
+    wait(backend.checkpoint()).unwrap();
+    assert!(backend.charged_bytes() < before + 25_000);
+}
+
+#[test]
+fn slack_counts_against_the_quota_only_on_a_volume_without_room_for_a_rewrite() {
+    let (place, opener) = hooked(EngineKind::Redb);
+    let backend = place.open();
+    (1..=40).for_each(|index| commit(&backend, index));
+    wait(backend.checkpoint()).unwrap();
+    discard_most(&backend, 20_000);
+    wait(backend.checkpoint()).unwrap();
+    assert!(backend.charged_bytes() * 3 < backend.sizes().allocated_bytes);
+    opener.free_bytes.store(20 << 20, Ordering::Relaxed);
+    commit(&backend, 41);
+    wait(backend.checkpoint()).unwrap();
+    assert_eq!(backend.charged_bytes(), backend.sizes().allocated_bytes);
+}
