@@ -78,6 +78,8 @@ pub fn run(command: Command) -> Result<()> {
         Command::Archive(flags) => local(archive::run(&flags))?,
         Command::Move(flags) => local(moving::run(&flags))?,
         Command::Clients(flags) => local(clients::run(&flags))?,
+        Command::Aged(flags) => local(crate::aged::run(&flags))?,
+        Command::Threads(flags) => local(crate::threads::run(&flags))?,
         Command::Large(flags) => local(large::run(&flags))?,
         Command::Compaction(flags) => local(compaction::run(&flags))?,
         Command::Overload(flags) => local(overload::run(&flags))?,

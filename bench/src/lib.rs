@@ -9,8 +9,10 @@
 //! process spent. [`compare`] starts two systems in turn and [`report`] writes
 //! what came out. [`overload`] runs heavy clients beside a light one, and [`field`]
 //! everyday loads over delayed links and disks. [`archive`] measures the continuous backup,
-//! [`moving`] a live move, and [`large`] a store of millions of keys.
+//! [`moving`] a live move, [`large`] a store of millions of keys, [`aged`] one that was written
+//! in random order, and [`threads`] how a member uses more processors.
 
+pub mod aged;
 pub mod archive;
 pub mod arrivals;
 pub mod clients;
@@ -33,6 +35,7 @@ pub mod ready;
 pub mod recorder;
 pub mod report;
 pub mod scrape;
+pub mod threads;
 pub mod usage;
 pub mod verbs;
 pub mod workload;

@@ -52,6 +52,16 @@ pub(crate) fn anonymous_bytes(pid: u32) -> Result<u64> {
     Ok(field(&read(pid, "status")?, "RssAnon:") * 1024)
 }
 
+/// A counter of `/proc/PID/io`, such as `rchar:`.
+pub(crate) fn io_counter(pid: u32, name: &str) -> Result<u64> {
+    Ok(field(&read(pid, "io")?, name))
+}
+
+/// Requests to read since boot, by anyone, of the device that holds `folder`.
+pub(crate) fn device_reads_count(folder: &Path) -> Option<u64> {
+    Some(field(&device_statistics(folder)?, ""))
+}
+
 /// CPU time of the oldest thread of process `pid` whose name starts with `name`.
 pub(crate) fn thread_cpu(pid: u32, name: &str) -> Result<Duration> {
     let folder = format!("/proc/{pid}/task");
@@ -102,10 +112,13 @@ pub fn flush(folder: &Path) -> Result<()> {
 /// `None` where there is no such device, as for memory file systems.
 #[must_use]
 pub fn device_written_bytes(folder: &Path) -> Option<u64> {
+    device_sectors(&device_statistics(folder)?).map(|sectors| sectors * SECTOR_BYTES)
+}
+
+fn device_statistics(folder: &Path) -> Option<String> {
     let device = rustix::fs::stat(folder).ok()?.st_dev;
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-    let stat = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
-    device_sectors(&stat).map(|sectors| sectors * SECTOR_BYTES)
+    fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()
 }
 
 /// The unit of block statistics, whatever the device's own.

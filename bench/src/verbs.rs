@@ -52,6 +52,10 @@ pub enum Command {
     Clients(ClientsFlags),
     /// Measure restart, memory, join, backup and compaction with millions of keys; needs Linux.
     Large(LargeFlags),
+    /// Measure lists, gets and updates on a store that was written in random order; needs Linux.
+    Aged(crate::aged::Flags),
+    /// Print the rate, the batches and the serial CPU of Quoin by --rpc-threads; needs Linux.
+    Threads(crate::threads::Flags),
     /// Put beside a compaction of a large history, and without.
     Compaction(CompactionFlags),
     /// Run heavy clients beside a light one, on Quoin and etcd; fails if Quoin misses a bound.

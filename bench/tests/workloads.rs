@@ -141,6 +141,23 @@ async fn watchers_see_events() {
     server.run(&Workload::Watch(Watches::new(fan, VALUE_BYTES)));
 }
 
+/// The run checks the number of pairs in every reply.
+#[cfg(target_os = "linux")]
+#[test]
+fn aged_measures_a_plain_and_an_encrypted_member() {
+    use clap::Parser;
+    use quoin_bench::{commands, verbs::Flags};
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let line = "bench aged --no-etcd --keys=1500 --updates=200 --history-keys=3 --output";
+    let words = line.split(' ').chain(file.path().to_str());
+    commands::run(Flags::parse_from(words).command).unwrap();
+    let page = std::fs::read_to_string(file.path()).unwrap();
+    for row in ["empty page cache", "100 revisions", "encrypted: list"] {
+        assert!(page.contains(row), "{page}");
+    }
+}
+
 /// The run checks the keys of each member that it starts; no time is judged here.
 #[cfg(target_os = "linux")]
 #[test]

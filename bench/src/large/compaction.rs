@@ -9,15 +9,13 @@ use quoin_proto::etcdserverpb::CompactionRequest;
 use quoin_tests::cluster::{Cluster, refused};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use super::{
-    table::{Figure, Target},
-    testbed::{Testbed, timed},
-};
+use super::testbed::{Testbed, timed};
 use crate::{
     Result,
     compare::loaded::address,
     load::{self, Options, Outcome},
     ready,
+    report::table::{Figure, Target},
     workload::Workload,
 };
 

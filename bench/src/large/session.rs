@@ -8,11 +8,7 @@ use std::{
 
 use clap::ValueEnum;
 
-use super::{
-    compaction, serial, snapshot, starts,
-    table::{Figure, Table, Target},
-    testbed::Testbed,
-};
+use super::{compaction, serial, snapshot, starts, testbed::Testbed};
 use crate::{
     Error, Result,
     compare::system::System,
@@ -21,6 +17,7 @@ use crate::{
     machine::Machine,
     progress::{note, print},
     report::figures::preamble,
+    report::table::{Figure, Table, Target},
     usage,
 };
 

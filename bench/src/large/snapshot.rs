@@ -9,11 +9,12 @@ use std::{
 use quoin_tests::{binaries, process::Process};
 use tempfile::TempDir;
 
-use super::{
-    table::{Figure, Target},
-    testbed::{MEBIBYTE, Testbed, timed},
+use super::testbed::{MEBIBYTE, Testbed, timed};
+use crate::{
+    Error, Result,
+    report::table::{Figure, Target},
+    usage,
 };
-use crate::{Error, Result, usage};
 
 /// Runs programs on files that are removed with it.
 struct Scratch {

@@ -6,10 +6,7 @@ use bytes::Bytes;
 use quoin_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quoin_tests::{cluster::Cluster, wait};
 
-use super::{
-    table::{Figure, Target},
-    testbed::{Testbed, timed},
-};
+use super::testbed::{Testbed, timed};
 use crate::{
     Error, Result,
     compare::loaded::address,
@@ -17,6 +14,7 @@ use crate::{
     error::ensure,
     progress::note,
     ready,
+    report::table::{Figure, Target},
 };
 
 const WRITE_PAUSE: Duration = Duration::from_millis(100);

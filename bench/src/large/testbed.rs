@@ -8,7 +8,6 @@ use std::{
 use quoin_tests::cluster::{Cluster, Options as ClusterOptions};
 use tokio::time::{sleep, timeout};
 
-use super::table::{Figure, Table, Target};
 use crate::{
     Result,
     compare::{loaded::address, system::System},
@@ -18,6 +17,7 @@ use crate::{
     flags::LargeFlags,
     load::Options,
     progress::{TICK, note},
+    report::table::{Figure, Table, Target},
     usage::{self, Usage},
     workload::pods::Pods,
 };

@@ -181,7 +181,7 @@ async fn probe_all(
         Ok(header)
     };
     let read = async || get(connection.clone(), written.get()).await;
-    let watch = async || watch(connection.clone(), &mut events).await;
+    let watch = async || watch(shared, connection.clone(), &mut events).await;
     let mut renewals = None;
     let renew = async || renew(connection.clone(), &mut renewals).await;
     tokio::join!(
@@ -216,12 +216,14 @@ async fn get(mut connection: Connection, written: i64) -> Result<Header> {
     Ok(reply.header)
 }
 
-async fn watch(connection: Connection, events: &mut Stream) -> Result<Header> {
+async fn watch(shared: &Shared, connection: Connection, events: &mut Stream) -> Result<Header> {
     let header = put(connection, WATCHED_KEY).await?;
+    let answered = Instant::now();
     loop {
         let reply: pb::WatchResponse = next(events).await?;
         let mut pairs = reply.events.iter().filter_map(|event| event.kv.as_ref());
         if pairs.any(|pair| pair.mod_revision == revision(&header)) {
+            shared.lock().waits.event_delays.push(answered.elapsed());
             return Ok(header);
         }
     }

@@ -41,12 +41,27 @@ impl Tally {
 pub struct Waits {
     /// The longest wait of each of [`PROBES`].
     pub worst: [Duration; PROBES.len()],
+    /// From the reply to each put of the watch probe until its event.
+    pub event_delays: Vec<Duration>,
     /// All its calls.
     pub calls: Tally,
     /// The highest Raft term in a reply.
     pub term: u64,
     /// The first reply that contradicted an acknowledged write.
     pub wrong: Option<String>,
+}
+
+impl Waits {
+    /// The 99th percentile of `event_delays`.
+    #[must_use]
+    pub fn event_delay(&self) -> Duration {
+        let mut delays = self.event_delays.clone();
+        delays.sort_unstable();
+        delays
+            .get(delays.len() * 99 / 100)
+            .copied()
+            .unwrap_or_default()
+    }
 }
 
 /// The result of one trial.
@@ -88,6 +103,10 @@ impl Outcome {
             (self.killed_count > 0, "member killed"),
             (self.light.worst.iter().any(is_late), "wait"),
             (self.light.calls.refused_count() > 0, "light client refused"),
+            (
+                load == Load::BusyPrefix && self.light.event_delay().as_millis() > 100,
+                "event delay",
+            ),
             (is_starved, "no heavy call completed"),
             (self.problem.is_some(), "not finished"),
         ];

@@ -8,7 +8,7 @@ use crate::{
     machine::Machine,
     overload::{
         outcome::{Outcome, PROBES},
-        scenario::Scenario,
+        scenario::{Load, Scenario},
     },
 };
 
@@ -55,6 +55,10 @@ impl Row<'_> {
         let texts = [&outcome.skipped, &outcome.problem, &outcome.remark];
         let first_line = |text: &String| text.lines().next().unwrap_or_default().to_owned();
         let mut notes: Vec<String> = texts.into_iter().flatten().map(first_line).collect();
+        if self.scenario.load == Load::BusyPrefix {
+            let delay = outcome.light.event_delay().as_millis();
+            notes.push(format!("the light watcher's p99 is {delay} ms"));
+        }
         for (who, tally) in [("light", &outcome.light.calls), ("heavy", &outcome.heavy)] {
             let refused = tally.refused.iter();
             notes.extend(refused.map(|(status, count)| format!("{count} {who} `{status}`")));

@@ -1,4 +1,4 @@
-//! The eight loads: their sizes at a given scale, and the bounds that Quoin must keep.
+//! The loads: their sizes at a given scale, and the bounds that Quoin must keep.
 
 use std::time::Duration;
 
@@ -41,11 +41,13 @@ pub enum Load {
     SlowFollower,
     /// Watchers with `prev_kv` start before many deletes and stop reading.
     StalledWatchers,
+    /// A crowd watches a prefix that takes more puts than it can be sent.
+    BusyPrefix,
 }
 
 impl Load {
     /// All loads; a load's number is its position plus one.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::SparseList,
         Self::StalledReaders,
         Self::TxnReads,
@@ -54,6 +56,7 @@ impl Load {
         Self::LargePuts,
         Self::SlowFollower,
         Self::StalledWatchers,
+        Self::BusyPrefix,
     ];
 
     /// The loads that `only` names by name or number; all of them if it is empty.
@@ -66,7 +69,7 @@ impl Load {
         if let Some(unknown) = only.iter().find(|text| !is_known(text)) {
             let names = Self::ALL.map(Self::name).join(", ");
             return Err(Error::Flags(format!(
-                "--only {unknown:?} names no load; the loads are 1 to 8, or {names}"
+                "--only {unknown:?} names no load; the loads are 1 to 9, or {names}"
             )));
         }
         let is_wanted = |load: &Self| only.is_empty() || only.iter().any(|text| is(*load, text));
@@ -91,6 +94,7 @@ impl Load {
             Self::LargePuts => "large-puts",
             Self::SlowFollower => "slow-follower",
             Self::StalledWatchers => "stalled-watchers",
+            Self::BusyPrefix => "busy-prefix",
         }
     }
 
@@ -102,7 +106,7 @@ impl Load {
             // A gRPC message holds at most 2 GiB.
             Self::StalledReaders | Self::TxnReads => "keys below 1, clients above",
             Self::LeaseLists => "leases",
-            Self::LargePuts => "clients",
+            Self::LargePuts | Self::BusyPrefix => "clients",
             Self::SlowFollower => "duration",
         }
     }
@@ -159,6 +163,11 @@ impl Scenario {
             Load::LargePuts => (times(3000, scale), times(1024, down), 1 << 20),
             Load::SlowFollower => (16, times(12_000, scale), 65_000),
             Load::StalledWatchers => (8, times(1000, scale), 100_000),
+            Load::BusyPrefix => (
+                times(20_000, scale),
+                times(30_000, (scale * 10.0).min(1.0)),
+                256,
+            ),
         };
         Self {
             load,
@@ -225,6 +234,10 @@ impl Scenario {
                 "{clients} watchers with prev_kv start before {megabytes:.0} MB of deletes and \
                  stop reading; then they read on"
             ),
+            Load::BusyPrefix => format!(
+                "{clients} watchers, 10 on a stream and 100 on a connection, watch {items} puts at \
+                 2,000 a second; the light watcher's p99 must be 100 ms"
+            ),
         }
     }
 
@@ -255,7 +268,7 @@ mod tests {
         let chosen = Load::chosen(&["8".to_owned(), "txn-reads".to_owned()]).unwrap();
         assert_eq!(chosen, [Load::TxnReads, Load::StalledWatchers]);
         assert_eq!(Load::chosen(&[]).unwrap(), Load::ALL);
-        assert!(Load::chosen(&["9".to_owned()]).is_err());
+        assert!(Load::chosen(&["10".to_owned()]).is_err());
     }
 
     #[test]

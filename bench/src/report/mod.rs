@@ -7,6 +7,7 @@
 pub(crate) mod costs;
 pub mod page;
 pub mod series;
+pub(crate) mod table;
 pub(crate) mod text;
 
 mod axes;

@@ -1,6 +1,7 @@
 //! The heavy clients. Each load writes its data, calls `Trial::begin`, puts its load on the
 //! leader, and checks everything that it reads.
 
+mod crowd;
 mod follower;
 mod lists;
 mod puts;
@@ -22,6 +23,7 @@ pub(super) async fn run(trial: &Trial<'_>) -> Result<()> {
         Load::MassDelete => watchers::mass_delete(trial).await,
         Load::LargePuts => puts::run(trial).await,
         Load::SlowFollower => follower::run(trial).await,
+        Load::BusyPrefix => crowd::run(trial).await,
         Load::StalledWatchers => watchers::stalled(trial).await,
     }
 }

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Path to `WatchResponse.events`.
-const EVENTS: &[u64] = &[11];
+pub(super) const EVENTS: &[u64] = &[11];
 
 /// Deletes in flight during set-up.
 const DELETES_IN_FLIGHT: u64 = 32;

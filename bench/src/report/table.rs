@@ -10,11 +10,11 @@ use crate::{
 
 /// Rows in the order in which they were first recorded.
 #[derive(Default)]
-pub(super) struct Table(Vec<Row>);
+pub(crate) struct Table(Vec<Row>);
 
 /// One system's result in a row.
 #[derive(Clone, Copy)]
-pub(super) enum Figure {
+pub(crate) enum Figure {
     Measured(f64),
     /// The step was stopped after this many seconds.
     Unfinished(f64),
@@ -23,7 +23,7 @@ pub(super) enum Figure {
 
 /// The bound on Quoin's figure.
 #[derive(Clone, Copy)]
-pub(super) enum Target {
+pub(crate) enum Target {
     None,
     AtMost(f64),
     /// At most this multiple of etcd's.
@@ -39,7 +39,7 @@ struct Row {
 
 impl Table {
     /// Enters a figure, and shows it as progress.
-    pub(super) fn record(&mut self, system: &System, title: &str, target: Target, figure: Figure) {
+    pub(crate) fn record(&mut self, system: &System, title: &str, target: Target, figure: Figure) {
         note(&format!("{}: {title}: {figure}", system.name));
         let known = self.0.iter().position(|row| row.title == title);
         let position = known.unwrap_or_else(|| {

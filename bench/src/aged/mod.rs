@@ -1,0 +1,14 @@
+//! The `aged` command: one member whose keys were written and updated in random order, beside etcd.
+//!
+//! `session` has each system's `member` take the `updates` of the `objects`. Then it measures
+//! `reads`, `starts`, and the start of a real `api_server`.
+
+mod api_server;
+mod member;
+mod objects;
+mod reads;
+mod session;
+mod starts;
+mod updates;
+
+pub use session::{Flags, run};

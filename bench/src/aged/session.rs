@@ -1,0 +1,115 @@
+//! Measures one system after the other, and rewrites the page after each.
+
+use std::{fs, path::PathBuf};
+
+use clap::{Args, value_parser};
+
+use super::{api_server, member::Member, objects::Objects, reads, starts, updates};
+use crate::progress::{note, print};
+use crate::report::{figures::preamble, table::Table};
+use crate::{Error, Result, compare::system::System, machine::Machine};
+
+/// Makes values of 2 KiB.
+const DATA_BYTES: usize = 1968;
+const HISTORY_DATA_BYTES: usize = 176;
+
+/// Flags of `aged`.
+#[derive(Args, Clone, Debug)]
+pub struct Flags {
+    /// The etcd binary; without it, the one in PATH.
+    #[arg(long)]
+    etcd: Option<PathBuf>,
+    /// Run Quoin alone.
+    #[arg(long, conflicts_with = "etcd")]
+    no_etcd: bool,
+    /// Leave out the encrypted member.
+    #[arg(long)]
+    no_encryption: bool,
+    /// The Quoin binary; without it, built first if necessary.
+    #[arg(long)]
+    quoin: Option<PathBuf>,
+    /// Also time the start of this kube-apiserver; needs curl and openssl.
+    #[arg(long)]
+    api_server: Option<PathBuf>,
+    /// Number of keys, each with a value of 2 KiB.
+    #[arg(long, default_value_t = 150_000, value_parser = value_parser!(u64).range(64..1 << 26))]
+    keys: u64,
+    /// Number of updates of random keys.
+    #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u64).range(1..1 << 32))]
+    updates: u64,
+    /// Keys of a second store, with 100 revisions each; 0 leaves it out.
+    #[arg(long, default_value_t = 15_000, value_parser = value_parser!(u64).range(..1 << 26))]
+    history_keys: u64,
+    /// File of the report.
+    #[arg(long, default_value = "docs/benchmarks/aged.md")]
+    output: PathBuf,
+}
+
+/// Measures and writes the page. A missed target is no error.
+///
+/// # Errors
+/// A binary is missing, a call has failed, or the page cannot be written.
+pub async fn run(flags: &Flags) -> Result<()> {
+    let quoin = System::quoin(flags.quoin.clone())?;
+    let etcd = (!flags.no_etcd)
+        .then(|| System::etcd(flags.etcd.clone()))
+        .transpose()?;
+    let Flags {
+        keys,
+        updates,
+        history_keys,
+        output,
+        ..
+    } = flags;
+    let mut command =
+        format!("aged --keys {keys} --updates {updates} --history-keys {history_keys}");
+    command.extend(
+        flags
+            .api_server
+            .as_ref()
+            .map(|_| " --api-server kube-apiserver"),
+    );
+    let fact = ("etcd", etcd.as_ref().map_or("not run", |it| &it.version));
+    let preamble = preamble("An aged store", &command, &Machine::survey()?, fact);
+    let encrypted = (!flags.no_encryption).then_some((&quoin, true));
+    let mut table = Table::default();
+    for (system, is_encrypted) in [
+        Some((&quoin, false)),
+        encrypted,
+        etcd.as_ref().zip(Some(false)),
+    ]
+    .into_iter()
+    .flatten()
+    {
+        note(&format!("{}: writing {keys} keys", system.name));
+        let objects = Objects::new(*keys, DATA_BYTES);
+        measure(
+            Member::start(system, is_encrypted, objects, &mut table).await?,
+            flags,
+        )
+        .await?;
+        if !is_encrypted && *history_keys > 0 {
+            note(&format!("{}: writing a long history", system.name));
+            let objects = Objects::new(*history_keys, HISTORY_DATA_BYTES);
+            starts::long_history(&mut Member::start(system, false, objects, &mut table).await?)
+                .await?;
+        }
+        fs::write(output, format!("{preamble}{table}"))
+            .map_err(Error::io(output.display().to_string()))?;
+    }
+    print(&table.to_string());
+    Ok(())
+}
+
+async fn measure(mut member: Member<'_>, flags: &Flags) -> Result<()> {
+    updates::measure(&mut member, flags.updates).await?;
+    reads::measure(&mut member).await?;
+    if !member.is_encrypted {
+        starts::cold(&mut member).await?;
+    }
+    if let Some(program) = &flags.api_server {
+        member.rest().await?;
+        api_server::measure(&mut member, program).await?;
+    }
+    Ok(())
+}

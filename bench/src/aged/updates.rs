@@ -1,0 +1,173 @@
+//! Ages a store as Kubernetes does: guarded updates under `prev_kv` watchers, with compactions.
+
+use std::{cell::Cell, os::unix::fs::MetadataExt as _, rc::Rc};
+
+use prost::Message as _;
+use quoin_proto::etcdserverpb::{self as pb, compare, request_op, watch_request::RequestUnion};
+use quoin_proto::raw::WatchResponse;
+use quoin_tests::cluster::refused;
+
+use super::member::Member;
+use super::objects::{END, Objects, PREFIX};
+use crate::connection::{Call, Connection, Failure, Frames, Stream};
+use crate::dataset::{TXN_OPS_MAX, all, batch, txn};
+use crate::report::table::Target;
+use crate::{Error, Result, error::ensure, progress::note, random::Random, ready, usage};
+
+pub(super) const CLIENTS_COUNT: u64 = 64;
+const WATCHERS_COUNT: usize = 3;
+const UPDATES_PER_COMPACTION: u64 = 30_000;
+
+/// Writes every object, and returns their revisions.
+pub(super) async fn write_all(member: &Member<'_>) -> Result<Rc<[Cell<i64>]>> {
+    let (mut connection, objects) = (Connection::open(member.address).await?, &member.objects);
+    let mut revisions = Vec::new();
+    for index in 0..objects.count.div_ceil(TXN_OPS_MAX) {
+        let numbers = batch(index, TXN_OPS_MAX, objects.count);
+        let frame = txn(numbers.clone().map(|number| objects.put(number)));
+        let reply = pb::TxnResponse::decode(connection.unary(Call::Txn, frame).await?);
+        let header = reply.map_err(Failure::from)?.header.unwrap_or_default();
+        revisions.extend(numbers.map(|_| Cell::new(header.revision)));
+    }
+    Ok(revisions.into())
+}
+
+pub(super) async fn measure(member: &mut Member<'_>, count: u64) -> Result<()> {
+    let revisions = write_all(member).await?;
+    member.rest().await?;
+    let (connection, mut watchers) = (Connection::open(member.address).await?, Vec::new());
+    for _ in 0..WATCHERS_COUNT {
+        watchers.push(count_events(watch(member).await?, count));
+    }
+    let (before, on_device) = (member.usage()?, device_bytes()?);
+    let updates = async {
+        for round in 0..count.div_ceil(UPDATES_PER_COMPACTION) {
+            let revision = ready::revision(member.address).await?;
+            let seeds = batch(round, UPDATES_PER_COMPACTION, count);
+            note(&format!("    {} of {count} updates", seeds.start));
+            all((0..CLIENTS_COUNT).map(|client| {
+                let seeds = seeds
+                    .clone()
+                    .filter(move |seed| seed % CLIENTS_COUNT == client);
+                update(
+                    connection.clone(),
+                    member.objects.clone(),
+                    Rc::clone(&revisions),
+                    seeds,
+                )
+            }))
+            .await?;
+            // As kube-apiserver does, it keeps the last round, which the watchers may still need.
+            compact(member, revision).await?;
+        }
+        Ok(())
+    };
+    tokio::try_join!(updates, all(watchers))?;
+    member.rest().await?;
+    let (after, count) = (member.usage()?, count as f64);
+    let micros = (after.cpu - before.cpu).as_secs_f64() * 1e6 / count;
+    member.record_both("CPU per update, us", [0.2, 1.0], micros);
+    let written =
+        (after.written_bytes - before.written_bytes) as f64 / count / member.objects.pair_bytes();
+    member.record(
+        "bytes written for each byte of an update",
+        Target::AtMost(4.0),
+        written,
+    );
+    if let Some((before, after)) = on_device.zip(device_bytes()?) {
+        let written = (after - before) as f64 / count / member.objects.pair_bytes();
+        member.record(
+            "the same, as the device counts them",
+            Target::OfEtcd(1.0),
+            written,
+        );
+    }
+    let sectors: u64 = member
+        .files()?
+        .iter()
+        .filter_map(|it| Some(it.metadata().ok()?.blocks()))
+        .sum();
+    let ratio = sectors as f64 * 512.0 / member.objects.total_bytes();
+    member.record("data directory over live data", Target::OfEtcd(1.0), ratio);
+    Ok(())
+}
+
+fn device_bytes() -> Result<Option<u64>> {
+    let folder = std::env::temp_dir();
+    usage::flush(&folder).map(|()| usage::device_written_bytes(&folder))
+}
+
+pub(super) async fn compact(member: &Member<'_>, revision: i64) -> Result<()> {
+    let request = pb::CompactionRequest {
+        revision,
+        physical: true,
+    };
+    let reply = member.cluster.kv(0)?.compact(request).await;
+    Ok(reply.map(drop).map_err(refused("compaction"))?)
+}
+
+/// No two clients share a key, so every comparison must hold.
+async fn update(
+    mut connection: Connection,
+    objects: Objects,
+    revisions: Rc<[Cell<i64>]>,
+    seeds: impl Iterator<Item = u64>,
+) -> Result<()> {
+    for seed in seeds {
+        let row = Random::new(seed).below(objects.count / CLIENTS_COUNT);
+        let number = row * CLIENTS_COUNT + seed % CLIENTS_COUNT;
+        let (put, revision) = (objects.put(number), &revisions[number as usize]);
+        let request = pb::TxnRequest {
+            compare: vec![pb::Compare {
+                target: compare::CompareTarget::Mod.into(),
+                key: put.key.clone(),
+                target_union: Some(compare::TargetUnion::ModRevision(revision.get())),
+                ..pb::Compare::default()
+            }],
+            success: vec![pb::RequestOp {
+                request: Some(request_op::Request::RequestPut(put)),
+            }],
+            failure: Vec::new(),
+        };
+        let reply: pb::TxnResponse = connection.ask(Call::Txn, &request).await?;
+        ensure(reply.succeeded, || {
+            format!("key {number} has a wrong revision")
+        })?;
+        revision.set(reply.header.unwrap_or_default().revision);
+    }
+    Ok(())
+}
+
+async fn watch(member: &Member<'_>) -> Result<Stream> {
+    let mut stream = Connection::open(member.address)
+        .await?
+        .stream(Call::Watch)
+        .await?;
+    let request_union = Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
+        key: PREFIX.into(),
+        range_end: END.into(),
+        prev_kv: true,
+        ..pb::WatchCreateRequest::default()
+    }));
+    stream.send(Frames::single(&pb::WatchRequest { request_union }))?;
+    stream.next().await?;
+    Ok(stream)
+}
+
+async fn count_events(mut stream: Stream, expected: u64) -> Result<()> {
+    let mut count = 0;
+    while count < expected {
+        let response = stream
+            .next()
+            .await?
+            .and_then(|it| WatchResponse::decode(it).ok());
+        let response = response.filter(|it| !it.canceled);
+        let ended = || {
+            Error::Check(format!(
+                "a watcher ended after {count} of {expected} events"
+            ))
+        };
+        count += response.ok_or_else(ended)?.events.len() as u64;
+    }
+    Ok(())
+}
