@@ -226,7 +226,7 @@ async fn check_no_way_back(cluster: &mut Cluster, older: &Path) -> Result<()> {
         let process = cluster.process(position)?;
         process.wait_ended(wait::DEADLINE).await?;
         let last = process.output_end(1);
-        if !last.contains("version") {
+        if !last.contains("version") && !last.contains("need a later release") {
             return Err(Error::malformed(older, last));
         }
         println!("m{position}: {}", last.trim());
