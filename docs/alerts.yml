@@ -175,6 +175,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a {{ $labels.side }} certificate expires in {{ $value | humanize }} days."
 
+      - alert: quoinTlsReloadFailing
+        expr: quoin_tls_reload_failing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot load a {{ $labels.side }} TLS file, and would not start again. Its log names the file."
+
       - alert: quoinHistoryForked
         expr: quoin_forked_peers > 0
         labels: {severity: critical}

@@ -50,6 +50,23 @@ async fn a_command_whose_lock_is_lost_is_stopped_with_its_children() {
     }
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_signal_lets_no_work_go_on_without_the_lock() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let run = |script: &str| {
+        let mut holder = aimed_at(&cluster, "lock job -- sh -c");
+        holder.arg(script).current_dir(&folder).spawn().unwrap()
+    };
+    run("(sleep 2; touch cleaned) & kill $PPID $$")
+        .wait()
+        .unwrap();
+    assert!(folder.path().join("cleaned").exists());
+    let killed = run("trap 'echo stopped; kill $!' TERM; sleep 60 & sleep 2; kill -9 $PPID; wait");
+    assert_eq!(killed.wait_with_output().unwrap().stdout, b"stopped\n");
+}
+
 #[tokio::test]
 async fn a_stream_gets_the_whole_snapshot_or_a_refusal() {
     let cluster = Cluster::start(Options::new(1)).await.unwrap();

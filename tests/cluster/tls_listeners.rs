@@ -305,21 +305,26 @@ async fn a_rotation_shows_in_the_expiry_metric_and_a_broken_file_is_reported_onc
         let metrics = get_on(stream, "/metrics").await.unwrap();
         let sample = r#"quoin_tls_certificate_expiry_days{kind="cert",side="client"} "#;
         let days = metrics.lines().find_map(|line| line.strip_prefix(sample));
-        (name, days.unwrap().parse::<f64>().unwrap().round())
+        let is_failing = metrics.contains(r#"quoin_tls_reload_failing{side="client"} 1"#);
+        (
+            name,
+            days.unwrap().parse::<f64>().unwrap().round(),
+            is_failing,
+        )
     };
-    assert_eq!(served().await, ("first".to_owned(), 10.0));
+    assert_eq!(served().await, ("first".to_owned(), 10.0, false));
     let file = fs::File::options()
         .write(true)
         .open(&member.certificate)
         .unwrap();
     file.set_len(200).unwrap();
     for _ in 0..3 {
-        assert_eq!(served().await, ("first".to_owned(), 10.0));
+        assert_eq!(served().await, ("first".to_owned(), 10.0, true));
     }
     authority
         .issue("member", &Profile::member("second"))
         .unwrap();
-    assert_eq!(served().await, ("second".to_owned(), 365.0));
+    assert_eq!(served().await, ("second".to_owned(), 365.0, false));
     log_line(&mut cluster, 0, "reloaded TLS file").await;
     let log = cluster.process(0).unwrap().output();
     assert_eq!(log.matches("the file is incomplete").count(), 1);

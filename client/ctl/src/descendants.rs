@@ -4,7 +4,9 @@
 //! So its descendants are read from `/proc`. Other systems than Linux stop the command alone.
 
 use std::fs;
-use std::process::ExitStatus;
+use std::io::Write as _;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
@@ -16,9 +18,15 @@ const GRACE: Duration = Duration::from_secs(2);
 const REAP_INTERVAL: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Reads the command's id, and stops it if the pipe ends before a second line: this process was
+/// killed then.
+const WATCHDOG: &str = r#"read id && ! read ended && kill "$id""#;
+
 /// Tells the command's processes from children that this process had before its `exec`.
 pub(crate) struct Family {
     strangers: Vec<Pid>,
+    /// Runs [`WATCHDOG`], if there is a shell.
+    watchdog: Option<std::process::Child>,
 }
 
 impl Family {
@@ -27,15 +35,28 @@ impl Family {
         // The children of a shell that has ended would otherwise pass to init, and out of sight.
         #[cfg(target_os = "linux")]
         let _ = rustix::process::set_child_subreaper(Some(getpid()));
+        let mut shell = Command::new("/bin/sh");
+        // In a group of its own, the terminal's signals do not reach it.
+        shell
+            .args(["-c", WATCHDOG])
+            .process_group(0)
+            .stdin(Stdio::piped());
         Self {
+            watchdog: shell
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()
+                .ok(),
             strangers: children().collect(),
         }
     }
 
     /// Waits for the command, and meanwhile reaps the orphans that this process has inherited.
     pub(crate) async fn wait(&self, child: &mut Child) -> std::io::Result<ExitStatus> {
+        child.id().inspect(|id| self.tell_watchdog(id));
         loop {
             if let Ok(status) = timeout(REAP_INTERVAL, child.wait()).await {
+                self.tell_watchdog("ended");
                 return status;
             }
             for orphan in children().filter(|it| Some(*it) != id(child)) {
@@ -44,11 +65,27 @@ impl Family {
         }
     }
 
+    /// Waits for the processes that the command has left behind.
+    pub(crate) async fn wait_for_all(&self, child: &Child) {
+        while !self.running(child).is_empty() {
+            sleep(5 * POLL_INTERVAL).await;
+        }
+    }
+
+    fn tell_watchdog(&self, line: impl std::fmt::Display) {
+        if let Some(mut pipe) = self.watchdog.as_ref().and_then(|it| it.stdin.as_ref()) {
+            // It has ended if it was told so before.
+            let _ = writeln!(pipe, "{line}");
+        }
+    }
+
     /// Returns whether all have ended. One of another user may not take the signals.
     pub(crate) async fn stop(&self, child: &mut Child) -> bool {
         let (began, mut signal) = (Instant::now(), Some(Signal::TERM));
         while began.elapsed() < GRACE * 2 {
-            let _ = child.try_wait();
+            if let Ok(Some(_)) = child.try_wait() {
+                self.tell_watchdog("ended");
+            }
             let running = self.running(child);
             if running.is_empty() {
                 return true;

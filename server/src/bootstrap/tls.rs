@@ -83,6 +83,14 @@ impl Tls {
                 );
             }
             if !expiries.is_empty() {
+                let watched = credentials.clone();
+                metrics.add_source(
+                    SourceKind::Gauge,
+                    "quoin_tls_reload_failing",
+                    "1 while a TLS file cannot be loaded, so that the member would not start.",
+                    &[("side", side)],
+                    move || f64::from(watched.has_unusable_file()),
+                );
                 tasks.spawn_until_stopped("certificate expiry", warn(side, credentials.clone()));
             }
             if credentials.settings().crl.is_some() {

@@ -3,6 +3,7 @@
 //! A refresh costs one `stat` per file. File times have a coarse resolution, so a file that changed
 //! recently is read and compared even if its times are the same.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{
     fs::{self, File},
     hash::{BuildHasher, RandomState},
@@ -39,6 +40,8 @@ pub(crate) struct Reloading<T: Material<N>, const N: usize> {
     pub(crate) sources: [Source; N],
     context: T::Context,
     current: ArcSwap<T>,
+    /// The sources as last read would fail a start.
+    pub(crate) is_unusable: AtomicBool,
     hasher: RandomState,
     seen: Mutex<Seen<N>>,
 }
@@ -67,6 +70,7 @@ impl<T: Material<N>, const N: usize> Reloading<T, N> {
         Ok(Self {
             current: ArcSwap::from_pointee(T::parse(&sources, &contents, &context)?),
             seen: Mutex::new(Seen { stamps, hash }),
+            is_unusable: AtomicBool::new(false),
             sources,
             context,
             hasher,
@@ -102,7 +106,9 @@ impl<T: Material<N>, const N: usize> Reloading<T, N> {
         }
         let path = self.sources.first().map(Source::to_string);
         let (kind, path) = (T::NAME, path.unwrap_or_default());
-        match contents.and_then(|contents| T::parse(&self.sources, &contents, &self.context)) {
+        let parsed = contents.and_then(|it| T::parse(&self.sources, &it, &self.context));
+        self.is_unusable.store(parsed.is_err(), Ordering::Relaxed);
+        match parsed {
             Ok(value) => {
                 self.current.store(Arc::new(value));
                 tracing::info!(kind, path, "reloaded TLS file");

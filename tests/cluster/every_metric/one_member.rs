@@ -52,6 +52,8 @@ pub(super) async fn requests(observer: &Observer) {
     let expiry = "quoin_tls_certificate_expiry_days";
     let days = member.scrape().await.sum(expiry);
     member.within(expiry, 1.0..days).await;
+    // `tls_listeners` breaks a file.
+    member.constant("quoin_tls_reload_failing", 0.0..=0.0).await;
 }
 
 async fn constants(member: Target<'_>, started: f64) {

@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use quoin_client::recipe::{Mutex, MutexGuard};
 use quoin_client::{Client, Get, LeaseKeeper};
 use tokio::signal::unix::{SignalKind, signal};
@@ -13,7 +14,11 @@ use crate::descendants::Family;
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::output::{Printer, Reply, quote};
+use crate::progress::Progress;
 use crate::stop::{RELEASE_TIME_MAX, Stop, canceled, release};
+
+/// A signal to the whole group has reached this process by then, and must not count twice.
+const SIGNAL_DELAY: Duration = Duration::from_millis(50);
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let arguments = flags.arguments();
@@ -57,7 +62,7 @@ async fn hold(
     stop: &mut Stop,
 ) -> Result<(), Failure> {
     if !command.is_empty() {
-        return execute(client, guard, keeper, command).await;
+        return execute(client, guard, keeper, command, stop).await;
     }
     let show = async {
         let reply = client.get(Get::key(guard.key().clone())).await?;
@@ -85,6 +90,7 @@ async fn execute(
     guard: &MutexGuard,
     keeper: &mut LeaseKeeper,
     words: &[Vec<u8>],
+    stop: &mut Stop,
 ) -> Result<(), Failure> {
     if !keeper.is_alive() {
         return Err(expired());
@@ -107,8 +113,24 @@ async fn execute(
     // A hangup must not end the renewals of a command that survives it. After the spawn, so that
     // the command inherits what `nohup` has set.
     let _hangups = signal(SignalKind::hangup());
+    let finish = async {
+        let status = family.wait(&mut child).await;
+        // A signal may have ended a shell whose workers still clean up.
+        let is_signalled = status.as_ref().is_ok_and(|it| it.code().is_none());
+        if stop.asked().now_or_never().is_some() || is_signalled {
+            let _progress =
+                Progress::start("waiting for the command's processes; Ctrl-C stops them");
+            tokio::time::sleep(SIGNAL_DELAY).await;
+            stop.asked().now_or_never();
+            tokio::select! {
+                () = family.wait_for_all(&child) => {}
+                () = stop.asked() => _ = family.stop(&mut child).await,
+            }
+        }
+        status
+    };
     let ended = tokio::select! {
-        status = family.wait(&mut child) => Some(status),
+        status = finish => Some(status),
         _ = keeper.lost() => None,
         () = guard.lost() => None,
     };

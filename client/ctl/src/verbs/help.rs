@@ -36,7 +36,8 @@ A comparison takes value, version, create, mod or lease, and =, !=, < or >.
 An operation is a line of get, put or del. The output begins with SUCCESS or
 FAILURE, and the exit status is 0 for both."#;
 
-const LOCK_LOSS: &str = "If the lock is lost, the command is stopped and the exit status is 1.";
+const LOCK_LOSS: &str = "If the lock is lost, the command is stopped and the exit status is 1. \
+    Put -- before a command with flags, or quoinctl takes them. The command gets no input.";
 
 /// `root` with its verbs in groups, and with examples for each.
 pub(crate) fn complete(root: Command) -> Command {

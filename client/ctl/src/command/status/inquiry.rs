@@ -254,25 +254,44 @@ async fn question(client: &Client, answer: &mut Option<Answer>) -> Result<(), Er
     }
     status?;
     if answer.has_leader() && !answer.is_learner() {
-        match client
-            .get("health")
-            .await
-            .map_err(|it| (it.server_kind(), it))
-        {
-            // Both refusals come after the read barrier.
-            Ok(_)
-            | Err((Some(ServerErrorKind::PermissionDenied | ServerErrorKind::Standby), _)) => {}
-            // A move refuses reads of keys, also with a quorum.
-            Err((Some(ServerErrorKind::Moving), _)) => {
-                client
-                    .member_list(MemberListRequest { linearizable: true })
-                    .await?;
-            }
-            Err((_, error)) => return Err(error),
-        }
+        read(client).await?;
         answer.has_quorum = true;
     }
     Ok(())
+}
+
+/// Passes the read barrier.
+async fn read(client: &Client) -> Result<(), Error> {
+    match client
+        .get("health")
+        .await
+        .map_err(|it| (it.server_kind(), it))
+    {
+        // Both refusals come after the read barrier.
+        Ok(_) | Err((Some(ServerErrorKind::PermissionDenied | ServerErrorKind::Standby), _)) => {}
+        // A move refuses reads of keys, also with a quorum.
+        Err((Some(ServerErrorKind::Moving), _)) => {
+            client
+                .member_list(MemberListRequest { linearizable: true })
+                .await?;
+        }
+        Err((_, error)) => return Err(error),
+    }
+    Ok(())
+}
+
+/// Seconds pass while a silent member is waited for, in which the others may lose their quorum.
+pub(super) async fn confirm_quorum(survey: &mut Survey) {
+    if survey.members.iter().all(|it| it.error.is_none()) {
+        return;
+    }
+    let confirm = async |member: &mut Member| {
+        let answer = member.answer.as_mut().filter(|it| it.has_quorum)?;
+        member.error = Some(read(answer.client.as_ref()?).await.err()?);
+        answer.has_quorum = false;
+        Some(())
+    };
+    join_all(survey.members.iter_mut().map(confirm)).await;
 }
 
 async fn list_members(client: &Client) -> Vec<pb::Member> {

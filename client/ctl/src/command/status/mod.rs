@@ -66,6 +66,7 @@ async fn take_survey(flags: Flags<'_>) -> Result<Survey, Failure> {
     .await;
     survey.no_login = no_login;
     pages::add(&mut survey, &sources).await;
+    inquiry::confirm_quorum(&mut survey).await;
     disks::try_out(&mut survey).await;
     Ok(survey)
 }

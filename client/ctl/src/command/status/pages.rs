@@ -8,6 +8,8 @@ use super::survey::{Answer, Member, Survey};
 use crate::{diagnosis::http_get, output::plain};
 
 const METRICS_BYTES_MAX: u64 = 4 << 20;
+/// A member stops at a checkpoint with under 16 MiB free.
+const LOGIN_BYTES_MIN: f64 = (20 << 20) as f64;
 
 /// `sources` are those of `--metrics-endpoints`.
 pub(super) async fn add(survey: &mut Survey, sources: &[Client]) {
@@ -46,7 +48,10 @@ pub(super) fn assign(survey: &mut Survey, endpoint: String, metrics: Metrics) {
 pub(super) async fn show_full_volume(sources: impl Iterator<Item = &Client>) -> bool {
     let reads = sources.map(|it| tokio::time::timeout(it.config().dial_timeout, read(it)));
     let mut pages = join_all(reads).await.into_iter().flatten().flatten();
-    pages.any(|it| it.has_room() == Some(false))
+    pages.any(|it| {
+        it.value("quoin_volume_available_bytes")
+            .is_some_and(|it| it < LOGIN_BYTES_MIN)
+    })
 }
 
 async fn read(source: &Client) -> Result<Metrics, Error> {

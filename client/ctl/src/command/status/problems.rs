@@ -138,8 +138,8 @@ impl Findings {
         if versions.iter().any(|it| *it != versions[0]) {
             self.add("mixed-versions", "the members run different releases", next);
         }
-        let freshest = survey.freshest().filter(|it| it.has_quorum);
-        if freshest.is_some_and(|it| it.metrics.value("quoin_upgrade_finalized") == Some(0.0)) {
+        let mut serving = survey.answers().filter(|it| it.has_quorum);
+        if serving.any(|it| it.metrics.value("quoin_upgrade_finalized") == Some(0.0)) {
             self.add("upgrade-pending", "the upgrade is not finalized", next);
         }
     }
@@ -175,7 +175,7 @@ impl Findings {
             let (error, next) = match survey.no_login {
                 Some(reason) => (
                     reason,
-                    "give --cert and --key, or all members in --endpoints",
+                    "mend the other problems, or give --cert and --key; --endpoints must list all",
                 ),
                 None if member.error.is_none() => ("it serves only /metrics", LOG_IN),
                 None => (&*error, LOG_IN),
@@ -261,6 +261,10 @@ impl Findings {
             );
             let next = "give each member's HTTP URL in --metrics-endpoints; check --host-whitelist";
             self.add("unchecked", problem, next);
+        }
+        if metrics.is_set("quoin_tls_reload_failing") {
+            let problem = format!("{name} cannot load a TLS file, and would not start again");
+            self.add("tls-reload", problem, "replace the file that its log names");
         }
         for (labels, days) in metrics.samples("quoin_tls_certificate_expiry_days") {
             let when = match days {
