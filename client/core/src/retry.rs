@@ -7,7 +7,7 @@
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -150,10 +150,9 @@ impl Core {
     /// Whether `error` may be due to a password that is being rotated, or to the outdated users of
     /// a standby that stands in for the source. The latter restarts the search for the source.
     pub(crate) fn excuse_refusal(&self, error: &Error) -> bool {
-        let has_lost_source = self.balancer.has_lost_source.load(Ordering::Relaxed);
         match error.server_kind() {
             Some(ServerErrorKind::AuthFailed | ServerErrorKind::PermissionDenied)
-                if has_lost_source =>
+                if self.balancer.may_hear_standby() =>
             {
                 // No stream is open that would keep the search going.
                 self.balancer.suspect();

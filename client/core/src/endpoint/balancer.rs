@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::connection::{Connection, Standing};
 use crate::dial::Target;
@@ -38,7 +38,9 @@ pub(crate) struct Balancer {
     pub(super) demand: Notify,
     served_serial: AtomicU64,
     /// The client has used a source, and now has only a standby.
-    pub(crate) has_lost_source: AtomicBool,
+    pub(super) has_lost_source: AtomicBool,
+    /// When that last ended.
+    source_found_at: Mutex<Option<Instant>>,
 }
 
 /// What the searcher publishes.
@@ -68,6 +70,7 @@ impl Balancer {
             demand: Notify::new(),
             served_serial: AtomicU64::new(0),
             has_lost_source: AtomicBool::new(false),
+            source_found_at: Mutex::default(),
         }
     }
 
@@ -212,6 +215,20 @@ impl Balancer {
             .iter()
             .map(|it| it.name.clone())
             .collect()
+    }
+
+    pub(super) fn note_source_found(&self) {
+        let mut found_at = lock(&self.source_found_at);
+        if self.has_lost_source.swap(false, Ordering::Relaxed) {
+            *found_at = Some(Instant::now());
+        }
+    }
+
+    /// Whether an answer may be that of a standby which stands in for the source, or just did.
+    pub(crate) fn may_hear_standby(&self) -> bool {
+        let found_at = lock(&self.source_found_at);
+        self.has_lost_source.load(Ordering::Relaxed)
+            || found_at.is_some_and(|it| it.elapsed() < 2 * PATIENCE_MAX)
     }
 
     /// The configured endpoints that the list of members has displaced.

@@ -202,6 +202,8 @@ impl Searcher {
             let mut targets = self.balancer.targets();
             let first = self.balancer.next_position.load(Ordering::Relaxed) % targets.len();
             targets.rotate_left(first);
+            // A standby that is promoted is in no list of the lost source's members.
+            targets.extend(self.balancer.displaced().filter(|_| race.passes_count > 1));
             race.begin_pass(targets);
         }
         while let Some(entrant) = race.waiting.pop_front() {
@@ -254,9 +256,7 @@ impl Searcher {
                 self.patience = (time * 3).clamp(PATIENCE_MIN, PATIENCE_MAX);
                 if role == Role::Source {
                     (self.has_had_source, self.sourceless) = (true, None);
-                    self.balancer
-                        .has_lost_source
-                        .store(false, Ordering::Relaxed);
+                    self.balancer.note_source_found();
                 }
                 self.choose(race, &connection);
                 return true;

@@ -211,8 +211,8 @@ impl PrefixCache {
 }
 
 impl Source {
-    async fn run(self: Arc<Self>, mut watcher: Watcher, state: watch::Sender<State>) {
-        let mut error = self.follow(&mut watcher, &state).await;
+    async fn run(self: Arc<Self>, watcher: Watcher, state: watch::Sender<State>) {
+        let mut error = self.follow(watcher, &state).await;
         while is_overtaken(&error)
             || error.is_outage()
             || error.is_of_standby()
@@ -224,7 +224,7 @@ impl Source {
                 tokio::time::sleep(RELOAD_PAUSE).await;
             }
             error = match self.load(&state).await {
-                Ok(mut watcher) => self.follow(&mut watcher, &state).await,
+                Ok(watcher) => self.follow(watcher, &state).await,
                 Err(error) => error,
             };
         }
@@ -232,7 +232,7 @@ impl Source {
     }
 
     /// Applies events until the watch ends.
-    async fn follow(&self, watcher: &mut Watcher, state: &watch::Sender<State>) -> Error {
+    async fn follow(&self, mut watcher: Watcher, state: &watch::Sender<State>) -> Error {
         loop {
             tokio::select! {
                 response = watcher.next() => match response.unwrap_or(Err(Error::Closed)) {

@@ -79,6 +79,10 @@ impl Mark {
             return Ok(Some(true));
         }
         // The member may only lag.
+        self.is_reached_by_read(client, key).await
+    }
+
+    async fn is_reached_by_read(&self, client: &Client, key: Bytes) -> Result<Option<bool>, Error> {
         let read = unless_refused(client.get(Get::key(key).count_only()).await)?;
         Ok(read
             .and_then(|it| it.header)
@@ -128,10 +132,14 @@ impl Witness {
         let (former_id, cluster_id) = (before.header.cluster_id, now.header.cluster_id);
         if former_id != cluster_id {
             // A standby refuses the read. It may lag or follow a restored source, so the watcher
-            // waits until it has caught up or opened.
+            // waits until it has caught up or opened. A point in the source's history is given up
+            // only for an open cluster, because the source may yet come back restored.
             let is_followed = async |key| {
-                let reached = before.is_reached(client, now, key).await?;
-                reached.ok_or_else(|| Error::silent("a standby that is behind the watcher"))
+                let reached = match before.point.is_some() && now.source_id == former_id {
+                    true => before.is_reached_by_read(client, key).await?,
+                    false => before.is_reached(client, now, key).await?,
+                };
+                reached.ok_or_else(|| Error::silent("a standby that cannot continue the watch"))
             };
             if now.source_id != 0 && [former_id, before.source_id].contains(&now.source_id) {
                 return is_followed(key).await;
@@ -248,7 +256,15 @@ mod tests {
         // A standby cannot show by a read that it only lags, so the watcher tries again.
         cluster.become_standby();
         let witness = Witness::default();
-        for before in [mark(7, 2, 0), mark(9, 2, 7)] {
+        let point = Some(HistoryPoint::default());
+        for before in [
+            mark(7, 2, 0),
+            mark(9, 2, 7),
+            Mark {
+                point,
+                ..mark(7, 1, 0)
+            },
+        ] {
             let behind = witness.continues(&client, before, mark(8, 1, 7), "a".into());
             assert!(behind.await.unwrap_err().is_outage());
         }
