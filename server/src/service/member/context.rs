@@ -177,6 +177,8 @@ impl Context {
         }
         tracing::warn!(
             quota_bytes = quota,
+            used_bytes = self.backend.charged_bytes(),
+            data_bytes = self.backend.sizes().in_use_bytes,
             "message exceeded backend quota; raising alarm"
         );
         let raise = AlarmRequest {

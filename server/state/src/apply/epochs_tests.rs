@@ -122,5 +122,5 @@ fn the_level_of_a_later_release_stops_the_member() {
     let frame = frame_of([command, Envelope::moving(Default::default())]);
     assert_eq!(frame[0], 6);
     let error = Bed::new().apply_frame(frame, 1).unwrap_err();
-    assert!(error.to_string().contains("level 2"), "{error}");
+    assert!(error.to_string().contains("level 3"), "{error}");
 }

@@ -74,13 +74,17 @@ impl Checkpointer {
     /// # Errors
     ///
     /// The engine or the log failed: the backend can not go on.
-    pub(super) async fn checkpoint(&mut self, effort: Effort) -> Result<Recovered, Error> {
+    pub(super) async fn checkpoint(&mut self, mut effort: Effort) -> Result<Recovered, Error> {
+        let available_bytes = self.measure_volume()?;
+        // On a volume that is nearly full, small steps of repacking make room for the next ones.
+        let spare_bytes = available_bytes.saturating_sub(SPACE_RESERVE_BYTES) / 4;
+        effort.budget_bytes = effort.budget_bytes.min(spare_bytes.max(REPACK_BYTES_MIN));
         let mut job = self.begin(effort);
         if job.view.applied.is_none() {
             return Ok(job.view.position());
         }
         let cold = self.cold_store(job.tables.version())?;
-        self.check_space(&mut job, effort)?;
+        self.check_space(&mut job, effort, available_bytes)?;
         self.carry_out(&mut job, &cold).await
     }
 
@@ -120,7 +124,7 @@ impl Checkpointer {
         self.next_id = writer.next_id;
         let added = writer.added;
         let added_bytes = added.iter().map(|(entry, _)| u64::from(entry.block_bytes));
-        self.note_checkpointed(added_bytes.sum());
+        self.note_checkpointed(added_bytes.sum(), &job.plan);
         let inventory = self.inventory(&job.plan, &added);
         self.commit(cold, job, checkpointed, inventory).await?;
         failpoint!("backend-checkpoint-before-publish");
@@ -176,8 +180,12 @@ impl Checkpointer {
 
     /// Refuses to begin what the disk may not hold: sled cannot survive a full disk. What
     /// only gives space back is left for later when it would need too much first.
-    fn check_space(&mut self, job: &mut Job, effort: Effort) -> Result<(), Error> {
-        let available_bytes = self.measure_volume()?;
+    fn check_space(
+        &mut self,
+        job: &mut Job,
+        effort: Effort,
+        available_bytes: u64,
+    ) -> Result<(), Error> {
         let hot_bytes = job.view.checkpoint_bytes() as u64;
         let rewritten_bytes = effort.budget_bytes.min(hot_bytes + SPACE_RESERVE_BYTES);
         let needed_bytes = 2 * hot_bytes + SPACE_RESERVE_BYTES;
@@ -355,5 +363,7 @@ fn read(cold: &ColdStore, victim: &Victim) -> Result<(Block, Vec<Bytes>), Error>
     Ok((block, infos))
 }
 
+/// A smaller step is not worth its commit.
+const REPACK_BYTES_MIN: u64 = 1 << 20;
 /// Left free on the disk for others.
 pub(crate) const SPACE_RESERVE_BYTES: u64 = 16 << 20;

@@ -47,6 +47,8 @@ pub(crate) struct Collector {
     dead_bytes: u64,
     /// The part of `total_bytes` that is in key rows.
     key_row_bytes: u64,
+    /// Records in all blocks, dead ones too.
+    pub(super) records_count: u64,
     /// Count and checksum of `blocks`.
     tally: Tally,
     /// The marks as rows; up to date but for `changed_blocks`.
@@ -346,9 +348,12 @@ impl Collector {
         self.total_bytes.saturating_sub(self.dead_bytes)
     }
 
-    /// About the part of `live_bytes` that is in key rows.
-    pub(super) fn live_key_row_bytes(&self) -> u64 {
-        let live = u128::from(self.key_row_bytes) * u128::from(self.live_bytes());
+    /// About the part of `live_bytes` that etcd would not store: the second copy of long keys.
+    pub(super) fn repeated_bytes(&self) -> u64 {
+        let repeated = self
+            .key_row_bytes
+            .saturating_sub(self.records_count * ETCD_RECORD_BYTES);
+        let live = u128::from(repeated) * u128::from(self.live_bytes());
         (live / u128::from(self.total_bytes.max(1))) as u64
     }
 
@@ -387,6 +392,7 @@ impl Collector {
             dead_bytes: 0,
         };
         self.key_row_bytes += u64::from(entry.key_row_bytes);
+        self.records_count += u64::from(entry.records_count);
         self.total_bytes += life.bytes();
         self.tally.add_block(&entry);
         self.next_id = self.next_id.max(entry.id + 1);
@@ -404,6 +410,7 @@ impl Collector {
         self.tally.remove_block(&life.entry);
         self.dead_bytes -= life.dead_bytes;
         self.key_row_bytes -= u64::from(life.entry.key_row_bytes);
+        self.records_count -= u64::from(life.entry.records_count);
         Some(*life)
     }
 
@@ -531,6 +538,8 @@ pub(super) const LITTERED_PERCENT: u64 = 75;
 pub(super) const TIGHT_PERCENT: u64 = 85;
 /// The same when everything is to be collected: a single dead record may be most of a block.
 pub(super) const FULL_PERCENT: u64 = 100;
+/// What bbolt's key and leaf element take beyond an entry in a block's table.
+const ETCD_RECORD_BYTES: u64 = 21;
 /// Less is not worth a walk over all blocks.
 const LITTER_BYTES_MIN: u64 = 1 << 20;
 /// Blocks replaced per checkpoint at most: bounds the meta row to 128 KB. Removed are as

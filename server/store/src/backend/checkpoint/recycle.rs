@@ -23,8 +23,9 @@ use quoin_base::revision::Revision;
 use quoin_failpoint::failpoint;
 
 use super::checkpointer::Checkpointer;
-use super::collect::Effort;
+use super::collect::{Effort, Plan};
 use super::page::PageMap;
+use crate::backend::engine::Change;
 use crate::backend::error::Error;
 use crate::backend::format::block::BlockEntry;
 use crate::backend::format::meta::{Grave, Identity, Meta};
@@ -40,6 +41,13 @@ pub(super) struct Recycling {
     identity: Identity,
     /// Blocks that are in the target.
     copied: HashMap<u64, Grave>,
+    /// Those that have left the directory since, until the next write removes them.
+    stale: Vec<Grave>,
+    /// Of all that were copied in vain.
+    stale_bytes: u64,
+    /// Of the blocks in the target: now, and at most so far.
+    held_bytes: u64,
+    held_bytes_max: u64,
     /// Where to look for the next block that is missing.
     next: Revision,
     uncommitted_bytes: u64,
@@ -48,7 +56,7 @@ pub(super) struct Recycling {
     pub(super) credit_bytes: u64,
     /// When the next step is due.
     pub(super) next_step: Instant,
-    /// Whether somebody waits for it: it goes on without pauses.
+    /// Whether somebody waits for it, or it would not end otherwise: it goes on without pauses.
     pub(super) is_ordered: bool,
     /// Size of the old engine's files.
     from_bytes: u64,
@@ -95,23 +103,19 @@ impl Recycling {
             let key_row = cold.key_row(entry)?;
             self.target
                 .put_block(entry.id, &block, key_row.bytes(), &mut changes)?;
-            bytes += bytes_of(entry);
+            bytes += bytes_of(&grave_of(entry));
             self.copied.insert(entry.id, grave_of(entry));
         }
         self.write(changes, bytes)?;
         let is_whole_search = std::mem::take(&mut self.next) == Revision::ZERO;
-        Ok(if is_whole_search && bytes == 0 {
+        Ok(if is_whole_search {
             Progress::Complete
         } else {
             Progress::Going
         })
     }
 
-    fn write(
-        &mut self,
-        changes: Vec<crate::backend::engine::Change>,
-        bytes: u64,
-    ) -> Result<(), Error> {
+    fn write(&mut self, mut changes: Vec<Change>, bytes: u64) -> Result<(), Error> {
         if changes.is_empty() {
             // An engine that was written to needs a commit before it can be closed.
             return Ok(());
@@ -119,6 +123,9 @@ impl Recycling {
         failpoint!("backend-recycle-before-write", |text| Err(
             Error::failpoint(text)
         ));
+        self.held_bytes += bytes;
+        self.held_bytes_max = self.held_bytes_max.max(self.held_bytes);
+        self.remove_stale(&mut changes);
         let engine = self.target.engine()?;
         engine.write(changes)?;
         self.credit_bytes = self.credit_bytes.saturating_sub(bytes);
@@ -145,21 +152,12 @@ impl Recycling {
         Ok(())
     }
 
-    /// What was copied and has left the directory since.
-    fn stale(&self, directory: &Directory) -> impl Iterator<Item = &Grave> {
-        let current: BTreeSet<u64> = directory.blocks().map(|entry| entry.id).collect();
-        self.copied
-            .values()
-            .filter(move |grave| !current.contains(&grave.id))
-    }
-
-    /// Removes from the target what is stale.
-    fn remove_stale(&self, directory: &Directory) -> Result<(), Error> {
-        let mut changes = Vec::new();
-        for grave in self.stale(directory) {
-            self.target.delete_block(grave, &mut changes);
+    /// Removes the stale blocks from the target, so that later ones can have their space.
+    fn remove_stale(&mut self, changes: &mut Vec<Change>) {
+        for grave in self.stale.drain(..) {
+            self.target.delete_block(&grave, changes);
+            self.held_bytes -= bytes_of(&grave);
         }
-        self.target.engine()?.write(changes)
     }
 }
 
@@ -169,15 +167,22 @@ impl Checkpointer {
         if !self.is_current || self.shared.opener.is_volatile() {
             return false;
         }
-        let collector = self.shared.collector.lock();
-        let needed = collector.total_bytes() + self.pages.bytes();
-        let is_settled = !collector.is_littered();
-        drop(collector);
+        let needed = self.stored_bytes();
+        let is_settled = !self.shared.collector.lock().is_littered();
         let mut percent = USUAL_PERCENT.max(self.recycled_percent + SLACK_PERCENT);
         if self.shared.space.is_near_quota() {
             percent -= SLACK_PERCENT / 2;
         }
         is_settled && self.shared.space.disk_bytes() > needed * percent / 100 + WASTE_BYTES_MIN
+    }
+
+    /// What a move would write, without padding and the engine's own structures.
+    fn stored_bytes(&self) -> u64 {
+        let has_file = self.is_outdated() || self.cold.iter().any(|it| it.file().is_some());
+        let is_sealed = has_file && self.shared.config.cipher.is_some();
+        let collector = self.shared.collector.lock();
+        let seals_bytes = u64::from(is_sealed) * collector.records_count * SEALED_RECORD_BYTES;
+        collector.total_bytes() + seals_bytes + self.pages.bytes()
     }
 
     /// Whether a move would convert the state to a newer format.
@@ -198,7 +203,7 @@ impl Checkpointer {
         let Some(cold) = self.cold.as_ref().filter(|_| is_possible) else {
             return Ok(false);
         };
-        let live_bytes = self.shared.collector.lock().total_bytes() + self.pages.bytes();
+        let live_bytes = self.stored_bytes();
         let needed_bytes = live_bytes + live_bytes / 4 + self.reserve_bytes();
         if self.shared.available_bytes()? < needed_bytes {
             tracing::warn!(
@@ -234,6 +239,10 @@ impl Checkpointer {
             target,
             identity: self.shared.config.identity,
             copied: HashMap::new(),
+            stale: Vec::new(),
+            stale_bytes: 0,
+            held_bytes: 0,
+            held_bytes_max: 0,
             next: Revision::ZERO,
             uncommitted_bytes: 0,
             credit_bytes: 0,
@@ -267,7 +276,7 @@ impl Checkpointer {
         match recycling.copy(&directory, bytes_max) {
             Ok(Progress::Going) => {}
             Ok(Progress::Complete) => {
-                self.switch(&directory).await?;
+                self.switch().await?;
                 return Ok(Step::Moved);
             }
             Err(error @ Error::Corrupt { .. }) => {
@@ -322,14 +331,16 @@ impl Checkpointer {
     }
 
     /// Makes the target the current state by a checkpoint into it.
-    async fn switch(&mut self, directory: &Directory) -> Result<(), Error> {
-        let Some(recycling) = self.recycling.take() else {
+    async fn switch(&mut self) -> Result<(), Error> {
+        let Some(mut recycling) = self.recycling.take() else {
             return Ok(());
         };
         failpoint!("backend-recycle-before-switch", |text| Err(
             Error::failpoint(text)
         ));
-        recycling.remove_stale(directory)?;
+        let mut changes = Vec::new();
+        recycling.remove_stale(&mut changes);
+        recycling.target.engine()?.write(changes)?;
         let mut job = self.begin(Effort::none());
         // Graves are of the old engine, and go with it.
         job.plan.graves.clear();
@@ -364,15 +375,10 @@ impl Checkpointer {
     /// that back. It is considered after a pause, so that steady writes do not cause one
     /// move after the other.
     fn learn_from(&mut self, moved: &Recycling, files_bytes: u64) {
-        let view = self.shared.view.load_full();
-        let stale = moved.stale(&view.directory);
-        let stale_bytes: u64 = stale
-            .map(|grave| u64::from(grave.block_bytes) + u64::from(grave.key_row_bytes))
-            .sum();
-        let held_bytes = self.shared.collector.lock().total_bytes() + self.pages.bytes();
-        let given_bytes = (held_bytes + stale_bytes).max(WASTE_BYTES_MIN);
+        let died_bytes = moved.held_bytes_max - moved.held_bytes;
+        let given_bytes = (self.stored_bytes() + died_bytes).max(WASTE_BYTES_MIN);
         self.recycled_percent = (files_bytes * 100 / given_bytes).max(100);
-        if stale_bytes > 0 {
+        if moved.stale_bytes > 0 {
             let pause = (moved.began.elapsed() * IDLE_PARTS).min(RETRY_PAUSE);
             self.recycle_not_before = Some(Instant::now() + pause);
         }
@@ -385,9 +391,10 @@ impl Checkpointer {
             .recycling
             .as_ref()
             .map_or(0, |it| it.target.disk_bytes());
-        self.shared
-            .space
-            .note_available(available_bytes.saturating_add(copy_bytes));
+        self.shared.space.note_available(
+            available_bytes.saturating_add(copy_bytes),
+            self.stored_bytes() / 4 * 5,
+        );
         Ok(available_bytes)
     }
 
@@ -398,9 +405,18 @@ impl Checkpointer {
         4 * hot_bytes.max(due_bytes) as u64
     }
 
-    /// A checkpoint has written this much to the old engine.
-    pub(super) fn note_checkpointed(&mut self, bytes: u64) {
+    /// A checkpoint has written this much to the old engine, and carried out `plan`.
+    pub(super) fn note_checkpointed(&mut self, bytes: u64, plan: &Plan) {
         if let Some(recycling) = &mut self.recycling {
+            let victims = plan.runs.iter().flatten();
+            for grave in victims.filter_map(|it| recycling.copied.remove(&it.entry.id)) {
+                recycling.stale_bytes += bytes_of(&grave);
+                recycling.stale.push(grave);
+            }
+            // The clients replace the data faster than a move with pauses can follow.
+            if !recycling.is_ordered && recycling.stale_bytes > recycling.from_bytes {
+                (recycling.is_ordered, recycling.credit_bytes) = (true, 0);
+            }
             // Where somebody waits, each checkpoint is followed by a step at least.
             let least_bytes = u64::from(recycling.is_ordered);
             recycling.credit_bytes += (2 * bytes).max(least_bytes);
@@ -441,8 +457,8 @@ fn all_rows(tables: &Tables) -> BTreeSet<(Table, Bytes)> {
     rows
 }
 
-fn bytes_of(entry: &BlockEntry) -> u64 {
-    u64::from(entry.block_bytes) + u64::from(entry.key_row_bytes)
+fn bytes_of(block: &Grave) -> u64 {
+    u64::from(block.block_bytes) + u64::from(block.key_row_bytes)
 }
 
 fn grave_of(entry: &BlockEntry) -> Grave {
@@ -453,6 +469,8 @@ fn grave_of(entry: &BlockEntry) -> Grave {
     }
 }
 
+/// What a seal and a layout take beyond a record's entry in the table of its block.
+const SEALED_RECORD_BYTES: u64 = 40;
 /// After a failed attempt.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// Copied per step: what a checkpoint may have to wait for.

@@ -181,6 +181,10 @@ impl Shared {
             });
         }
         recovery::check_meets_log(&self.config, loaded.meta.position.applied)?;
+        if self.config.verifies_files && cold.file().is_some() {
+            let mut blocks = loaded.blocks.iter();
+            blocks.try_for_each(|(entry, _)| cold.block_uncached(entry).map(drop))?;
+        }
         // Not before it is known that the state is whole.
         self.state
             .remove_others(current.generation, &*self.opener)?;

@@ -42,7 +42,7 @@ pub(crate) struct Space {
     /// the readers, as the files' length does, until the files shrink or are reopened.
     counted_disk_bytes: AtomicU64,
     /// The part of `live_bytes` that repeats the keys, which etcd stores once.
-    key_row_bytes: AtomicU64,
+    repeated_bytes: AtomicU64,
     /// Whether the last checkpoint found too little room for a rewrite and the log.
     is_cramped: AtomicBool,
     /// 0 without a quota.
@@ -81,8 +81,8 @@ impl Space {
     pub(crate) fn note_collector(&self, collector: &Collector) {
         self.live_bytes
             .store(collector.live_bytes(), Ordering::Relaxed);
-        self.key_row_bytes
-            .store(collector.live_key_row_bytes(), Ordering::Relaxed);
+        self.repeated_bytes
+            .store(collector.repeated_bytes(), Ordering::Relaxed);
         self.block_bytes
             .store(collector.total_bytes(), Ordering::Relaxed);
     }
@@ -107,10 +107,9 @@ impl Space {
         }
     }
 
-    /// The volume has `bytes` free.
-    pub(super) fn note_available(&self, bytes: u64) {
-        let live_bytes = self.live_bytes();
-        let needed_bytes = live_bytes + live_bytes / 4 + self.disk_bytes().min(LOG_BYTES_MAX);
+    /// The volume has `bytes` free, and a rewrite would take `rewrite_bytes`.
+    pub(super) fn note_available(&self, bytes: u64, rewrite_bytes: u64) {
+        let needed_bytes = rewrite_bytes + self.disk_bytes().min(LOG_BYTES_MAX);
         self.is_cramped
             .store(bytes < needed_bytes, Ordering::Relaxed);
     }
@@ -121,7 +120,7 @@ impl Space {
         match self.is_cramped.load(Ordering::Relaxed) {
             true => sizes.allocated_bytes,
             false => (sizes.in_use_bytes + BASE_FREE_BYTES)
-                .saturating_sub(self.key_row_bytes.load(Ordering::Relaxed)),
+                .saturating_sub(self.repeated_bytes.load(Ordering::Relaxed)),
         }
     }
 

@@ -72,6 +72,11 @@ fn a_changed_or_misplaced_record_is_refused_alone_and_a_short_file_at_the_start(
         bytes[stored_bytes + 500] ^= 1;
         bytes.copy_within(..stored_bytes, 5 * stored_bytes);
         fs::write(&path, &bytes).unwrap();
+        let offline = Config {
+            verifies_files: true,
+            ..config.clone()
+        };
+        assert!(place.try_open(offline).unwrap_err().is_damage());
         let backend = place.try_open(config.clone()).unwrap();
         assert_eq!(unreadable(&backend), [3, 7]);
         assert!(backend.damage().unwrap().is_damage());
@@ -124,6 +129,27 @@ async fn a_power_loss_in_the_conversion_or_the_reuse_of_extents_leaves_the_last_
             break;
         }
     }
+}
+
+#[test]
+fn a_conversion_that_the_writes_outrun_ends_with_small_files() {
+    let place = Place::new(EngineKind::Redb);
+    let mut config = place.config();
+    config.space_bytes_per_second = 1 << 30;
+    let backend = place.try_open(config).unwrap();
+    let mut end = 2;
+    // Each round replaces all 2 MB, of which a step copies half.
+    let round = (0..60).find(|round| {
+        (1..=4).for_each(|at| commit_at_level(&backend, 4 * round + at, 1 + u32::from(*round > 0)));
+        backend.discard(&Vec::from_iter(
+            ((end - 2000).max(2)..end).map(|main| Revision::new(main, 0)),
+        ));
+        end += 2000;
+        wait(backend.checkpoint()).unwrap();
+        backend.read().has_block_file()
+    });
+    assert!(round.is_some());
+    assert!(backend.sizes().allocated_bytes < 10 << 20);
 }
 
 #[test]
