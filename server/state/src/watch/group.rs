@@ -11,7 +11,7 @@
 //! to this module run under the former.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use quoin_base::interval_map::IntervalMap;
@@ -21,8 +21,30 @@ use quoin_store::mvcc::{Event, EventKind};
 
 use super::watcher::{Mode, Watcher};
 
-/// Watchers of one key, or of ranges around one key, from which they count as a crowd.
-const CROWD_WATCHERS_MIN: usize = 32;
+/// Room for the events of one batch.
+const HITS_BITS: u32 = 16;
+
+/// Which watchers of an event count as a crowd.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CrowdRule {
+    /// So many are left alone.
+    kept_max: usize,
+    /// The earlier events of the batch must have cost about this many visits. A watcher that few
+    /// events match is cheaper to serve live, because a laggard is compared with all of them.
+    visits_min: usize,
+}
+
+impl CrowdRule {
+    pub(super) const USUAL: Self = Self {
+        kept_max: 31,
+        visits_min: 1 << 10,
+    };
+    /// For a worker that is several batches behind.
+    pub(super) const STRICT: Self = Self {
+        kept_max: 8,
+        visits_min: 1,
+    };
+}
 
 /// Every watcher is in exactly one of its sets.
 #[derive(Debug, Default)]
@@ -33,6 +55,8 @@ pub(super) struct Group {
     shed: Mutex<WatcherSet>,
     /// Watchers that want previous pairs.
     previous_count: AtomicUsize,
+    /// The number of the batch being dispatched, shifted by [`HITS_BITS`].
+    batch: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -47,6 +71,8 @@ pub(super) struct WatcherSet {
     watchers: Vec<Arc<Watcher>>,
     /// Those among them that want previous pairs.
     previous_count: usize,
+    /// `Group::batch` at its last event, plus its events in that batch.
+    hits: AtomicU64,
 }
 
 impl Group {
@@ -90,20 +116,37 @@ impl Group {
         }
     }
 
-    /// Runs `f` on the indexed watchers that may want `event`.
-    pub(super) fn for_each_around(&self, event: &Event, mut f: impl FnMut(&Arc<Watcher>)) {
-        self.for_each_set_around(event, |set| set.watchers.iter().for_each(&mut f));
+    /// Forgets which sets the events so far have matched.
+    pub(super) fn begin_batch(&self) {
+        self.batch.fetch_add(1 << HITS_BITS, Ordering::Relaxed);
     }
 
-    /// Those of them that form a crowd. A crowd on a prefix does not include the few who watch
-    /// one key below it, nor the other way round.
-    pub(super) fn crowd_around(&self, event: &Event) -> Vec<Arc<Watcher>> {
-        let kind = |watcher: &Watcher| usize::from(matches!(watcher.wish.range, KeyRange::One(_)));
-        let (mut counts, mut crowd) = ([0, 0], Vec::new());
-        self.for_each_around(event, |watcher| counts[kind(watcher)] += 1);
-        self.for_each_around(event, |watcher| {
-            if counts[kind(watcher)] >= CROWD_WATCHERS_MIN {
-                crowd.push(Arc::clone(watcher));
+    /// Runs `f` on the indexed watchers that may want `event`. Only for the worker.
+    pub(super) fn for_each_around(&self, event: &Event, mut f: impl FnMut(&Arc<Watcher>)) {
+        let batch = self.batch.load(Ordering::Relaxed);
+        self.for_each_set_around(event, |set| {
+            let hits = set.hits.load(Ordering::Relaxed).max(batch);
+            set.hits.store(hits + 1, Ordering::Relaxed);
+            set.watchers.iter().for_each(&mut f);
+        });
+    }
+
+    /// Those of them that form a crowd. The smallest sets are left alone, so a crowd on a prefix
+    /// includes neither a watcher of one key below it, nor one of all keys.
+    pub(super) fn crowd_around(&self, event: &Event, rule: CrowdRule) -> Vec<Arc<Watcher>> {
+        let (mut sizes, mut crowd) = (Vec::new(), Vec::new());
+        self.for_each_set_around(event, |set| sizes.push(set.watchers.len()));
+        sizes.sort_unstable();
+        let (total, mut room) = (sizes.iter().sum::<usize>(), rule.kept_max);
+        let exceeds = |size: &usize| room.checked_sub(*size).map(|left| room = left).is_none();
+        let Some(size_min) = sizes.into_iter().find(exceeds) else {
+            return crowd;
+        };
+        let batch = self.batch.load(Ordering::Relaxed);
+        self.for_each_set_around(event, |set| {
+            let hits = set.hits.load(Ordering::Relaxed).saturating_sub(batch) as usize;
+            if set.watchers.len() >= size_min && hits * total >= rule.visits_min {
+                crowd.extend(set.watchers.iter().cloned());
             }
         });
         crowd

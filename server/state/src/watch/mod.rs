@@ -38,6 +38,7 @@ mod inbox;
 mod laggards;
 mod loader;
 mod progress;
+mod touched;
 mod worker;
 
 mod hub;

@@ -25,12 +25,14 @@ use super::event::{RevisionEvents, overlap};
 use super::event_ring::EventRing;
 use super::eviction::Pressure;
 use super::fragment::encoded_bytes;
+use super::group::CrowdRule;
 use super::history::{ChangesLimits, History, HistoryError};
 use super::hub::Shared;
 use super::inbox::hull;
 use super::laggards::{Laggards, Readers, WATCHERS_PER_STEP};
 use super::loader::{Loader, PieceJob, PieceRead};
 use super::queue::{Effects, Offered};
+use super::touched::{Touched, touch};
 use super::watcher::{Mode, Watcher};
 
 /// State of the worker; exists once per hub.
@@ -44,6 +46,7 @@ pub(super) struct Worker {
     batch: VecDeque<Arc<RevisionEvents>>,
     /// Pairs of an event and a watcher that the batch has had so far.
     batch_visits: usize,
+    crowd_rule: CrowdRule,
     /// When its first revision was published, until it is dispatched.
     batch_since: Option<Instant>,
     /// The inbox was not emptied.
@@ -62,15 +65,6 @@ pub(super) struct Worker {
 /// Previous pairs to look up before a batch can be dispatched.
 #[derive(Debug)]
 pub(super) struct Lookups(Vec<(Arc<RevisionEvents>, usize)>);
-
-/// A watcher and its events of one revision.
-#[derive(Debug)]
-struct Touched {
-    watcher: Arc<Watcher>,
-    events: Vec<Bytes>,
-    /// An event could not be encoded for it yet.
-    is_incomplete: bool,
-}
 
 /// Events compared with watchers' ranges in one step of catching up from the
 /// ring, before other tasks of the runtime get a turn: about a millisecond.
@@ -107,6 +101,7 @@ impl Worker {
             processed,
             batch: VecDeque::new(),
             batch_visits: 0,
+            crowd_rule: CrowdRule::USUAL,
             batch_since: None,
             has_more: false,
             loader: Loader::new(config),
@@ -131,7 +126,12 @@ impl Worker {
         let (taken, before) = inbox.take(BATCH_EVENTS_MAX);
         let is_backlogged = inbox.holds_more_than(BATCH_EVENTS_MAX);
         self.has_more = inbox.holds_more_than(0);
+        self.crowd_rule = match inbox.holds_more_than(4 * BATCH_EVENTS_MAX) {
+            true => CrowdRule::STRICT,
+            false => CrowdRule::USUAL,
+        };
         drop(inbox);
+        self.shared.group.begin_batch();
         self.batch.clear();
         (self.batch_visits, self.batch_since) = (0, taken.first().and_then(|first| first.at));
         if is_restored {
@@ -336,7 +336,8 @@ impl Worker {
     fn shed_crowds(&mut self, events: &RevisionEvents) {
         let _no_marks = self.shared.processed.write();
         let (group, mut were_queued) = (&self.shared.group, false);
-        for watcher in events.events().iter().flat_map(|it| group.crowd_around(it)) {
+        let crowd = |event| group.crowd_around(event, self.crowd_rule);
+        for watcher in events.events().iter().flat_map(crowd) {
             let was_live = watcher.stream.fall_behind(&watcher, events.revision);
             group.set_shed(&watcher, true);
             self.backlog.extend(was_live.then_some(watcher));
@@ -559,32 +560,4 @@ impl Lookups {
             revision.resolve_previous(index, history);
         }
     }
-}
-
-impl Touched {
-    fn add(&mut self, events: &RevisionEvents, index: usize) {
-        match self.watcher.encoding(events, index) {
-            Some(encoding) => self.events.push(encoding),
-            None => self.is_incomplete = true,
-        }
-    }
-}
-
-/// The entry of `watcher` among those touched by the current revision.
-fn touch<'a>(touched: &'a mut Vec<Touched>, watcher: &Arc<Watcher>) -> &'a mut Touched {
-    let known = watcher.touched.load(Ordering::Relaxed);
-    let index = match touched.get(known) {
-        Some(entry) if Arc::ptr_eq(&entry.watcher, watcher) => known,
-        _ => {
-            watcher.touched.store(touched.len(), Ordering::Relaxed);
-            let watcher = Arc::clone(watcher);
-            touched.push(Touched {
-                watcher,
-                events: Vec::with_capacity(1),
-                is_incomplete: false,
-            });
-            touched.len() - 1
-        }
-    };
-    &mut touched[index]
 }
