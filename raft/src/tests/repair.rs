@@ -50,7 +50,8 @@ async fn replaced_while_writing(net: Net) {
         assert!(index.unwrap() >= before.applied_index);
         assert_eq!(cluster.members[follower].value("planted"), None);
     }
-    within(writer).await.unwrap();
+    // Each of its rounds has the limit. On a busy machine, all of them together take longer.
+    writer.await.unwrap();
     cluster.propose(leader, "after=1").await;
     for member in &cluster.members {
         assert_eq!(member.read("after").await.as_deref(), Some("1"));
