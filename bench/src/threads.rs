@@ -28,8 +28,8 @@ const CONNECTIONS_COUNT: usize = 50;
 const VALUE_BYTES: usize = 256;
 /// How the names of the Raft, log and checkpoint threads begin.
 const SERIAL_THREADS: [&str; 3] = ["raft-", "wal-writer", "checkpoint"];
-const HEADER: &str = "| call | threads | calls a second | calls per batch | CPU per call, us | Raft \
-                      thread | log thread | checkpoint thread | bound on calls a second |\n\
+const HEADER: &str = "| call | threads | calls a second | calls per batch | CPU per call, us | \
+                      Raft thread | log thread | checkpoint thread | bound on calls a second |\n\
                       | --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |\n";
 
 /// Flags of `threads`.

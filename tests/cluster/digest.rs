@@ -308,7 +308,14 @@ fn flip_stored_bit(cluster: &Cluster, position: usize, is_sealed: bool) {
             let block = (0..=at).rev().find_map(|from| sealed_block(&bytes, from));
             bytes[at] ^= 1;
             flipped += 1;
-            if let Some(block) = block.filter(|_| is_sealed) {
+            if is_sealed && path.ends_with("blocks") {
+                // The value ends its record, whose checksum follows, and a CRC is linear.
+                let (value, rest) = bytes[at..].split_at_mut(MARK.len());
+                let difference = crc32fast::hash(value) ^ crc32fast::hash(MARK.as_bytes());
+                rest.iter_mut()
+                    .zip(difference.to_le_bytes())
+                    .for_each(|(byte, it)| *byte ^= it);
+            } else if let Some(block) = block.filter(|_| is_sealed) {
                 let crc = crc32fast::hash(&bytes[block.start + 4..block.end]);
                 bytes[block.start..block.start + 4].copy_from_slice(&crc.to_le_bytes());
             }

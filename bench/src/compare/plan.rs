@@ -324,17 +324,14 @@ fn work(name: &str, title: &str, kind: Kind, clients_count: usize, value_bytes: 
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use clap::Parser;
+    use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
-    use crate::verbs::{Command, Flags};
 
     /// The flags of a plain comparison.
     pub(crate) fn flags() -> CompareFlags {
-        match Flags::parse_from(["quoin-bench", "compare"]).command {
-            Command::Compare(flags) => flags,
-            other => panic!("{other:?}"),
-        }
+        let command = CompareFlags::augment_args(Command::new("compare"));
+        CompareFlags::from_arg_matches(&command.get_matches_from(["compare"])).unwrap()
     }
 
     #[test]

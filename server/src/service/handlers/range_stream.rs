@@ -80,8 +80,8 @@ pub(crate) fn open(context: Context, call: Call, request: RangeRequest) -> Range
 }
 
 impl Cursor {
-    /// The step after `chunk`. If that is large and the budget has room to spare, it begins at once,
-    /// so that it reads while `chunk` is sent.
+    /// The step after `chunk`. If that is large and the budget has room to spare, it begins at
+    /// once, so that it reads while `chunk` is sent.
     async fn follow(self, chunk: &raw::RangeResponse) -> Step {
         let replies = &self.context.meter.budgets.replies;
         let spare = || replies.try_acquire_spare(self.call.client(), CHUNK_BYTES_MAX);
