@@ -124,7 +124,9 @@ async fn execute(
             stop.asked().now_or_never();
             tokio::select! {
                 () = family.wait_for_all(&child) => {}
-                () = stop.asked() => _ = family.stop(&mut child).await,
+                () = stop.asked() => {
+                    family.stop(&mut child).await;
+                }
             }
         }
         status
