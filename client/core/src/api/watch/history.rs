@@ -141,6 +141,16 @@ impl Witness {
                 };
                 reached.ok_or_else(|| Error::silent("a standby that cannot continue the watch"))
             };
+            // Two standbys that are promoted in turn skip to the same revision.
+            let is_sibling = now.source_id != 0 && now.source_id == before.source_id;
+            if is_sibling
+                && before
+                    .is_reached_by_read(client, key.clone())
+                    .await?
+                    .is_some()
+            {
+                return Ok(false);
+            }
             if now.source_id != 0 && [former_id, before.source_id].contains(&now.source_id) {
                 return is_followed(key).await;
             }
@@ -243,6 +253,7 @@ mod tests {
             (mark(8, 2, 7), mark(7, 1, 0), false),
             (mark(7, 1, 0), mark(8, 1, 7), true),
             (mark(7, 2, 0), mark(8, 1, 7), false),
+            (mark(9, 1, 7), mark(8, 1, 7), false),
         ] {
             let witness = Witness::default();
             assert_eq!(
