@@ -1,6 +1,6 @@
 //! A crowd of watchers on a busy prefix. One more watcher among them checks every event.
 
-use std::time::Duration;
+use std::collections::HashSet;
 
 use quoin_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request::RequestUnion};
 use quoin_proto::mvccpb::Event;
@@ -15,7 +15,6 @@ use crate::load::{self, Options};
 use crate::workload::{
     Workload,
     keys::{Keys, Prefix},
-    put::Puts,
 };
 use crate::{Result, error::ensure, overload::trial::Trial};
 
@@ -51,29 +50,28 @@ pub(super) async fn run(trial: &Trial<'_>) -> Result<()> {
     checker.receive().await?;
     let options = Options {
         rate: Some(PUTS_PER_SECOND),
-        duration: Some(Duration::from_secs_f64(
-            scenario.items_count as f64 / PUTS_PER_SECOND,
-        )),
         ..Options::to_the_end(vec![trial.begin().await?], 400, 10, 1)
     };
-    let puts = Puts::new(Keys::new(Prefix::History, 1), scenario.value_bytes, false);
-    let count = load::run_checked(options, Workload::Put(puts))
-        .await?
-        .recorder
-        .operations_count;
+    let count = scenario.items_count;
+    let puts = Workload::fill(Keys::new(Prefix::History, count), scenario.value_bytes);
+    let elapsed = load::run_checked(options, puts).await?.elapsed;
     ensure(crowd.try_join_next().is_none(), || {
         "a stream of the crowd ended".to_owned()
     })?;
     drop(crowd);
-    *trial.remark.borrow_mut() = Some(format!("{count} puts"));
-    for version in 1..=count.cast_signed() {
-        let seen = checker
+    *trial.remark.borrow_mut() = Some(format!("the puts took {elapsed:.1?}"));
+    let (mut keys, mut revision) = (HashSet::new(), 0);
+    for _ in 0..count {
+        let pair = checker
             .next::<Event>()
             .await?
-            .and_then(|it| Some(it.kv?.version));
-        ensure(seen == Some(version), || {
-            format!("version {seen:?} came in place of {version}")
+            .and_then(|it| it.kv)
+            .unwrap_or_default();
+        let is_new = pair.mod_revision > revision && keys.insert(pair.key.to_vec());
+        ensure(is_new, || {
+            format!("a wrong event came after revision {revision}")
         })?;
+        revision = pair.mod_revision;
     }
     trial.heavy.record(Ok(())).map(drop)
 }
