@@ -59,9 +59,7 @@ async fn a_signal_lets_no_work_go_on_without_the_lock() {
         let mut holder = aimed_at(&cluster, "lock job -- sh -c");
         holder.arg(script).current_dir(&folder).spawn().unwrap()
     };
-    run("(sleep 2; touch cleaned) & kill $PPID $$")
-        .wait()
-        .unwrap();
+    run("(sleep 2; touch cleaned) & kill $PPID").wait().unwrap();
     assert!(folder.path().join("cleaned").exists());
     let killed = run("trap 'echo stopped; kill $!' TERM; sleep 60 & sleep 2; kill -9 $PPID; wait");
     assert_eq!(killed.wait_with_output().unwrap().stdout, b"stopped\n");

@@ -117,6 +117,13 @@ impl Family {
     }
 }
 
+impl Drop for Family {
+    fn drop(&mut self) {
+        // This closes its pipe, so it ends at once. A container's first process may reap nothing.
+        let _ = self.watchdog.as_mut().map(std::process::Child::wait);
+    }
+}
+
 /// `None` once the child was reaped.
 fn id(child: &Child) -> Option<Pid> {
     Pid::from_raw(child.id()?.cast_signed())

@@ -4,7 +4,6 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use quoin_client::recipe::{Mutex, MutexGuard};
 use quoin_client::{Client, Get, LeaseKeeper};
 use tokio::signal::unix::{SignalKind, signal};
@@ -17,8 +16,8 @@ use crate::output::{Printer, Reply, quote};
 use crate::progress::Progress;
 use crate::stop::{RELEASE_TIME_MAX, Stop, canceled, release};
 
-/// A signal to the whole group has reached this process by then, and must not count twice.
-const SIGNAL_DELAY: Duration = Duration::from_millis(50);
+/// A signal to the whole group may end the command this long before it reaches this task.
+const SIGNAL_DELAY: Duration = Duration::from_millis(20);
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     let arguments = flags.arguments();
@@ -112,16 +111,19 @@ async fn execute(
         })?;
     // A hangup must not end the renewals of a command that survives it. After the spawn, so that
     // the command inherits what `nohup` has set.
-    let _hangups = signal(SignalKind::hangup());
+    let mut hangups = signal(SignalKind::hangup());
     let finish = async {
         let status = family.wait(&mut child).await;
         // A signal may have ended a shell whose workers still clean up.
-        let is_signalled = status.as_ref().is_ok_and(|it| it.code().is_none());
-        if stop.asked().now_or_never().is_some() || is_signalled {
+        let is_signalled = tokio::select! {
+            biased;
+            () = stop.asked() => true,
+            Some(()) = async { hangups.as_mut().ok()?.recv().await } => true,
+            () = tokio::time::sleep(SIGNAL_DELAY) => false,
+        };
+        if is_signalled {
             let _progress =
                 Progress::start("waiting for the command's processes; Ctrl-C stops them");
-            tokio::time::sleep(SIGNAL_DELAY).await;
-            stop.asked().now_or_never();
             tokio::select! {
                 () = family.wait_for_all(&child) => {}
                 () = stop.asked() => {
