@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::asking::Asker;
 use super::member::SimulatedMember;
-use super::nemesis::{Fault, Victim};
+use super::nemesis::{DISCARD_MAX, Fault, Victim};
 use super::world::World;
 
 /// A rare situation.
@@ -17,6 +17,8 @@ pub enum Situation {
     LatePut,
     /// Three members run and are never added to the cluster.
     Strangers,
+    /// The leader's connections lose frames of the last put, so that no later append shows the gap.
+    LostFrames,
     /// Connections with one member can be opened in one direction only.
     OneWayDialling,
     /// Every sync takes 0.6 s.
@@ -112,6 +114,23 @@ impl World {
             self.members.insert(id, member);
             self.next_id += 1;
         }
+    }
+
+    /// Waits up to `until` for the last expiry and its time mark, and then puts during a discard.
+    pub(super) fn lose_last_frames(&mut self, until: u64) {
+        self.run_until(until, Self::is_settled);
+        self.run_until(self.record.now() + 2 * DISCARD_MAX, |_| false);
+        let Some(host) = self.around.hosts.pick(&mut self.random) else {
+            return;
+        };
+        self.strike(Fault::Discard { time: DISCARD_MAX });
+        let shared = Arc::clone(&self.clients.shared);
+        let mut asker = Asker::new(LATE_CLIENT, shared, self.random.fork(), 1, 1);
+        let put = self.clients.spawn(async move {
+            asker.put(host).await;
+        });
+        let healed = self.record.now() + DISCARD_MAX;
+        self.run_until(until, |it| put.is_finished() && it.record.now() > healed);
     }
 
     /// Hangs all disks and begins a put. Counts `late-put` if the put still waits on return, and

@@ -196,8 +196,10 @@ impl World {
             world.record.now() > ended && world.leader().is_some()
         });
         self.hide_strangers();
-        if settings.situation == Some(Situation::LatePut) {
-            self.begin_late_put();
+        match settings.situation {
+            Some(Situation::LatePut) => self.begin_late_put(),
+            Some(Situation::LostFrames) => self.lose_last_frames(ended + RECOVERY_MAX),
+            _ => {}
         }
         self.run_until(ended + RECOVERY_MAX, |world| {
             let archive = world.around.archive.as_ref();

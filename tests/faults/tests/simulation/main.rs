@@ -14,8 +14,6 @@ const WITH_USERS: u64 = 1;
 const WITH_REVERTS: u64 = 9;
 /// A seed with an archive whose storage fails and whose objects expire.
 const WITH_ARCHIVE: u64 = 5;
-/// A seed in which unnoticed lost frames stall a follower. Few seeds do, and each takes seconds.
-const STALLS: u64 = 95;
 
 /// A seed whose clients compact so often that a standby seeds again.
 const RESEEDS: u64 = 47;
@@ -140,10 +138,7 @@ fn every_planted_fault_is_seen() {
 
 #[test]
 fn a_follower_that_stalls_after_lost_frames_is_seen() {
-    let fixed = Settings {
-        trouble_seconds: 4,
-        ..Settings::default()
-    };
+    let fixed = calm(Situation::LostFrames);
     let planted = Settings {
         armed: "raft-lost-frames-unnoticed=on".into(),
         ..fixed.clone()
@@ -152,7 +147,7 @@ fn a_follower_that_stalls_after_lost_frames_is_seen() {
         let violation = run(*seed, &planted).violation;
         violation.is_some_and(|text| text.contains("did not settle"))
     };
-    let seed = (STALLS..STALLS + 100).find(stalls).unwrap();
+    let seed = (12..112).find(stalls).unwrap();
     let outcome = run(seed, &fixed);
     assert_eq!(outcome.violation, None);
     assert!(outcome.by_kind.contains_key("discard"), "{outcome:?}");

@@ -82,8 +82,8 @@ fn a_crowd_takes_neither_a_wider_watcher_nor_those_of_a_quiet_key_with_it() {
     let mut bench = Bench::new();
     let [mut wide, mut quiet, mut crowd] = [(); 3].map(|()| bench.stream());
     wide.create(wish("a", "z"));
-    (0..40).for_each(|_| _ = quiet.create(wish("quiet", "")));
-    (0..2000).for_each(|_| _ = crowd.create(wish("busy/", "busy0")));
+    (0..40).for_each(|_| quiet.create(wish("quiet", "")));
+    (0..2000).for_each(|_| crowd.create(wish("busy/", "busy0")));
     (0..100).for_each(|_| _ = bench.put("busy/", "v"));
     bench.put("quiet", "v");
     bench.worker.prepare();
