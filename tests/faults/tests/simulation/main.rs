@@ -16,7 +16,7 @@ const WITH_REVERTS: u64 = 9;
 const WITH_ARCHIVE: u64 = 5;
 
 /// A seed whose clients compact so often that a standby seeds again.
-const RESEEDS: u64 = 47;
+const RESEEDS: u64 = 52;
 
 fn run(seed: u64, settings: &Settings) -> Outcome {
     run_apart(Path::new(env!("CARGO_BIN_EXE_faults")), seed, settings).unwrap()
