@@ -8,6 +8,7 @@
 //!
 //! `generated/` is committed and never edited; tests/tidy rewrites it.
 
+mod codec;
 pub mod raw;
 pub mod reason;
 mod redacted;
@@ -27,6 +28,10 @@ pub const POINT_KEY: &str = "quoin-point";
 /// The metadata key under which a reply to `Ancestry.Check` names the other side of a move, by its
 /// cluster id in decimal.
 pub const SOURCE_ID_KEY: &str = "quoin-source-id";
+
+/// The metadata key that a reply to `Ancestry.Check` has if no cut has compared the cluster with
+/// its source. Its value is `standby` or `promoted`.
+pub const UNCOMPARED_KEY: &str = "quoin-uncompared";
 
 /// A member that does not serve yet answers only a connection that is marked as an inspection. In
 /// plain text, the mark is this value of SETTINGS_MAX_CONCURRENT_STREAMS in the client's first

@@ -3,6 +3,7 @@
 use quoin_client::recipe::{PrefixCache, Session};
 use quoin_client::{Client, Config, Error, Put};
 use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::moving::start_follower;
 
 use crate::client_recipes::soon;
 use crate::client_tls::{command, succeed};
@@ -118,4 +119,31 @@ async fn a_released_lock_that_comes_back_is_released_again() {
         .unwrap();
     assert_eq!(client.get(held.key()).await.unwrap().count, 1);
     assert_eq!(client.get(&own).await.unwrap().count, 1);
+}
+
+#[tokio::test]
+async fn no_watcher_passes_between_a_source_and_a_standby_without_a_cut() {
+    let mut source = Cluster::start(Options::new(1)).await.unwrap();
+    let mut standby = start_follower(Options::new(1), &source.urls())
+        .await
+        .unwrap();
+    run(&standby, "move status --wait");
+    let client = Client::new(Config::new([source.url(0), standby.url(0)])).unwrap();
+    let is_changed = |ended| matches!(ended, Some(Err(Error::HistoryChanged { .. })));
+    source.kill(0).unwrap();
+    let mut watcher = client.watch("key").await.unwrap();
+    standby.kill(0).unwrap();
+    start(&mut source, &[0]).await;
+    assert!(is_changed(soon(watcher.next()).await));
+
+    // The promotion skips fewer revisions than it loses.
+    for _ in 0..3 {
+        client.put(("key", "lost")).await.unwrap();
+    }
+    let mut watcher = client.watch("key").await.unwrap();
+    source.kill(0).unwrap();
+    standby.start_member(0).unwrap();
+    run(&standby, "move promote --yes --bump-revision=1");
+    (0..4).for_each(|_| run(&standby, "put key new"));
+    assert!(is_changed(soon(watcher.next()).await));
 }

@@ -93,6 +93,7 @@ pub(crate) fn gateway_descriptors(definitions: &Path) -> io::Result<Vec<u8>> {
 fn clients(descriptors: &FileDescriptorSet, out: &Path) -> io::Result<()> {
     tonic_prost_build::configure()
         .build_server(false)
+        .codec_path("crate::codec::ClientCodec")
         .skip_debug(WITH_SECRETS)
         .build_transport(false)
         .bytes(".")

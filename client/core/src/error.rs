@@ -115,7 +115,8 @@ pub enum Error {
     /// The task behind a watcher or a lease keeper has ended.
     #[error("already closed")]
     Closed,
-    /// The cluster does not continue the history that a watcher has seen, as after a restore.
+    /// The cluster does not continue the history that a watcher has seen, as after a restore, or
+    /// cannot show that it does, as between a standby and its source.
     /// Discard what was read from it, read again, and watch from there.
     #[error("the watched history ended at revision {revision}, as in a restore; read again")]
     #[non_exhaustive]

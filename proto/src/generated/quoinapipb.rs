@@ -885,7 +885,7 @@ pub mod quoin_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Quoin/History");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Quoin", "History"));
@@ -904,7 +904,7 @@ pub mod quoin_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Quoin/Diff");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Quoin", "Diff"));
@@ -926,7 +926,7 @@ pub mod quoin_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/quoinapipb.Quoin/RevisionAt",
             );
@@ -948,7 +948,7 @@ pub mod quoin_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Quoin/Revert");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Quoin", "Revert"));
@@ -967,7 +967,7 @@ pub mod quoin_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Quoin/List");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Quoin", "List"));
@@ -986,7 +986,7 @@ pub mod quoin_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Quoin/Top");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Quoin", "Top"));
@@ -1089,7 +1089,7 @@ pub mod topology_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/quoinapipb.Topology/Links",
             );
@@ -1197,7 +1197,7 @@ pub mod move_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Move/Status");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Move", "Status"));
@@ -1216,7 +1216,7 @@ pub mod move_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Move/Act");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Move", "Act"));
@@ -1238,7 +1238,7 @@ pub mod move_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Move/Feed");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Move", "Feed"));
@@ -1260,7 +1260,7 @@ pub mod move_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static("/quoinapipb.Move/Announce");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoinapipb.Move", "Announce"));
@@ -1366,7 +1366,7 @@ pub mod upgrade_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/quoinapipb.Upgrade/Status",
             );
@@ -1390,7 +1390,7 @@ pub mod upgrade_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/quoinapipb.Upgrade/Finalize",
             );
@@ -1499,7 +1499,7 @@ pub mod ancestry_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/quoinapipb.Ancestry/Check",
             );

@@ -115,7 +115,7 @@ pub mod repair_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::codec::ClientCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/quoinrepairpb.Repair/Repair",
             );

@@ -1,24 +1,24 @@
 //! A crowd of watchers on a busy prefix. One more watcher among them checks every event.
 
-use std::{collections::HashSet, net::SocketAddr, time::Duration};
+use std::collections::HashSet;
 
-use quoin_proto::etcdserverpb::{
-    PutRequest, WatchCreateRequest, WatchRequest, watch_request::RequestUnion,
-};
+use quoin_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request::RequestUnion};
 use quoin_proto::mvccpb::Event;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
 
 use super::{
     reply::{Pace, Reply},
     watchers::EVENTS,
 };
 use crate::connection::{Call, Connection, Frames};
+use crate::load::{self, Options};
+use crate::workload::{
+    Workload,
+    keys::{Keys, Prefix},
+};
 use crate::{Result, error::ensure, overload::trial::Trial};
-use crate::{dataset::all, workload::keys::Prefix};
 
 const PUTS_PER_SECOND: f64 = 2000.0;
-const WRITERS_COUNT: u64 = 400;
 const WATCHERS_PER_STREAM: u64 = 10;
 const STREAMS_PER_CONNECTION: u64 = 10;
 
@@ -48,8 +48,13 @@ pub(super) async fn run(trial: &Trial<'_>) -> Result<()> {
     drop(connection);
     let mut checker = Reply::ask(leader, Call::Watch, &request, EVENTS, Pace::Fast).await?;
     checker.receive().await?;
+    let options = Options {
+        rate: Some(PUTS_PER_SECOND),
+        ..Options::to_the_end(vec![trial.begin().await?], 400, 10, 1)
+    };
     let count = scenario.items_count;
-    let elapsed = put_steadily(trial.begin().await?, count, scenario.value_bytes).await?;
+    let puts = Workload::fill(Keys::new(Prefix::History, count), scenario.value_bytes);
+    let elapsed = load::run_checked(options, puts).await?.elapsed;
     ensure(crowd.try_join_next().is_none(), || {
         "a stream of the crowd ended".to_owned()
     })?;
@@ -69,26 +74,4 @@ pub(super) async fn run(trial: &Trial<'_>) -> Result<()> {
         revision = pair.mod_revision;
     }
     trial.heavy.record(Ok(())).map(drop)
-}
-
-/// Puts `count` different keys, and returns how long that took.
-async fn put_steadily(leader: SocketAddr, count: u64, value_bytes: usize) -> Result<Duration> {
-    let (connection, began) = (Connection::open(leader).await?, Instant::now());
-    all((0..WRITERS_COUNT).map(|first| {
-        let mut connection = connection.clone();
-        async move {
-            for number in (first..count).step_by(WRITERS_COUNT as usize) {
-                sleep_until(began + Duration::from_secs_f64(number as f64 / PUTS_PER_SECOND)).await;
-                let put = PutRequest {
-                    key: Prefix::History.name(number).to_vec().into(),
-                    value: vec![b'v'; value_bytes].into(),
-                    ..PutRequest::default()
-                };
-                connection.unary(Call::Put, Frames::single(&put)).await?;
-            }
-            Ok(())
-        }
-    }))
-    .await?;
-    Ok(began.elapsed())
 }

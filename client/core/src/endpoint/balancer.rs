@@ -4,7 +4,7 @@
 //! Calls only report what they meet. The searcher's task decides, so a caller that drops its future
 //! neither cancels a dial nor hides a silent member.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -37,10 +37,15 @@ pub(crate) struct Balancer {
     /// Wakes the searcher, or keeps it going.
     pub(super) demand: Notify,
     served_serial: AtomicU64,
-    /// The client has used a source, and now has only a standby.
-    pub(super) has_lost_source: AtomicBool,
-    /// When that last ended.
-    source_found_at: Mutex<Option<Instant>>,
+    source: Mutex<Source>,
+}
+
+/// Whether a standby has had to stand in for a source that the client has used.
+#[derive(Debug)]
+enum Source {
+    NeverLost,
+    Lost,
+    FoundAgain(Instant),
 }
 
 /// What the searcher publishes.
@@ -69,8 +74,7 @@ impl Balancer {
             view,
             demand: Notify::new(),
             served_serial: AtomicU64::new(0),
-            has_lost_source: AtomicBool::new(false),
-            source_found_at: Mutex::default(),
+            source: Mutex::new(Source::NeverLost),
         }
     }
 
@@ -217,18 +221,23 @@ impl Balancer {
             .collect()
     }
 
+    pub(super) fn note_source_lost(&self) {
+        *lock(&self.source) = Source::Lost;
+    }
+
     pub(super) fn note_source_found(&self) {
-        let mut found_at = lock(&self.source_found_at);
-        if self.has_lost_source.swap(false, Ordering::Relaxed) {
-            *found_at = Some(Instant::now());
+        if let source @ Source::Lost = &mut *lock(&self.source) {
+            *source = Source::FoundAgain(Instant::now());
         }
     }
 
     /// Whether an answer may be that of a standby which stands in for the source, or just did.
     pub(crate) fn may_hear_standby(&self) -> bool {
-        let found_at = lock(&self.source_found_at);
-        self.has_lost_source.load(Ordering::Relaxed)
-            || found_at.is_some_and(|it| it.elapsed() < 2 * PATIENCE_MAX)
+        match *lock(&self.source) {
+            Source::NeverLost => false,
+            Source::Lost => true,
+            Source::FoundAgain(at) => at.elapsed() < 2 * PATIENCE_MAX,
+        }
     }
 
     /// The configured endpoints that the list of members has displaced.

@@ -300,9 +300,9 @@ impl Searcher {
         };
         let now = Instant::now();
         self.sourceless.get_or_insert((now, now)).1 = now;
-        self.balancer
-            .has_lost_source
-            .store(self.has_had_source, Ordering::Relaxed);
+        if self.has_had_source {
+            self.balancer.note_source_lost();
+        }
         self.choose(race, &standby);
         true
     }

@@ -7,7 +7,7 @@ use quoin_state::cluster::{ArchiveMark, archive_note};
 use quoin_store::etcd_file::Provenance;
 use quoin_store::mvcc::change_set::Position;
 use quoin_store::mvcc::lineage::{Ancestry, EpochId, Point};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, metadata::MetadataValue};
 
 use crate::service::Context;
 
@@ -55,7 +55,15 @@ impl ancestry_server::Ancestry for AncestryService {
         {
             reply.metadata_mut().insert(quoin_proto::POINT_KEY, text);
         }
-        if let source_id @ 1.. = context.moving.mark().source.cluster_id {
+        let mark = context.moving.mark();
+        let is_standby = mark.follows() && !mark.is_of_etcd();
+        if is_standby || mark.is_promoted {
+            let side = MetadataValue::from_static(if is_standby { "standby" } else { "promoted" });
+            reply
+                .metadata_mut()
+                .insert(quoin_proto::UNCOMPARED_KEY, side);
+        }
+        if let source_id @ 1.. = mark.source.cluster_id {
             reply
                 .metadata_mut()
                 .insert(quoin_proto::SOURCE_ID_KEY, source_id.into());

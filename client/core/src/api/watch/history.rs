@@ -3,7 +3,8 @@
 //! A restore or a disk snapshot reuses revisions, so a resumed watcher would skip writes. Quoin
 //! names the epoch of each term, and places a remembered point in its lineage
 //! (docs/decisions/0011-epochs.md). etcd shows only another cluster id, or a term or revision that
-//! has gone back. The two sides of a move have different ids and share their revisions.
+//! has gone back. The two sides of a move have different ids and share their revisions, but
+//! only a cut proves that they share their history.
 
 use bytes::Bytes;
 use quoin_proto::etcdserverpb::ResponseHeader;
@@ -23,6 +24,27 @@ pub(super) struct Mark {
     point: Option<HistoryPoint>,
     /// The other side of a move; 0 if there is none.
     source_id: u64,
+    /// The cluster is a standby or was promoted, so its source may have other writes.
+    is_uncompared: bool,
+}
+
+/// Whether a cluster continues the history that a watcher has seen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Continues,
+    /// It does not, or can never show it.
+    Changed,
+    /// A standby refuses the read that would tell.
+    Undecided,
+}
+
+impl Verdict {
+    fn continues_if(is_shown: bool) -> Self {
+        match is_shown {
+            true => Self::Continues,
+            false => Self::Changed,
+        }
+    }
 }
 
 /// What the member of one stream has answered. The watchers share it, so that few of them ask.
@@ -128,39 +150,9 @@ impl Witness {
         before: Mark,
         now: Mark,
         key: Bytes,
-    ) -> Result<bool, Error> {
-        let (former_id, cluster_id) = (before.header.cluster_id, now.header.cluster_id);
-        if former_id != cluster_id {
-            // A standby refuses the read. It may lag or follow a restored source, so the watcher
-            // waits until it has caught up or opened. A point in the source's history is given up
-            // only for an open cluster, because the source may yet come back restored.
-            let is_followed = async |key| {
-                let reached = match before.point.is_some() && now.source_id == former_id {
-                    true => before.is_reached_by_read(client, key).await?,
-                    false => before.is_reached(client, now, key).await?,
-                };
-                reached.ok_or_else(|| Error::silent("a standby that cannot continue the watch"))
-            };
-            // Two standbys that are promoted in turn skip to the same revision.
-            let is_sibling = now.source_id != 0 && now.source_id == before.source_id;
-            if is_sibling
-                && before
-                    .is_reached_by_read(client, key.clone())
-                    .await?
-                    .is_some()
-            {
-                return Ok(false);
-            }
-            if now.source_id != 0 && [former_id, before.source_id].contains(&now.source_id) {
-                return is_followed(key).await;
-            }
-            if before.source_id != 0 && cluster_id == before.source_id {
-                return Ok(before.is_reached(client, now, key).await? == Some(true));
-            }
-            // Releases before 0.9.0 name their source only here.
-            let status = unless_refused(client.move_status(MoveStatusRequest {}).await)?;
-            return Ok(status.is_some_and(|it| it.source_cluster_id == former_id)
-                && is_followed(key).await?);
+    ) -> Result<Verdict, Error> {
+        if before.header.cluster_id != now.header.cluster_id {
+            return cross(client, before, now, key).await;
         }
         if let Some(point) = before.point {
             let mut answers = self.0.lock().await;
@@ -168,15 +160,45 @@ impl Witness {
                 (it.term, it.nonce) == (point.term, point.nonce) && it.revision >= point.revision
             };
             if now.point.into_iter().chain(answers.ancestor).any(covers) {
-                return Ok(true);
+                return Ok(Verdict::Continues);
             }
             if let Some((_, relation)) = ask(client, Some(point)).await? {
                 answers.ancestor = (relation == Relation::Ancestor).then_some(point);
-                return Ok(answers.ancestor.is_some());
+                return Ok(Verdict::continues_if(answers.ancestor.is_some()));
             }
         }
-        Ok(before.is_reached(client, now, key).await? == Some(true))
+        let reached = before.is_reached(client, now, key).await?;
+        Ok(Verdict::continues_if(reached == Some(true)))
     }
+}
+
+/// Judges a watcher that has come to another cluster.
+async fn cross(client: &Client, before: Mark, now: Mark, key: Bytes) -> Result<Verdict, Error> {
+    let former_id = before.header.cluster_id;
+    let is_follower = match now.source_id {
+        // Releases before 0.9.0 name their source only here.
+        0 => unless_refused(client.move_status(MoveStatusRequest {}).await)?
+            .is_some_and(|it| it.source_cluster_id == former_id),
+        id => id == former_id,
+    };
+    let is_sibling = now.source_id != 0 && now.source_id == before.source_id;
+    if is_follower || is_sibling {
+        // A standby may lag, or follow a source that was restored since. The watcher waits there,
+        // because its own cluster may yet come back.
+        let Some(is_reached) = before.is_reached_by_read(client, key).await? else {
+            return Ok(Verdict::Undecided);
+        };
+        // The cluster may have opened after `now` was taken.
+        let now = ask(client, None).await?.map_or(now, |(mark, _)| mark);
+        return Ok(Verdict::continues_if(
+            is_reached && is_follower && !now.is_uncompared,
+        ));
+    }
+    let is_way_back =
+        before.source_id != 0 && before.source_id == now.header.cluster_id && !before.is_uncompared;
+    Ok(Verdict::continues_if(
+        is_way_back && before.is_reached(client, now, key).await? == Some(true),
+    ))
 }
 
 /// The cluster's present mark, and the place of `point`; `None` if the server does not tell.
@@ -193,6 +215,7 @@ async fn ask(
             source_id: text(quoin_proto::SOURCE_ID_KEY)
                 .and_then(|it| it.parse().ok())
                 .unwrap_or(0),
+            is_uncompared: text(quoin_proto::UNCOMPARED_KEY).is_some(),
         };
         Ok(Response::new((mark, reply.get_ref().relation())))
     };
@@ -245,8 +268,12 @@ mod tests {
                 revision,
                 ..ResponseHeader::default()
             },
-            point: None,
             source_id,
+            ..Mark::default()
+        };
+        let uncompared = |cluster_id| Mark {
+            is_uncompared: true,
+            ..mark(cluster_id, 1, 7)
         };
         for (before, now, continues) in [
             (mark(8, 1, 7), mark(7, 1, 0), true),
@@ -254,30 +281,21 @@ mod tests {
             (mark(7, 1, 0), mark(8, 1, 7), true),
             (mark(7, 2, 0), mark(8, 1, 7), false),
             (mark(9, 1, 7), mark(8, 1, 7), false),
+            (mark(7, 1, 0), uncompared(8), false),
+            (uncompared(8), mark(7, 1, 0), false),
+            (uncompared(8), mark(9, 1, 8), true),
         ] {
-            let witness = Witness::default();
+            let verdict = cross(&client, before, now, "a".into()).await.unwrap();
             assert_eq!(
-                witness
-                    .continues(&client, before, now, "a".into())
-                    .await
-                    .unwrap(),
-                continues
+                verdict,
+                Verdict::continues_if(continues),
+                "{before:?} {now:?}"
             );
         }
-        // A standby cannot show by a read that it only lags, so the watcher tries again.
         cluster.become_standby();
-        let witness = Witness::default();
-        let point = Some(HistoryPoint::default());
-        for before in [
-            mark(7, 2, 0),
-            mark(9, 2, 7),
-            Mark {
-                point,
-                ..mark(7, 1, 0)
-            },
-        ] {
-            let behind = witness.continues(&client, before, mark(8, 1, 7), "a".into());
-            assert!(behind.await.unwrap_err().is_outage());
+        for before in [mark(7, 1, 0), mark(7, 2, 0), uncompared(9)] {
+            let verdict = cross(&client, before, uncompared(8), "a".into()).await;
+            assert_eq!(verdict.unwrap(), Verdict::Undecided);
         }
     }
 }

@@ -15,7 +15,7 @@ use tonic::Code;
 
 use quoin_proto::etcdserverpb::{ResponseHeader, WatchResponse};
 
-use super::history::Mark;
+use super::history::{Mark, Verdict};
 use super::resume::{Resume, Step};
 use super::routes::{End, Item, RETRY_PAUSE, WHOLE_STREAM};
 use super::stream::Subscription;
@@ -55,6 +55,16 @@ enum Ended {
     Failed(Error),
     /// Nobody listens.
     Dropped,
+}
+
+/// What the check of a header has found.
+enum Checked {
+    Continues(Mark),
+    /// The history has changed, and the restore has compacted the watcher's revision on purpose.
+    /// Programs expect [`Error::Compacted`] then.
+    Compacted,
+    /// As [`Verdict::Undecided`].
+    Undecided,
 }
 
 impl Task {
@@ -255,14 +265,23 @@ impl Task {
             checked = Box::pin(self.check(header, is_first, from)) => checked,
         };
         match checked {
-            Ok(Some(mark)) => {
+            Ok(Checked::Continues(mark)) => {
                 self.mark = Some(mark);
                 self.serial.store(connection.serial(), Ordering::Relaxed);
                 None
             }
             // The next response ends the watch.
-            Ok(None) if is_confirmation => None,
-            Ok(None) => Some(Ended::Reopened),
+            Ok(Checked::Compacted) if is_confirmation => None,
+            Ok(Checked::Compacted) => Some(Ended::Reopened),
+            // The member has not failed, and another standby would be no better.
+            Ok(Checked::Undecided) => {
+                let balancer = &self.client.core.balancer;
+                self.failures_count = self.failures_count.saturating_add(1);
+                balancer.met_standby(connection);
+                balancer.suspect();
+                balancer.pause(connection, self.failures_count).await;
+                Some(Ended::Reopened)
+            }
             Err(error @ Error::HistoryChanged { .. }) => Some(Ended::Failed(error)),
             Err(error) => {
                 self.give_up(from).await;
@@ -271,14 +290,12 @@ impl Task {
         }
     }
 
-    /// The mark for `header`. `None` if the history has changed, and the restore has compacted the
-    /// watcher's revision on purpose: programs expect [`Error::Compacted`] then.
     async fn check(
         &self,
         header: ResponseHeader,
         is_first: bool,
         from: &Subscription,
-    ) -> Result<Option<Mark>, Error> {
+    ) -> Result<Checked, Error> {
         // Without the namespace, which the key has already.
         let (client, witness) = (
             &Client::over(self.client.core.clone()),
@@ -286,17 +303,21 @@ impl Task {
         );
         let now = witness.mark(client, header).await?;
         let Some(before) = self.mark.filter(|_| is_first) else {
-            return Ok(Some(now));
+            return Ok(Checked::Continues(now));
         };
-        if witness
+        match witness
             .continues(client, before, now, self.resume.key())
             .await?
         {
-            return Ok(Some(now));
+            Verdict::Continues => return Ok(Checked::Continues(now)),
+            Verdict::Undecided => return Ok(Checked::Undecided),
+            Verdict::Changed => {}
         }
         let read = Get::key(self.resume.key()).revision(self.resume.next_revision());
         match client.get(read.count_only()).await {
-            Err(error) if error.server_kind() == Some(ServerErrorKind::Compacted) => Ok(None),
+            Err(error) if error.server_kind() == Some(ServerErrorKind::Compacted) => {
+                Ok(Checked::Compacted)
+            }
             _ => Err(Error::HistoryChanged {
                 revision: before.revision(),
             }),
