@@ -61,7 +61,11 @@ async fn a_signal_lets_no_work_go_on_without_the_lock() {
     };
     run("(sleep 2; touch cleaned) & kill $PPID").wait().unwrap();
     assert!(folder.path().join("cleaned").exists());
-    let killed = run("trap 'echo stopped; kill $!' TERM; sleep 60 & sleep 2; kill -9 $PPID; wait");
+    // One worker has passed to init and ignores SIGTERM; the other has cleared its environment.
+    let killed = run(
+        "(trap '' TERM; (sleep 60; echo orphan) &); env -i sh -c 'sleep 60; echo child' & \
+         trap 'echo stopped' TERM; sleep 2; kill -9 $PPID; wait",
+    );
     assert_eq!(killed.wait_with_output().unwrap().stdout, b"stopped\n");
 }
 

@@ -3,6 +3,7 @@
 //! A process group of its own would take the command off the terminal, and out of reach of Ctrl-C.
 //! So its descendants are read from `/proc`. Other systems than Linux stop the command alone.
 
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
@@ -18,9 +19,12 @@ const GRACE: Duration = Duration::from_secs(2);
 const REAP_INTERVAL: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// The first argument with which [`WATCHDOG`] has this program run [`stop_orphans`].
+pub(crate) const STOP_ORPHANS: &str = "--stop-orphans";
+
 /// Reads the command's id, and stops it if the pipe ends before a second line: this process was
-/// killed then.
-const WATCHDOG: &str = r#"read id && ! read ended && kill "$id""#;
+/// killed then. A shell waits for that, because `pkill quoinctl` spares it.
+const WATCHDOG: &str = r#"read id && ! read ended && { "$PROGRAM" "$@" "$id" || kill "$id"; }"#;
 
 /// Tells the command's processes from children that this process had before its `exec`.
 pub(crate) struct Family {
@@ -30,15 +34,17 @@ pub(crate) struct Family {
 }
 
 impl Family {
-    /// Comes before the command is spawned.
-    pub(crate) fn begin() -> Self {
+    /// Comes before the command is spawned. Only its environment has the entry `badge`.
+    pub(crate) fn begin(badge: &OsStr) -> Self {
         // The children of a shell that has ended would otherwise pass to init, and out of sight.
         #[cfg(target_os = "linux")]
         let _ = rustix::process::set_child_subreaper(Some(getpid()));
         let mut shell = Command::new("/bin/sh");
         // In a group of its own, the terminal's signals do not reach it.
         shell
-            .args(["-c", WATCHDOG])
+            .args(["-c", WATCHDOG, "sh", STOP_ORPHANS])
+            .arg(badge)
+            .env("PROGRAM", std::env::current_exe().unwrap_or_default())
             .process_group(0)
             .stdin(Stdio::piped());
         Self {
@@ -90,12 +96,7 @@ impl Family {
             if running.is_empty() {
                 return true;
             }
-            if let Some(signal) = signal {
-                for pid in running {
-                    // The next look finds a process that has not taken the signal.
-                    let _ = kill_process(pid, signal);
-                }
-            }
+            send(signal, &running);
             sleep(POLL_INTERVAL).await;
             signal = (began.elapsed() >= GRACE).then_some(Signal::KILL);
         }
@@ -107,12 +108,7 @@ impl Family {
         let mut rest = Vec::from_iter(processes(false));
         rest.retain(|(pid, _)| Some(*pid) != id(child) && !self.strangers.contains(pid));
         let mut found = Vec::from_iter(id(child));
-        while let Some(at) = rest
-            .iter()
-            .position(|(_, parent)| *parent == getpid() || found.contains(parent))
-        {
-            found.push(rest.swap_remove(at).0);
-        }
+        add_descendants(&mut found, rest);
         found
     }
 }
@@ -121,6 +117,49 @@ impl Drop for Family {
     fn drop(&mut self) {
         // This closes its pipe, so it ends at once. A container's first process may reap nothing.
         let _ = self.watchdog.as_mut().map(std::process::Child::wait);
+    }
+}
+
+/// Stops the processes of a command whose holder was killed. The arguments are its badge and its
+/// id. Those that have passed to init are known by the badge. `None` without a `/proc`.
+pub(crate) fn stop_orphans(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
+    let badge = arguments.next()?;
+    let id = arguments.next()?.to_str()?.parse().ok();
+    let mut family = vec![Pid::from_raw(id.filter(|it| *it > 1)?)?];
+    let has_badge = |pid: Pid| {
+        let entries = fs::read(format!("/proc/{}/environ", pid.as_raw_pid())).unwrap_or_default();
+        entries
+            .split(|it| *it == 0)
+            .any(|it| it == badge.as_encoded_bytes())
+    };
+    let (began, mut signal) = (Instant::now(), Some(Signal::TERM));
+    while !family.is_empty() && began.elapsed() < GRACE * 2 {
+        let mut rest = Some(Vec::from_iter(processes(false))).filter(|it| !it.is_empty())?;
+        family.retain(|known| rest.extract_if(.., |it| it.0 == *known).count() > 0);
+        family.extend(rest.extract_if(.., |it| has_badge(it.0)).map(|it| it.0));
+        add_descendants(&mut family, rest);
+        send(signal, &family);
+        std::thread::sleep(POLL_INTERVAL);
+        signal = (began.elapsed() >= GRACE).then_some(Signal::KILL);
+    }
+    Some(())
+}
+
+/// Adds the processes of `rest` that descend from `found` or from this process.
+fn add_descendants(found: &mut Vec<Pid>, mut rest: Vec<(Pid, Pid)>) {
+    while let Some(at) = rest
+        .iter()
+        .position(|(_, parent)| *parent == getpid() || found.contains(parent))
+    {
+        found.push(rest.swap_remove(at).0);
+    }
+}
+
+fn send(signal: Option<Signal>, pids: &[Pid]) {
+    let Some(signal) = signal else { return };
+    for pid in pids {
+        // The caller's next look finds a process that has not taken the signal.
+        let _ = kill_process(*pid, signal);
     }
 }
 

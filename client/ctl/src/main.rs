@@ -39,6 +39,14 @@ use crate::flags::Flags;
 use crate::progress::complain;
 
 fn main() -> ExitCode {
+    let mut arguments = std::env::args_os();
+    if arguments
+        .nth(1)
+        .is_some_and(|it| it == descendants::STOP_ORPHANS)
+    {
+        return descendants::stop_orphans(arguments)
+            .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
     quoin_archive::storage::print_retries(complain);
     match run() {
         Ok(()) => ExitCode::SUCCESS,

@@ -98,7 +98,9 @@ async fn execute(
     command
         .env("ETCD_LOCK_KEY", OsStr::from_bytes(guard.key()))
         .env("ETCD_LOCK_REV", guard.header().revision.to_string());
-    let family = Family::begin();
+    let family = Family::begin(OsStr::from_bytes(
+        &[b"ETCD_LOCK_KEY=", &guard.key()[..]].concat(),
+    ));
     let mut child = tokio::process::Command::from(command)
         .spawn()
         .map_err(|error| {
