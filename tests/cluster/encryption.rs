@@ -298,3 +298,20 @@ async fn a_recorded_encrypted_directory_and_backup_open_with_everything() {
         "created k2\n"
     );
 }
+
+/// The member took a put, a defragmentation and two more puts, and was stopped.
+#[tokio::test]
+async fn a_recorded_sealed_block_file_opens_with_everything() {
+    let mut cluster = Cluster::prepare(Options::new(1)).unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    unpack(
+        &crate::upgrade::recordings().join("v9-encrypted.tar.gz"),
+        &data,
+    )
+    .unwrap();
+    let flag = format!("--encryption-key-file={}", data.join("test.key").display());
+    restart(&mut cluster, 0, &[&flag]).await;
+    let ctl = |line: &str| ctl(&format!("--endpoints={} {line}", cluster.url(0)));
+    assert_eq!(ctl("get --prefix k"), "k1\nagain\nk2\nafter\n");
+    assert_eq!(ctl("get --prefix k --rev=2"), "k1\nbefore\n");
+}
