@@ -87,19 +87,30 @@ async fn speed(
         rates[client].push(calls);
         costs[client].push(Usage::of(worker.process.id())?.cpu.as_secs_f64() * 1e6 / calls);
     }
-    let [rates, costs] =
-        [rates, costs].map(|all| all.map(|it| Spread::of(&it).map_or(f64::NAN, |it| it.median)));
+    let median = |all: &[f64]| Spread::of(all).map_or(f64::NAN, |it| it.median);
+    // Within each round, because the machine's speed drifts by more than the clients differ.
+    let ratio = |all: &[Vec<f64>; 3], other: usize| {
+        median(&Vec::from_iter(
+            all[0]
+                .iter()
+                .zip(&all[other])
+                .map(|(ours, theirs)| ours / theirs),
+        ))
+    };
+    let rate = ratio(&rates, 1).min(ratio(&rates, 2));
+    let cost = ratio(&costs, 1).max(ratio(&costs, 2));
+    let [rates, costs] = [rates, costs].map(|all| all.map(|it| median(&it)));
     Ok(vec![
         row(
             &format!("{title}: calls a second"),
             &rates.map(|it| format!("{it:.0}")).join(" / "),
-            rates[0] / rates[1].max(rates[2]),
+            rate,
             Target::AtLeast(1.0),
         ),
         row(
             &format!("{title}: the client's CPU per call, us"),
             &costs.map(|it| format!("{it:.1}")).join(" / "),
-            costs[0] / costs[1].min(costs[2]),
+            cost,
             Target::AtMost(1.0),
         ),
     ])

@@ -106,8 +106,9 @@ impl Share {
             tokio::time::sleep(DRAIN_MAX).await;
         };
         tokio::select! {
-            ((), ()) = async { tokio::join!(finished, paced) } => {}
-            () = give_up => recorder.borrow_mut().fail("requests unanswered at the end"),
+            // Clients that have done all their work need no more arrivals.
+            () = finished => {}
+            ((), ()) = async { tokio::join!(paced, give_up) } => recorder.borrow_mut().fail("requests unanswered at the end"),
         }
     }
 
