@@ -185,11 +185,17 @@ impl Cursor {
     }
 }
 
-/// The answer to `query`, cut off after the first pair beyond [`CHUNK_BYTES_MAX`]. The pairs are
-/// copied, so that they keep no blocks alive.
+/// The answer to `query`, cut off after the first pair beyond [`CHUNK_BYTES_MAX`]. Pairs that
+/// were not read alone are copied, so that they keep no blocks alive.
 fn read_chunk(view: &ReadTransaction, query: &RangeQuery) -> Result<RangeResult, mvcc::Error> {
     let (mut kvs, mut bytes_left) = (Vec::new(), CHUNK_BYTES_MAX + 1);
-    let copy = |pair: &Bytes| kvs.push(Bytes::copy_from_slice(pair));
+    let reads_alone = view.backend().has_block_file() && !query.keys_only;
+    let copy = |pair: &Bytes| {
+        kvs.push(match reads_alone && pair.is_unique() {
+            true => pair.clone(),
+            false => Bytes::copy_from_slice(pair),
+        });
+    };
     let totals = view
         .scan(query.clone())?
         .read(view, &mut bytes_left, copy)?;

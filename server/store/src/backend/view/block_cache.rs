@@ -55,7 +55,7 @@ impl BlockCache {
 
     /// Counts a miss, and returns whether the block is now worth fetching whole. Readers that race
     /// may lose a count, which only delays that.
-    pub(super) fn admits(&self, id: u64) -> bool {
+    pub(super) fn admits(&self, id: u64, bytes: usize) -> bool {
         let (slot, none) = (
             &self.missed[id as usize % MISSED_COUNT],
             id.wrapping_mul(ADMISSION_MISSES),
@@ -66,7 +66,7 @@ impl BlockCache {
             none.wrapping_add(count % ADMISSION_MISSES),
             Ordering::Relaxed,
         );
-        count == ADMISSION_MISSES && self.shard_bytes_max > 0
+        count == ADMISSION_MISSES && bytes <= self.shard_bytes_max
     }
 
     /// Keeps a block; one larger than a shard is not kept.

@@ -19,32 +19,58 @@ pub(crate) struct Directory {
     /// `None` while there is no engine: no block exists.
     pub(crate) cold: Option<Arc<ColdStore>>,
     chunks: Vec<Arc<Chunk>>,
+    /// The last revision of each chunk.
+    ends: Vec<Revision>,
 }
 
 /// Never empty.
 #[derive(Debug)]
 struct Chunk {
     blocks: Vec<BlockEntry>,
-    /// The last revision of each group of blocks. During a list these stay in the processor's
-    /// cache, whereas a bisection of `blocks` would miss it at most steps.
-    ends: Vec<Revision>,
+    /// The main revision at which the first block ends.
+    base: i64,
+    /// The [`distance`] of each block's end from `base`. During a list these stay in the
+    /// processor's cache, whereas a bisection of `blocks` would miss it at most steps.
+    ends: Vec<u32>,
 }
 
 impl Chunk {
     fn shared(blocks: &[BlockEntry]) -> Arc<Self> {
-        let lasts = blocks.chunks(GROUP_BLOCKS).filter_map(<[_]>::last);
+        let base = blocks[0].last.main;
         Arc::new(Self {
             blocks: blocks.to_vec(),
-            ends: lasts.map(|it| it.last).collect(),
+            base,
+            ends: blocks.iter().map(|it| distance(base, it.last)).collect(),
         })
     }
+
+    /// The place of the first block that ends at or after `revision`, which the chunk must have.
+    fn find(&self, revision: Revision) -> usize {
+        let wanted = distance(self.base, revision);
+        let at = self.ends.partition_point(|end| *end < wanted);
+        match self.ends[at] == wanted {
+            true => self.blocks.partition_point(|it| it.last < revision),
+            false => at,
+        }
+    }
+}
+
+/// Keeps the order of revisions, but makes some of them equal.
+fn distance(base: i64, revision: Revision) -> u32 {
+    u32::try_from(revision.main.saturating_sub(base).max(0)).unwrap_or(u32::MAX)
 }
 
 impl Directory {
     /// A directory of blocks in revision order.
     pub(crate) fn new(cold: Option<Arc<ColdStore>>, blocks: &[BlockEntry]) -> Self {
         let chunks = blocks.chunks(CHUNK_BLOCKS).map(Chunk::shared).collect();
-        Self { cold, chunks }
+        Self::of_chunks(cold, chunks)
+    }
+
+    fn of_chunks(cold: Option<Arc<ColdStore>>, chunks: Vec<Arc<Chunk>>) -> Self {
+        let lasts = chunks.iter().filter_map(|it| it.blocks.last());
+        let ends = lasts.map(|it| it.last).collect();
+        Self { cold, chunks, ends }
     }
 
     /// The block that would hold `revision`.
@@ -68,14 +94,8 @@ impl Directory {
 
     /// The chunks that have such blocks, and the place of the first one in the first chunk.
     fn find(&self, revision: Revision) -> (&[Arc<Chunk>], usize) {
-        let is_before = |chunk: &Arc<Chunk>| chunk.ends.last().is_some_and(|it| *it < revision);
-        let chunks = &self.chunks[self.chunks.partition_point(is_before)..];
-        let at = chunks.first().map_or(0, |chunk| {
-            let start = GROUP_BLOCKS * chunk.ends.partition_point(|end| *end < revision);
-            let group = chunk.blocks[start..].iter();
-            start + group.take_while(|block| block.last < revision).count()
-        });
-        (chunks, at)
+        let chunks = &self.chunks[self.ends.partition_point(|end| *end < revision)..];
+        (chunks, chunks.first().map_or(0, |it| it.find(revision)))
     }
 
     /// All blocks in order.
@@ -119,10 +139,9 @@ impl Directory {
                 .flat_map(|chunk| chunk.blocks.iter())
                 .is_sorted_by(|a, b| a.last < b.first)
         );
-        Self { cold, chunks }
+        Self::of_chunks(cold, chunks)
     }
 }
 
 /// Copied as a whole when one of its blocks changes: 28 KB.
 const CHUNK_BLOCKS: usize = 512;
-const GROUP_BLOCKS: usize = 8;

@@ -110,7 +110,7 @@ impl ReadTransaction {
             return fetch_block();
         };
         // The store has noted any damage, which may be in another record than this one.
-        if cold.cache.admits(entry.id)
+        if cold.cache.admits(entry.id, entry.block_bytes as usize)
             && let Ok(found) = fetch_block()
         {
             return Ok(found);
