@@ -27,13 +27,21 @@ pub(super) async fn defragment_above(
         );
         return Ok(());
     }
-    backend.defragment().await?;
+    defragment(backend).await?;
     tracing::info!(
         "previous-db-size-bytes" = before.allocated_bytes,
         "current-db-size-bytes" = backend.sizes().allocated_bytes,
         "finished defragmenting directory"
     );
     Ok(())
+}
+
+/// Damage does not fail it: the backend has noted that, and the member must start to be repaired.
+pub(super) async fn defragment(backend: &Backend) -> Result<(), backend::Error> {
+    match backend.defragment().await {
+        Err(_) if backend.damage().is_some() && backend.failure().is_none() => Ok(()),
+        result => result,
+    }
 }
 
 /// Exports the counters of the scrub.

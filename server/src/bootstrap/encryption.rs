@@ -93,7 +93,7 @@ impl Encryption {
         tracing::info!("encrypting the data directory: the state, step 1 of 2");
         let backend = open(Some(self.cipher()))?;
         if !backend.is_sealed() {
-            backend.defragment().await?;
+            super::backend_upkeep::defragment(&backend).await?;
         }
         let is_sealed = backend.is_sealed();
         backend.close()?;

@@ -68,17 +68,24 @@ pub(super) struct Job {
     pub(super) changed_rows: BTreeSet<(Table, Bytes)>,
 }
 
+impl Effort {
+    /// On a volume that is nearly full, small steps of repacking make room for the next ones.
+    pub(super) fn within(mut self, available_bytes: u64) -> Self {
+        let spare_bytes = available_bytes.saturating_sub(SPACE_RESERVE_BYTES) / 4;
+        self.budget_bytes = self.budget_bytes.min(spare_bytes.max(REPACK_BYTES_MIN));
+        self
+    }
+}
+
 impl Checkpointer {
     /// Makes everything committed so far durable.
     ///
     /// # Errors
     ///
     /// The engine or the log failed: the backend can not go on.
-    pub(super) async fn checkpoint(&mut self, mut effort: Effort) -> Result<Recovered, Error> {
+    pub(super) async fn checkpoint(&mut self, effort: Effort) -> Result<Recovered, Error> {
         let available_bytes = self.measure_volume()?;
-        // On a volume that is nearly full, small steps of repacking make room for the next ones.
-        let spare_bytes = available_bytes.saturating_sub(SPACE_RESERVE_BYTES) / 4;
-        effort.budget_bytes = effort.budget_bytes.min(spare_bytes.max(REPACK_BYTES_MIN));
+        let effort = effort.within(available_bytes);
         let mut job = self.begin(effort);
         if job.view.applied.is_none() {
             return Ok(job.view.position());

@@ -56,7 +56,7 @@ pub(super) struct Recycling {
     pub(super) credit_bytes: u64,
     /// When the next step is due.
     pub(super) next_step: Instant,
-    /// Whether somebody waits for it, or it would not end otherwise: it goes on without pauses.
+    /// The move makes no pauses, because a caller waits for it or the writers outrun it.
     pub(super) is_ordered: bool,
     /// Size of the old engine's files.
     from_bytes: u64,
@@ -204,7 +204,7 @@ impl Checkpointer {
             return Ok(false);
         };
         let live_bytes = self.stored_bytes();
-        let needed_bytes = live_bytes + live_bytes / 4 + self.reserve_bytes();
+        let needed_bytes = with_overhead(live_bytes) + self.reserve_bytes();
         if self.shared.available_bytes()? < needed_bytes {
             tracing::warn!(
                 needed_bytes,
@@ -262,7 +262,7 @@ impl Checkpointer {
             .is_some_and(|recycling| recycling.is_ordered);
         let bytes_max = if is_ordered { COMMIT_BYTES } else { STEP_BYTES };
         let page_bytes = self.pages.bytes();
-        let needed_bytes = bytes_max + page_bytes + page_bytes / 4 + self.reserve_bytes();
+        let needed_bytes = bytes_max + with_overhead(page_bytes) + self.reserve_bytes();
         if self.shared.available_bytes()? < needed_bytes {
             // The pages are all written by the switch.
             tracing::warn!("cannot go on giving space back: the volume is nearly full");
@@ -282,6 +282,7 @@ impl Checkpointer {
             Err(error @ Error::Corrupt { .. }) => {
                 // Reads of everything else go on from where it is.
                 tracing::error!(%error, "cannot give space back: replace this member's data");
+                self.note_damage(error);
                 return self.give_up();
             }
             Err(error) => return Err(error),
@@ -393,7 +394,7 @@ impl Checkpointer {
             .map_or(0, |it| it.target.disk_bytes());
         self.shared.space.note_available(
             available_bytes.saturating_add(copy_bytes),
-            self.stored_bytes() / 4 * 5,
+            with_overhead(self.stored_bytes()),
         );
         Ok(available_bytes)
     }
@@ -455,6 +456,11 @@ fn all_rows(tables: &Tables) -> BTreeSet<(Table, Bytes)> {
         });
     }
     rows
+}
+
+/// The room that a new engine needs for `bytes`.
+fn with_overhead(bytes: u64) -> u64 {
+    bytes + bytes / 4
 }
 
 fn bytes_of(block: &Grave) -> u64 {

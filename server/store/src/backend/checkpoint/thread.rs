@@ -16,7 +16,7 @@ use std::time::Instant;
 use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
-use super::checkpointer::Checkpointer;
+use super::checkpointer::{Checkpointer, SPACE_RESERVE_BYTES};
 use super::collect::{CANDIDATE_PERCENT, Effort, LITTERED_PERCENT, TIGHT_PERCENT};
 use super::defragment::Waiter as DefragmentWaiter;
 use super::install::Staged;
@@ -55,6 +55,8 @@ enum Task {
     Checkpoint(Vec<oneshot::Sender<Result<Recovered, Error>>>),
     Defragment(Vec<DefragmentWaiter>),
     Install(Box<Staged>, InstallWaiter),
+    /// Checkpoint if there is garbage to collect.
+    Look,
     /// A step of giving space back.
     Recycle,
     /// The pause before another move is over.
@@ -226,9 +228,14 @@ impl Checkpointer {
         let directory = self.shared.state.root().to_owned();
         let explained = |error: Error| error.explained(&directory);
         loop {
-            let task = self.next_task(last, &mut looked);
+            let task = match self.next_task(last, looked) {
+                Task::Look if self.finds_garbage().map_err(explained)? => {
+                    Task::Checkpoint(Vec::new())
+                }
+                task => task,
+            };
             *self.shared.step_began.lock() = (!matches!(task, Task::Wait(_))).then(Instant::now);
-            if !matches!(task, Task::Wait(_) | Task::Scrub) {
+            if !matches!(task, Task::Wait(_) | Task::Look | Task::Scrub) {
                 self.scrub.reader = None;
             }
             match task {
@@ -236,9 +243,16 @@ impl Checkpointer {
                     self.shared.wait_for_order(until).await;
                     continue;
                 }
+                Task::Look => {
+                    looked = Instant::now();
+                    continue;
+                }
                 Task::Checkpoint(waiters) => {
                     last = Instant::now();
                     looked = last;
+                    if waiters.is_empty() && self.may_wait_for_room().map_err(explained)? {
+                        continue;
+                    }
                     let result = if self.is_collecting() {
                         self.collect_step().await
                     } else {
@@ -287,69 +301,80 @@ impl Checkpointer {
 
     /// What to do now; `last` was the last checkpoint, and garbage was last
     /// `looked` for then.
-    fn next_task(&self, last: Instant, looked: &mut Instant) -> Task {
+    fn next_task(&self, last: Instant, looked: Instant) -> Task {
         let shared = &self.shared;
         let step = self.next_step();
         let owes_step = self.owes_step();
         let is_defragmenting = self.defragmentation.is_some();
         let is_collecting = self.is_collecting();
         let mut orders = shared.orders.lock();
-        loop {
-            if let Some((staged, waiter)) = orders.install.take() {
-                return Task::Install(staged, waiter);
-            }
-            if let Some(stop) = orders.stop {
-                return Task::Stop(stop);
-            }
-            if !orders.defragments.is_empty() && !is_defragmenting {
-                return Task::Defragment(std::mem::take(&mut orders.defragments));
-            }
-            let now = Instant::now();
-            if self.recycle_not_before.is_some_and(|at| at <= now) {
-                return Task::EndPause;
-            }
-            if owes_step {
-                return Task::Recycle;
-            }
-            let is_asked = is_collecting || !orders.checkpoints.is_empty();
-            if is_asked || shared.is_checkpoint_due() {
-                return Task::Checkpoint(std::mem::take(&mut orders.checkpoints));
-            }
-            let is_dirty = shared.is_dirty.load(Ordering::SeqCst);
-            let due = last + shared.config.checkpoint_interval;
-            if is_dirty && due <= now {
-                return Task::Checkpoint(Vec::new());
-            }
-            if step.is_some_and(|step| step <= now) {
-                return Task::Recycle;
-            }
-            let has_garbage = shared.has_garbage.load(Ordering::SeqCst);
-            let look = *looked + shared.config.collect_interval;
-            let look = self.collect_not_before.map_or(look, |at| at.max(look));
-            if has_garbage && look <= now {
-                let effort = self.usual_effort();
-                // Held until the end: what is discarded after this look sets the flag again.
-                let mut collector = shared.collector.lock();
-                if collector.has_work(effort) {
-                    return Task::Checkpoint(Vec::new());
-                }
-                *looked = now;
-                let has_graves = collector.has_graves();
-                shared.has_garbage.store(has_graves, Ordering::SeqCst);
-                continue;
-            }
-            if self.scrub.due.is_some_and(|due| due <= now) {
-                return Task::Scrub;
-            }
-            let wakes = [
-                self.scrub.due,
-                is_dirty.then_some(due),
-                has_garbage.then_some(look),
-                step,
-                self.recycle_not_before,
-            ];
-            return Task::Wait(wakes.into_iter().flatten().min());
+        if let Some((staged, waiter)) = orders.install.take() {
+            return Task::Install(staged, waiter);
         }
+        if let Some(stop) = orders.stop {
+            return Task::Stop(stop);
+        }
+        if !orders.defragments.is_empty() && !is_defragmenting {
+            return Task::Defragment(std::mem::take(&mut orders.defragments));
+        }
+        let now = Instant::now();
+        if self.recycle_not_before.is_some_and(|at| at <= now) {
+            return Task::EndPause;
+        }
+        if owes_step {
+            return Task::Recycle;
+        }
+        let is_asked = is_collecting || !orders.checkpoints.is_empty();
+        if is_asked || shared.is_checkpoint_due() {
+            return Task::Checkpoint(std::mem::take(&mut orders.checkpoints));
+        }
+        let is_dirty = shared.is_dirty.load(Ordering::SeqCst);
+        let due = last + shared.config.checkpoint_interval;
+        if is_dirty && due <= now {
+            return Task::Checkpoint(Vec::new());
+        }
+        if step.is_some_and(|step| step <= now) {
+            return Task::Recycle;
+        }
+        let has_garbage = shared.has_garbage.load(Ordering::SeqCst);
+        let look = looked + shared.config.collect_interval;
+        let look = self.collect_not_before.map_or(look, |at| at.max(look));
+        if has_garbage && look <= now {
+            return Task::Look;
+        }
+        if self.scrub.due.is_some_and(|due| due <= now) {
+            return Task::Scrub;
+        }
+        let wakes = [
+            self.scrub.due,
+            is_dirty.then_some(due),
+            has_garbage.then_some(look),
+            step,
+            self.recycle_not_before,
+        ];
+        Task::Wait(wakes.into_iter().flatten().min())
+    }
+
+    /// Runs without the lock of the orders, because apply takes that.
+    fn finds_garbage(&self) -> Result<bool, Error> {
+        let effort = self.usual_effort().within(self.shared.available_bytes()?);
+        // Held until the end: what is discarded after this look sets the flag again.
+        let mut collector = self.shared.collector.lock();
+        if collector.has_work(effort) {
+            return Ok(true);
+        }
+        self.shared
+            .has_garbage
+            .store(collector.has_graves(), Ordering::SeqCst);
+        Ok(false)
+    }
+
+    /// Whether the volume is full and no record waits. The log has the entries meanwhile, so an
+    /// election, or the login of an operator who looks for the cause, need not stop the member.
+    fn may_wait_for_room(&self) -> Result<bool, Error> {
+        Ok(!self.is_collecting()
+            && self.shared.unwritten_bytes.load(Ordering::Acquire) == 0
+            && self.measure_volume()? < SPACE_RESERVE_BYTES)
     }
 
     fn usual_effort(&self) -> Effort {

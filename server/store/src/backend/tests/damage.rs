@@ -52,7 +52,8 @@ fn what_cannot_be_read_is_noted_and_left_where_it_is() {
         // Space comes back on both sides of the block, which is still refused.
         let before_bytes = backend.sizes().in_use_bytes;
         discard_most(&backend, 2002);
-        wait(backend.defragment()).unwrap();
+        let told = wait(backend.defragment()).unwrap_err();
+        assert!(matches!(told, Error::Corrupt { .. }), "{told}");
         assert!(backend.sizes().in_use_bytes * 2 < before_bytes, "{kind:?}");
         assert!(backend.read().record(kept).unwrap().is_some());
         assert!(backend.read().record(lost).is_err());

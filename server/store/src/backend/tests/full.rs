@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use quoin_base::error_chain::error_chain;
 
+use super::hooked::hooked;
 use super::limits::commit;
 use super::{Place, wait};
 use crate::backend::engine::{Engine, OpenEngine, redb_on};
@@ -128,4 +129,21 @@ fn a_full_disk_ends_the_backend_and_loses_nothing_acknowledged() {
         let durable = wait(backend.checkpoint()).unwrap();
         assert_eq!(durable.applied.unwrap().index, index);
     }
+}
+
+#[test]
+fn on_a_full_volume_an_entry_without_a_record_waits_for_room() {
+    let (place, opener) = hooked(EngineKind::Memory);
+    let mut config = place.config();
+    let interval = std::time::Duration::from_millis(10);
+    config.checkpoint_interval = interval;
+    let backend = place.try_open(config).unwrap();
+    commit(&backend, 1, 10);
+    wait(backend.checkpoint()).unwrap();
+    opener.free_bytes.store(0, Ordering::Relaxed);
+    backend.batch().commit((2, 1), 2);
+    std::thread::sleep(30 * interval);
+    assert!(backend.failure().is_none());
+    commit(&backend, 3, 10);
+    assert!(matches!(wait(backend.failed()), Error::NoSpace { .. }));
 }
