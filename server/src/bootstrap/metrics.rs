@@ -79,9 +79,7 @@ pub(super) fn connect(
     stage_sources(metrics, &context.node, registry);
     member.on_scrape(digest_gauges);
     alarm_gauges(&member);
-    upgrade_gauge(&member);
-    quota_gauge(&member);
-    fork_gauge(&member);
+    state_gauges(&member);
     peer_counters(metrics, context);
     Registration(member)
 }
@@ -91,39 +89,27 @@ fn advance(exported: &IntCounter, total: u64) {
     exported.inc_by(total.saturating_sub(exported.get()));
 }
 
-fn upgrade_gauge(member: &Arc<Scraped>) {
-    let weak = Arc::downgrade(member);
-    let is_finalized = |member: Arc<Scraped>| member.context.backend.read().is_finalized();
-    member.context.metrics.add_source(
-        SourceKind::Gauge,
+fn state_gauges(member: &Arc<Scraped>) {
+    let add = |name, help, read: fn(&Context) -> f64| {
+        let weak = Arc::downgrade(member);
+        let value = move || weak.upgrade().map_or(0.0, |it| read(&it.context));
+        let metrics = &member.context.metrics;
+        metrics.add_source(SourceKind::Gauge, name, help, &[], value);
+    };
+    add(
         "quoin_upgrade_finalized",
         "1 if the cluster uses the formats of this release, 0 while an upgrade waits for that.",
-        &[],
-        move || f64::from(weak.upgrade().is_some_and(is_finalized)),
+        |it| it.backend.read().is_finalized().into(),
     );
-}
-
-fn quota_gauge(member: &Arc<Scraped>) {
-    let weak = Arc::downgrade(member);
-    let bytes = |member: Arc<Scraped>| member.context.backend.charged_bytes();
-    member.context.metrics.add_source(
-        SourceKind::Gauge,
+    add(
         "quoin_quota_used_bytes",
         "What counts against the quota: the data, or the files if their volume is short of room.",
-        &[],
-        move || weak.upgrade().map_or(0, bytes) as f64,
+        |it| it.backend.charged_bytes() as f64,
     );
-}
-
-fn fork_gauge(member: &Arc<Scraped>) {
-    let weak = Arc::downgrade(member);
-    let count = |member: Arc<Scraped>| member.context.node.forked_peers().len();
-    member.context.metrics.add_source(
-        SourceKind::Gauge,
+    add(
         "quoin_forked_peers",
         "Peers that have another history.",
-        &[],
-        move || weak.upgrade().map_or(0, count) as f64,
+        |it| it.node.forked_peers().len() as f64,
     );
 }
 

@@ -134,10 +134,14 @@ impl Group {
     /// Those of them that form a crowd. The smallest sets are left alone, so a crowd on a prefix
     /// includes neither a watcher of one key below it, nor one of all keys.
     pub(super) fn crowd_around(&self, event: &Event, rule: CrowdRule) -> Vec<Arc<Watcher>> {
-        let (mut sizes, mut crowd) = (Vec::new(), Vec::new());
+        let (mut total, mut sizes, mut crowd) = (0, Vec::new(), Vec::new());
+        self.for_each_set_around(event, |set| total += set.watchers.len());
+        if total <= rule.kept_max {
+            return crowd;
+        }
         self.for_each_set_around(event, |set| sizes.push(set.watchers.len()));
         sizes.sort_unstable();
-        let (total, mut room) = (sizes.iter().sum::<usize>(), rule.kept_max);
+        let mut room = rule.kept_max;
         let exceeds = |size: &usize| room.checked_sub(*size).map(|left| room = left).is_none();
         let Some(size_min) = sizes.into_iter().find(exceeds) else {
             return crowd;

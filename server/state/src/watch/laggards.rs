@@ -59,7 +59,7 @@ impl Readers {
     pub(super) fn take(&mut self, count_max: usize) -> Option<Vec<(Arc<Watcher>, i64)>> {
         let Laggards { light, shed } = &mut self.waiting;
         self.was_shed = !shed.is_empty() && (light.is_empty() || !self.was_shed);
-        // Whoever lacks least need not wait while another one reads through a long history.
+        // The watcher that lacks least goes next, because a long catch-up has just passed it over.
         let skips = !self.was_shed && std::mem::take(&mut self.has_passed_over);
         let (queue, count_max) = match self.was_shed {
             true => (shed, count_max.min(SHED_PER_JOB)),
