@@ -402,7 +402,7 @@ pub struct OverloadFlags {
     /// The Quoin binary; without it, built first if necessary.
     #[arg(long)]
     pub quoin: Option<PathBuf>,
-    /// Run only these loads, by name or by number from 1 to 8; may be repeated.
+    /// Run only these loads, by name or by number from 1 to 9; may be repeated.
     #[arg(long, value_delimiter = ',')]
     pub only: Vec<String>,
     /// Size of every load, as a multiple of its usual size; 0.001 to 100.

@@ -172,6 +172,38 @@ async fn a_state_gets_its_block_file_only_once_the_upgrade_is_finalized() {
     assert_as_recorded(&recorded, 0).await;
 }
 
+#[cfg(debug_assertions)]
+#[tokio::test]
+async fn a_conversion_that_is_killed_or_fails_at_any_step_loses_nothing_and_is_repeated() {
+    for (point, deed) in [
+        ("backend-blocks-before-write", "error(told to fail)"),
+        ("backend-blocks-before-sync", "error(told to fail)"),
+        ("backend-blocks-after-sync", "kill"),
+        ("backend-current-before-rename", "kill"),
+        ("backend-recycle-after-switch", "kill"),
+    ] {
+        let mut recorded = recorded_member(&recordings(), "v7-redb", &[]).unwrap();
+        let cluster = &mut recorded.cluster;
+        start(cluster, &[0]).await;
+        crate::every_metric::arm(cluster, 0, point, deed).await;
+        for line in ["upgrade finalize --yes", "defrag --command-timeout=1s"] {
+            finish(&mut ctl(cluster, line), "");
+        }
+        let (process, struck) = (cluster.process(0).unwrap(), format!("failpoint {point}: "));
+        process.wait_output(&struck, wait::DEADLINE).await.unwrap();
+        process.wait_ended(wait::DEADLINE).await.unwrap();
+        cluster.kill_all().unwrap();
+        start(cluster, &[0]).await;
+        succeed(&mut ctl(cluster, "defrag"));
+        assert_as_recorded(&recorded, 0).await;
+        recorded.cluster.kill_all().unwrap();
+        assert!(
+            state(&recorded.cluster).read().backend().has_block_file(),
+            "{point}"
+        );
+    }
+}
+
 #[tokio::test]
 async fn forcing_a_new_cluster_does_not_finalize_an_upgrade() {
     let mut recorded = recorded_cluster(&recordings(), "v6-cluster").unwrap();

@@ -58,7 +58,7 @@ async fn every_exported_metric_moves_or_is_a_checked_constant() {
 }
 
 /// Arms a failpoint of a running member; `off` releases a thread that it has paused.
-async fn arm(cluster: &Cluster, member: usize, failpoint: &str, actions: &str) {
+pub(crate) async fn arm(cluster: &Cluster, member: usize, failpoint: &str, actions: &str) {
     let path = format!("/debug/failpoints/{failpoint}");
     let reply = http::send_to(cluster.member(member).unwrap(), "PUT", &path, actions).await;
     assert_eq!(reply.unwrap(), (204, String::new()));

@@ -61,6 +61,22 @@ fn what_cannot_be_read_is_noted_and_left_where_it_is() {
     }
 }
 
+#[test]
+fn a_conversion_gives_damaged_records_no_new_checksums() {
+    let place = Place::new(EngineKind::Redb);
+    let backend = place.open();
+    commit_at_level(&backend, 1, 1);
+    wait(backend.checkpoint()).unwrap();
+    damage(&place, backend, &value(400));
+    let backend = place.open();
+    commit_at_level(&backend, 2, 2);
+    assert!(wait(backend.defragment()).unwrap_err().is_damage());
+    let view = backend.read();
+    assert!(!view.has_block_file());
+    assert!(view.record(Revision::new(400, 0)).unwrap_err().is_damage());
+    assert_eq!(view.record(Revision::new(4, 0)).unwrap().unwrap(), value(4));
+}
+
 /// redb says of each later call only that there was an error before.
 #[test]
 fn an_engine_that_fails_to_read_what_is_collected_ends_the_backend_with_the_cause() {
