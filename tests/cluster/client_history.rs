@@ -147,3 +147,38 @@ async fn no_watcher_passes_between_a_source_and_a_standby_without_a_cut() {
     (0..4).for_each(|_| run(&standby, "put key new"));
     assert!(is_changed(soon(watcher.next()).await));
 }
+
+#[tokio::test]
+async fn a_cut_does_not_vouch_for_a_history_that_its_source_had_lost() {
+    let mut source = Cluster::start(Options::new(1)).await.unwrap();
+    let mut standby = start_follower(Options::new(1), &source.urls())
+        .await
+        .unwrap();
+    run(&standby, "move status --wait");
+    let data = source.member(0).unwrap().data.clone();
+    standby.kill(0).unwrap();
+    source.kill(0).unwrap();
+    copy(&data, &data.with_extension("old"));
+    start(&mut source, &[0]).await;
+    let client = Client::new(Config::new([source.url(0), standby.url(0)])).unwrap();
+    let mut watcher = client.watch("key").await.unwrap();
+    client.put(("key", "lost")).await.unwrap();
+    soon(watcher.next()).await.unwrap().unwrap();
+    let cache = PrefixCache::new(&client, "key").await.unwrap();
+
+    source.kill(0).unwrap();
+    replace(&data.with_extension("old"), &data);
+    source.start_member(0).unwrap();
+    run(&source, "put key new");
+    standby.start_member(0).unwrap();
+    run(&standby, "move status --wait");
+    run(&standby, "move cut --yes --force");
+    source.kill(0).unwrap();
+    cache.sync().await.unwrap();
+    assert_eq!(cache.get("key").unwrap().unwrap().value, "new");
+    let ended = soon(watcher.next()).await.unwrap();
+    assert!(
+        matches!(ended, Err(Error::HistoryChanged { .. })),
+        "{ended:?}"
+    );
+}

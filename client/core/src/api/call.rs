@@ -22,10 +22,8 @@ macro_rules! send {
             $message,
             move |channel, request| {
                 crate::retry::within(limit, async move {
-                    let client = $client::new(channel)
-                        .max_decoding_message_size(receive_max)
-                        .max_encoding_message_size(send_max);
-                    let mut client = client;
+                    crate::error::check_size(&request, send_max)?;
+                    let mut client = $client::new(channel).max_decoding_message_size(receive_max);
                     client.$method(request).await
                 })
             },

@@ -272,7 +272,7 @@ impl Source {
         // Not from the next revision: a server answers no progress request on a stream where a
         // watcher starts in the future. `State::apply` skips the events that the list has.
         let watch = Watch::prefix(self.prefix.clone()).start_revision(revision);
-        let watcher = self.client.watch(watch.fragment()).await?;
+        let watcher = self.client.watch_one_cluster(watch.fragment()).await?;
         if balancer.served_serial() != serial {
             return Err(Error::left(&balancer.names().join(",")));
         }

@@ -212,7 +212,7 @@ impl Observer {
         let reply = self.election.read_oldest().await?;
         let revision = reply.header.map_or(0, |header| header.revision);
         let watch = Watch::prefix(self.election.prefix()).start_revision(revision + 1);
-        self.watcher = Some(self.election.client.watch(watch).await?);
+        self.watcher = Some(self.election.client.watch_one_cluster(watch).await?);
         match Leader::of(reply) {
             Some(leader) => self.push(leader),
             None => self.current = None,

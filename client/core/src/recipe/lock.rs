@@ -234,7 +234,7 @@ async fn delete_key(client: &Client, key: &Bytes, may_come: bool) {
         if waits {
             let from = reply.header.unwrap_or_default().revision;
             let watch = Watch::key(key.clone()).start_revision(from);
-            let mut watcher = client.watch(watch).await?;
+            let mut watcher = client.watch_one_cluster(watch).await?;
             let is_new = |it: &Event| it.r#type() == EventType::Put;
             while !watcher
                 .next()

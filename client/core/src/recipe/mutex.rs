@@ -254,7 +254,7 @@ async fn wait_for_delete(
     from_revision: i64,
 ) -> Result<(), Error> {
     let watch = Watch::key(pair.key.clone()).start_revision(from_revision);
-    let mut watcher = client.watch(watch).await?;
+    let mut watcher = client.watch_one_cluster(watch).await?;
     loop {
         let response = watcher.next().await.unwrap_or(Err(Error::Closed))?;
         if response

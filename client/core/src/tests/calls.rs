@@ -245,3 +245,24 @@ async fn endpoints_that_cannot_be_used_are_refused_at_once() {
         "{error:?}"
     );
 }
+
+#[tokio::test]
+async fn an_oversized_request_is_not_executed_unlike_one_with_an_oversized_reply() {
+    let cluster = Cluster::new();
+    let member = Member::start(&cluster).await;
+    let mut config = Config::new([member.endpoint()]);
+    config.send_bytes_max = 100;
+    let client = Client::new(config).unwrap();
+    let error = client.put(Put::new("a", vec![0; 100])).await.unwrap_err();
+    assert!(
+        error.certainly_not_executed() && error.to_string().contains("105 vs. 100"),
+        "{error}"
+    );
+    for (verb, is_refused) in [("received", true), ("trying to send", false)] {
+        let status = Status::resource_exhausted(format!("grpc: {verb} message larger than max"));
+        assert_eq!(
+            Error::from_status("a", status).certainly_not_executed(),
+            is_refused
+        );
+    }
+}

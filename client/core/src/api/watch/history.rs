@@ -6,8 +6,11 @@
 //! has gone back. The two sides of a move have different ids and share their revisions, but
 //! only a cut proves that they share their history.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
 use bytes::Bytes;
 use quoin_proto::etcdserverpb::ResponseHeader;
+use quoin_proto::mvccpb::KeyValue;
 use quoin_proto::quoinapipb::ancestry_client::AncestryClient;
 use quoin_proto::quoinapipb::{AncestryRequest, HistoryPoint, MoveStatusRequest, Relation};
 use tokio::sync::Mutex;
@@ -47,6 +50,40 @@ impl Verdict {
     }
 }
 
+/// An event, without the buffer of its response.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Sample {
+    key: Bytes,
+    revision: i64,
+    /// Of the version and the start of the value; `None` for a deletion.
+    hash: Option<u64>,
+}
+
+impl Sample {
+    const HASHED_BYTES_MAX: usize = 4096;
+
+    pub(super) fn of(pair: &KeyValue) -> Self {
+        let start = pair.value.chunks(Self::HASHED_BYTES_MAX).next();
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((pair.version, start));
+        Self {
+            key: Bytes::copy_from_slice(&pair.key),
+            revision: pair.mod_revision,
+            hash: (pair.version > 0).then_some(hash),
+        }
+    }
+
+    /// A compacted revision refutes nothing.
+    pub(super) async fn is_refuted(&self, client: &Client) -> Result<bool, Error> {
+        let read = client.get(Get::key(self.key.clone()).revision(self.revision));
+        Ok(
+            unless_refused(read.await)?.is_some_and(|it| match it.kvs.first() {
+                Some(pair) => Self::of(pair) != *self,
+                None => self.hash.is_some(),
+            }),
+        )
+    }
+}
+
 /// What the member of one stream has answered. The watchers share it, so that few of them ask.
 #[derive(Debug, Default)]
 pub(super) struct Witness(Mutex<Answers>);
@@ -73,6 +110,10 @@ impl Mark {
             self.header = header;
         }
         true
+    }
+
+    pub(super) fn cluster_id(&self) -> u64 {
+        self.header.cluster_id
     }
 
     pub(super) fn revision(&self) -> i64 {
@@ -182,7 +223,7 @@ async fn cross(client: &Client, before: Mark, now: Mark, key: Bytes) -> Result<V
         id => id == former_id,
     };
     let is_sibling = now.source_id != 0 && now.source_id == before.source_id;
-    if is_follower || is_sibling {
+    if is_follower || is_sibling || now.is_uncompared {
         // A standby may lag, or follow a source that was restored since. The watcher waits there,
         // because its own cluster may yet come back.
         let Some(is_reached) = before.is_reached_by_read(client, key).await? else {
@@ -194,8 +235,11 @@ async fn cross(client: &Client, before: Mark, now: Mark, key: Bytes) -> Result<V
             is_reached && is_follower && !now.is_uncompared,
         ));
     }
-    let is_way_back =
-        before.source_id != 0 && before.source_id == now.header.cluster_id && !before.is_uncompared;
+    // Only an etcd takes the writes back without a cut of its own, and an etcd has no epochs.
+    let is_way_back = now.point.is_none()
+        && before.source_id != 0
+        && before.source_id == now.header.cluster_id
+        && !before.is_uncompared;
     Ok(Verdict::continues_if(
         is_way_back && before.is_reached(client, now, key).await? == Some(true),
     ))
@@ -284,6 +328,14 @@ mod tests {
             (mark(7, 1, 0), uncompared(8), false),
             (uncompared(8), mark(7, 1, 0), false),
             (uncompared(8), mark(9, 1, 8), true),
+            (
+                mark(8, 1, 7),
+                Mark {
+                    point: Some(HistoryPoint::default()),
+                    ..mark(7, 1, 0)
+                },
+                false,
+            ),
         ] {
             let verdict = cross(&client, before, now, "a".into()).await.unwrap();
             assert_eq!(
@@ -293,7 +345,7 @@ mod tests {
             );
         }
         cluster.become_standby();
-        for before in [mark(7, 1, 0), mark(7, 2, 0), uncompared(9)] {
+        for before in [mark(7, 1, 0), mark(7, 2, 0), mark(6, 1, 0), uncompared(9)] {
             let verdict = cross(&client, before, uncompared(8), "a".into()).await;
             assert_eq!(verdict.unwrap(), Verdict::Undecided);
         }

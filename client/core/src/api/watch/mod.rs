@@ -57,11 +57,28 @@ impl Client {
     /// # Errors
     /// The server's refusal, or that no member with a leader answered in time.
     pub async fn watch(&self, watch: impl Into<Watch>) -> Result<Watcher, Error> {
+        self.open_watch(watch.into(), true).await
+    }
+
+    /// Ends with [`Error::HistoryChanged`] even across a cut. A recipe can read again, which is
+    /// surer than any comparison of two clusters.
+    pub(crate) async fn watch_one_cluster(&self, watch: Watch) -> Result<Watcher, Error> {
+        self.open_watch(watch, false).await
+    }
+
+    async fn open_watch(&self, watch: Watch, may_cross: bool) -> Result<Watcher, Error> {
         let (responses_tx, responses) = mpsc::channel(QUEUE_COUNT_MAX);
         let (progress, progress_rx) = mpsc::channel(1);
         let (created_tx, created) = oneshot::channel();
-        let resume = Resume::new(self.namespace.enter(watch.into().0));
-        let task = Task::new(self.clone(), resume, responses_tx, progress_rx, created_tx);
+        let resume = Resume::new(self.namespace.enter(watch.0));
+        let task = Task::new(
+            self.clone(),
+            resume,
+            may_cross,
+            responses_tx,
+            progress_rx,
+            created_tx,
+        );
         let watcher = Watcher {
             responses,
             progress,

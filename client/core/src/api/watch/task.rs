@@ -15,7 +15,7 @@ use tonic::Code;
 
 use quoin_proto::etcdserverpb::{ResponseHeader, WatchResponse};
 
-use super::history::{Mark, Verdict};
+use super::history::{Mark, Sample, Verdict};
 use super::resume::{Resume, Step};
 use super::routes::{End, Item, RETRY_PAUSE, WHOLE_STREAM};
 use super::stream::Subscription;
@@ -39,6 +39,10 @@ pub(crate) struct Task {
     failures_count: u32,
     /// Covers everything that was handed out.
     mark: Option<Mark>,
+    /// Whether the watch goes on at another cluster.
+    may_cross: bool,
+    /// Of the last event that was handed out, if `may_cross`.
+    sample: Option<Sample>,
     /// The serial of the current stream's connection, once that has confirmed the watch; else 0.
     pub(super) serial: Arc<AtomicU64>,
 }
@@ -71,6 +75,7 @@ impl Task {
     pub(crate) fn new(
         client: Client,
         resume: Resume,
+        may_cross: bool,
         responses: mpsc::Sender<Result<WatchResponse, Error>>,
         progress: mpsc::Receiver<()>,
         created: oneshot::Sender<Result<(), Error>>,
@@ -85,6 +90,8 @@ impl Task {
             renewals_count: 0,
             failures_count: 0,
             mark: None,
+            may_cross,
+            sample: None,
             serial: Arc::default(),
         }
     }
@@ -230,6 +237,9 @@ impl Task {
                 created.send(Ok(())).is_err().then_some(Ended::Dropped)
             }
             Step::Deliver(response) => {
+                if let Some(event) = response.events.last().filter(|_| self.may_cross) {
+                    self.sample = event.kv.as_ref().map(Sample::of);
+                }
                 let response = self.client.namespace.leave(response);
                 let sent = self.responses.send(Ok(response)).await;
                 sent.is_err().then_some(Ended::Dropped)
@@ -309,9 +319,14 @@ impl Task {
             .continues(client, before, now, self.resume.key())
             .await?
         {
-            Verdict::Continues => return Ok(Checked::Continues(now)),
+            Verdict::Continues
+                if before.cluster_id() == now.cluster_id()
+                    || self.admits_cluster(client).await? =>
+            {
+                return Ok(Checked::Continues(now));
+            }
             Verdict::Undecided => return Ok(Checked::Undecided),
-            Verdict::Changed => {}
+            Verdict::Continues | Verdict::Changed => {}
         }
         let read = Get::key(self.resume.key()).revision(self.resume.next_revision());
         match client.get(read.count_only()).await {
@@ -321,6 +336,14 @@ impl Task {
             _ => Err(Error::HistoryChanged {
                 revision: before.revision(),
             }),
+        }
+    }
+
+    /// A cut says nothing of a restore before or after it, so the last event is looked up.
+    async fn admits_cluster(&self, client: &Client) -> Result<bool, Error> {
+        match &self.sample {
+            Some(sample) => Ok(!sample.is_refuted(client).await?),
+            None => Ok(self.may_cross),
         }
     }
 
