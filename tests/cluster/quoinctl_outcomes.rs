@@ -61,6 +61,9 @@ async fn a_signal_lets_no_work_go_on_without_the_lock() {
     };
     run("(sleep 2; touch cleaned) & kill $PPID").wait().unwrap();
     assert!(folder.path().join("cleaned").exists());
+    let twice = run("(sleep 2; kill -9 $PPID; sleep 60; echo worker) & kill $PPID");
+    assert_eq!(twice.wait_with_output().unwrap().stdout, b"");
+    succeed(&mut aimed_at(&cluster, "del job/ --prefix"));
     // One worker has passed to init and ignores SIGTERM; the other has cleared its environment.
     let killed = run(
         "(trap '' TERM; (sleep 60; echo orphan) &); env -i sh -c 'sleep 60; echo child' & \

@@ -16,15 +16,21 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Between SIGTERM and SIGKILL. It is short, because another holder may be running already.
 const GRACE: Duration = Duration::from_secs(2);
-const REAP_INTERVAL: Duration = Duration::from_secs(2);
+const REAP_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The first argument with which [`WATCHDOG`] has this program run [`stop_orphans`].
 pub(crate) const STOP_ORPHANS: &str = "--stop-orphans";
 
-/// Reads the command's id, and stops it if the pipe ends before a second line: this process was
-/// killed then. A shell waits for that, because `pkill quoinctl` spares it.
-const WATCHDOG: &str = r#"read id && ! read ended && { "$PROGRAM" "$@" "$id" || kill "$id"; }"#;
+/// Reads lines with the ids of this process's children. If the last one is not `ended`, this
+/// process was killed. A shell waits for that, because `pkill quoinctl` spares it. It holds the
+/// program open, because an upgrade may replace the file.
+const WATCHDOG: &str = r#"
+trap '' TERM INT HUP QUIT
+command exec 3<"$PROGRAM"
+while read line; do ids=$line; done
+[ "$ids" = ended ] || /proc/self/fd/3 "$@" $ids || kill $ids
+"#;
 
 /// Tells the command's processes from children that this process had before its `exec`.
 pub(crate) struct Family {
@@ -44,6 +50,7 @@ impl Family {
         shell
             .args(["-c", WATCHDOG, "sh", STOP_ORPHANS])
             .arg(badge)
+            .env_clear()
             .env("PROGRAM", std::env::current_exe().unwrap_or_default())
             .process_group(0)
             .stdin(Stdio::piped());
@@ -59,10 +66,10 @@ impl Family {
 
     /// Waits for the command, and meanwhile reaps the orphans that this process has inherited.
     pub(crate) async fn wait(&self, child: &mut Child) -> std::io::Result<ExitStatus> {
-        child.id().inspect(|id| self.tell_watchdog(id));
         loop {
+            self.tell_children(child);
             if let Ok(status) = timeout(REAP_INTERVAL, child.wait()).await {
-                self.tell_watchdog("ended");
+                self.tell_children(child);
                 return status;
             }
             for orphan in children().filter(|it| Some(*it) != id(child)) {
@@ -74,14 +81,26 @@ impl Family {
     /// Waits for the processes that the command has left behind.
     pub(crate) async fn wait_for_all(&self, child: &Child) {
         while !self.running(child).is_empty() {
+            self.tell_children(child);
             sleep(5 * POLL_INTERVAL).await;
         }
     }
 
-    fn tell_watchdog(&self, line: impl std::fmt::Display) {
+    /// Only children, because their ids are not reused until this process has reaped them.
+    fn tell_children(&self, child: &Child) {
+        let orphans =
+            children().filter(|it| Some(*it) != id(child) && !self.strangers.contains(it));
+        let ids = id(child)
+            .into_iter()
+            .chain(orphans)
+            .map(|it| it.as_raw_pid().to_string());
+        self.tell_watchdog(&Vec::from_iter(ids).join(" "));
+    }
+
+    fn tell_watchdog(&self, line: &str) {
         if let Some(mut pipe) = self.watchdog.as_ref().and_then(|it| it.stdin.as_ref()) {
-            // It has ended if it was told so before.
-            let _ = writeln!(pipe, "{line}");
+            // The command goes on without a watchdog that was killed.
+            let _ = pipe.write_all(format!("{line}\n").as_bytes());
         }
     }
 
@@ -89,9 +108,8 @@ impl Family {
     pub(crate) async fn stop(&self, child: &mut Child) -> bool {
         let (began, mut signal) = (Instant::now(), Some(Signal::TERM));
         while began.elapsed() < GRACE * 2 {
-            if let Ok(Some(_)) = child.try_wait() {
-                self.tell_watchdog("ended");
-            }
+            let _ = child.try_wait();
+            self.tell_children(child);
             let running = self.running(child);
             if running.is_empty() {
                 return true;
@@ -115,17 +133,20 @@ impl Family {
 
 impl Drop for Family {
     fn drop(&mut self) {
+        if !std::thread::panicking() {
+            self.tell_watchdog("ended");
+        }
         // This closes its pipe, so it ends at once. A container's first process may reap nothing.
         let _ = self.watchdog.as_mut().map(std::process::Child::wait);
     }
 }
 
-/// Stops the processes of a command whose holder was killed. The arguments are its badge and its
-/// id. Those that have passed to init are known by the badge. `None` without a `/proc`.
+/// Stops the processes of a command whose holder was killed. The arguments are its badge and the
+/// holder's last known children. The badge finds the newer ones. `None` without a `/proc`.
 pub(crate) fn stop_orphans(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     let badge = arguments.next()?;
-    let id = arguments.next()?.to_str()?.parse().ok();
-    let mut family = vec![Pid::from_raw(id.filter(|it| *it > 1)?)?];
+    let ids = arguments.filter_map(|it| it.to_str()?.parse().ok().filter(|id| *id > 1));
+    let mut family = Vec::from_iter(ids.filter_map(Pid::from_raw));
     let has_badge = |pid: Pid| {
         let entries = fs::read(format!("/proc/{}/environ", pid.as_raw_pid())).unwrap_or_default();
         entries
@@ -133,11 +154,14 @@ pub(crate) fn stop_orphans(mut arguments: impl Iterator<Item = OsString>) -> Opt
             .any(|it| it == badge.as_encoded_bytes())
     };
     let (began, mut signal) = (Instant::now(), Some(Signal::TERM));
-    while !family.is_empty() && began.elapsed() < GRACE * 2 {
+    while began.elapsed() < GRACE * 2 {
         let mut rest = Some(Vec::from_iter(processes(false))).filter(|it| !it.is_empty())?;
         family.retain(|known| rest.extract_if(.., |it| it.0 == *known).count() > 0);
         family.extend(rest.extract_if(.., |it| has_badge(it.0)).map(|it| it.0));
         add_descendants(&mut family, rest);
+        if family.is_empty() {
+            break;
+        }
         send(signal, &family);
         std::thread::sleep(POLL_INTERVAL);
         signal = (began.elapsed() >= GRACE).then_some(Signal::KILL);

@@ -79,6 +79,10 @@ async fn hold(
     }
 }
 
+fn is_by_signal(status: &std::process::ExitStatus) -> bool {
+    status.code().is_none()
+}
+
 fn expired() -> Failure {
     Failure::new(STATUS_ERROR, "session expired")
 }
@@ -121,7 +125,7 @@ async fn execute(
             biased;
             () = stop.asked() => true,
             Some(()) = async { hangups.as_mut().ok()?.recv().await } => true,
-            () = tokio::time::sleep(SIGNAL_DELAY) => false,
+            () = tokio::time::sleep(SIGNAL_DELAY) => status.as_ref().is_ok_and(is_by_signal),
         };
         if is_signalled {
             let _progress =
@@ -130,6 +134,7 @@ async fn execute(
                 () = family.wait_for_all(&child) => {}
                 () = stop.asked() => {
                     family.stop(&mut child).await;
+                    return Err(std::io::Error::other("a signal has stopped the command's work"));
                 }
             }
         }

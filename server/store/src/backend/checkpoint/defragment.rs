@@ -28,8 +28,6 @@ pub(super) struct Defragmentation {
     started: Instant,
     /// The allocated size when it began, which the size at its end does not exceed.
     began_bytes: u64,
-    /// What the waiters are told: the damage that has stopped the move, if any.
-    result: Result<(), Error>,
 }
 
 /// How far it is.
@@ -50,7 +48,6 @@ impl Checkpointer {
         self.defragmentation = Some(Defragmentation {
             waiters,
             started: Instant::now(),
-            result: Ok(()),
             began_bytes: self.shared.space.sizes(self.hot_bytes()).allocated_bytes,
             phase: Phase::Collect {
                 before_bytes: u64::MAX,
@@ -68,15 +65,7 @@ impl Checkpointer {
         let bytes_max = running.map_or(u64::MAX, |running| running.began_bytes);
         let space = &self.shared.space;
         space.note_rewritten(self.hot_bytes(), bytes_max);
-        let result = running.map_or(Ok(()), |running| running.result.clone());
-        self.end_defragmentation(&result);
-    }
-
-    /// The move has met a block that it cannot read.
-    pub(super) fn note_damage(&mut self, error: Error) {
-        if let Some(running) = &mut self.defragmentation {
-            running.result = Err(error);
-        }
+        self.end_defragmentation(&Ok(()));
     }
 
     /// Tells who waits, if anybody does.
