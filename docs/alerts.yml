@@ -151,6 +151,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a wrong state and serves nothing. Run `quoinctl member repair`."
 
+      - alert: quoinBackendDamaged
+        expr: quoin_backend_damaged == 1 unless quoin_state_digest_quarantined == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read all its data, and no member can take over. Bring the others back, or restore a backup."
+
       - alert: quoinDiskStalls
         expr: increase(quoin_raft_disk_stalls_total[15m]) > 0
         labels: {severity: warning}

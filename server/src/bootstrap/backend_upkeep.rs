@@ -27,7 +27,9 @@ pub(super) async fn defragment_above(
         );
         return Ok(());
     }
-    defragment(backend).await?;
+    if !defragment(backend).await? {
+        return Ok(());
+    }
     tracing::info!(
         "previous-db-size-bytes" = before.allocated_bytes,
         "current-db-size-bytes" = backend.sizes().allocated_bytes,
@@ -36,12 +38,13 @@ pub(super) async fn defragment_above(
     Ok(())
 }
 
-/// Damage does not fail it: the backend has noted that, and the member must start to be repaired.
-pub(super) async fn defragment(backend: &Backend) -> Result<(), backend::Error> {
-    match backend.defragment().await {
-        Err(_) if backend.damage().is_some() && backend.failure().is_none() => Ok(()),
-        result => result,
-    }
+/// Returns whether it was done. Damage or a lack of room must not keep the member from starting.
+pub(super) async fn defragment(backend: &Backend) -> Result<bool, backend::Error> {
+    let Err(error) = backend.defragment().await else {
+        return Ok(true);
+    };
+    tracing::warn!(%error, "cannot defragment");
+    backend.failure().map_or(Ok(false), Err)
 }
 
 /// Exports the counters of the scrub.

@@ -107,6 +107,11 @@ fn state_gauges(member: &Arc<Scraped>) {
         |it| it.backend.charged_bytes() as f64,
     );
     add(
+        "quoin_backend_damaged",
+        "1 if the member has found stored data that it cannot read.",
+        |it| it.backend.damage().is_some().into(),
+    );
+    add(
         "quoin_forked_peers",
         "Peers that have another history.",
         |it| it.node.forked_peers().len() as f64,

@@ -236,6 +236,20 @@ pub(super) async fn storage(observer: &Observer) {
     member.rises("quoin_wal_segments_recycled_total").await;
     member.rises("quoin_backend_scrub_bytes_total").await;
     member.rises("quoin_backend_scrub_passes_total").await;
+    the_block_file_rots(member, &cluster).await;
+}
+
+async fn the_block_file_rots(member: Target<'_>, cluster: &Cluster) {
+    member.is("quoin_backend_damaged", 0.0).await;
+    let files = quoin_tests::cluster::files_under(&cluster.member(0).unwrap().data);
+    for file in files.iter().filter(|it| it.ends_with("blocks")) {
+        // The member may be removing an old state.
+        let _ = std::fs::File::options()
+            .write(true)
+            .truncate(true)
+            .open(file);
+    }
+    member.is("quoin_backend_damaged", 1.0).await;
 }
 
 /// A watcher and a backup whose clients do not read, with more data than all buffers hold.

@@ -49,6 +49,7 @@ tests:
   - interval: 4m
     input_series:
       - {series: 'quoin_forked_peers{job="split"}', values: 1+0x2600}
+      - {series: 'quoin_backend_damaged{job="rotten"}', values: 1+0x2600}
       - {series: 'quoin_set_aside_bytes{job="kept"}', values: 9+0x2600}
       - {series: 'quoin_upgrade_finalized{job="waits"}', values: 0+0x2600}
       - {series: 'quoin_backend_step_seconds{job="hung"}', values: 0+240x2600}
@@ -63,6 +64,7 @@ tests:
       - expr: *firing
         eval_time: 169h
         exp_samples:
+          - {labels: '{alertname="quoinBackendDamaged", job="rotten"}', value: 1}
           - {labels: '{alertname="quoinBackendStalls", job="hung"}', value: 1}
           - {labels: '{alertname="quoinVolumeFull", job="full"}', value: 1}
           - {labels: '{alertname="quoinDataSetAside", job="kept"}', value: 1}

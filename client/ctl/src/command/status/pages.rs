@@ -48,9 +48,13 @@ pub(super) fn assign(survey: &mut Survey, endpoint: String, metrics: Metrics) {
 pub(super) async fn show_full_volume(sources: impl Iterator<Item = &Client>) -> bool {
     let reads = sources.map(|it| tokio::time::timeout(it.config().dial_timeout, read(it)));
     let mut pages = join_all(reads).await.into_iter().flatten().flatten();
+    // Releases that have this metric survive a login.
+    let is_older = |it: &Metrics| it.value("quoin_backend_damaged").is_none();
     pages.any(|it| {
-        it.value("quoin_volume_available_bytes")
-            .is_some_and(|it| it < LOGIN_BYTES_MIN)
+        is_older(&it)
+            && it
+                .value("quoin_volume_available_bytes")
+                .is_some_and(|it| it < LOGIN_BYTES_MIN)
     })
 }
 

@@ -219,6 +219,13 @@ impl Findings {
 
     fn of_member(&mut self, name: &str, answer: &Answer) {
         let metrics = &answer.metrics;
+        if metrics.is_set("quoin_backend_damaged") && !answer.is_quarantined() {
+            self.add(
+                "damaged",
+                format!("{name} cannot read all its data, and serves because no other member can"),
+                "check its disk; bring the other members back, or restore a backup",
+            );
+        }
         if metrics.has_room() == Some(false) {
             let next = "enlarge the volume or delete other files; a member with a full one stops";
             self.add(

@@ -58,6 +58,7 @@ fn each_metric_has_its_finding() {
         ("quoin_move_stray_revisions 3", "move-problem"),
         ("quoin_upgrade_finalized 0", "upgrade-pending"),
         ("quoin_state_digest_quarantined 1", "quarantined"),
+        ("quoin_backend_damaged 1", "damaged"),
         (r#"quoin_set_aside_bytes{path="a b"} 5"#, "set-aside"),
         (r#"quoin_tls_certificate_expiry_days{side="peer"} 30"#, ""),
         (

@@ -195,7 +195,7 @@ impl Checkpointer {
     ) -> Result<(), Error> {
         let hot_bytes = job.view.checkpoint_bytes() as u64;
         let rewritten_bytes = effort.budget_bytes.min(hot_bytes + SPACE_RESERVE_BYTES);
-        let needed_bytes = 2 * hot_bytes + SPACE_RESERVE_BYTES;
+        let needed_bytes = room_for(hot_bytes);
         if available_bytes < needed_bytes + 2 * rewritten_bytes {
             job.plan.runs.retain(|run| !run.iter().any(Victim::is_live));
             self.collect_not_before = Some(Instant::now() + RETRY_PAUSE);
@@ -368,6 +368,11 @@ fn read(cold: &ColdStore, victim: &Victim) -> Result<(Block, Vec<Bytes>), Error>
         .for_each(&mut |_, bytes| infos.push(bytes))
         .map_err(|reason| cold.corrupt(EngineTable::KeyRow, victim.entry.id, reason))?;
     Ok((block, infos))
+}
+
+/// The free space without which no checkpoint of `hot_bytes` begins.
+pub(super) fn room_for(hot_bytes: u64) -> u64 {
+    2 * hot_bytes + SPACE_RESERVE_BYTES
 }
 
 /// A smaller step is not worth its commit.

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use tokio::sync::oneshot;
 
-use super::checkpointer::Checkpointer;
+use super::checkpointer::{Checkpointer, room_for};
 use super::collect::{Effort, FULL_PERCENT};
 use super::recycle::Step;
 use crate::backend::error::Error;
@@ -28,6 +28,8 @@ pub(super) struct Defragmentation {
     started: Instant,
     /// The allocated size when it began, which the size at its end does not exceed.
     began_bytes: u64,
+    /// Of all blocks, when the files were last shrunk in place.
+    shrunk_at_bytes: u64,
 }
 
 /// How far it is.
@@ -42,12 +44,22 @@ enum Phase {
 }
 
 impl Checkpointer {
-    /// Begins one, for these waiters.
+    /// Begins one, for these waiters. They are refused if its checkpoint would stop the member.
     pub(super) fn begin_defragmentation(&mut self, waiters: Vec<Waiter>) {
+        let needed_bytes = room_for(self.shared.view.load().checkpoint_bytes() as u64);
+        let available_bytes = self.shared.available_bytes();
+        if let Err(error) = available_bytes.and_then(|it| self.shared.check_space(it, needed_bytes))
+        {
+            for waiter in waiters {
+                let _ = waiter.send(Err(error.clone()));
+            }
+            return;
+        }
         self.show_defragmenting(true);
         self.defragmentation = Some(Defragmentation {
             waiters,
             started: Instant::now(),
+            shrunk_at_bytes: u64::MAX,
             began_bytes: self.shared.space.sizes(self.hot_bytes()).allocated_bytes,
             phase: Phase::Collect {
                 before_bytes: u64::MAX,
@@ -65,7 +77,9 @@ impl Checkpointer {
         let bytes_max = running.map_or(u64::MAX, |running| running.began_bytes);
         let space = &self.shared.space;
         space.note_rewritten(self.hot_bytes(), bytes_max);
-        self.end_defragmentation(&Ok(()));
+        // New files have no damage, so any means that the state could not be rewritten.
+        let damage = self.cold.as_ref().and_then(|it| it.damage()).cloned();
+        self.end_defragmentation(&damage.map_or(Ok(()), Err));
     }
 
     /// Tells who waits, if anybody does.
@@ -100,17 +114,13 @@ impl Checkpointer {
 
     /// A checkpoint that collects, and what follows when it was the last.
     pub(super) async fn collect_step(&mut self) -> Result<Recovered, Error> {
-        let effort = Effort {
-            budget_bytes: STEP_BYTES,
-            live_percent_min: FULL_PERCENT,
-        };
-        let position = self.checkpoint(effort).await?;
+        let position = self.checkpoint(STEP).await?;
         let Some(running) = &mut self.defragmentation else {
             return Ok(position);
         };
         let mut collector = self.shared.collector.lock();
         let now_bytes = collector.total_bytes();
-        let has_work = collector.has_work(effort);
+        let has_work = collector.has_work(STEP);
         drop(collector);
         match running.phase {
             Phase::Collect { before_bytes } if has_work && now_bytes < before_bytes => {
@@ -159,10 +169,25 @@ impl Checkpointer {
             cold.reclaim()?;
             self.shared.space.note_disk(cold.disk_bytes());
         }
-        self.note_rewritten();
+        let mut collector = self.shared.collector.lock();
+        let (bytes, has_work) = (collector.total_bytes(), collector.has_work(STEP));
+        drop(collector);
+        match &mut self.defragmentation {
+            // The collection had run out of room, and the holes have made some.
+            Some(running) if has_work && bytes < running.shrunk_at_bytes => {
+                running.shrunk_at_bytes = bytes;
+                running.phase = Phase::Collect {
+                    before_bytes: bytes,
+                };
+            }
+            _ => self.note_rewritten(),
+        }
         Ok(())
     }
 }
 
 /// Rewritten per commit: bounds what an engine holds back, and what others wait for.
-const STEP_BYTES: u64 = 32 << 20;
+const STEP: Effort = Effort {
+    budget_bytes: 32 << 20,
+    live_percent_min: FULL_PERCENT,
+};

@@ -282,7 +282,6 @@ impl Checkpointer {
             Err(error @ Error::Corrupt { .. }) => {
                 // Reads of everything else go on from where it is.
                 tracing::error!(%error, "cannot give space back: replace this member's data");
-                self.note_damage(error);
                 return self.give_up();
             }
             Err(error) => return Err(error),

@@ -142,6 +142,10 @@ fn on_a_full_volume_an_entry_without_a_record_waits_for_room() {
     wait(backend.checkpoint()).unwrap();
     opener.free_bytes.store(0, Ordering::Relaxed);
     backend.batch().commit((2, 1), 2);
+    assert!(matches!(
+        wait(backend.defragment()),
+        Err(Error::NoSpace { .. })
+    ));
     std::thread::sleep(30 * interval);
     assert!(backend.failure().is_none());
     commit(&backend, 3, 10);
