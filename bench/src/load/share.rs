@@ -108,7 +108,9 @@ impl Share {
         tokio::select! {
             // Clients that have done all their work need no more arrivals.
             () = finished => {}
-            ((), ()) = async { tokio::join!(paced, give_up) } => recorder.borrow_mut().fail("requests unanswered at the end"),
+            ((), ()) = async { tokio::join!(paced, give_up) } => {
+                recorder.borrow_mut().fail("requests unanswered at the end");
+            }
         }
     }
 

@@ -81,7 +81,7 @@ fn a_changed_or_misplaced_record_is_refused_alone_and_a_short_file_at_the_start(
         assert_eq!(unreadable(&backend), [3, 7]);
         assert!(backend.damage().unwrap().is_damage());
         discard_most(&backend, 502);
-        wait(backend.defragment()).unwrap();
+        assert!(wait(backend.defragment()).unwrap_err().is_damage());
         check_kept(&backend, 1);
         drop(backend);
 
