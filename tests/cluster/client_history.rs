@@ -165,15 +165,20 @@ async fn a_cut_does_not_vouch_for_a_history_that_its_source_had_lost() {
     client.put(("key", "lost")).await.unwrap();
     soon(watcher.next()).await.unwrap().unwrap();
     let cache = PrefixCache::new(&client, "key").await.unwrap();
+    client.put(("gone", "")).await.unwrap();
+    let mut of_delete = client.watch("gone").await.unwrap();
+    client.delete("gone").await.unwrap();
+    soon(of_delete.next()).await.unwrap().unwrap();
 
     source.kill(0).unwrap();
     replace(&data.with_extension("old"), &data);
     source.start_member(0).unwrap();
-    run(&source, "put key new");
+    (0..3).for_each(|_| run(&source, "put key new"));
     standby.start_member(0).unwrap();
     run(&standby, "move status --wait");
     run(&standby, "move cut --yes --force");
     source.kill(0).unwrap();
+    soon(of_delete.next()).await.unwrap().unwrap_err();
     cache.sync().await.unwrap();
     assert_eq!(cache.get("key").unwrap().unwrap().value, "new");
     let ended = soon(watcher.next()).await.unwrap();

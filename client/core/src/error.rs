@@ -85,7 +85,8 @@ pub enum Error {
         /// Header of the response that said so.
         header: ResponseHeader,
     },
-    /// The lease is gone: it expired or was revoked.
+    /// The lease is gone: it expired or was revoked. As in etcd, a waiter for a lock also gets this
+    /// if only its key is gone, by a delete or a restore.
     #[error("lease {id:016x} expired or was revoked")]
     LeaseExpired {
         /// The lease.
@@ -224,12 +225,7 @@ impl Error {
         match self {
             Self::Endpoint(_) | Self::Unreachable { .. } | Self::Handshake { .. } => true,
             Self::Conflict { .. } | Self::Credentials(_) => true,
-            Self::Server(error) => {
-                let is_oversized = [NOT_SENT, NOT_READ]
-                    .iter()
-                    .any(|it| error.message.starts_with(it));
-                error.kind.certainly_not_executed() || is_oversized || self.is_of_standby()
-            }
+            Self::Server(error) => error.kind.certainly_not_executed() || self.is_of_standby(),
             Self::Timeout {
                 source: Some(source),
                 ..
@@ -326,7 +322,11 @@ impl Error {
         let is_lost = status.message().starts_with(LOST);
         if source.is_none() && !is_lost {
             let reason = Reason::of(&status);
-            return Self::Server(ServerError::of(status.code(), status.message(), reason));
+            let mut refusal = ServerError::of(status.code(), status.message(), reason);
+            if crate::oversize::is_marked(&status) {
+                refusal.kind = ServerErrorKind::RequestTooLarge;
+            }
+            return Self::Server(refusal);
         }
         while let Some(error) = source {
             if error.is::<Unprocessed>() {
@@ -343,23 +343,6 @@ impl Error {
         }
     }
 }
-
-/// Refuses a request above `bytes_max`. tonic would reset its stream, which looks like an outage.
-pub(crate) fn check_size(
-    request: &tonic::Request<impl prost::Message>,
-    bytes_max: usize,
-) -> Result<(), Status> {
-    match request.get_ref().encoded_len() {
-        bytes if bytes > bytes_max => Err(Status::resource_exhausted(format!(
-            "{NOT_SENT} ({bytes} vs. {bytes_max})"
-        ))),
-        _ => Ok(()),
-    }
-}
-
-/// How a client and a server refuse a request for its size. Source: grpc-go.
-const NOT_SENT: &str = "trying to send message larger than max";
-const NOT_READ: &str = "grpc: received message larger than max";
 
 /// How tonic words a reply that ended without a status, which is how proxies end streams that they
 /// take for idle.

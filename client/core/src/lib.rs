@@ -14,6 +14,7 @@ mod error;
 mod executor;
 mod namespace;
 mod notice;
+mod oversize;
 mod preface;
 mod refusal;
 mod retry;

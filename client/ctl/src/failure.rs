@@ -103,7 +103,7 @@ impl From<quoin_client::EndpointError> for Failure {
 /// any other.
 pub(crate) fn describe(error: &Error) -> String {
     match error {
-        Error::Server(server) if !is_printed_bare(server.kind) => {
+        Error::Server(server) if !is_printed_bare(server) => {
             status_text(server.code, &server.message)
         }
         Error::Server(server) => server.message.clone(),
@@ -132,9 +132,13 @@ pub(crate) fn describe(error: &Error) -> String {
 }
 
 /// etcdctl prints a status in full unless etcd's API defines its text.
-fn is_printed_bare(kind: ServerErrorKind) -> bool {
-    use ServerErrorKind::{MoveBusy, Moving, NoTimeMark, Other};
-    !matches!(kind, Other | Moving | MoveBusy | NoTimeMark)
+fn is_printed_bare(refusal: &quoin_client::ServerError) -> bool {
+    use ServerErrorKind::{MoveBusy, Moving, NoTimeMark, Other, RequestTooLarge};
+    match refusal.kind {
+        Other | Moving | MoveBusy | NoTimeMark => false,
+        RequestTooLarge => refusal.code != Code::ResourceExhausted,
+        _ => true,
+    }
 }
 
 /// A status as gRPC libraries print it.

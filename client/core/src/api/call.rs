@@ -22,9 +22,10 @@ macro_rules! send {
             $message,
             move |channel, request| {
                 crate::retry::within(limit, async move {
-                    crate::error::check_size(&request, send_max)?;
+                    let bytes = crate::oversize::check(&request, send_max)?;
                     let mut client = $client::new(channel).max_decoding_message_size(receive_max);
-                    client.$method(request).await
+                    let reply = client.$method(request).await;
+                    reply.map_err(|status| crate::oversize::classify(status, bytes))
                 })
             },
         )

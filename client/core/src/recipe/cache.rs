@@ -265,22 +265,18 @@ impl Source {
 
     /// Fails unless list and watch are of one connection, and so of one history.
     async fn load_once(&self, state: &watch::Sender<State>) -> Result<Watcher, Error> {
-        let balancer = &self.client.core.balancer;
         self.revision().await?;
-        let serial = balancer.served_serial();
+        let read = self.client.before_read();
         let (revision, pairs) = self.list().await?;
         // Not from the next revision: a server answers no progress request on a stream where a
         // watcher starts in the future. `State::apply` skips the events that the list has.
         let watch = Watch::prefix(self.prefix.clone()).start_revision(revision);
-        let watcher = self.client.watch_one_cluster(watch.fragment()).await?;
-        if balancer.served_serial() != serial {
-            return Err(Error::left(&balancer.names().join(",")));
-        }
+        let watcher = read.watch(watch.fragment()).await?;
         state.send_modify(|state| {
             state.changes_count += u64::from(state.pairs != pairs);
             (state.revision, state.pairs) = (revision, pairs);
             state.serial = watcher.serial.clone();
-            state.checked_serial = serial;
+            state.checked_serial = read.serial;
             state.loads_count += 1;
         });
         Ok(watcher)

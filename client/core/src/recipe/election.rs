@@ -48,8 +48,8 @@ pub struct Observer {
     election: Election,
     /// Changes since the last read of the leader; `None` if the leader must be read.
     watcher: Option<Watcher>,
-    /// Key and modification revision of the leader that was last queued.
-    current: Option<(Bytes, i64)>,
+    /// The leader that was last queued; with its value, because a restore reuses revisions.
+    current: Option<KeyValue>,
     /// Not delivered yet: at most the events of one watch response.
     queue: VecDeque<Leader>,
 }
@@ -192,13 +192,14 @@ impl Observer {
                 return Ok(leader);
             }
             let Some(watcher) = &mut self.watcher else {
-                self.restart().await?;
-                continue;
+                match self.restart().await {
+                    Ok(()) | Err(Error::HistoryChanged { .. }) => continue,
+                    Err(error) => return Err(error),
+                }
             };
             match watcher.next().await.unwrap_or(Err(Error::Closed)) {
                 Ok(response) => self.handle(response),
-                Err(Error::Compacted { .. }) => self.watcher = None,
-                Err(Error::HistoryChanged { .. }) => (self.watcher, self.current) = (None, None),
+                Err(Error::Compacted { .. } | Error::HistoryChanged { .. }) => self.watcher = None,
                 Err(error) => {
                     self.watcher = None;
                     return Err(error);
@@ -209,10 +210,11 @@ impl Observer {
 
     /// Reads the leader and watches from the revision of that read.
     async fn restart(&mut self) -> Result<(), Error> {
+        let read = self.election.client.before_read();
         let reply = self.election.read_oldest().await?;
         let revision = reply.header.map_or(0, |header| header.revision);
         let watch = Watch::prefix(self.election.prefix()).start_revision(revision + 1);
-        self.watcher = Some(self.election.client.watch_one_cluster(watch).await?);
+        self.watcher = Some(read.watch(watch).await?);
         match Leader::of(reply) {
             Some(leader) => self.push(leader),
             None => self.current = None,
@@ -225,7 +227,7 @@ impl Observer {
             let is_delete = event.r#type() == EventType::Delete;
             let pair = event.kv.unwrap_or_default();
             // Without a leader, the first candidate leads.
-            if (self.current.as_ref()).is_some_and(|(key, _)| *key != pair.key) {
+            if (self.current.as_ref()).is_some_and(|it| it.key != pair.key) {
                 continue;
             }
             if is_delete {
@@ -239,7 +241,7 @@ impl Observer {
 
     /// Queues `leader`, unless it is the one queued last.
     fn push(&mut self, leader: Leader) {
-        let seen = Some((leader.pair.key.clone(), leader.pair.mod_revision));
+        let seen = Some(leader.pair.clone());
         if self.current != seen {
             self.current = seen;
             self.queue.push_back(leader);

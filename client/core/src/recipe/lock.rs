@@ -229,12 +229,13 @@ async fn delete_key(client: &Client, key: &Bytes, may_come: bool) {
         let delete = Txn::new()
             .when(is_absent)
             .otherwise(Delete::key(key.clone()));
+        let read = client.before_read();
         let reply = client.txn_repeated(delete).await?;
         let waits = reply.succeeded && may_come;
         if waits {
             let from = reply.header.unwrap_or_default().revision;
             let watch = Watch::key(key.clone()).start_revision(from);
-            let mut watcher = client.watch_one_cluster(watch).await?;
+            let mut watcher = read.watch(watch).await?;
             let is_new = |it: &Event| it.r#type() == EventType::Put;
             while !watcher
                 .next()

@@ -18,6 +18,7 @@ use quoin_proto::etcdserverpb::{ResponseHeader, TxnResponse};
 use quoin_proto::mvccpb::KeyValue;
 use quoin_proto::mvccpb::event::EventType;
 
+use crate::api::watch::BeforeRead;
 use crate::{Client, Compare, Delete, Error, Get, Put, Txn, Watch};
 
 /// A lock in the cluster, wanted on behalf of one lease. [`super::Session::lock`] is the same
@@ -163,7 +164,11 @@ impl Mutex {
     /// Waits until the key of `guard` is the oldest. Returns the header of the reply
     /// that found it still there.
     pub(super) async fn wait_for_turn(&self, guard: &MutexGuard) -> Result<ResponseHeader, Error> {
-        self.wait_for_older(guard.create_revision).await?;
+        self.wait_for_older(guard).await?;
+        self.find(guard).await
+    }
+
+    async fn find(&self, guard: &MutexGuard) -> Result<ResponseHeader, Error> {
         let check = self.client.get(Get::key(guard.key.clone())).await?;
         let created = check.kvs.first().map(|pair| pair.create_revision);
         match created == Some(guard.create_revision) {
@@ -173,20 +178,24 @@ impl Mutex {
     }
 
     /// Waits until no key older than `own` is left.
-    async fn wait_for_older(&self, own: i64) -> Result<(), Error> {
+    async fn wait_for_older(&self, own: &MutexGuard) -> Result<(), Error> {
         loop {
             let newest_older = Get::prefix(self.prefix.clone())
                 .sort(SortTarget::Create, SortOrder::Descend)
                 .limit(1)
-                .create_revisions(0, own - 1);
+                .create_revisions(0, own.create_revision - 1);
+            let read = self.client.before_read();
             let reply = self.client.get(newest_older).await?;
             let Some(older) = reply.kvs.first() else {
                 return Ok(());
             };
             let revision = reply.header.map_or(0, |header| header.revision);
-            match wait_for_delete(&self.client, older, revision + 1).await {
-                // After a compaction the deletion may be among what is forgotten.
-                Ok(()) | Err(Error::Compacted { .. } | Error::HistoryChanged { .. }) => {}
+            match wait_for_delete(read, older, revision + 1).await {
+                Ok(()) => {}
+                // The deletion may be among what is forgotten, and so may this waiter's key.
+                Err(Error::Compacted { .. } | Error::HistoryChanged { .. }) => {
+                    self.find(own).await?;
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -224,11 +233,12 @@ impl MutexGuard {
     }
 
     async fn watch_key(&self) -> Result<(), Error> {
+        let read = self.client.before_read();
         let reply = self.client.get(self.key()).await?;
         let revision = reply.header.map_or(0, |header| header.revision);
         match reply.kvs.first() {
             Some(pair) if pair.create_revision == self.create_revision => {
-                wait_for_delete(&self.client, pair, revision + 1).await
+                wait_for_delete(read, pair, revision + 1).await
             }
             _ => Ok(()),
         }
@@ -249,12 +259,12 @@ impl MutexGuard {
 }
 
 async fn wait_for_delete(
-    client: &Client,
+    read: BeforeRead<'_>,
     pair: &KeyValue,
     from_revision: i64,
 ) -> Result<(), Error> {
     let watch = Watch::key(pair.key.clone()).start_revision(from_revision);
-    let mut watcher = client.watch_one_cluster(watch).await?;
+    let mut watcher = read.watch(watch).await?;
     loop {
         let response = watcher.next().await.unwrap_or(Err(Error::Closed))?;
         if response

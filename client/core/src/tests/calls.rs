@@ -258,11 +258,10 @@ async fn an_oversized_request_is_not_executed_unlike_one_with_an_oversized_reply
         error.certainly_not_executed() && error.to_string().contains("105 vs. 100"),
         "{error}"
     );
-    for (verb, is_refused) in [("received", true), ("trying to send", false)] {
-        let status = Status::resource_exhausted(format!("grpc: {verb} message larger than max"));
-        assert_eq!(
-            Error::from_status("a", status).certainly_not_executed(),
-            is_refused
-        );
+    for (bytes, is_request) in [(6, true), (5000, false)] {
+        let text = format!("grpc: received message larger than max ({bytes} vs. 5)");
+        cluster.state.lock().unwrap().refusal = Some(Status::resource_exhausted(text));
+        let error = client.put(Put::new("a", "1")).await.unwrap_err();
+        assert_eq!(error.certainly_not_executed(), is_request, "{error}");
     }
 }

@@ -97,3 +97,18 @@ async fn a_cache_outlasts_a_standby_that_knows_neither_its_user_nor_the_present(
     cluster.state.lock().unwrap().is_standby = false;
     cache.wait_for(cluster.put("a", "1")).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_recipe_does_not_watch_from_a_read_of_another_connection() {
+    let cluster = Cluster::new();
+    let member = Member::start(&cluster).await;
+    let client = Client::new(Config::new([member.endpoint()])).unwrap();
+    client.get("a").await.unwrap();
+    let read = client.before_read();
+    drop(read.watch("a".into()).await.unwrap());
+    let left = client.core.balancer.in_use().unwrap().left();
+    member.break_connections();
+    left.await;
+    let refused = read.watch("a".into()).await;
+    assert!(matches!(refused, Err(Error::HistoryChanged { .. })));
+}

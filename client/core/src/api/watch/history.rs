@@ -72,15 +72,22 @@ impl Sample {
         }
     }
 
-    /// A compacted revision refutes nothing.
-    pub(super) async fn is_refuted(&self, client: &Client) -> Result<bool, Error> {
-        let read = client.get(Get::key(self.key.clone()).revision(self.revision));
-        Ok(
-            unless_refused(read.await)?.is_some_and(|it| match it.kvs.first() {
-                Some(pair) => Self::of(pair) != *self,
-                None => self.hash.is_some(),
-            }),
-        )
+    /// The key is known to be unchanged `through` that revision. The read is made there, because
+    /// a compacted revision refutes nothing.
+    pub(super) async fn is_refuted(
+        &self,
+        client: &Client,
+        through: Option<i64>,
+    ) -> Result<bool, Error> {
+        let read = async |revision| {
+            let reply = client.get(Get::key(self.key.clone()).revision(revision));
+            unless_refused(reply.await.map(|it| it.kvs.first().map(Self::of)))
+        };
+        Ok(match read(through.unwrap_or(self.revision)).await? {
+            Some(Some(found)) => found != *self,
+            Some(None) => self.hash.is_some() || read(self.revision - 1).await? == Some(None),
+            None => false,
+        })
     }
 }
 

@@ -60,10 +60,12 @@ impl Client {
         self.open_watch(watch.into(), true).await
     }
 
-    /// Ends with [`Error::HistoryChanged`] even across a cut. A recipe can read again, which is
-    /// surer than any comparison of two clusters.
-    pub(crate) async fn watch_one_cluster(&self, watch: Watch) -> Result<Watcher, Error> {
-        self.open_watch(watch, false).await
+    /// A recipe takes this before a read, to watch from that read's revision.
+    pub(crate) fn before_read(&self) -> BeforeRead<'_> {
+        BeforeRead {
+            client: self,
+            serial: self.core.balancer.served_serial(),
+        }
     }
 
     async fn open_watch(&self, watch: Watch, may_cross: bool) -> Result<Watcher, Error> {
@@ -98,6 +100,25 @@ impl Client {
                 })?,
         }
         Ok(watcher)
+    }
+}
+
+/// The connection that had served last when a recipe began a read.
+pub(crate) struct BeforeRead<'a> {
+    client: &'a Client,
+    pub(crate) serial: u64,
+}
+
+impl BeforeRead<'_> {
+    /// Fails with [`Error::HistoryChanged`] unless the read and the watch are of one connection.
+    /// The watcher ends so even across a cut: a new read is surer than any comparison.
+    pub(crate) async fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
+        let revision = watch.0.start_revision;
+        let watcher = self.client.open_watch(watch, false).await?;
+        match self.client.core.balancer.served_serial() == self.serial {
+            true => Ok(watcher),
+            false => Err(Error::HistoryChanged { revision }),
+        }
     }
 }
 

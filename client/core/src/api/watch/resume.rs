@@ -91,6 +91,11 @@ impl Resume {
         self.next_revision
     }
 
+    /// Every change of the watched keys up to here was handed out; `None` if a filter hides some.
+    pub(crate) fn complete_revision(&self) -> Option<i64> {
+        (self.request.filters.is_empty()).then_some(self.next_revision - 1)
+    }
+
     /// Like [`Resume::open`], but one revision early if there is one.
     pub(crate) fn open_overlapping(&mut self) -> WatchCreateRequest {
         let mut request = self.open();

@@ -342,7 +342,9 @@ impl Task {
     /// A cut says nothing of a restore before or after it, so the last event is looked up.
     async fn admits_cluster(&self, client: &Client) -> Result<bool, Error> {
         match &self.sample {
-            Some(sample) => Ok(!sample.is_refuted(client).await?),
+            Some(sample) => Ok(!sample
+                .is_refuted(client, self.resume.complete_revision())
+                .await?),
             None => Ok(self.may_cross),
         }
     }
