@@ -24,17 +24,18 @@ pub(crate) const STOP_ORPHANS: &str = "--stop-orphans";
 
 /// Reads lines with the ids of this process's children. If the last one is not `ended`, this
 /// process was killed. A shell waits for that, because `pkill quoinctl` spares it. It holds the
-/// program open, because an upgrade may replace the file.
+/// program open as its output, because an upgrade may replace the file.
 const WATCHDOG: &str = r#"
 trap '' TERM INT HUP QUIT
-command exec 3<"$PROGRAM"
 while read line; do ids=$line; done
-[ "$ids" = ended ] || /proc/self/fd/3 "$@" $ids || kill $ids
+[ "$ids" = ended ] || /proc/self/fd/1 "$@" $ids || kill $ids
 "#;
 
 /// Tells the command's processes from children that this process had before its `exec`.
 pub(crate) struct Family {
     strangers: Vec<Pid>,
+    /// Set if the strangers may leave orphans too. Only an orphan that has it is the command's.
+    badge: Option<OsString>,
     /// Runs [`WATCHDOG`], if there is a shell.
     watchdog: Option<std::process::Child>,
 }
@@ -51,12 +52,14 @@ impl Family {
             .args(["-c", WATCHDOG, "sh", STOP_ORPHANS])
             .arg(badge)
             .env_clear()
-            .env("PROGRAM", std::env::current_exe().unwrap_or_default())
             .process_group(0)
             .stdin(Stdio::piped());
         Self {
+            badge: children().next().map(|_| badge.to_owned()),
             watchdog: shell
-                .stdout(Stdio::null())
+                .stdout(
+                    fs::File::open("/proc/self/exe").map_or_else(|_| Stdio::null(), Stdio::from),
+                )
                 .stderr(Stdio::null())
                 .spawn()
                 .ok(),
@@ -86,13 +89,20 @@ impl Family {
         }
     }
 
+    /// The command and its orphans.
+    fn own_children(&self, child: &Child) -> impl Iterator<Item = Pid> {
+        let is_orphan = |pid: &Pid| {
+            Some(*pid) != id(child)
+                && !self.strangers.contains(pid)
+                && self.badge.iter().all(|it| has_badge(*pid, it))
+        };
+        id(child).into_iter().chain(children().filter(is_orphan))
+    }
+
     /// Only children, because their ids are not reused until this process has reaped them.
     fn tell_children(&self, child: &Child) {
-        let orphans =
-            children().filter(|it| Some(*it) != id(child) && !self.strangers.contains(it));
-        let ids = id(child)
-            .into_iter()
-            .chain(orphans)
+        let ids = self
+            .own_children(child)
             .map(|it| it.as_raw_pid().to_string());
         self.tell_watchdog(&Vec::from_iter(ids).join(" "));
     }
@@ -123,9 +133,9 @@ impl Family {
 
     /// Parents come first, so that a shell does not go on to its next command.
     fn running(&self, child: &Child) -> Vec<Pid> {
-        let mut rest = Vec::from_iter(processes(false));
-        rest.retain(|(pid, _)| Some(*pid) != id(child) && !self.strangers.contains(pid));
-        let mut found = Vec::from_iter(id(child));
+        let rest = Vec::from_iter(processes(false));
+        let is_running = |pid: &Pid| Some(*pid) == id(child) || rest.iter().any(|it| it.0 == *pid);
+        let mut found = Vec::from_iter(self.own_children(child).filter(is_running));
         add_descendants(&mut found, rest);
         found
     }
@@ -147,17 +157,14 @@ pub(crate) fn stop_orphans(mut arguments: impl Iterator<Item = OsString>) -> Opt
     let badge = arguments.next()?;
     let ids = arguments.filter_map(|it| it.to_str()?.parse().ok().filter(|id| *id > 1));
     let mut family = Vec::from_iter(ids.filter_map(Pid::from_raw));
-    let has_badge = |pid: Pid| {
-        let entries = fs::read(format!("/proc/{}/environ", pid.as_raw_pid())).unwrap_or_default();
-        entries
-            .split(|it| *it == 0)
-            .any(|it| it == badge.as_encoded_bytes())
-    };
     let (began, mut signal) = (Instant::now(), Some(Signal::TERM));
     while began.elapsed() < GRACE * 2 {
         let mut rest = Some(Vec::from_iter(processes(false))).filter(|it| !it.is_empty())?;
         family.retain(|known| rest.extract_if(.., |it| it.0 == *known).count() > 0);
-        family.extend(rest.extract_if(.., |it| has_badge(it.0)).map(|it| it.0));
+        family.extend(
+            rest.extract_if(.., |it| has_badge(it.0, &badge))
+                .map(|it| it.0),
+        );
         add_descendants(&mut family, rest);
         if family.is_empty() {
             break;
@@ -169,14 +176,18 @@ pub(crate) fn stop_orphans(mut arguments: impl Iterator<Item = OsString>) -> Opt
     Some(())
 }
 
-/// Adds the processes of `rest` that descend from `found` or from this process.
+/// Adds the processes of `rest` that descend from `found`.
 fn add_descendants(found: &mut Vec<Pid>, mut rest: Vec<(Pid, Pid)>) {
-    while let Some(at) = rest
-        .iter()
-        .position(|(_, parent)| *parent == getpid() || found.contains(parent))
-    {
+    while let Some(at) = rest.iter().position(|(_, parent)| found.contains(parent)) {
         found.push(rest.swap_remove(at).0);
     }
+}
+
+fn has_badge(pid: Pid, badge: &OsStr) -> bool {
+    let entries = fs::read(format!("/proc/{}/environ", pid.as_raw_pid())).unwrap_or_default();
+    entries
+        .split(|it| *it == 0)
+        .any(|it| it == badge.as_encoded_bytes())
 }
 
 fn send(signal: Option<Signal>, pids: &[Pid]) {

@@ -222,8 +222,8 @@ impl Findings {
         if metrics.is_set("quoin_backend_damaged") && !answer.is_quarantined() {
             self.add(
                 "damaged",
-                format!("{name} cannot read all its data, and serves because no other member can"),
-                "check its disk; bring the other members back, or restore a backup",
+                format!("{name} cannot read all its data"),
+                "check its disk; unless other members take over, restore a backup",
             );
         }
         if metrics.has_room() == Some(false) {
