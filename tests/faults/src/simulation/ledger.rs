@@ -131,10 +131,13 @@ impl Ledger {
             return Ok(());
         }
         let (history, revision) = (self.history(side), store.revision());
-        history.changes.compare(store, revision)?;
-        history
-            .changes
-            .compare_past(store, history.compaction_asked.max(1), revision)
+        let (changes, from) = (&history.changes, history.compaction_asked.max(1));
+        let compared = changes.compare(store, revision);
+        match compared.and_then(|()| changes.compare_past(store, from, revision)) {
+            // The disk has died under these reads. The store is compared again at its restart.
+            Err(error) if error.contains("scheduled failure of operation") => Ok(()),
+            compared => compared,
+        }
     }
 
     /// By the cluster's phase; an etcd's fence is not considered.

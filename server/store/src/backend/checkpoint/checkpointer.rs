@@ -84,7 +84,7 @@ impl Checkpointer {
     ///
     /// The engine or the log failed: the backend can not go on.
     pub(super) async fn checkpoint(&mut self, effort: Effort) -> Result<Recovered, Error> {
-        let available_bytes = self.measure_volume()?;
+        let available_bytes = self.make_room()?;
         let effort = effort.within(available_bytes);
         let mut job = self.begin(effort);
         if job.view.applied.is_none() {
@@ -93,6 +93,20 @@ impl Checkpointer {
         let cold = self.cold_store(job.tables.version())?;
         self.check_space(&mut job, effort, available_bytes)?;
         self.carry_out(&mut job, &cold).await
+    }
+
+    /// What the volume has free. If that is little, it first gets the free extents back.
+    pub(super) fn make_room(&self) -> Result<u64, Error> {
+        let available_bytes = self.measure_volume()?;
+        let wanted_bytes = 2 * room_for(self.shared.view.load().checkpoint_bytes() as u64);
+        match &self.cold {
+            Some(cold) if available_bytes < wanted_bytes => {
+                cold.punch_holes()?;
+                self.shared.space.note_disk(cold.disk_bytes());
+                self.measure_volume()
+            }
+            _ => Ok(available_bytes),
+        }
     }
 
     /// Writes the job to `cold` and makes that what is current.
@@ -196,7 +210,8 @@ impl Checkpointer {
         let hot_bytes = job.view.checkpoint_bytes() as u64;
         let rewritten_bytes = effort.budget_bytes.min(hot_bytes + SPACE_RESERVE_BYTES);
         let needed_bytes = room_for(hot_bytes);
-        if available_bytes < needed_bytes + 2 * rewritten_bytes {
+        // While a reader keeps the old blocks, repacking only takes room.
+        if available_bytes < needed_bytes + 2 * rewritten_bytes + 2 * job.plan.held_bytes {
             job.plan.runs.retain(|run| !run.iter().any(Victim::is_live));
             self.collect_not_before = Some(Instant::now() + RETRY_PAUSE);
         }

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use super::checkpointer::{Checkpointer, room_for};
 use super::collect::{Effort, FULL_PERCENT};
-use super::recycle::Step;
+use super::recycle::{RETRY_PAUSE, Step};
 use crate::backend::error::Error;
 use crate::backend::format::position::Recovered;
 
@@ -47,7 +47,7 @@ impl Checkpointer {
     /// Begins one, for these waiters. They are refused if its checkpoint would stop the member.
     pub(super) fn begin_defragmentation(&mut self, waiters: Vec<Waiter>) {
         let needed_bytes = room_for(self.shared.view.load().checkpoint_bytes() as u64);
-        let available_bytes = self.shared.available_bytes();
+        let available_bytes = self.make_room();
         if let Err(error) = available_bytes.and_then(|it| self.shared.check_space(it, needed_bytes))
         {
             for waiter in waiters {
@@ -171,6 +171,8 @@ impl Checkpointer {
         }
         let mut collector = self.shared.collector.lock();
         let (bytes, has_work) = (collector.total_bytes(), collector.has_work(STEP));
+        let dead_bytes = bytes - collector.live_bytes();
+        let is_sound = self.cold.iter().all(|it| it.damage().is_none());
         drop(collector);
         match &mut self.defragmentation {
             // The collection had run out of room, and the holes have made some.
@@ -179,6 +181,16 @@ impl Checkpointer {
                 running.phase = Phase::Collect {
                     before_bytes: bytes,
                 };
+            }
+            // A checkpoint has put the repacking off for want of room.
+            Some(running)
+                if is_sound
+                    && dead_bytes > 0
+                    && self.collect_not_before > Some(running.started + RETRY_PAUSE) =>
+            {
+                let available_bytes = self.shared.available_bytes()?;
+                let needed_bytes = available_bytes + room_for(0);
+                self.end_defragmentation(&self.shared.check_space(available_bytes, needed_bytes));
             }
             _ => self.note_rewritten(),
         }

@@ -183,3 +183,39 @@ fn slack_counts_against_the_quota_only_on_a_volume_without_room_for_a_rewrite() 
     wait(backend.checkpoint()).unwrap();
     assert_eq!(backend.charged_bytes(), backend.sizes().allocated_bytes);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_read_that_fails_once_is_no_damage_unlike_one_that_goes_on_failing() {
+    let log = Log::default();
+    log.durable.store(u64::MAX, Ordering::Relaxed);
+    let storage = FaultyStorage::new(1);
+    let disk = SimulatedDisk::new(SimulatedEngine::Memory, storage.clone());
+    let backend = log.open(&disk);
+    commit(&backend, 1);
+    backend.checkpoint().await.unwrap();
+    drop(backend);
+    let backend = log.open(&disk);
+    let read = |main| backend.read().record(Revision::new(main, 0));
+    storage.fail_at(storage.operations_count());
+    assert_eq!(read(2).unwrap().unwrap(), value(2));
+    assert!(backend.damage().is_none());
+    storage.die_at(storage.operations_count());
+    assert!(read(400).is_err() && backend.damage().is_some());
+}
+
+#[test]
+fn a_defragmentation_without_room_to_repack_says_so() {
+    let (place, opener) = hooked(EngineKind::Redb);
+    let backend = place.open();
+    commit(&backend, 1);
+    wait(backend.checkpoint()).unwrap();
+    discard_most(&backend, 502);
+    opener.free_bytes.store(17 << 20, Ordering::Relaxed);
+    assert!(matches!(
+        wait(backend.defragment()),
+        Err(Error::NoSpace { .. })
+    ));
+    opener.free_bytes.store(24 << 20, Ordering::Relaxed);
+    wait(backend.defragment()).unwrap();
+    check_kept(&backend, 1);
+}

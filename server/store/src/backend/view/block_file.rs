@@ -117,7 +117,7 @@ impl BlockFile {
     pub(super) fn record(&self, id: u64, slot: Slot, wait: Wait) -> io::Result<Bytes> {
         let mut stored = vec![0; slot.bytes + self.overhead_bytes];
         match wait {
-            Wait::Allowed => self.storage.read_scattered(slot.offset, &mut stored)?,
+            Wait::Allowed => retried(|| self.storage.read_scattered(slot.offset, &mut stored))?,
             Wait::Never => self.try_read(slot.offset, &mut stored)?,
         }
         self.open(id, slot, stored.into())
@@ -128,7 +128,7 @@ impl BlockFile {
         let extent = layout.extent(self.overhead_bytes);
         let mut stored = vec![0; (extent.end - extent.start) as usize];
         match wait {
-            Wait::Allowed => self.storage.read(extent.start, &mut stored)?,
+            Wait::Allowed => retried(|| Ok(self.storage.read(extent.start, &mut stored)?))?,
             Wait::Never => self.try_read(extent.start, &mut stored)?,
         }
         let (mut rest, mut records) = (Bytes::from(stored), Vec::new());
@@ -240,6 +240,13 @@ impl BlockFile {
     fn shard(&self, id: u64) -> &RwLock<HashMap<u64, Layout>> {
         &self.layouts[id as usize % SHARDS_COUNT]
     }
+}
+
+/// A failed read counts as damage and quarantines the member, so one failure is not enough.
+fn retried(mut read: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    read().or_else(|error| {
+        read().inspect(|()| tracing::warn!(%error, "a read has failed once; check the disk"))
+    })
 }
 
 fn context(id: u64, Revision { main, sub }: Revision) -> [[u8; 8]; 3] {

@@ -180,9 +180,14 @@ impl ColdStore {
 
     /// As [`Engine::reclaim`], for all files.
     pub(crate) fn reclaim(&self) -> Result<(), Error> {
-        let shrunk = self.file().map_or(Ok(()), BlockFile::reclaim);
-        shrunk.map_err(self.file_failed("shrink"))?;
+        self.punch_holes()?;
         self.engine()?.reclaim()
+    }
+
+    /// The part of [`Self::reclaim`] that needs no room on the volume.
+    pub(crate) fn punch_holes(&self) -> Result<(), Error> {
+        let shrunk = self.file().map_or(Ok(()), BlockFile::reclaim);
+        shrunk.map_err(self.file_failed("shrink"))
     }
 
     /// The key row of a block.
