@@ -48,6 +48,95 @@ async fn a_volume_from_a_snapshot_is_noticed_although_ids_term_and_revision_fit(
 }
 
 #[tokio::test]
+async fn a_watcher_takes_up_the_epochs_that_begin_during_its_stream() {
+    let mut cluster = Cluster::prepare(Options::new(3)).unwrap();
+    start(&mut cluster, &[0, 1]).await;
+    let client = Client::new(Config::new([cluster.url(0)])).unwrap();
+    let mut watcher = client.watch("key").await.unwrap();
+    start(&mut cluster, &[2]).await;
+    let volumes = [0, 1, 2].map(|it| cluster.member(it).unwrap().data.clone());
+    for (member, data) in volumes.iter().enumerate() {
+        cluster.process(member).unwrap().pause().unwrap();
+        copy(data, &data.with_extension("old"));
+    }
+    for member in 0..3 {
+        cluster.process(member).unwrap().resume().unwrap();
+    }
+    // The client asks for epochs once a second, and no call shows when it has.
+    let (began, mut count) = (std::time::Instant::now(), 0);
+    while count < 2 {
+        client.put(("key", "lost")).await.unwrap();
+        soon(watcher.next()).await.unwrap().unwrap();
+        count += usize::from(began.elapsed().as_secs() >= 1);
+    }
+    let seen = client.get("key").await.unwrap().header.unwrap();
+
+    cluster.kill_all().unwrap();
+    for data in &volumes {
+        replace(&data.with_extension("old"), data);
+    }
+    // The client's member returns only when term and revision have passed those that it has seen.
+    let other = Client::new(Config::new([cluster.url(1)])).unwrap();
+    start(&mut cluster, &[1, 2]).await;
+    loop {
+        let now = other.put(("key", "new")).await.unwrap().header.unwrap();
+        if now.raft_term < seen.raft_term {
+            cluster.kill_all().unwrap();
+            start(&mut cluster, &[1, 2]).await;
+        } else if now.revision > seen.revision {
+            break;
+        }
+    }
+    start(&mut cluster, &[0]).await;
+    let ended = soon(watcher.next()).await.unwrap();
+    assert!(
+        matches!(ended, Err(Error::HistoryChanged { .. })),
+        "{ended:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_software_transaction_outlasts_a_restart_but_no_restore() {
+    for (is_restored, reads_again) in [(false, true), (false, false), (true, true), (true, false)] {
+        let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+        let client = Client::new(Config::new(cluster.urls())).unwrap();
+        let data = cluster.member(0).unwrap().data.clone();
+        cluster.kill(0).unwrap();
+        copy(&data, &data.with_extension("old"));
+        start(&mut cluster, &[0]).await;
+        put(&cluster, 0, "key", "old").await;
+        let (client, mut unharmed) = (&client, Some(&mut cluster));
+        let mut runs_count = 0;
+        let copied = client.transact(|stm| {
+            let (cluster, data) = (unharmed.take(), &data);
+            runs_count += 1;
+            async move {
+                let value = stm.get_text("key").await?.unwrap();
+                if let Some(cluster) = cluster {
+                    cluster.kill(0).unwrap();
+                    if is_restored {
+                        replace(&data.with_extension("old"), data);
+                    }
+                    start(cluster, &[0]).await;
+                    if is_restored {
+                        put(cluster, 0, "key", "new").await;
+                    }
+                    client.get("key").await?;
+                }
+                // One attempt goes on with a read, and the other with its commit.
+                match reads_again {
+                    true => drop(stm.get("other").await?),
+                    false => stm.put("copy", &value),
+                }
+                Ok::<_, Error>(value)
+            }
+        });
+        let expected = if is_restored { ("new", 2) } else { ("old", 1) };
+        assert_eq!((&*copied.await.unwrap(), runs_count), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_restore_ends_a_watch_and_one_with_a_bump_still_does_so_by_compaction() {
     let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
     let client = Client::new(Config::new(cluster.urls())).unwrap();

@@ -54,6 +54,15 @@ pub(crate) enum Repeat {
     /// Likewise, for a call that needs a quorum. It is kept from a doubted member, and one without
     /// a leader is asked to refuse it, because either would leave its outcome unknown.
     Proposal,
+    /// Likewise, for one that rests on reads of the connection with this serial. Another one may
+    /// lead to another history, so the call ends with [`Error::Conflict`] rather than go there.
+    ProposalAt(u64),
+}
+
+impl Repeat {
+    fn is_proposal(self) -> bool {
+        matches!(self, Self::Proposal | Self::ProposalAt(_))
+    }
 }
 
 impl Core {
@@ -139,6 +148,17 @@ impl Core {
             }
             Ok(result) => result,
             Err(_) => Err(call.timed_out(limit)),
+        }
+    }
+
+    /// Keeps `error` from saying that nothing was executed, because an earlier request may be.
+    pub(crate) fn after_a_write(&self, error: Error) -> Error {
+        match error.certainly_not_executed() {
+            true => Error::Connection {
+                endpoint: self.balancer.names().join(","),
+                source: Status::unavailable(error.to_string()),
+            },
+            false => error,
         }
     }
 
@@ -232,6 +252,9 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
                 // The rare waits are boxed, or every call would copy their kilobytes several times.
                 None => Box::pin(self.before_giving_up(balancer.connection())).await?,
             };
+            if matches!(self.repeat, Repeat::ProposalAt(serial) if serial != connection.serial()) {
+                return Err(Error::Conflict { attempts_count: 1 });
+            }
             let (mut request, generation) = match core.token.request(core, &connection).await {
                 Ok(request) => request,
                 Err(error) => {
@@ -239,7 +262,7 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
                     continue;
                 }
             };
-            if self.repeat == Repeat::Proposal {
+            if self.repeat.is_proposal() {
                 demand_leader(request.metadata_mut());
                 let is_kept = || Box::pin(balancer.keeps(&connection).map(Ok));
                 if connection.standing() != Standing::Trusted
@@ -313,11 +336,8 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
 
     /// Keeps the last attempt's error from saying that an earlier one was not executed.
     fn of_all_attempts(&self, last: Error) -> Error {
-        match self.is_unsure && last.certainly_not_executed() {
-            true => Error::Connection {
-                endpoint: self.core.balancer.names().join(","),
-                source: Status::unavailable(last.to_string()),
-            },
+        match self.is_unsure {
+            true => self.core.after_a_write(last),
             false => last,
         }
     }
@@ -367,8 +387,7 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
         } else {
             return Err(error);
         }
-        if self.repeat == Repeat::Proposal && error.server_kind() == Some(ServerErrorKind::NoLeader)
-        {
+        if self.repeat.is_proposal() && error.server_kind() == Some(ServerErrorKind::NoLeader) {
             self.gives_up_at = self
                 .gives_up_at
                 .map(|at| at.min(Instant::now() + LEADER_WAIT));

@@ -6,24 +6,32 @@
 //!
 //! Concurrent calls cause one login: they wait for the login in progress and share its
 //! result, and a rejection discards a token only if it is still the current one.
+//!
+//! etcd's simple tokens name a log index, and a member answers no call before it has applied that
+//! index. A restored etcd therefore never rejects an old token, and [`TokenSource::carry_over`]
+//! has to find it out.
 
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
 use tonic::Request;
 use tonic::metadata::{Ascii, MetadataValue};
 
-use quoin_proto::etcdserverpb::AuthenticateRequest;
 use quoin_proto::etcdserverpb::auth_client::AuthClient;
+use quoin_proto::etcdserverpb::kv_client::KvClient;
+use quoin_proto::etcdserverpb::{AuthenticateRequest, TxnRequest};
 
 use crate::config::Credentials;
 use crate::connection::Connection;
+use crate::endpoint::echo;
 use crate::error::{Error, ServerErrorKind};
 use crate::retry::{Core, within};
 
-const LOGIN_PAUSE: std::time::Duration = std::time::Duration::from_secs(1);
+const LOGIN_PAUSE: Duration = Duration::from_secs(1);
+/// A member that takes this much longer for a call with the token than without waits for its index.
+const TOKEN_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// The current token of one client.
 #[derive(Debug, Default)]
@@ -71,6 +79,37 @@ impl TokenSource {
         let mut state = self.state.lock().await;
         if state.generation == rejected {
             state.token = None;
+        }
+    }
+
+    /// Replaces the token if the member of a new `connection` is silent to calls that carry it.
+    /// It stays if that login fails, because a member without a quorum may still accept it.
+    pub(crate) async fn carry_over(&self, core: &Core, connection: &Connection) {
+        let (request, Some(generation)) = self.request_now(core) else {
+            return;
+        };
+        if core.config.token.is_some() || !request.metadata().contains_key("token") {
+            return;
+        }
+        // An empty transaction needs a token, but neither a permission nor a quorum.
+        let mut client = KvClient::new(connection.clone());
+        let check = client.txn(request.map(|()| TxnRequest::default()));
+        let login = async {
+            echo(connection).await;
+            tokio::time::sleep(TOKEN_DELAY_MAX).await;
+            log_in(core, connection).await
+        };
+        let token = tokio::select! {
+            _ = check => return,
+            login = login => match login {
+                Ok(token) => token,
+                Err(_) => return,
+            },
+        };
+        let mut state = self.state.lock().await;
+        if state.generation == generation {
+            state.generation.0 += 1;
+            state.token = Some(token);
         }
     }
 

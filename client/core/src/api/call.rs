@@ -6,23 +6,30 @@
 use tonic::{Response, Status, Streaming};
 
 /// Sends `$message` through `$client::$method` with the limits and the retries
-/// of the configuration. A member may take up to `$limit` to answer, if that is given.
+/// of the configuration. A member may take up to `$limit` to answer, if that is given. With
+/// `@answer` in front, the reply comes with its connection.
 macro_rules! send {
     ($self:expr, $repeat:ident, $client:ident::$method:ident, $message:expr) => {
         send!($self, $repeat, $client::$method, $message, None)
     };
-    ($self:expr, $repeat:ident, $client:ident::$method:ident, $message:expr, $limit:expr) => {{
+    ($self:expr, $repeat:ident, $client:ident::$method:ident, $message:expr, $limit:expr) => {
+        send!(@unary $self, crate::retry::Repeat::$repeat, $client::$method, $message, $limit)
+    };
+    (
+        @$how:ident $self:expr, $repeat:expr, $client:ident::$method:ident, $message:expr,
+        $limit:expr
+    ) => {{
         let core = &$self.core;
         let receive_max = core.config.receive_bytes_max;
         let send_max = core.config.send_bytes_max;
         let limit = $limit;
-        core.unary(
-            crate::retry::Repeat::$repeat,
+        core.$how(
+            $repeat,
             $self.timeout,
             $message,
             move |channel, request| {
                 crate::retry::within(limit, async move {
-                    let bytes = crate::oversize::check(&request, send_max)?;
+                    let bytes = crate::oversize::check(request.get_ref(), send_max)?;
                     let mut client = $client::new(channel).max_decoding_message_size(receive_max);
                     let reply = client.$method(request).await;
                     reply.map_err(|status| crate::oversize::classify(status, bytes))

@@ -57,13 +57,19 @@ impl Entrant {
                     Err(error) => Outcome::Unreachable(target.name.clone(), error),
                 };
             }
-            Self::Address(target, address) => match target.dial(address).await {
-                Ok(connection) if has_choice => (connection, OTHER_PROBE_LIMIT),
-                Ok(connection) => {
+            Self::Address(target, address) => {
+                let connection = match target.dial(address).await {
+                    Ok(connection) => connection,
+                    Err(error) => return Outcome::Unreachable(target.name.clone(), error),
+                };
+                prober
+                    .carry_token_over(&connection, OTHER_PROBE_LIMIT)
+                    .await;
+                if !has_choice {
                     return Outcome::Serves(connection, Role::Unknown, Duration::ZERO);
                 }
-                Err(error) => return Outcome::Unreachable(target.name.clone(), error),
-            },
+                (connection, OTHER_PROBE_LIMIT)
+            }
         };
         let began = Instant::now();
         // Another member would begin the long reply anew, over the same slow link.

@@ -15,5 +15,5 @@ mod search;
 pub(crate) use address::{Address, parse};
 pub(crate) use balancer::Balancer;
 pub(crate) use membership::follow_members;
-pub(crate) use probe::Prober;
+pub(crate) use probe::{Prober, echo};
 pub(crate) use search::Searcher;

@@ -42,6 +42,17 @@ impl Role {
 pub(crate) struct Prober(pub(crate) Weak<Core>);
 
 impl Prober {
+    /// Prepares the token of an earlier connection for a new one. The probe finds a silent member.
+    pub(super) async fn carry_token_over(&self, connection: &Connection, limit: Duration) {
+        if let Some(core) = self
+            .0
+            .upgrade()
+            .filter(|it| it.balancer.served_serial() > 0)
+        {
+            let _ = tokio::time::timeout(limit, core.token.carry_over(&core, connection)).await;
+        }
+    }
+
     /// A refusal that concerns the caller comes from a member that serves.
     pub(super) async fn probe(
         &self,
@@ -106,7 +117,7 @@ impl Prober {
 }
 
 /// A round trip for which the member needs neither its peers nor its log.
-pub(super) async fn echo(connection: &Connection) {
+pub(crate) async fn echo(connection: &Connection) {
     // A refusal is an answer too.
     let _ = HealthClient::new(connection.clone())
         .check(HealthCheckRequest::default())

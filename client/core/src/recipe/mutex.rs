@@ -122,9 +122,11 @@ impl Mutex {
         match self.wait_for_turn(&guard).await {
             Ok(header) => guard.header = header,
             Err(error) => {
-                // Best effort: otherwise the key goes with the lease.
-                let _ = guard.unlock().await;
-                return Err(error);
+                return Err(match guard.unlock().await {
+                    Ok(_) => error,
+                    // The key stays in the queue until its lease ends.
+                    Err(_) => self.client.core.after_a_write(error),
+                });
             }
         }
         Ok(guard)

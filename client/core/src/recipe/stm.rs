@@ -3,15 +3,21 @@
 //! The first read of an attempt fixes a revision, and all others read at that revision. Writes
 //! are buffered. The commit applies them if no key that was read has changed, which makes
 //! transactions serializable. An attempt that only reads needs no commit.
+//!
+//! A restore reuses revisions, but it breaks the connection. So an attempt goes on at another
+//! connection only after it has read the same pairs there.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quoin_proto::etcdserverpb::kv_client::KvClient;
 
+use crate::api::call::send;
 use crate::api::kv::text;
 use crate::api::range::copy;
+use crate::retry::Repeat;
 use crate::task::lock;
 use crate::{Client, Compare, Delete, Error, Get, KeyValue, Put, ServerErrorKind, Txn};
 
@@ -32,10 +38,12 @@ struct Attempt {
 struct Reads {
     /// Of the snapshot; 0 before the first read.
     revision: i64,
+    /// The serial of the connection that has answered the first read.
+    serial: Option<u64>,
     /// `None` for a key that was missing.
     pairs: BTreeMap<Bytes, Option<KeyValue>>,
-    /// The snapshot was compacted during the attempt.
-    is_compacted: bool,
+    /// The snapshot was compacted during the attempt, or could not be renewed.
+    is_void: bool,
 }
 
 impl Client {
@@ -76,7 +84,7 @@ impl Client {
             }));
             let result = body(stm.clone()).await;
             let reads = std::mem::take(&mut *stm.0.reads.lock().await);
-            if !reads.is_compacted {
+            if !reads.is_void {
                 let output = result?;
                 if stm.commit(reads).await? {
                     return Ok(output);
@@ -102,14 +110,10 @@ impl Stm {
         }
         let mut reads = self.0.reads.lock().await;
         if !reads.pairs.contains_key(&key) {
-            let get = Get::key(key.clone()).revision(reads.revision);
-            let mut reply = self.0.client.get(get).await.inspect_err(|error| {
-                reads.is_compacted |= error.server_kind() == Some(ServerErrorKind::Compacted);
+            reads.add(&self.0.client, &key).await.inspect_err(|error| {
+                reads.is_void |= may_be_of_other_history(error)
+                    || error.server_kind() == Some(ServerErrorKind::Compacted);
             })?;
-            if reads.revision == 0 {
-                reads.revision = reply.header.map_or(0, |header| header.revision);
-            }
-            reads.pairs.insert(key.clone(), reply.kvs.pop());
         }
         let pair = reads.pairs.get(&key).and_then(Option::as_ref);
         Ok(pair.map(|pair| pair.value.clone()))
@@ -141,14 +145,14 @@ impl Stm {
     }
 
     /// Returns false after a conflict.
-    async fn commit(&self, reads: Reads) -> Result<bool, Error> {
+    async fn commit(&self, mut reads: Reads) -> Result<bool, Error> {
         let writes = std::mem::take(&mut *lock(&self.0.writes));
         if writes.is_empty() {
             return Ok(true);
         }
         let mut txn = Txn::new();
-        for (key, pair) in reads.pairs {
-            let revision = pair.map_or(0, |pair| pair.mod_revision);
+        for (key, pair) in &reads.pairs {
+            let revision = pair.as_ref().map_or(0, |pair| pair.mod_revision);
             txn = txn.when(Compare::key(key).mod_revision().equals(revision));
         }
         for (key, write) in writes {
@@ -157,10 +161,72 @@ impl Stm {
                 None => txn.then(Delete::key(key)),
             };
         }
-        Ok(self.0.client.txn(txn).await?.succeeded)
+        let client = &self.0.client;
+        let request = client.namespace.enter(txn.0);
+        let send = |serial: Option<u64>| {
+            let repeat = serial.map_or(Repeat::Proposal, Repeat::ProposalAt);
+            send!(@unary client, repeat, KvClient::txn, request.clone(), None)
+        };
+        let mut reply = send(reads.serial).await;
+        if matches!(reply, Err(Error::Conflict { .. })) && reads.renew(client).await.is_ok() {
+            reply = send(reads.serial).await;
+        }
+        match reply {
+            Err(Error::Conflict { .. }) => Ok(false),
+            reply => Ok(reply?.succeeded),
+        }
     }
 }
 
+impl Reads {
+    /// Adds `key` to the pairs.
+    async fn add(&mut self, client: &Client, key: &Bytes) -> Result<(), Error> {
+        match self.fetch(client, key).await {
+            Err(error) if may_be_of_other_history(&error) => {
+                self.renew(client).await?;
+                self.fetch(client, key).await
+            }
+            result => result,
+        }
+    }
+
+    /// Takes a new snapshot on the connection in use. It must have the pairs that the body has seen.
+    async fn renew(&mut self, client: &Client) -> Result<(), Error> {
+        let mut renewed = Self::default();
+        for key in self.pairs.keys() {
+            renewed.fetch(client, key).await?;
+        }
+        if renewed.pairs != self.pairs {
+            return Err(CONFLICT);
+        }
+        *self = renewed;
+        Ok(())
+    }
+
+    /// Reads `key` at the snapshot, which the first read fixes.
+    async fn fetch(&mut self, client: &Client, key: &Bytes) -> Result<(), Error> {
+        let get = Get::key(key.clone()).revision(self.revision);
+        let request = client.namespace.enter(get.0);
+        let answer = send!(@answer client, Repeat::Always, KvClient::range, request, None).await?;
+        let (serial, mut reply) = (answer.connection.serial(), answer.reply);
+        if *self.serial.get_or_insert(serial) != serial {
+            return Err(CONFLICT);
+        }
+        if self.revision == 0 {
+            self.revision = reply.header.map_or(0, |header| header.revision);
+        }
+        self.pairs.insert(key.clone(), reply.kvs.pop());
+        Ok(())
+    }
+}
+
+fn may_be_of_other_history(error: &Error) -> bool {
+    matches!(error, Error::Conflict { .. })
+        || error.server_kind() == Some(ServerErrorKind::FutureRevision)
+}
+
+/// Of one attempt.
+const CONFLICT: Error = Error::Conflict { attempts_count: 1 };
 /// With the pauses between them, about a minute of uninterrupted conflicts.
 const ATTEMPTS_COUNT_MAX: usize = 1000;
 /// The random pause after a conflict grows by about one commit per attempt, up to [`PAUSE_MAX`].

@@ -264,4 +264,10 @@ async fn an_oversized_request_is_not_executed_unlike_one_with_an_oversized_reply
         let error = client.put(Put::new("a", "1")).await.unwrap_err();
         assert_eq!(error.certainly_not_executed(), is_request, "{error}");
     }
+    let text = "grpc: received message larger than max (9 vs. 5)";
+    cluster.state.lock().unwrap().refusal = Some(Status::resource_exhausted(text));
+    for key in ["a".repeat(101), "a".to_owned()] {
+        let error = client.watch(&key).await.unwrap_err();
+        assert_eq!(error.server_kind(), Some(ServerErrorKind::RequestTooLarge));
+    }
 }

@@ -48,8 +48,10 @@ pub(crate) struct Cluster {
 pub(super) struct State {
     /// One put per revision, from revision 2 on.
     pub(super) history: Vec<KeyValue>,
-    /// Watch starts below it are refused.
+    /// Watch starts and reads below it are refused.
     pub(super) compact_revision: i64,
+    /// The next read finds this as the compact revision.
+    pub(super) compaction_at_next_read: Option<i64>,
     /// The next calls execute, but their connection breaks before the reply.
     pub(super) replies_lost_count: usize,
     /// The next calls execute, but are never answered.
@@ -72,12 +74,16 @@ pub(super) struct State {
     pub(super) watch_starts: Vec<i64>,
     /// The next watch streams end at once and without a status.
     pub(super) watches_cut_count: usize,
+    /// The next write ends a watch stream with this.
+    pub(super) stream_failure: Option<Status>,
     /// The next watch is canceled instead of created, for this reason.
     pub(super) watch_refusal: Option<&'static str>,
     /// The next event cancels its watch instead of being sent, for this reason.
     pub(super) watch_cancellation: Option<&'static str>,
     /// Number of the only token that is accepted; `None` disables authentication.
     pub(super) valid_token: Option<usize>,
+    /// A call with another token is never answered, as by a restored etcd.
+    pub(super) awaits_other_tokens: bool,
     /// Attempts to sign in.
     pub(super) sign_ins_count: usize,
     /// Metadata `hasleader` of the last call.
@@ -262,6 +268,13 @@ async fn route(
     request: http::Request<hyper::body::Incoming>,
 ) -> Result<http::Response<tonic::body::Body>, Infallible> {
     let _ = service.hangs.subscribe().wait_for(|hangs| !hangs).await;
+    let is_awaited = request.headers().get("token").is_some_and(|token| {
+        let state = service.cluster.state.lock().unwrap();
+        state.awaits_other_tokens && *token != format!("issued-{}", state.valid_token.unwrap())
+    });
+    if is_awaited {
+        std::future::pending::<()>().await;
+    }
     match request.uri().path().split('/').nth(1) {
         Some("etcdserverpb.KV") => KvServer::new(service).call(request).await,
         Some("etcdserverpb.Lease") => LeaseServer::new(service).call(request).await,
@@ -330,10 +343,17 @@ impl Kv for FakeService {
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<raw::RangeResponse>, Status> {
         self.cluster.enter(&request)?;
-        let key = request.into_inner().key;
+        let pb::RangeRequest { key, revision, .. } = request.into_inner();
         let found = {
             let mut state = self.cluster.state.lock().unwrap();
             state.reads_count += 1;
+            if let Some(revision) = state.compaction_at_next_read.take() {
+                state.compact_revision = revision;
+            }
+            if (1..state.compact_revision).contains(&revision) {
+                let text = "etcdserver: mvcc: required revision has been compacted";
+                return Err(Status::out_of_range(text));
+            }
             state
                 .history
                 .iter()

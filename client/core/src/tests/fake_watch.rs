@@ -28,6 +28,10 @@ pub(super) async fn feed(
     let mut watchers = Watchers::new();
     let mut starts = BTreeMap::new();
     loop {
+        let failure = cluster.state.lock().unwrap().stream_failure.take();
+        if let Some(status) = failure {
+            return tx.send(Err(status)).await.ok();
+        }
         while let Some(response) = next_event(&cluster, &mut watchers) {
             tx.send(Ok(response)).await.ok()?;
         }

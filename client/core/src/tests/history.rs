@@ -48,6 +48,23 @@ async fn a_stream_that_goes_on_with_another_cluster_or_an_older_term_ends_its_wa
 }
 
 #[tokio::test]
+async fn a_compaction_during_the_check_lets_no_event_of_another_history_through() {
+    let cluster = Cluster::new();
+    cluster.id.send_replace(1);
+    let member = Member::start(&cluster).await;
+    let client = Client::new(Config::new([member.endpoint()])).unwrap();
+    let mut watcher = client.watch("a").await.unwrap();
+    cluster.id.send_replace(2);
+    cluster.state.lock().unwrap().compaction_at_next_read = Some(3);
+    member.break_connections();
+    client.core.balancer.in_use().unwrap().left().await;
+    cluster.put("a", "restored");
+    cluster.put("a", "restored");
+    let ended = timeout(PATIENCE, watcher.next()).await.unwrap().unwrap();
+    assert!(matches!(ended, Err(Error::Compacted { .. })), "{ended:?}");
+}
+
+#[tokio::test]
 async fn a_cache_loads_again_although_its_stream_has_outlived_the_restore() {
     let cluster = Cluster::new();
     let member = Member::start(&cluster).await;

@@ -93,6 +93,26 @@ async fn a_lease_is_kept_alive_with_a_new_token() {
 }
 
 #[tokio::test]
+async fn a_token_that_a_restored_etcd_waits_for_is_replaced() {
+    let (cluster, member, client) = start("secret").await;
+    let reconnect = async || {
+        let left = client.core.balancer.in_use().unwrap().left();
+        member.break_connections();
+        left.await;
+        client.put(("a", "1")).await.unwrap();
+    };
+    client.get("a").await.unwrap();
+    reconnect().await;
+    assert_eq!(logins_count(&cluster), 1);
+    {
+        let mut state = cluster.state.lock().unwrap();
+        (state.valid_token, state.awaits_other_tokens) = (Some(2), true);
+    }
+    reconnect().await;
+    assert_eq!(cluster.writes_count(), 2);
+}
+
+#[tokio::test]
 async fn a_given_token_is_not_renewed() {
     let (cluster, member, _) = start("secret").await;
     let mut config = Config::new([member.endpoint()]);

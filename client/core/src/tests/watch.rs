@@ -189,6 +189,19 @@ async fn a_refusal_for_want_of_a_leader_is_waited_out() {
 }
 
 #[tokio::test]
+async fn a_watcher_that_requires_a_leader_looks_for_one_before_it_ends() {
+    let (cluster, _members, client) = members(2).await;
+    let mut config = client.config().clone();
+    config.require_leader = true;
+    let mut watcher = Client::new(config).unwrap().watch("k").await.unwrap();
+    let failure = Status::unavailable("etcdserver: no leader");
+    cluster.state.lock().unwrap().stream_failure = Some(failure);
+    let revision = cluster.put("k", "v");
+    assert_eq!(revisions(&mut watcher, 1).await, [revision]);
+    assert!(cluster.state.lock().unwrap().stream_failure.is_none());
+}
+
+#[tokio::test]
 async fn progress_is_reported_when_asked_for() {
     let (cluster, _members, client) = members(1).await;
     let mut watcher = client.watch("k").await.unwrap();

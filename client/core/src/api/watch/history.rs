@@ -7,6 +7,7 @@
 //! only a cut proves that they share their history.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quoin_proto::etcdserverpb::ResponseHeader;
@@ -14,10 +15,14 @@ use quoin_proto::mvccpb::KeyValue;
 use quoin_proto::quoinapipb::ancestry_client::AncestryClient;
 use quoin_proto::quoinapipb::{AncestryRequest, HistoryPoint, MoveStatusRequest, Relation};
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 use tonic::Response;
 
 use crate::retry::Repeat;
 use crate::{Client, Error, Get, ServerErrorKind};
+
+/// How often a stream asks a cluster without epochs whether they have begun.
+const EPOCHS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a watcher has seen of a history.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,6 +30,9 @@ pub(super) struct Mark {
     header: ResponseHeader,
     /// `None` for etcd, and before an upgrade is finalized.
     point: Option<HistoryPoint>,
+    /// Set for a Quoin without a `point`. No header shows that its epochs begin, which they also
+    /// do when the last member of a new or restored cluster has started.
+    expires_at: Option<Instant>,
     /// The other side of a move; 0 if there is none.
     source_id: u64,
     /// The cluster is a standby or was promoted, so its source may have other writes.
@@ -104,6 +112,9 @@ struct Answers {
 impl Mark {
     /// Moves on to a later `header` of the same stream, unless that may be of another epoch.
     pub(super) fn advance(&mut self, header: ResponseHeader) -> bool {
+        if self.expires_at.is_some_and(|at| at <= Instant::now()) {
+            return false;
+        }
         if let Some(point) = &mut self.point
             && header.revision > point.revision
         {
@@ -260,9 +271,13 @@ async fn ask(
     let check = |connection, request| async move {
         let reply = AncestryClient::new(connection).check(request).await?;
         let text = |key| reply.metadata().get(key)?.to_str().ok();
+        let point = text(quoin_proto::POINT_KEY).and_then(parse_point);
         let mark = Mark {
             header: reply.get_ref().header.unwrap_or_default(),
-            point: text(quoin_proto::POINT_KEY).and_then(parse_point),
+            point,
+            expires_at: point
+                .is_none()
+                .then(|| Instant::now() + EPOCHS_POLL_INTERVAL),
             source_id: text(quoin_proto::SOURCE_ID_KEY)
                 .and_then(|it| it.parse().ok())
                 .unwrap_or(0),
@@ -289,12 +304,16 @@ fn parse_point(text: &str) -> Option<HistoryPoint> {
     })
 }
 
-/// `None` for a refusal that a later attempt would meet too.
+/// `None` for a refusal that a later attempt would meet too. A failed login is none, because the
+/// server has not seen the question.
 fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    use ServerErrorKind::{AuthFailed, TooManyRequests};
     match result {
         Err(error)
             if error.is_outage()
-                || error.server_kind() == Some(ServerErrorKind::TooManyRequests) =>
+                || error.is_of_token()
+                || matches!(error, Error::Credentials(_))
+                || matches!(error.server_kind(), Some(AuthFailed | TooManyRequests)) =>
         {
             Err(error)
         }
@@ -307,6 +326,18 @@ mod tests {
     use super::*;
     use crate::Config;
     use crate::tests::fake::{Cluster, Member};
+
+    #[test]
+    fn a_failed_login_does_not_pass_for_a_server_without_epochs() {
+        let refusal = |status| unless_refused::<()>(Err(Error::from_status("a", status)));
+        for text in [
+            "etcdserver: authentication failed, invalid user ID or password",
+            "etcdserver: revision of auth store is old",
+        ] {
+            refusal(tonic::Status::invalid_argument(text)).unwrap_err();
+        }
+        assert_eq!(refusal(tonic::Status::unimplemented("")).unwrap(), None);
+    }
 
     #[tokio::test]
     async fn either_side_of_a_move_continues_only_what_it_has_reached() {

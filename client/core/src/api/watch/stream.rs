@@ -16,12 +16,12 @@ use quoin_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
 use super::history::Witness;
 use super::routes::{End, Inbox, Item, REFRESH_INTERVAL, REQUESTS_COUNT_MAX, RETRY_PAUSE, Routes};
-use crate::Error;
 use crate::connection::Connection;
 use crate::endpoint::Balancer;
 use crate::retry::{Core, Repeat, demand_leader, within};
 use crate::task::{OwnedTask, lock};
 use crate::token::Generation;
+use crate::{Error, oversize};
 
 /// A stream cannot tell an idle or a busy member from one that hangs or lags.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -65,6 +65,8 @@ impl Subscription {
         request: WatchCreateRequest,
         is_private: bool,
     ) -> Result<Self, Error> {
+        oversize::check(&request, core.config.send_bytes_max)
+            .map_err(|status| Error::from_status("", status))?;
         if is_private {
             return Self::on_new_stream(core, request, true).await;
         }
@@ -120,7 +122,8 @@ impl Subscription {
                 let queue = ReceiverStream::new(queue);
                 let request = tonic::Request::from_parts(metadata, extensions, queue);
                 let mut client = WatchClient::new(channel).max_decoding_message_size(receive_max);
-                let response = within(limit, client.watch(request)).await?;
+                let response = within(limit, client.watch(request)).await;
+                let response = response.map_err(oversize::classify_watch)?;
                 Ok(response.map(|responses| (responses, routes, inbox)))
             },
         );
@@ -185,7 +188,7 @@ async fn read(mut responses: Streaming<WatchResponse>, guard: FailOnDrop, balanc
                     continue;
                 }
                 Ok(None) => break Status::unavailable("stream ended"),
-                Err(status) => break status,
+                Err(status) => break oversize::classify_watch(status),
             },
             () = &mut left => break Status::unavailable("the client has left this member"),
             () = &mut probe => {

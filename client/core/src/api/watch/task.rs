@@ -135,6 +135,13 @@ impl Task {
         let watch_id = request.watch_id;
         let mut subscription = match Subscription::open(&core, request, is_private).await {
             Ok(subscription) => subscription,
+            // The opening has looked for a member with a leader, which the end of a stream has not.
+            Err(error)
+                if core.config.require_leader
+                    && error.server_kind() == Some(ServerErrorKind::NoLeader) =>
+            {
+                return Ended::Failed(error);
+            }
             Err(error) => {
                 let ended = self.classify(error);
                 if matches!(ended, Ended::Lost(_)) {
@@ -153,7 +160,7 @@ impl Task {
             let is_connected = self.serial.load(Ordering::Relaxed) != 0;
             tokio::select! {
                 item = subscription.next() => match item {
-                    Ok(Item::Synced(header)) => match self.witness(header, &subscription).await {
+                    Ok(Item::Synced(header)) => match self.witness(header, false, &subscription).await {
                         None => self.resume.synced(header.revision),
                         Some(ended) => return ended,
                     },
@@ -206,7 +213,7 @@ impl Task {
     async fn handle(&mut self, response: WatchResponse, from: &Subscription) -> Option<Ended> {
         if !response.canceled
             && let Some(ended) = self
-                .witness(response.header.unwrap_or_default(), from)
+                .witness(response.header.unwrap_or_default(), response.created, from)
                 .await
         {
             return Some(ended);
@@ -257,9 +264,14 @@ impl Task {
     }
 
     /// Moves the mark on to `header`. The first header of a stream must continue the mark.
-    async fn witness(&mut self, header: ResponseHeader, from: &Subscription) -> Option<Ended> {
-        let is_confirmation = self.serial.load(Ordering::Relaxed) == 0;
-        let is_first = is_confirmation || self.mark.is_some_and(|it| it.is_doubted_by(header));
+    async fn witness(
+        &mut self,
+        header: ResponseHeader,
+        is_creation: bool,
+        from: &Subscription,
+    ) -> Option<Ended> {
+        let is_first = self.serial.load(Ordering::Relaxed) == 0
+            || self.mark.is_some_and(|it| it.is_doubted_by(header));
         if !is_first && self.mark.as_mut().is_some_and(|mark| mark.advance(header)) {
             self.failures_count = 0;
             return None;
@@ -280,8 +292,8 @@ impl Task {
                 self.serial.store(connection.serial(), Ordering::Relaxed);
                 None
             }
-            // The next response ends the watch.
-            Ok(Checked::Compacted) if is_confirmation => None,
+            // The next response ends the watch, unless the compaction came after the creation.
+            Ok(Checked::Compacted) if is_creation => None,
             Ok(Checked::Compacted) => Some(Ended::Reopened),
             // The member has not failed, and another standby would be no better.
             Ok(Checked::Undecided) => {
@@ -361,10 +373,6 @@ impl Task {
 
     fn classify(&self, error: Error) -> Ended {
         let core = &self.client.core;
-        let no_leader = error.server_kind() == Some(ServerErrorKind::NoLeader);
-        if no_leader && core.config.require_leader {
-            return Ended::Failed(error);
-        }
         // A running watcher waits for the certificate to be fixed; a new one reports it.
         if self.created.is_some() && error.is_rejection() {
             return Ended::Failed(error);
