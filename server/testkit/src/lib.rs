@@ -64,8 +64,8 @@ impl Cluster {
 
     /// As [`Cluster::start`], with more of the server's flags, such as `--max-txn-ops=8`.
     ///
-    /// Names, URLs and directories are the cluster's to set. Flags of the process, such as those
-    /// of the log, have no effect: members log through the test's `tracing` subscriber.
+    /// Names, URLs, directories and threads are the cluster's to set. Flags of the process, such
+    /// as those of the log, have no effect: members log through the test's `tracing` subscriber.
     ///
     /// # Errors
     /// As [`Cluster::start`], or the server refuses a flag.
@@ -135,7 +135,9 @@ impl Cluster {
             let serves = |(_, state): &_| matches!(state, &State::Running { serves: true, .. });
             states.iter().all(serves).then_some(())
         })
-        .await
+        .await?;
+        // They may still follow a leader that is paused or cut off.
+        self.leader().await.map(drop)
     }
 
     /// Stops a member without draining it or handing leadership over: calls in flight fail, and

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::Ipv4Addr;
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use quoin_client::{Client, Config};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -27,6 +28,8 @@ const CHUNKS_COUNT_MAX: usize = 1024;
 #[derive(Debug)]
 pub struct Link {
     paths: Vec<Arc<Path>>,
+    /// Second handles, through which a reset reaches connections that no relay has accepted yet.
+    listeners: Vec<std::net::TcpListener>,
     _relays: JoinSet<()>,
 }
 
@@ -37,14 +40,15 @@ struct Path {
     member_address: String,
     partition: Partition,
     delay: Mutex<Duration>,
-    reset: Notify,
+    reset: watch::Sender<()>,
 }
 
 impl Link {
     pub(crate) async fn open(members: Vec<String>) -> io::Result<Self> {
-        let (mut paths, mut relays) = (Vec::new(), JoinSet::new());
+        let (mut paths, mut listeners, mut relays) = (Vec::new(), Vec::new(), JoinSet::new());
         for url in members {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+            listeners.push(listener.as_fd().try_clone_to_owned()?.into());
             let path = Arc::new(Path {
                 endpoint: format!("http://{}", listener.local_addr()?),
                 member_address: url.trim_start_matches("http://").to_owned(),
@@ -55,6 +59,7 @@ impl Link {
         }
         Ok(Self {
             paths,
+            listeners,
             _relays: relays,
         })
     }
@@ -91,7 +96,10 @@ impl Link {
 
     /// Closes the open connections, and loses their bytes in flight.
     pub fn reset(&self) {
-        self.paths.iter().for_each(|it| it.reset.notify_waiters());
+        for (path, listener) in self.paths.iter().zip(&self.listeners) {
+            while listener.accept().is_ok() {}
+            path.reset.send_replace(());
+        }
     }
 }
 
@@ -100,11 +108,11 @@ impl Path {
         let mut connections = JoinSet::new();
         while let Ok((client, _)) = listener.accept().await {
             while connections.try_join_next().is_some() {}
-            let path = self.clone();
+            let (path, mut reset) = (self.clone(), self.reset.subscribe());
             connections.spawn(async move {
                 tokio::select! {
                     biased;
-                    () = path.reset.notified() => {}
+                    _ = reset.changed() => {}
                     // Both ends see a failure as a closed connection.
                     _ = path.relay(client) => {}
                 }

@@ -74,11 +74,12 @@ impl Member {
             let mut arguments = vec![
                 "--unsafe-no-fsync".to_owned(),
                 "--wal-segment-bytes=65536".to_owned(),
-                "--rpc-threads=0".to_owned(),
             ];
             // Of a repeated flag, the last counts.
             arguments.extend(flags.iter().map(ToString::to_string));
             arguments.extend([
+                // A pause and a crash act on one thread, so Raft must have no other.
+                "--rpc-threads=0".to_owned(),
                 format!("--name=m{number}"),
                 format!("--data-dir={}", data.display()),
                 format!("--listen-client-urls={}", client.url),
@@ -218,16 +219,16 @@ async fn run(
         std::future::pending().await
     };
     let end = tokio::select! {
-            is_crash = stop => match is_crash {
-     true => return Ok(State::Stopped),
-     false => Ok(State::Stopped),
-    },
-            end = stopped => match end {
-                MemberEnd::Removed => Ok(State::Removed),
-                MemberEnd::Failed(reason) => Err(reason),
-            },
-            failed = serve => failed,
-        };
+        is_crash = stop => match is_crash {
+            true => return Ok(State::Stopped),
+            false => Ok(State::Stopped),
+        },
+        end = stopped => match end {
+            MemberEnd::Removed => Ok(State::Removed),
+            MemberEnd::Failed(reason) => Err(reason),
+        },
+        failed = serve => failed,
+    };
     server.shutdown(Duration::ZERO).await;
     end
 }

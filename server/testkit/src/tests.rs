@@ -123,9 +123,11 @@ async fn a_crash_loses_no_write_and_leaves_no_file_open() {
 
 #[tokio::test]
 async fn a_paused_leader_answers_nothing_and_is_replaced() {
-    let mut cluster = Cluster::start(3).await.unwrap();
+    let mut cluster = Cluster::start_with(3, &["--rpc-threads=2"]).await.unwrap();
     let old = cluster.leader().await.unwrap();
     cluster.pause(old).await;
+    cluster.ready().await.unwrap();
+    put(&cluster.client_of((old + 1) % 3), "at once").await;
     let hasty = cluster
         .client_of(old)
         .with_timeout(Duration::from_millis(200));
@@ -151,6 +153,13 @@ async fn a_link_delays_holds_and_loses_the_bytes_of_its_own_clients_only() {
     link.reset();
     link.reconnect();
     assert_eq!(far.get_text("key").await.unwrap().unwrap(), "first");
+    let address = link.endpoints()[0].replace("http://", "");
+    let unaccepted = TcpStream::connect(address).unwrap();
+    link.reset();
+    unaccepted
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .unwrap();
+    assert_eq!(unaccepted.peek(&mut [0]).unwrap(), 0);
     link.delay(Duration::from_millis(100));
     let began = std::time::Instant::now();
     far.get("key").await.unwrap();
