@@ -11,7 +11,7 @@
 //! alarm. A quorum that agrees goes on. So does a member that cannot read what it has
 //! stored, as long as another one leads in its place.
 
-use std::{io, time::Duration};
+use std::{io, sync::atomic::Ordering, time::Duration};
 
 use parking_lot::Mutex;
 use quoin_base::{blocking, config::ServerConfig};
@@ -109,7 +109,11 @@ impl AgreementDuty {
                     self.see_to_damage(&damage, &mut is_damage_told).await;
                 }
                 Some(_) => {}
-                None => is_damage_told = false,
+                // Another state has replaced the damaged one, or the scrub has read all of this.
+                None if std::mem::take(&mut is_damage_told) || self.is_scrubbed() => {
+                    self.remember_damage(false).await;
+                }
+                None => {}
             }
             let is_alone = self.node.voters().len() <= 1 && self.node.membership().len() <= 1;
             let status = self.node.status();
@@ -280,6 +284,7 @@ impl AgreementDuty {
         }
         let index = self.node.status().applied_index;
         if !self.take_leave(index).await {
+            self.remember_damage(true).await;
             self.withdraw().await;
             return;
         }
@@ -295,6 +300,21 @@ impl AgreementDuty {
             "this member stops serving until it is repaired; run 'quoinctl member repair'"
         );
         self.isolate().await;
+    }
+
+    fn is_scrubbed(&self) -> bool {
+        self.backend.scrub_counters().passes.load(Ordering::Relaxed) > 0
+    }
+
+    async fn remember_damage(&self, is_damaged: bool) {
+        if self.quarantine.remembers_damage() == is_damaged {
+            return;
+        }
+        let quarantine = self.quarantine.clone();
+        let written = blocking::spawn(move || quarantine.remember_damage(is_damaged)).await;
+        if let Ok(Err(error)) = written {
+            tracing::warn!(%error, "cannot record whether this member's data is damaged");
+        }
     }
 
     /// Says through the log that this member goes out of service; false if it is needed.

@@ -109,7 +109,7 @@ fn state_gauges(member: &Arc<Scraped>) {
     add(
         "quoin_backend_damaged",
         "1 if the member has found stored data that it cannot read.",
-        |it| it.backend.damage().is_some().into(),
+        |it| (it.backend.damage().is_some() || it.quarantine.remembers_damage()).into(),
     );
     add(
         "quoin_forked_peers",

@@ -17,6 +17,8 @@ use tokio::sync::watch;
 
 /// Name of the file in the member's directory.
 pub(crate) const FILE_NAME: &str = "quarantine.json";
+/// An empty file, for damage of a member that stays in service.
+const DAMAGE_FILE_NAME: &str = "DAMAGED";
 const FORMAT: u32 = 1;
 
 /// What is known about the difference.
@@ -45,6 +47,8 @@ struct Inner {
     is_active: AtomicBool,
     /// See [`Quarantine::had_epochs`].
     had_epochs: AtomicBool,
+    /// See [`Quarantine::remembers_damage`].
+    remembers_damage: AtomicBool,
     divergence: watch::Sender<Option<Divergence>>,
     /// Held for a change on disk and in memory: the two say the same.
     turn: Mutex<()>,
@@ -102,6 +106,7 @@ impl Quarantine {
                 is_active: AtomicBool::new(divergence.is_some()),
                 divergence: watch::Sender::new(divergence),
                 had_epochs: AtomicBool::new(had_epochs == Some(true)),
+                remembers_damage: directory.join(DAMAGE_FILE_NAME).exists().into(),
                 turn: Mutex::new(()),
             }),
         })
@@ -126,6 +131,29 @@ impl Quarantine {
     /// Sets [`Self::had_epochs`] for the next [`Self::enter`].
     pub fn note_epochs(&self, has_epochs: bool) {
         self.inner.had_epochs.store(has_epochs, Ordering::Release);
+    }
+
+    /// Whether the member has found damage and could not be spared. The backend forgets that at a
+    /// restart, and finds it again only when it reads the same place.
+    pub fn remembers_damage(&self) -> bool {
+        self.inner.remembers_damage.load(Ordering::Acquire)
+    }
+
+    /// Sets [`Self::remembers_damage`], in memory and then on disk. Blocks.
+    ///
+    /// # Errors
+    /// The file cannot be written or removed.
+    pub fn remember_damage(&self, is_damaged: bool) -> io::Result<()> {
+        let path = self.inner.path.with_file_name(DAMAGE_FILE_NAME);
+        let was_damaged = self
+            .inner
+            .remembers_damage
+            .swap(is_damaged, Ordering::AcqRel);
+        match (was_damaged, is_damaged) {
+            (false, true) => atomic_file::write(&path, &[]),
+            (true, false) => atomic_file::remove(&path),
+            _ => Ok(()),
+        }
     }
 
     /// Follows beginnings and ends.
@@ -189,6 +217,7 @@ impl Quarantine {
         failpoint!("agreement-quarantine-before-remove", |text| Err(
             io::Error::other(text)
         ));
+        self.remember_damage(false)?;
         atomic_file::remove(&self.inner.path)?;
         self.inner.is_active.store(false, Ordering::Release);
         self.inner.divergence.send_replace(None);
