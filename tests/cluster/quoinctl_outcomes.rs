@@ -72,6 +72,48 @@ async fn a_signal_lets_no_work_go_on_without_the_lock() {
     assert_eq!(killed.wait_with_output().unwrap().stdout, b"stopped\n");
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn orphans_are_told_apart_without_their_environment() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let holder = aimed_at(&cluster, "lock job -- sh job");
+    let job = "(env -i sh -c 'sleep 60; echo worker' &); touch began; \
+               until [ -e orphaned ]; do sleep 0.1; done; echo ready; sleep 60";
+    fs::write(folder.path().join("job"), job).unwrap();
+    // The holder inherits a child, which leaves an orphan of its own once the command runs.
+    let wrapper = "(until [ -e began ]; do sleep 0.1; done; \
+                   (timeout 60 sh -c 'until [ -e ended ]; do sleep 0.1; done; echo spared' &); \
+                   touch orphaned) & exec \"$@\"";
+    let mut holder = Command::new("sh")
+        .args(["-c", wrapper, "sh"])
+        .arg(holder.get_program())
+        .args(holder.get_args())
+        .current_dir(&folder)
+        .stdout(std::process::Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(holder.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "ready");
+    succeed(&mut aimed_at(&cluster, "del job/ --prefix"));
+    assert_eq!(holder.wait().unwrap().code(), Some(1));
+    fs::write(folder.path().join("ended"), "").unwrap();
+    assert_eq!(Vec::from_iter(lines.map(Result::unwrap)), ["spared"]);
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn the_status_of_a_command_survives_an_ignored_sigchld() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let holder = aimed_at(&cluster, "lock job -- sh -c");
+    let mut wrapper = Command::new("bash");
+    wrapper
+        .args(["-c", "trap '' CHLD; exec \"$@\" 'exit 7'", "bash"])
+        .arg(holder.get_program())
+        .args(holder.get_args());
+    assert_eq!(wrapper.output().unwrap().status.code(), Some(7));
+}
+
 #[tokio::test]
 async fn a_stream_gets_the_whole_snapshot_or_a_refusal() {
     let cluster = Cluster::start(Options::new(1)).await.unwrap();
@@ -82,7 +124,7 @@ async fn a_stream_gets_the_whole_snapshot_or_a_refusal() {
             .output()
             .unwrap()
     };
-    for line in ["export --to-etcd=-", "encryption new-key -"] {
+    for line in ["export --to-etcd=-", "encryption new-key -", "defrag data"] {
         assert_eq!(run(line).status.code(), Some(128), "{line}");
     }
     for target in ["-", "/dev/fd/1"] {

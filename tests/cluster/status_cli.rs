@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quoin_client::{Client, Config, Get, ServerErrorKind};
-use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::cluster::{Cluster, Options, files_under};
 use quoin_tests::{ports, wait};
 use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
@@ -122,6 +122,60 @@ async fn a_disk_that_hangs_in_an_idle_cluster_is_found() {
     cluster.control(follower).unwrap().hang_syncs(true).unwrap();
     let (status, output, _) = run(&cluster, "status");
     assert!(status != 0 && output.contains("disk"), "{output}");
+}
+
+#[tokio::test]
+async fn damage_is_reported_after_a_restart_until_a_scrub_finds_none() {
+    let options = Options::new(1).flags(["--backend-scrub-interval=0"]);
+    let mut cluster = Cluster::start(options).await.unwrap();
+    assert_eq!(run(&cluster, "put key value").0, 0);
+    cluster.terminate(0).await.unwrap();
+    let data = cluster.member(0).unwrap().data.clone();
+    let mut files = files_under(&data).into_iter();
+    let blocks = files.find(|it| it.ends_with("blocks")).unwrap();
+    let intact = std::fs::read(&blocks).unwrap();
+    std::fs::write(&blocks, vec![0xff; intact.len()]).unwrap();
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    assert_ne!(run(&cluster, "get key").0, 0);
+    let noted = wait::until("the file DAMAGED", wait::DEADLINE, async || {
+        data.join("member/DAMAGED").metadata()
+    });
+    assert_eq!(noted.await.unwrap().len(), 0);
+
+    cluster.kill(0).unwrap();
+    std::fs::write(&blocks, intact).unwrap();
+    cluster.start_all().unwrap();
+    wait_status(&cluster, "", 1, &["damaged"]).await;
+    cluster.kill(0).unwrap();
+    cluster
+        .set_flags(0, &["--backend-scrub-interval=1s"])
+        .unwrap();
+    cluster.start_all().unwrap();
+    wait_status(&cluster, "", 0, &[]).await;
+}
+
+#[tokio::test]
+async fn a_quarantined_member_is_named_as_the_cause_also_of_a_failed_login() {
+    let mut cluster = Cluster::start(Options::new(3)).await.unwrap();
+    assert_eq!(run(&cluster, "auth init --user=root:secret").0, 0);
+    cluster.terminate(0).await.unwrap();
+    let file = cluster
+        .member(0)
+        .unwrap()
+        .data
+        .join("member/quarantine.json");
+    std::fs::write(file, r#"{"format":1,"found_index":1,"differed_index":1}"#).unwrap();
+    cluster.start_member(0).unwrap();
+    let flags = "--user=root:secret --command-timeout=2s";
+    for line in ["get key", "status"] {
+        let named = wait::until("the cause", wait::DEADLINE, async || {
+            let (_, output, errors) = run(&cluster, &format!("{line} {flags}"));
+            let said = output + &errors;
+            said.contains("is quarantined").then_some(()).ok_or(said)
+        });
+        named.await.unwrap();
+    }
 }
 
 #[tokio::test]

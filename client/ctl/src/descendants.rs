@@ -3,7 +3,7 @@
 //! A process group of its own would take the command off the terminal, and out of reach of Ctrl-C.
 //! So its descendants are read from `/proc`. Other systems than Linux stop the command alone.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
@@ -13,6 +13,8 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
 use tokio::process::Child;
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::badge::Badge;
 
 /// Between SIGTERM and SIGKILL. It is short, because another holder may be running already.
 const GRACE: Duration = Duration::from_secs(2);
@@ -31,31 +33,33 @@ while read line; do ids=$line; done
 [ "$ids" = ended ] || /proc/self/fd/1 "$@" $ids || kill $ids
 "#;
 
-/// Tells the command's processes from children that this process had before its `exec`.
+/// Tells the command's processes from the other children of this process.
 pub(crate) struct Family {
+    /// The children from before the command, such as the `tee` of a shell that has run `exec`.
     strangers: Vec<Pid>,
-    /// Set if the strangers may leave orphans too. Only an orphan that has it is the command's.
-    badge: Option<OsString>,
+    /// Set if others may leave orphans too. Only an orphan that has it is the command's.
+    badge: Option<Badge>,
     /// Runs [`WATCHDOG`], if there is a shell.
     watchdog: Option<std::process::Child>,
 }
 
 impl Family {
-    /// Comes before the command is spawned. Only its environment has the entry `badge`.
-    pub(crate) fn begin(badge: &OsStr) -> Self {
+    /// Starts `command`.
+    pub(crate) fn spawn(command: Command) -> std::io::Result<(Self, Child)> {
         // The children of a shell that has ended would otherwise pass to init, and out of sight.
         #[cfg(target_os = "linux")]
         let _ = rustix::process::set_child_subreaper(Some(getpid()));
-        let mut shell = Command::new("/bin/sh");
+        // A container's first process also inherits the orphans of `kubectl exec`.
+        let has_other_orphans = children().next().is_some() || getpid().is_init();
+        let (badge, mut shell) = (Badge::random(), Command::new("/bin/sh"));
         // In a group of its own, the terminal's signals do not reach it.
         shell
-            .args(["-c", WATCHDOG, "sh", STOP_ORPHANS])
-            .arg(badge)
+            .args(["-c", WATCHDOG, "sh", STOP_ORPHANS, &badge.to_string()])
             .env_clear()
             .process_group(0)
             .stdin(Stdio::piped());
-        Self {
-            badge: children().next().map(|_| badge.to_owned()),
+        let mut family = Self {
+            badge: None,
             watchdog: shell
                 .stdout(
                     fs::File::open("/proc/self/exe").map_or_else(|_| Stdio::null(), Stdio::from),
@@ -64,7 +68,10 @@ impl Family {
                 .spawn()
                 .ok(),
             strangers: children().collect(),
-        }
+        };
+        let (child, is_badged) = badge.bequeath(|| tokio::process::Command::from(command).spawn());
+        family.badge = (has_other_orphans && is_badged).then_some(badge);
+        Ok((family, child?))
     }
 
     /// Waits for the command, and meanwhile reaps the orphans that this process has inherited.
@@ -94,7 +101,7 @@ impl Family {
         let is_orphan = |pid: &Pid| {
             Some(*pid) != id(child)
                 && !self.strangers.contains(pid)
-                && self.badge.iter().all(|it| has_badge(*pid, it))
+                && self.badge.iter().all(|it| it.is_on(*pid))
         };
         id(child).into_iter().chain(children().filter(is_orphan))
     }
@@ -154,17 +161,14 @@ impl Drop for Family {
 /// Stops the processes of a command whose holder was killed. The arguments are its badge and the
 /// holder's last known children. The badge finds the newer ones. `None` without a `/proc`.
 pub(crate) fn stop_orphans(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
-    let badge = arguments.next()?;
+    let badge = Badge::parse(arguments.next()?.to_str()?)?;
     let ids = arguments.filter_map(|it| it.to_str()?.parse().ok().filter(|id| *id > 1));
     let mut family = Vec::from_iter(ids.filter_map(Pid::from_raw));
     let (began, mut signal) = (Instant::now(), Some(Signal::TERM));
     while began.elapsed() < GRACE * 2 {
         let mut rest = Some(Vec::from_iter(processes(false))).filter(|it| !it.is_empty())?;
         family.retain(|known| rest.extract_if(.., |it| it.0 == *known).count() > 0);
-        family.extend(
-            rest.extract_if(.., |it| has_badge(it.0, &badge))
-                .map(|it| it.0),
-        );
+        family.extend(rest.extract_if(.., |it| badge.is_on(it.0)).map(|it| it.0));
         add_descendants(&mut family, rest);
         if family.is_empty() {
             break;
@@ -181,13 +185,6 @@ fn add_descendants(found: &mut Vec<Pid>, mut rest: Vec<(Pid, Pid)>) {
     while let Some(at) = rest.iter().position(|(_, parent)| found.contains(parent)) {
         found.push(rest.swap_remove(at).0);
     }
-}
-
-fn has_badge(pid: Pid, badge: &OsStr) -> bool {
-    let entries = fs::read(format!("/proc/{}/environ", pid.as_raw_pid())).unwrap_or_default();
-    entries
-        .split(|it| *it == 0)
-        .any(|it| it == badge.as_encoded_bytes())
 }
 
 fn send(signal: Option<Signal>, pids: &[Pid]) {
@@ -224,9 +221,9 @@ fn processes(with_zombies: bool) -> impl Iterator<Item = (Pid, Pid)> {
             let stat = fs::read(entry.path().join("stat")).ok()?;
             let stat = String::from_utf8_lossy(&stat);
             let mut fields = stat.rsplit_once(") ")?.1.split(' ');
-            fields
-                .next()
-                .filter(|state| with_zombies || *state != "Z")?;
-            Some((pid, parse(fields.next()?)?))
+            let (state, parent, threads_count) = (fields.next()?, fields.next()?, fields.nth(15)?);
+            // A process whose main thread has ended shows as a zombie while its other threads work.
+            let has_ended = state == "Z" && threads_count == "1";
+            (with_zombies || !has_ended).then_some((pid, parse(parent)?))
         })
 }

@@ -91,7 +91,17 @@ impl Probe {
 
     async fn examine(&self, endpoint: &str) -> Option<Finding> {
         let client = self.0.with_endpoints([endpoint]).ok()?;
-        let error = match client.status(StatusRequest {}).await.err()? {
+        let (status, page) = tokio::join!(client.status(StatusRequest {}), client.metrics());
+        // Such a member answers `Status`, and refuses other calls with a code that is retried.
+        if page.is_ok_and(|it| {
+            it.lines()
+                .any(|it| it == "quoin_state_digest_quarantined 1")
+        }) {
+            let cause = format!("{endpoint}: the member is quarantined, and serves no keys");
+            let next_step = QUARANTINED;
+            return Some(Finding { cause, next_step });
+        }
+        let error = match status.err()? {
             Error::Timeout {
                 source: Some(cause),
                 ..
@@ -205,6 +215,8 @@ const SILENT: &str = "Next: read the member's log. It may be paused or overloade
 const NO_LEADER: &str = "Next: start or reconnect members until a majority is together. 'get \
     --consistency=s' reads meanwhile; if the majority is lost for good, see 'quoinctl recover \
     --help'";
+const QUARANTINED: &str = "Next: put the other members into --endpoints, and run 'quoinctl status', \
+    which names the repair";
 const SLOW: &str = "Next: raise --command-timeout, and look for slow requests in the members' \
     logs. A write that timed out may still be applied";
 

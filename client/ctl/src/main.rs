@@ -6,6 +6,7 @@
 //! here.
 
 mod arguments;
+mod badge;
 mod command;
 mod connect;
 mod descendants;

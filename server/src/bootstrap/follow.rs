@@ -38,7 +38,7 @@ const FAMILIES: [Family; 6] = [
     (
         "quoin_move_lag_seconds",
         "Time since the receiving side was last seen current; 0 if that is unknown.",
-        |status| status.lag_millis() as f64 / 1000.0,
+        |status| status.lag_millis.map_or(0, |it| it.max(1)) as f64 / 1000.0,
     ),
     (
         "quoin_move_has_problem",

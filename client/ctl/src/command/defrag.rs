@@ -16,6 +16,10 @@ use crate::progress::Progress;
 use crate::targets;
 
 pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
+    if !flags.arguments().is_empty() {
+        let text = "defrag takes no arguments; give a directory as --data-dir";
+        return Err(Failure::arguments(text));
+    }
     if flags.is_given("data-dir") {
         return defragment(flags).await;
     }

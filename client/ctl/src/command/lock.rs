@@ -102,19 +102,14 @@ async fn execute(
     command
         .env("ETCD_LOCK_KEY", OsStr::from_bytes(guard.key()))
         .env("ETCD_LOCK_REV", guard.header().revision.to_string());
-    let family = Family::begin(OsStr::from_bytes(
-        &[b"ETCD_LOCK_KEY=", &guard.key()[..]].concat(),
-    ));
-    let mut child = tokio::process::Command::from(command)
-        .spawn()
-        .map_err(|error| {
-            let name = quote(words.first().map_or(&[], Vec::as_slice));
-            let reason = match error.kind() {
-                std::io::ErrorKind::NotFound => "executable file not found in $PATH".to_owned(),
-                _ => error.to_string(),
-            };
-            Failure::new(STATUS_ERROR, format!("exec: {name}: {reason}"))
-        })?;
+    let (family, mut child) = Family::spawn(command).map_err(|error| {
+        let name = quote(words.first().map_or(&[], Vec::as_slice));
+        let reason = match error.kind() {
+            std::io::ErrorKind::NotFound => "executable file not found in $PATH".to_owned(),
+            _ => error.to_string(),
+        };
+        Failure::new(STATUS_ERROR, format!("exec: {name}: {reason}"))
+    })?;
     // A hangup must not end the renewals of a command that survives it. After the spawn, so that
     // the command inherits what `nohup` has set.
     let mut hangups = signal(SignalKind::hangup());

@@ -135,7 +135,7 @@ pub(crate) fn global_flags() -> Vec<Arg> {
         value(
             "keepalive-time",
             "2s",
-            "idle time before a connection is pinged, at least 10s",
+            "idle time before a connection is pinged; less counts as 10s",
         ),
         value(
             "keepalive-timeout",

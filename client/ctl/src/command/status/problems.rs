@@ -26,8 +26,9 @@ const NOTES: [&str; 7] = [
 ];
 
 const LOG_IN: &str = "give --user, or --cert and --key";
-const RECLAIM: &str = "run 'quoinctl compaction REVISION' and 'quoinctl defrag --cluster', or \
-    raise --quota-backend-bytes; on Quoin, 'quoinctl top' shows what takes the room";
+const RECLAIM: &str = "run 'quoinctl compaction REVISION' and 'quoinctl defrag --cluster', which \
+    learners refuse, or raise --quota-backend-bytes; on Quoin, 'quoinctl top' shows what takes \
+    the room";
 
 pub(super) fn is_problem(finding: &Finding) -> bool {
     !NOTES.contains(&finding.kind)
@@ -54,7 +55,7 @@ pub(super) fn of(survey: &Survey) -> Vec<Finding> {
     // A member without a leader knows neither the archive's lag nor that of a move.
     for answer in survey.answers().filter(|it| it.has_leader()) {
         found.of_archive(&answer.metrics, survey.time);
-        found.of_move(&answer.metrics);
+        found.of_move(answer);
     }
     found.0.sort_by_key(|it| !is_problem(it));
     found.0
@@ -168,7 +169,19 @@ impl Findings {
         };
         let is_anonymous =
             member.error.as_ref().and_then(Error::server_kind) == Some(ServerErrorKind::UserEmpty);
-        if is_anonymous
+        // The metrics show this also where the member has refused the login.
+        if answer.is_quarantined() && !survey.is_stranger(member) {
+            let id = answer.metrics.member_id().unwrap_or(id);
+            let next = format!(
+                "read its log, and run 'quoinctl member repair {id:x}' with all members in \
+                 --endpoints"
+            );
+            self.add(
+                "quarantined",
+                format!("{name} is quarantined, and serves no keys"),
+                &next,
+            );
+        } else if is_anonymous
             || answer.id().is_none()
             || answer.status.is_none() && member.error.is_none()
         {
@@ -191,13 +204,6 @@ impl Findings {
                 "stranger",
                 format!("{name} is no member of this cluster"),
                 next,
-            );
-        } else if answer.is_quarantined() {
-            let next = format!("read its log, and run 'quoinctl member repair {id:x}'");
-            self.add(
-                "quarantined",
-                format!("{name} is quarantined, and serves no keys"),
-                &next,
             );
         } else if !answer.has_leader() {
             if self.0.iter().all(|it| it.kind != "no-quorum") {
@@ -375,8 +381,8 @@ impl Findings {
         }
     }
 
-    fn of_move(&mut self, metrics: &Metrics) {
-        let next = "run 'quoinctl move status'";
+    fn of_move(&mut self, answer: &Answer) {
+        let (metrics, next) = (&answer.metrics, "run 'quoinctl move status'");
         let phase = move_phase(metrics).unwrap_or_default();
         if !matches!(
             phase,
@@ -392,7 +398,15 @@ impl Findings {
         {
             self.add("move-problem", "the move or standby has a problem", next);
         }
-        if metrics.value("quoin_move_lag_seconds") > Some(MOVE_LAG_SECONDS_MAX) {
+        let lag = metrics.value("quoin_move_lag_seconds");
+        if phase == MovePhase::Following
+            && metrics.is_set("etcd_server_is_leader")
+            && lag == Some(0.0)
+        {
+            let problem = "the copy has not caught up with its source since its leader began";
+            self.add("unchecked", problem, next);
+        }
+        if lag > Some(MOVE_LAG_SECONDS_MAX) {
             self.add(
                 "move-lags",
                 "the copy is more than half a minute behind",

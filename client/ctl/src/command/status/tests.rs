@@ -54,6 +54,11 @@ fn each_metric_has_its_finding() {
         ("quoin_move_phase 2", ""),
         ("quoin_move_phase 7", "move-blocks"),
         ("quoin_move_lag_seconds 31", "move-lags"),
+        (
+            "quoin_move_phase 2\nquoin_move_lag_seconds 0\netcd_server_is_leader 1",
+            "unchecked",
+        ),
+        ("quoin_move_phase 2\nquoin_move_lag_seconds 0", ""),
         ("quoin_move_has_problem 1", "move-problem"),
         ("quoin_move_stray_revisions 3", "move-problem"),
         ("quoin_upgrade_finalized 0", "upgrade-pending"),
