@@ -288,6 +288,14 @@ async fn a_reopened_source_stays_open_when_a_cut_from_the_promoted_cluster_falls
     arm(&third, "move-before-open", "pause").await;
     let _cut = spawn(&third, "move cut --yes");
     crate::managed::wait_logged(&standby, "Fenced").await;
+    let request = quoin_proto::etcdserverpb::MemberListRequest { linearizable: true };
+    let probed = standby
+        .cluster(0)
+        .unwrap()
+        .member_list(request)
+        .await
+        .unwrap();
+    assert_eq!(probed.metadata().get("quoin-reason").unwrap(), "moving");
     third.kill(0).unwrap();
     third.start_all().unwrap();
     let reopened = wait::until_true("the fall-back", moving::DEADLINE, || {

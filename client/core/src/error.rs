@@ -225,7 +225,11 @@ impl Error {
         match self {
             Self::Endpoint(_) | Self::Unreachable { .. } | Self::Handshake { .. } => true,
             Self::Conflict { .. } | Self::Credentials(_) => true,
-            Self::Server(error) => error.kind.certainly_not_executed() || self.is_of_standby(),
+            Self::Server(error) => {
+                error.kind.certainly_not_executed()
+                    || self.is_of_standby()
+                    || error.message.starts_with(HELD)
+            }
             Self::Timeout {
                 source: Some(source),
                 ..
@@ -344,6 +348,9 @@ impl Error {
     }
 }
 
+/// A cluster that is fenced, or is cutting over, has not let the call in.
+const HELD: &str = "quoin: a move held the call";
+
 /// How tonic words a reply that ended without a status, which is how proxies end streams that they
 /// take for idle.
 const LOST: &str = "protocol error: missing grpc-status trailer";
@@ -368,6 +375,19 @@ mod tests {
         let error = Error::from_status("a", Status::from_error(Box::new(lost)));
         assert!(matches!(error, Error::Connection { .. }), "{error:?}");
         assert!(!error.certainly_not_executed() && error.is_transient());
+    }
+
+    #[test]
+    fn of_the_refusals_of_a_move_a_held_call_was_not_executed() {
+        for (text, expected) in [
+            ("a move held the call for too long", true),
+            ("other", false),
+        ] {
+            let text = format!("quoin: {text}; see `quoinctl move status`");
+            let error = Error::from_status("a", Status::unavailable(text));
+            assert_eq!(error.server_kind(), Some(ServerErrorKind::Moving));
+            assert_eq!(error.certainly_not_executed(), expected);
+        }
     }
 
     #[test]

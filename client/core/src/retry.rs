@@ -151,17 +151,6 @@ impl Core {
         }
     }
 
-    /// Keeps `error` from saying that nothing was executed, because an earlier request may be.
-    pub(crate) fn after_a_write(&self, error: Error) -> Error {
-        match error.certainly_not_executed() {
-            true => Error::Connection {
-                endpoint: self.balancer.names().join(","),
-                source: Status::unavailable(error.to_string()),
-            },
-            false => error,
-        }
-    }
-
     /// Whether the client can log in.
     pub(crate) fn has_credentials(&self) -> bool {
         self.config.credentials.is_some() || self.options.credentials.is_some()
@@ -336,8 +325,11 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
 
     /// Keeps the last attempt's error from saying that an earlier one was not executed.
     fn of_all_attempts(&self, last: Error) -> Error {
-        match self.is_unsure {
-            true => self.core.after_a_write(last),
+        match self.is_unsure && last.certainly_not_executed() {
+            true => Error::Connection {
+                endpoint: self.core.balancer.names().join(","),
+                source: Status::unavailable(last.to_string()),
+            },
             false => last,
         }
     }

@@ -82,8 +82,8 @@ impl TokenSource {
         }
     }
 
-    /// Replaces the token if the member of a new `connection` is silent to calls that carry it.
-    /// It stays if that login fails, because a member without a quorum may still accept it.
+    /// Replaces the token if the member at `connection` is silent to calls that carry it. It stays
+    /// if that login gets no verdict, because a member without a quorum may still accept it.
     pub(crate) async fn carry_over(&self, core: &Core, connection: &Connection) {
         let (request, Some(generation)) = self.request_now(core) else {
             return;
@@ -102,14 +102,16 @@ impl TokenSource {
         let token = tokio::select! {
             _ = check => return,
             login = login => match login {
-                Ok(token) => token,
-                Err(_) => return,
+                Ok(token) => Some(token),
+                Err(error) if error.is_of_member() => return,
+                // The next call meets the same refusal, and reports it.
+                Err(_) => None,
             },
         };
         let mut state = self.state.lock().await;
         if state.generation == generation {
             state.generation.0 += 1;
-            state.token = Some(token);
+            state.token = token;
         }
     }
 

@@ -45,10 +45,15 @@ impl Client {
     /// # Errors
     /// [`crate::ServerErrorKind::AuthFailed`], or that no member could be asked.
     pub async fn login(&self) -> Result<(), Error> {
-        let nothing = |_, _| std::future::ready(Ok(Response::new(())));
-        if !self.core.has_credentials() {
-            return Ok(());
+        match self.core.has_credentials() {
+            true => self.reach().await,
+            false => Ok(()),
         }
+    }
+
+    /// Waits for a connection and a token, within the limit of a call.
+    pub(crate) async fn reach(&self) -> Result<(), Error> {
+        let nothing = |_, _| std::future::ready(Ok(Response::new(())));
         self.core
             .unary(Repeat::Always, self.timeout, (), nothing)
             .await

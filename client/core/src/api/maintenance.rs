@@ -68,11 +68,13 @@ impl Client {
             .await
     }
 
-    /// Starts a copy of the member's whole store.
+    /// Starts a copy of the member's whole store. The limit of a call holds only until the client
+    /// is connected, because a large store takes longer to prepare.
     ///
     /// # Errors
     /// The member's refusal, or that none could be asked.
     pub async fn snapshot(&self) -> Result<Snapshot, Error> {
+        self.reach().await?;
         let receive_max = self.core.config.receive_bytes_max;
         let open = self.core.answer(
             Repeat::Always,

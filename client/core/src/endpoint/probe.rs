@@ -42,13 +42,9 @@ impl Role {
 pub(crate) struct Prober(pub(crate) Weak<Core>);
 
 impl Prober {
-    /// Prepares the token of an earlier connection for a new one. The probe finds a silent member.
+    /// Prepares the token, if there is one, for a new connection. The probe finds a silent member.
     pub(super) async fn carry_token_over(&self, connection: &Connection, limit: Duration) {
-        if let Some(core) = self
-            .0
-            .upgrade()
-            .filter(|it| it.balancer.served_serial() > 0)
-        {
+        if let Some(core) = self.0.upgrade() {
             let _ = tokio::time::timeout(limit, core.token.carry_over(&core, connection)).await;
         }
     }

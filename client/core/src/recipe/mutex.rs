@@ -71,7 +71,8 @@ impl Mutex {
     /// # Errors
     /// The first call that failed; [`Error::LeaseExpired`] if the lease ended
     /// while waiting. If nobody answered in time, a key may be left behind: whoever
-    /// locks with the same lease again finds it, else it goes with the lease.
+    /// locks with the same lease again finds it, else it goes with the lease. The error
+    /// is that of one request, so [`Error::certainly_not_executed`] says nothing about this key.
     ///
     /// # Cancel safety
     /// A dropped call may leave the key of the waiter behind, which goes with
@@ -122,11 +123,9 @@ impl Mutex {
         match self.wait_for_turn(&guard).await {
             Ok(header) => guard.header = header,
             Err(error) => {
-                return Err(match guard.unlock().await {
-                    Ok(_) => error,
-                    // The key stays in the queue until its lease ends.
-                    Err(_) => self.client.core.after_a_write(error),
-                });
+                // Best effort: otherwise the key goes with the lease.
+                let _ = guard.unlock().await;
+                return Err(error);
             }
         }
         Ok(guard)

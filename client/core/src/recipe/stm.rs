@@ -5,7 +5,8 @@
 //! transactions serializable. An attempt that only reads needs no commit.
 //!
 //! A restore reuses revisions, but it breaks the connection. So an attempt goes on at another
-//! connection only after it has read the same pairs there.
+//! connection only after it has read the same pairs there. A proxy's connection outlives a restore,
+//! so a slow attempt reads them again before its commit too.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quoin_proto::etcdserverpb::kv_client::KvClient;
+use tokio::time::Instant;
 
 use crate::api::call::send;
 use crate::api::kv::text;
@@ -38,8 +40,10 @@ struct Attempt {
 struct Reads {
     /// Of the snapshot; 0 before the first read.
     revision: i64,
-    /// The serial of the connection that has answered the first read.
-    serial: Option<u64>,
+    /// The serial of the connection that has answered the first read, and the cluster's id.
+    origin: Option<(u64, u64)>,
+    /// When that read was answered.
+    began: Option<Instant>,
     /// `None` for a key that was missing.
     pairs: BTreeMap<Bytes, Option<KeyValue>>,
     /// The snapshot was compacted during the attempt, or could not be renewed.
@@ -163,13 +167,19 @@ impl Stm {
         }
         let client = &self.0.client;
         let request = client.namespace.enter(txn.0);
-        let send = |serial: Option<u64>| {
-            let repeat = serial.map_or(Repeat::Proposal, Repeat::ProposalAt);
+        let send = |origin: Option<(u64, u64)>| {
+            let repeat = origin.map_or(Repeat::Proposal, |(serial, _)| Repeat::ProposalAt(serial));
             send!(@unary client, repeat, KvClient::txn, request.clone(), None)
         };
-        let mut reply = send(reads.serial).await;
+        let mut reply = match reads
+            .began
+            .is_some_and(|at| at.elapsed() > UNCHECKED_AGE_MAX)
+        {
+            true => Err(CONFLICT),
+            false => send(reads.origin).await,
+        };
         if matches!(reply, Err(Error::Conflict { .. })) && reads.renew(client).await.is_ok() {
-            reply = send(reads.serial).await;
+            reply = send(reads.origin).await;
         }
         match reply {
             Err(Error::Conflict { .. }) => Ok(false),
@@ -209,11 +219,13 @@ impl Reads {
         let request = client.namespace.enter(get.0);
         let answer = send!(@answer client, Repeat::Always, KvClient::range, request, None).await?;
         let (serial, mut reply) = (answer.connection.serial(), answer.reply);
-        if *self.serial.get_or_insert(serial) != serial {
+        let header = reply.header.unwrap_or_default();
+        let origin = (serial, header.cluster_id);
+        if *self.origin.get_or_insert(origin) != origin {
             return Err(CONFLICT);
         }
         if self.revision == 0 {
-            self.revision = reply.header.map_or(0, |header| header.revision);
+            (self.revision, self.began) = (header.revision, Some(Instant::now()));
         }
         self.pairs.insert(key.clone(), reply.kvs.pop());
         Ok(())
@@ -225,6 +237,8 @@ fn may_be_of_other_history(error: &Error) -> bool {
         || error.server_kind() == Some(ServerErrorKind::FutureRevision)
 }
 
+/// Less than any restore takes.
+const UNCHECKED_AGE_MAX: Duration = Duration::from_secs(1);
 /// Of one attempt.
 const CONFLICT: Error = Error::Conflict { attempts_count: 1 };
 /// With the pauses between them, about a minute of uninterrupted conflicts.

@@ -68,6 +68,8 @@ pub(super) struct State {
     pub(super) is_proxy: bool,
     /// Reads executed.
     pub(super) reads_count: usize,
+    /// Transactions that were compared.
+    pub(super) txns_count: usize,
     /// Deletions executed in transactions.
     pub(super) deletes_count: usize,
     /// Start revisions of the watchers created so far.
@@ -417,6 +419,7 @@ impl Kv for FakeService {
     ) -> Result<Response<raw::TxnResponse>, Status> {
         self.cluster.enter(&request)?;
         let request = request.into_inner();
+        self.cluster.state.lock().unwrap().txns_count += 1;
         let succeeded = request.compare.iter().all(|it| self.cluster.holds(it));
         let operations = match succeeded {
             true => request.success,

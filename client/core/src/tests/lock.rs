@@ -83,18 +83,6 @@ async fn who_waits_for_a_lock_outlasts_a_compaction() {
 }
 
 #[tokio::test]
-async fn a_waiter_whose_key_stays_does_not_say_that_nothing_was_executed() {
-    let cluster = Cluster::new();
-    let member = Member::start(&cluster).await;
-    let waiting = waiter(&cluster, &member).await;
-    cluster.become_standby();
-    member.break_connections();
-    let error = waiting.await.unwrap().unwrap_err();
-    assert!(error.to_string().contains("during the call"), "{error}");
-    assert!(!error.certainly_not_executed());
-}
-
-#[tokio::test]
 async fn a_session_deletes_a_key_as_soon_as_its_late_write_lands() {
     let cluster = Cluster::new();
     let member = Member::start(&cluster).await;

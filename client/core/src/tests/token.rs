@@ -110,6 +110,10 @@ async fn a_token_that_a_restored_etcd_waits_for_is_replaced() {
     }
     reconnect().await;
     assert_eq!(cluster.writes_count(), 2);
+    // A new client inherits a token, and has no earlier connection.
+    cluster.state.lock().unwrap().valid_token = Some(3);
+    let other = client.with_endpoints(client.endpoints()).unwrap();
+    other.get("a").await.unwrap();
 }
 
 #[tokio::test]

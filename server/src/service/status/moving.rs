@@ -64,12 +64,14 @@ fn with(reason: Option<Reason>, code: Code, text: &str) -> Status {
     }
 }
 
-/// Tells a client that probes this member that another cluster takes the writes, if one does.
+/// Tells a client that probes this member that another cluster takes the writes, if one may.
 pub(crate) fn probed<T>(moving: &quoin_state::moving::Moving, reply: T) -> tonic::Response<T> {
     let (mark, mut response) = (moving.mark(), tonic::Response::new(reply));
     let reason = match mark.phase() {
         MovePhase::Seeding => Reason::Seeding,
         MovePhase::Deposed => Reason::Deposed,
+        // The other side may have opened, although a broken link keeps that from this one.
+        MovePhase::Fenced => Reason::Moving,
         MovePhase::Following if !mark.is_of_etcd() => Reason::Standby,
         _ => return response,
     };
@@ -112,7 +114,12 @@ mod tests {
                 "this cluster's standby has taken over",
                 advice,
             ),
-            (moving(Refusal::Held), Reason::Moving, "", advice),
+            (
+                moving(Refusal::Held),
+                Reason::Moving,
+                "a move held the call",
+                advice,
+            ),
             (moving(Refusal::Unreachable), Reason::Moving, "", advice),
             (moved(), Reason::Moving, "", advice),
             (of_leader(&Error::Superseded), Reason::Moving, "", advice),

@@ -23,6 +23,8 @@ use crate::{Client, Error, Get, ServerErrorKind};
 
 /// How often a stream asks a cluster without epochs whether they have begun.
 const EPOCHS_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The same after a failed login, which costs the member a bcrypt.
+const LOGIN_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What a watcher has seen of a history.
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,8 +32,8 @@ pub(super) struct Mark {
     header: ResponseHeader,
     /// `None` for etcd, and before an upgrade is finalized.
     point: Option<HistoryPoint>,
-    /// Set for a Quoin without a `point`. No header shows that its epochs begin, which they also
-    /// do when the last member of a new or restored cluster has started.
+    /// Set while `point` does not cover `header`, but a later answer may. No header shows that
+    /// epochs begin, as they do when the last member of a new or restored cluster has started.
     expires_at: Option<Instant>,
     /// The other side of a move; 0 if there is none.
     source_id: u64,
@@ -116,6 +118,7 @@ impl Mark {
             return false;
         }
         if let Some(point) = &mut self.point
+            && self.expires_at.is_none()
             && header.revision > point.revision
         {
             if header.raft_term > point.term {
@@ -198,7 +201,15 @@ impl Witness {
             header,
             ..Mark::default()
         };
-        let mark = ask(client, None).await?.map_or(unknown, |(mark, _)| mark);
+        let mark = match (ask(client, None).await, answers.newest) {
+            // An open stream needs no new token, so it goes on with what is known.
+            (Err(error), Some(known)) if is_of_login(&error) => Mark {
+                header,
+                expires_at: Some(Instant::now() + LOGIN_RETRY_INTERVAL),
+                ..known
+            },
+            (answer, _) => answer?.map_or(unknown, |(mark, _)| mark),
+        };
         Ok(*answers.newest.insert(mark))
     }
 
@@ -218,12 +229,15 @@ impl Witness {
             let covers = |it: HistoryPoint| {
                 (it.term, it.nonce) == (point.term, point.nonce) && it.revision >= point.revision
             };
-            if now.point.into_iter().chain(answers.ancestor).any(covers) {
-                return Ok(Verdict::Continues);
+            let mut is_ancestor = now.point.into_iter().chain(answers.ancestor).any(covers);
+            if !is_ancestor && let Some((_, relation)) = ask(client, Some(point)).await? {
+                if relation != Relation::Ancestor {
+                    return Ok(Verdict::Changed);
+                }
+                (answers.ancestor, is_ancestor) = (Some(point), true);
             }
-            if let Some((_, relation)) = ask(client, Some(point)).await? {
-                answers.ancestor = (relation == Relation::Ancestor).then_some(point);
-                return Ok(Verdict::continues_if(answers.ancestor.is_some()));
+            if is_ancestor && before.expires_at.is_none() {
+                return Ok(Verdict::Continues);
             }
         }
         let reached = before.is_reached(client, now, key).await?;
@@ -307,18 +321,22 @@ fn parse_point(text: &str) -> Option<HistoryPoint> {
 /// `None` for a refusal that a later attempt would meet too. A failed login is none, because the
 /// server has not seen the question.
 fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    use ServerErrorKind::{AuthFailed, TooManyRequests};
     match result {
         Err(error)
             if error.is_outage()
-                || error.is_of_token()
-                || matches!(error, Error::Credentials(_))
-                || matches!(error.server_kind(), Some(AuthFailed | TooManyRequests)) =>
+                || is_of_login(&error)
+                || error.server_kind() == Some(ServerErrorKind::TooManyRequests) =>
         {
             Err(error)
         }
         result => Ok(result.ok()),
     }
+}
+
+fn is_of_login(error: &Error) -> bool {
+    error.is_of_token()
+        || matches!(error, Error::Credentials(_))
+        || error.server_kind() == Some(ServerErrorKind::AuthFailed)
 }
 
 #[cfg(test)]
