@@ -313,7 +313,7 @@ impl AgreementDuty {
         let quarantine = self.quarantine.clone();
         let written = blocking::spawn(move || quarantine.remember_damage(is_damaged)).await;
         if let Ok(Err(error)) = written {
-            tracing::warn!(%error, "cannot record whether this member's data is damaged");
+            tracing::debug!(%error, "the record of damage has to be changed at the next look");
         }
     }
 

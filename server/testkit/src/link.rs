@@ -1,9 +1,11 @@
 //! The network between one of the user's services and the members: a TCP relay for each member.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
+use std::task::Context;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -40,7 +42,8 @@ struct Path {
     member_address: String,
     partition: Partition,
     delay: Mutex<Duration>,
-    reset: watch::Sender<()>,
+    /// Locked while a connection is accepted, so that a reset finds it in the backlog or subscribed.
+    reset: Mutex<watch::Sender<()>>,
 }
 
 impl Link {
@@ -97,8 +100,9 @@ impl Link {
     /// Closes the open connections, and loses their bytes in flight.
     pub fn reset(&self) {
         for (path, listener) in self.paths.iter().zip(&self.listeners) {
+            let reset = path.reset.lock();
             while listener.accept().is_ok() {}
-            path.reset.send_replace(());
+            reset.send_replace(());
         }
     }
 }
@@ -106,9 +110,14 @@ impl Link {
 impl Path {
     async fn accept(self: Arc<Self>, listener: TcpListener) {
         let mut connections = JoinSet::new();
-        while let Ok((client, _)) = listener.accept().await {
+        let next = |context: &mut Context<'_>| {
+            let reset = self.reset.lock();
+            let accepted = listener.poll_accept(context);
+            accepted.map_ok(|(client, _)| (client, reset.subscribe()))
+        };
+        while let Ok((client, mut reset)) = poll_fn(next).await {
             while connections.try_join_next().is_some() {}
-            let (path, mut reset) = (self.clone(), self.reset.subscribe());
+            let path = self.clone();
             connections.spawn(async move {
                 tokio::select! {
                     biased;

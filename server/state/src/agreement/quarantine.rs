@@ -139,21 +139,18 @@ impl Quarantine {
         self.inner.remembers_damage.load(Ordering::Acquire)
     }
 
-    /// Sets [`Self::remembers_damage`], in memory and then on disk. Blocks.
+    /// Sets [`Self::remembers_damage`], on disk and then in memory. Blocks.
     ///
     /// # Errors
     /// The file cannot be written or removed.
     pub fn remember_damage(&self, is_damaged: bool) -> io::Result<()> {
         let path = self.inner.path.with_file_name(DAMAGE_FILE_NAME);
-        let was_damaged = self
-            .inner
-            .remembers_damage
-            .swap(is_damaged, Ordering::AcqRel);
-        match (was_damaged, is_damaged) {
-            (false, true) => atomic_file::write(&path, &[]),
-            (true, false) => atomic_file::remove(&path),
-            _ => Ok(()),
+        match is_damaged {
+            true => atomic_file::write(&path, &[])?,
+            false => atomic_file::remove(&path)?,
         }
+        (self.inner.remembers_damage).store(is_damaged, Ordering::Release);
+        Ok(())
     }
 
     /// Follows beginnings and ends.
