@@ -1,14 +1,18 @@
 //! Watchers and caches of the client crate, when their cluster goes back in time.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use quoin_client::proto::etcdserverpb::AuthUserChangePasswordRequest;
 use quoin_client::recipe::{PrefixCache, Session};
-use quoin_client::{Client, Config, Error, Put};
+use quoin_client::{Client, Config, Credentials, Error, Put};
 use quoin_tests::cluster::{Cluster, Options};
-use quoin_tests::moving::start_follower;
+use quoin_tests::{moving::start_follower, wait};
 
 use crate::client_recipes::soon;
 use crate::client_tls::{command, succeed};
 use crate::managed::start;
-use crate::support::put;
+use crate::support::{get, put};
 use crate::wrong_data::{copy, replace};
 
 /// The test's runtime has one thread, so the client sees nothing while quoinctl runs.
@@ -96,6 +100,37 @@ async fn a_watcher_takes_up_the_epochs_that_begin_during_its_stream() {
 }
 
 #[tokio::test]
+async fn a_watcher_goes_on_when_the_question_for_its_epoch_cannot_log_in() {
+    let mut cluster = Cluster::start(Options::new(3)).await.unwrap();
+    let leader = cluster.wait_leader().await.unwrap();
+    let follower = (leader + 1) % 3;
+    run(&cluster, "auth init --user=root:secret");
+    let builder = || Client::builder(Config::new([cluster.url(follower)]));
+    let (is_readable, other) = (Arc::new(AtomicBool::new(true)), builder());
+    let source = is_readable.clone();
+    let client = builder().credentials_from(move || match source.load(Ordering::Relaxed) {
+        true => Ok(Credentials {
+            name: "root".to_owned(),
+            password: "secret".to_owned(),
+        }),
+        false => Err(std::io::ErrorKind::NotFound.into()),
+    });
+    let mut watcher = client.build().unwrap().watch("key").await.unwrap();
+    is_readable.store(false, Ordering::Relaxed);
+    // A new password ends the tokens of its user.
+    let other = other.user("root", "secret").build().unwrap();
+    let request = AuthUserChangePasswordRequest {
+        name: "root".to_owned(),
+        password: "secret".to_owned(),
+        ..Default::default()
+    };
+    other.user_change_password(request).await.unwrap();
+    cluster.terminate(leader).await.unwrap();
+    other.put(("key", "value")).await.unwrap();
+    soon(watcher.next()).await.unwrap().unwrap();
+}
+
+#[tokio::test]
 async fn a_software_transaction_outlasts_a_restart_but_no_restore() {
     for (is_restored, reads_again) in [(false, true), (false, false), (true, true), (true, false)] {
         let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
@@ -172,6 +207,35 @@ async fn a_restore_ends_a_watch_and_one_with_a_bump_still_does_so_by_compaction(
             other => panic!("{round}: {other:?}"),
         }
     }
+}
+
+#[tokio::test]
+async fn a_mirror_asks_for_a_new_copy_when_its_source_goes_back() {
+    let (source, copied) = tokio::join!(
+        Cluster::start(Options::new(1)),
+        Cluster::start(Options::new(1))
+    );
+    let (mut source, copied) = (source.unwrap(), copied.unwrap());
+    let data = source.member(0).unwrap().data.clone();
+    source.kill(0).unwrap();
+    copy(&data, &data.with_extension("old"));
+    start(&mut source, &[0]).await;
+    put(&source, 0, "key", "lost").await;
+    let line = format!(
+        "--endpoints={} make-mirror {}",
+        source.url(0),
+        copied.url(0)
+    );
+    let mirror = command(&line).spawn().unwrap();
+    let mirrored = wait::until("the copy", wait::DEADLINE, async || {
+        get(&copied, 0, "key").await.ok_or("no key")
+    });
+    mirrored.await.unwrap();
+    source.kill(0).unwrap();
+    replace(&data.with_extension("old"), &data);
+    start(&mut source, &[0]).await;
+    let said = String::from_utf8(mirror.wait_with_output().unwrap().stderr).unwrap();
+    assert!(said.contains("start without --rev"), "{said}");
 }
 
 #[tokio::test]

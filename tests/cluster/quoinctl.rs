@@ -89,7 +89,8 @@ async fn a_mirror_copies_a_prefix_and_follows_it_revision_by_revision() {
         source.put((key, key)).await.unwrap();
     }
     let line = format!("--endpoints={} make-mirror --prefix=a/", from.url(0));
-    let (status, _, errors) = finish(&mut command(&format!("{line} {}", from.url(0))), "");
+    let alias = from.url(0).replace("127.0.0.1", "localhost");
+    let (status, _, errors) = finish(&mut command(&format!("{line} {alias}")), "");
     assert!(
         status == 128 && errors.contains("its own writes"),
         "{errors}"

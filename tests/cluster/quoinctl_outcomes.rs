@@ -78,8 +78,11 @@ async fn orphans_are_told_apart_without_their_environment() {
     let cluster = Cluster::start(Options::new(1)).await.unwrap();
     let folder = tempfile::tempdir().unwrap();
     let holder = aimed_at(&cluster, "lock job -- sh job");
-    let job = "(env -i sh -c 'sleep 60; echo worker' &); touch began; \
-               until [ -e orphaned ]; do sleep 0.1; done; echo ready; sleep 60";
+    let program = holder.get_program().display();
+    let nested = format!("{program} --endpoints={} lock inner --", cluster.url(0));
+    let job = "$NESTED sh -c '(sleep 60; echo nested) &'; (env -i sh -c 'sleep 60; echo worker' &); touch began; \
+               until [ -e orphaned ]; do sleep 0.1; done; \
+               bash -c \"ulimit -x unlimited; trap '' TERM; echo ready; sleep 60; echo unmarked\"; :";
     fs::write(folder.path().join("job"), job).unwrap();
     // The holder inherits a child, which leaves an orphan of its own once the command runs.
     let wrapper = "(until [ -e began ]; do sleep 0.1; done; \
@@ -89,6 +92,7 @@ async fn orphans_are_told_apart_without_their_environment() {
         .args(["-c", wrapper, "sh"])
         .arg(holder.get_program())
         .args(holder.get_args())
+        .env("NESTED", nested)
         .current_dir(&folder)
         .stdout(std::process::Stdio::piped())
         .spawn()

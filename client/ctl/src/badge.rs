@@ -7,15 +7,24 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::{fmt, fs};
 
-use rustix::process::Pid;
+use rustix::process::{Pid, getpid};
 
 /// A limit that no administrator would set.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Badge(u64);
 
+/// Set in every badge.
+const MARK: u64 = 1 << 62;
+/// These bits are 0, except in a nested lock, where they hold its process id.
+const NESTED: u64 = (1 << 22) - 1;
+
 impl Badge {
-    pub(crate) fn random() -> Self {
-        Self(1 << 62 | RandomState::new().hash_one(()) >> 2)
+    /// The badge of a nested lock counts as that of the outermost one too.
+    pub(crate) fn new() -> Self {
+        match soft_limit(getpid()).filter(|it| it >> 62 == 1) {
+            Some(outer) => Self(outer & !NESTED | u64::from(std::process::id()) & NESTED),
+            None => Self((MARK | RandomState::new().hash_one(()) >> 2) & !NESTED),
+        }
     }
 
     pub(crate) fn parse(text: &str) -> Option<Self> {
@@ -25,7 +34,7 @@ impl Badge {
     /// Runs `spawn`, and says whether its processes have the badge. A hard limit prevents that.
     #[cfg(target_os = "linux")]
     pub(crate) fn bequeath<T>(self, spawn: impl FnOnce() -> T) -> (T, bool) {
-        use rustix::process::{Resource, Rlimit, getpid, getrlimit, setrlimit};
+        use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
         let (before, current) = (getrlimit(Resource::Locks), Some(self.0));
         let is_set = setrlimit(Resource::Locks, Rlimit { current, ..before }).is_ok();
         let (is_visible, spawned) = (is_set && self.is_on(getpid()), spawn());
@@ -40,13 +49,14 @@ impl Badge {
     }
 
     pub(crate) fn is_on(self, pid: Pid) -> bool {
-        let limits = fs::read_to_string(format!("/proc/{}/limits", pid.as_raw_pid()));
-        let soft_limit = |text: &str| {
-            let row = text.split_once("Max file locks")?.1;
-            Self::parse(row.split_whitespace().next()?)
-        };
-        limits.is_ok_and(|text| soft_limit(&text) == Some(self))
+        soft_limit(pid).is_some_and(|it| it == self.0 || it & !NESTED == self.0)
     }
+}
+
+fn soft_limit(pid: Pid) -> Option<u64> {
+    let limits = fs::read_to_string(format!("/proc/{}/limits", pid.as_raw_pid())).ok()?;
+    let row = limits.split_once("Max file locks")?.1;
+    row.split_whitespace().next()?.parse().ok()
 }
 
 impl fmt::Display for Badge {

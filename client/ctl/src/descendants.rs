@@ -39,8 +39,19 @@ pub(crate) struct Family {
     strangers: Vec<Pid>,
     /// Set if others may leave orphans too. Only an orphan that has it is the command's.
     badge: Option<Badge>,
+    /// The command's processes at the last look. `su` resets the badge.
+    known: Vec<Process>,
     /// Runs [`WATCHDOG`], if there is a shell.
     watchdog: Option<std::process::Child>,
+}
+
+#[derive(Clone, Copy)]
+struct Process {
+    pid: Pid,
+    parent: Pid,
+    /// In clock ticks since the boot. It tells the processes apart that have had one id.
+    started: u64,
+    has_ended: bool,
 }
 
 impl Family {
@@ -51,7 +62,7 @@ impl Family {
         let _ = rustix::process::set_child_subreaper(Some(getpid()));
         // A container's first process also inherits the orphans of `kubectl exec`.
         let has_other_orphans = children().next().is_some() || getpid().is_init();
-        let (badge, mut shell) = (Badge::random(), Command::new("/bin/sh"));
+        let (badge, mut shell) = (Badge::new(), Command::new("/bin/sh"));
         // In a group of its own, the terminal's signals do not reach it.
         shell
             .args(["-c", WATCHDOG, "sh", STOP_ORPHANS, &badge.to_string()])
@@ -60,6 +71,7 @@ impl Family {
             .stdin(Stdio::piped());
         let mut family = Self {
             badge: None,
+            known: Vec::new(),
             watchdog: shell
                 .stdout(
                     fs::File::open("/proc/self/exe").map_or_else(|_| Stdio::null(), Stdio::from),
@@ -75,11 +87,11 @@ impl Family {
     }
 
     /// Waits for the command, and meanwhile reaps the orphans that this process has inherited.
-    pub(crate) async fn wait(&self, child: &mut Child) -> std::io::Result<ExitStatus> {
+    pub(crate) async fn wait(&mut self, child: &mut Child) -> std::io::Result<ExitStatus> {
         loop {
-            self.tell_children(child);
+            self.look(child);
             if let Ok(status) = timeout(REAP_INTERVAL, child.wait()).await {
-                self.tell_children(child);
+                self.look(child);
                 return status;
             }
             for orphan in children().filter(|it| Some(*it) != id(child)) {
@@ -89,29 +101,34 @@ impl Family {
     }
 
     /// Waits for the processes that the command has left behind.
-    pub(crate) async fn wait_for_all(&self, child: &Child) {
-        while !self.running(child).is_empty() {
-            self.tell_children(child);
+    pub(crate) async fn wait_for_all(&mut self, child: &Child) {
+        while !self.look(child).is_empty() {
             sleep(5 * POLL_INTERVAL).await;
         }
     }
 
-    /// The command and its orphans.
-    fn own_children(&self, child: &Child) -> impl Iterator<Item = Pid> {
-        let is_orphan = |pid: &Pid| {
-            Some(*pid) != id(child)
-                && !self.strangers.contains(pid)
-                && self.badge.iter().all(|it| it.is_on(*pid))
+    /// Finds the command's running processes, and tells the watchdog.
+    fn look(&mut self, child: &Child) -> Vec<Pid> {
+        let (command, own) = (id(child), getpid());
+        let is_root = |it: &Process| {
+            let is_orphan = it.parent == own && !self.strangers.contains(&it.pid);
+            Some(it.pid) == command
+                || is_orphan && self.badge.iter().all(|badge| badge.is_on(it.pid))
         };
-        id(child).into_iter().chain(children().filter(is_orphan))
-    }
-
-    /// Only children, because their ids are not reused until this process has reaped them.
-    fn tell_children(&self, child: &Child) {
-        let ids = self
-            .own_children(child)
+        self.known = family_of(&self.known, is_root);
+        // Without a `/proc`, the command is all that is known.
+        let others = self.known.iter().filter(|it| Some(it.pid) != command);
+        // Only children, because their ids are not reused until this process has reaped them.
+        let children = others
+            .clone()
+            .filter(|it| it.parent == own)
+            .map(|it| it.pid);
+        let ids = command
+            .into_iter()
+            .chain(children)
             .map(|it| it.as_raw_pid().to_string());
         self.tell_watchdog(&Vec::from_iter(ids).join(" "));
+        command.into_iter().chain(others.map(|it| it.pid)).collect()
     }
 
     fn tell_watchdog(&self, line: &str) {
@@ -122,12 +139,11 @@ impl Family {
     }
 
     /// Returns whether all have ended. One of another user may not take the signals.
-    pub(crate) async fn stop(&self, child: &mut Child) -> bool {
+    pub(crate) async fn stop(&mut self, child: &mut Child) -> bool {
         let (began, mut signal) = (Instant::now(), Some(Signal::TERM));
         while began.elapsed() < GRACE * 2 {
             let _ = child.try_wait();
-            self.tell_children(child);
-            let running = self.running(child);
+            let running = self.look(child);
             if running.is_empty() {
                 return true;
             }
@@ -136,15 +152,6 @@ impl Family {
             signal = (began.elapsed() >= GRACE).then_some(Signal::KILL);
         }
         false
-    }
-
-    /// Parents come first, so that a shell does not go on to its next command.
-    fn running(&self, child: &Child) -> Vec<Pid> {
-        let rest = Vec::from_iter(processes(false));
-        let is_running = |pid: &Pid| Some(*pid) == id(child) || rest.iter().any(|it| it.0 == *pid);
-        let mut found = Vec::from_iter(self.own_children(child).filter(is_running));
-        add_descendants(&mut found, rest);
-        found
     }
 }
 
@@ -163,28 +170,43 @@ impl Drop for Family {
 pub(crate) fn stop_orphans(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     let badge = Badge::parse(arguments.next()?.to_str()?)?;
     let ids = arguments.filter_map(|it| it.to_str()?.parse().ok().filter(|id| *id > 1));
-    let mut family = Vec::from_iter(ids.filter_map(Pid::from_raw));
-    let (began, mut signal) = (Instant::now(), Some(Signal::TERM));
+    let mut children = Vec::from_iter(ids.filter_map(Pid::from_raw));
+    let (began, mut signal, mut family) = (Instant::now(), Some(Signal::TERM), Vec::new());
+    processes().next()?;
     while began.elapsed() < GRACE * 2 {
-        let mut rest = Some(Vec::from_iter(processes(false))).filter(|it| !it.is_empty())?;
-        family.retain(|known| rest.extract_if(.., |it| it.0 == *known).count() > 0);
-        family.extend(rest.extract_if(.., |it| badge.is_on(it.0)).map(|it| it.0));
-        add_descendants(&mut family, rest);
+        family = family_of(&family, |it| {
+            children.contains(&it.pid) || badge.is_on(it.pid)
+        });
+        // Their ids may be reused from now on.
+        children.clear();
         if family.is_empty() {
             break;
         }
-        send(signal, &family);
+        send(signal, &Vec::from_iter(family.iter().map(|it| it.pid)));
         std::thread::sleep(POLL_INTERVAL);
         signal = (began.elapsed() >= GRACE).then_some(Signal::KILL);
     }
     Some(())
 }
 
-/// Adds the processes of `rest` that descend from `found`.
-fn add_descendants(found: &mut Vec<Pid>, mut rest: Vec<(Pid, Pid)>) {
-    while let Some(at) = rest.iter().position(|(_, parent)| found.contains(parent)) {
-        found.push(rest.swap_remove(at).0);
+/// The running processes that are `known` or roots, and their descendants. Older ones come first,
+/// so that a signalled shell does not go on to its next command.
+fn family_of(known: &[Process], is_root: impl Fn(&Process) -> bool) -> Vec<Process> {
+    let is_known = |it: &Process| {
+        known
+            .iter()
+            .any(|old| (old.pid, old.started) == (it.pid, it.started))
+    };
+    let running = processes().filter(|it| !it.has_ended);
+    let (mut found, mut rest): (Vec<_>, Vec<_>) =
+        running.partition(|it| is_known(it) || is_root(it));
+    let mut at = 0;
+    while let Some(&Process { pid, .. }) = found.get(at) {
+        found.extend(rest.extract_if(.., |it| it.parent == pid));
+        at += 1;
     }
+    found.sort_by_key(|it| it.started);
+    found
 }
 
 fn send(signal: Option<Signal>, pids: &[Pid]) {
@@ -201,11 +223,10 @@ fn id(child: &Child) -> Option<Pid> {
 }
 
 fn children() -> impl Iterator<Item = Pid> {
-    processes(true).filter_map(|(pid, parent)| (parent == getpid()).then_some(pid))
+    processes().filter_map(|it| (it.parent == getpid()).then_some(it.pid))
 }
 
-/// Each process with its parent.
-fn processes(with_zombies: bool) -> impl Iterator<Item = (Pid, Pid)> {
+fn processes() -> impl Iterator<Item = Process> {
     let parse = |text: &str| Pid::from_raw(text.parse().ok()?);
     // A `/proc` of another PID namespace would name other processes.
     let own = fs::read_link("/proc/self")
@@ -222,8 +243,12 @@ fn processes(with_zombies: bool) -> impl Iterator<Item = (Pid, Pid)> {
             let stat = String::from_utf8_lossy(&stat);
             let mut fields = stat.rsplit_once(") ")?.1.split(' ');
             let (state, parent, threads_count) = (fields.next()?, fields.next()?, fields.nth(15)?);
-            // A process whose main thread has ended shows as a zombie while its other threads work.
-            let has_ended = state == "Z" && threads_count == "1";
-            (with_zombies || !has_ended).then_some((pid, parse(parent)?))
+            Some(Process {
+                pid,
+                parent: parse(parent)?,
+                started: fields.nth(1)?.parse().ok()?,
+                // A process whose main thread has ended shows as a zombie while other threads work.
+                has_ended: state == "Z" && threads_count == "1",
+            })
         })
 }

@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quoin_client::proto::etcdserverpb::StatusRequest;
+use quoin_client::proto::etcdserverpb::{StatusRequest, StatusResponse};
 use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest};
 use quoin_client::{Client, Config, Error, Rejection, ServerErrorKind, Tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -96,7 +96,8 @@ impl Probe {
         if page.is_ok_and(|it| {
             it.lines()
                 .any(|it| it == "quoin_state_digest_quarantined 1")
-        }) {
+        }) || status.as_ref().is_ok_and(has_own_corrupt_alarm)
+        {
             let cause = format!("{endpoint}: the member is quarantined, and serves no keys");
             let next_step = QUARANTINED;
             return Some(Finding { cause, next_step });
@@ -141,6 +142,13 @@ impl Probe {
         let cause = format!("{endpoint}: {cause}");
         Some(Finding { cause, next_step })
     }
+}
+
+/// Shows a quarantine where the metrics are on another port.
+fn has_own_corrupt_alarm(status: &StatusResponse) -> bool {
+    let id = status.header.unwrap_or_default().member_id;
+    let alarm = format!("memberID:{id} alarm:CORRUPT");
+    status.errors.iter().any(|it| it.contains(&alarm))
 }
 
 fn unreachable(status: &tonic::Status) -> (String, &'static str) {

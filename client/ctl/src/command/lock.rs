@@ -102,7 +102,7 @@ async fn execute(
     command
         .env("ETCD_LOCK_KEY", OsStr::from_bytes(guard.key()))
         .env("ETCD_LOCK_REV", guard.header().revision.to_string());
-    let (family, mut child) = Family::spawn(command).map_err(|error| {
+    let (mut family, mut child) = Family::spawn(command).map_err(|error| {
         let name = quote(words.first().map_or(&[], Vec::as_slice));
         let reason = match error.kind() {
             std::io::ErrorKind::NotFound => "executable file not found in $PATH".to_owned(),

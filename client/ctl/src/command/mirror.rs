@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quoin_client::{Client, Delete, Event, EventType, Get, Put, Txn, Watch};
+use quoin_client::proto::etcdserverpb::LeaseTimeToLiveRequest;
+use quoin_client::{Client, Delete, Error, Event, EventType, Get, Put, Txn, Watch};
 
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_ERROR, describe};
@@ -48,8 +49,7 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     }
     let source = connect::client(flags, Patience::Endless).await?;
     let destination = connect::destination(flags, source.config(), endpoints)?;
-    let is_same = (destination.endpoints()).any(|one| source.endpoints().any(|other| one == other));
-    if is_same && (from.starts_with(to) || to.starts_with(from)) {
+    if (from.starts_with(to) || to.starts_with(from)) && is_same(&source, &destination).await {
         return Err(Failure::arguments(
             "the mirror would copy its own writes: name another cluster, or a --dest-prefix \
              that does not overlap --prefix",
@@ -62,21 +62,78 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         operations_count_max,
         written_count: 0,
     };
-    let mut next = match start {
-        0 => mirror.copy(&source, from).await? + 1,
-        given => given,
+    // The pages of the copy and the watch after it cannot tell that they are of different
+    // histories. A watcher from before the copy can.
+    let no_events = Watch::from(from)
+        .for_prefix()
+        .without_puts()
+        .without_deletes();
+    let mut sentinel = source.watch(no_events).await?;
+    let restored = async {
+        loop {
+            match sentinel.next().await {
+                Some(Err(error @ Error::HistoryChanged { .. })) => return error,
+                Some(_) => {}
+                None => std::future::pending().await,
+            }
+        }
     };
-    let followed = mirror.follow(&source, from, &mut next).await;
-    followed.map_err(|mut failure| {
-        failure.text += &match failure.text.contains("compacted") {
-            true => "\nThe changes are gone: empty the destination, and start without --rev".into(),
-            false => format!("\nTo resume, run the same command with --rev={next}"),
-        };
-        failure
-    })
+    tokio::select! {
+        biased;
+        error = restored => Err(with_advice(error, 0)),
+        ended = mirror.run(&source, from, start) => ended,
+    }
+}
+
+/// Two clusters can have one id, and one cluster has many addresses. But only the same cluster, or
+/// its standby, knows a lease of the destination.
+async fn is_same(source: &Client, destination: &Client) -> bool {
+    if (destination.endpoints()).any(|one| source.endpoints().any(|other| one == other)) {
+        return true;
+    }
+    // The first write reports a destination that refuses this.
+    let Ok(lease) = destination.grant(PROBE_TTL).await else {
+        return false;
+    };
+    let found = source
+        .lease_time_to_live(LeaseTimeToLiveRequest {
+            id: lease,
+            keys: false,
+        })
+        .await;
+    // Otherwise the lease expires.
+    let _ = destination.revoke(lease).await;
+    found.is_ok_and(|it| it.ttl > 0)
+}
+
+/// For a failure of the source's watch. `next` is the first revision that is not mirrored.
+fn with_advice(error: Error, next: i64) -> Failure {
+    let is_gone = matches!(
+        error,
+        Error::Compacted { .. } | Error::HistoryChanged { .. }
+    );
+    let mut failure = Failure::from(error);
+    if !is_gone {
+        return resumable(failure, next);
+    }
+    failure.text += "\nThe changes are gone: empty the destination, and start without --rev";
+    failure
+}
+
+fn resumable(mut failure: Failure, next: i64) -> Failure {
+    failure.text += &format!("\nTo resume, run the same command with --rev={next}");
+    failure
 }
 
 impl Mirror {
+    async fn run(&mut self, source: &Client, prefix: &str, start: i64) -> Result<(), Failure> {
+        let next = match start {
+            0 => self.copy(source, prefix).await? + 1,
+            given => given,
+        };
+        self.follow(source, prefix, next).await
+    }
+
     /// Copies all keys as of one revision, and returns that.
     async fn copy(&mut self, source: &Client, prefix: &str) -> Result<i64, Failure> {
         let progress = Progress::start("mirroring");
@@ -110,24 +167,30 @@ impl Mirror {
         &mut self,
         source: &Client,
         prefix: &str,
-        next: &mut i64,
+        mut next: i64,
     ) -> Result<(), Failure> {
-        let watch = Watch::from(prefix).for_prefix().start_revision(*next);
-        let mut watcher = source.watch(watch).await?;
+        let watch = Watch::from(prefix).for_prefix().start_revision(next);
+        let mut watcher = source
+            .watch(watch)
+            .await
+            .map_err(|it| with_advice(it, next))?;
         let first_report = tokio::time::Instant::now() + REPORT_INTERVAL;
         let mut reports = tokio::time::interval_at(first_report, REPORT_INTERVAL);
         let revision = |event: &Event| event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
         loop {
             let response = tokio::select! {
-                response = watcher.next() => response.unwrap_or(Err(quoin_client::Error::Closed))?,
+                response = watcher.next() => response.unwrap_or(Err(Error::Closed)),
                 _ = reports.tick() => {
-                    crate::output::write(format!("{}\n", self.written_count).as_bytes())?;
+                    let line = format!("{}\n", self.written_count);
+                    crate::output::write(line.as_bytes()).map_err(|it| resumable(it, next))?;
                     continue;
                 }
             };
+            let response = response.map_err(|it| with_advice(it, next))?;
             for events in response.events.chunk_by(|a, b| revision(a) == revision(b)) {
-                self.write(events, usize::MAX).await?;
-                *next = events.first().map_or(*next, |event| revision(event) + 1);
+                let written = self.write(events, usize::MAX).await;
+                written.map_err(|it| resumable(it, next))?;
+                next = events.first().map_or(next, |event| revision(event) + 1);
             }
         }
     }
@@ -171,6 +234,7 @@ impl Mirror {
     }
 }
 
+const PROBE_TTL: Duration = Duration::from_secs(30);
 /// Pairs in one read: at most 1.5 GiB with the largest values, within the limit of a reply.
 const PAGE_COUNT_MAX: i64 = 1000;
 /// Of one transaction of the first copy, well below the default `--max-request-bytes`.
