@@ -42,7 +42,7 @@ impl Role {
 pub(crate) struct Prober(pub(crate) Weak<Core>);
 
 impl Prober {
-    /// Prepares the token, if there is one, for a new connection. The probe finds a silent member.
+    /// Prepares the token, if there is one, for a connection that is new or has failed. The probe finds a silent member.
     pub(super) async fn carry_token_over(&self, connection: &Connection, limit: Duration) {
         if let Some(core) = self.0.upgrade() {
             let _ = tokio::time::timeout(limit, core.token.carry_over(&core, connection)).await;

@@ -272,7 +272,10 @@ async fn route(
     let _ = service.hangs.subscribe().wait_for(|hangs| !hangs).await;
     let is_awaited = request.headers().get("token").is_some_and(|token| {
         let state = service.cluster.state.lock().unwrap();
-        state.awaits_other_tokens && *token != format!("issued-{}", state.valid_token.unwrap())
+        let is_own = state.is_proxy && request.uri().path().contains("MemberList");
+        state.awaits_other_tokens
+            && !is_own
+            && *token != format!("issued-{}", state.valid_token.unwrap())
     });
     if is_awaited {
         std::future::pending::<()>().await;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt as _, future::join_all};
 
 use super::fake::{Cluster, Member};
 use crate::{Client, Config, Put, ServerErrorKind, Tls};
@@ -114,6 +114,14 @@ async fn a_token_that_a_restored_etcd_waits_for_is_replaced() {
     cluster.state.lock().unwrap().valid_token = Some(3);
     let other = client.with_endpoints(client.endpoints()).unwrap();
     other.get("a").await.unwrap();
+    // Behind a proxy, only a call that runs into its limit shows it.
+    {
+        let mut state = cluster.state.lock().unwrap();
+        (state.valid_token, state.is_proxy) = (Some(4), true);
+    }
+    let hasty = other.with_timeout(Duration::from_millis(1500));
+    let is_served = async |_| hasty.get("a").await.is_ok();
+    assert!(futures_util::stream::iter(0..20).any(is_served).await);
 }
 
 #[tokio::test]
