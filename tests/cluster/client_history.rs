@@ -10,7 +10,7 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{moving::start_follower, wait};
 
 use crate::client_recipes::soon;
-use crate::client_tls::{command, succeed};
+use crate::client_tls::{command, finish, succeed};
 use crate::managed::start;
 use crate::support::{get, put};
 use crate::wrong_data::{copy, replace};
@@ -128,6 +128,15 @@ async fn a_watcher_goes_on_when_the_question_for_its_epoch_cannot_log_in() {
     cluster.terminate(leader).await.unwrap();
     other.put(("key", "value")).await.unwrap();
     soon(watcher.next()).await.unwrap().unwrap();
+    // On another stream, nothing proves that the cluster still has that event.
+    cluster.kill(follower).unwrap();
+    is_readable.store(true, Ordering::Relaxed);
+    cluster.start_member(follower).unwrap();
+    let ended = soon(watcher.next()).await.unwrap();
+    assert!(
+        matches!(ended, Err(Error::HistoryChanged { .. })),
+        "{ended:?}"
+    );
 }
 
 #[tokio::test]
@@ -281,6 +290,16 @@ async fn no_watcher_passes_between_a_source_and_a_standby_without_a_cut() {
         .await
         .unwrap();
     run(&standby, "move status --wait");
+    let line = format!(
+        "--endpoints={} make-mirror --rev=1 {}",
+        standby.url(0),
+        source.url(0)
+    );
+    assert_eq!(
+        finish(&mut command(&line), "").0,
+        128,
+        "a mirror of its own writes"
+    );
     let client = Client::new(Config::new([source.url(0), standby.url(0)])).unwrap();
     let is_changed = |ended| matches!(ended, Some(Err(Error::HistoryChanged { .. })));
     source.kill(0).unwrap();

@@ -296,6 +296,19 @@ async fn a_reopened_source_stays_open_when_a_cut_from_the_promoted_cluster_falls
         .await
         .unwrap();
     assert_eq!(probed.metadata().get("quoin-reason").unwrap(), "moving");
+    let probed = third
+        .cluster(0)
+        .unwrap()
+        .member_list(request)
+        .await
+        .unwrap();
+    assert_eq!(probed.metadata().get("quoin-reason").unwrap(), "standby");
+    says(
+        &standby,
+        "status",
+        1,
+        &["a move keeps the cluster from taking writes"],
+    );
     third.kill(0).unwrap();
     third.start_all().unwrap();
     let reopened = wait::until_true("the fall-back", moving::DEADLINE, || {

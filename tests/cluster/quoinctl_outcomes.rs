@@ -70,6 +70,11 @@ async fn a_signal_lets_no_work_go_on_without_the_lock() {
          trap 'echo stopped' TERM; sleep 2; kill -9 $PPID; wait",
     );
     assert_eq!(killed.wait_with_output().unwrap().stdout, b"stopped\n");
+    succeed(&mut aimed_at(&cluster, "del job/ --prefix"));
+    // The shell dies with the holder, and its worker has lost the badge, as below `su`.
+    let both =
+        run("bash -c 'ulimit -x unlimited; sleep 60; echo worker' & sleep 3; kill -9 $PPID $$");
+    assert_eq!(both.wait_with_output().unwrap().stdout, b"");
 }
 
 #[cfg(target_os = "linux")]

@@ -226,9 +226,7 @@ impl Error {
             Self::Endpoint(_) | Self::Unreachable { .. } | Self::Handshake { .. } => true,
             Self::Conflict { .. } | Self::Credentials(_) => true,
             Self::Server(error) => {
-                error.kind.certainly_not_executed()
-                    || self.is_of_standby()
-                    || error.message.starts_with(HELD)
+                error.kind.certainly_not_executed() || self.is_of_standby() || self.is_held()
             }
             Self::Timeout {
                 source: Some(source),
@@ -307,6 +305,11 @@ impl Error {
             || Reason::of_text(&error.message) == Some(Reason::Deposed))
     }
 
+    /// Whether a cluster that is fenced, or is cutting over, has not let the call in.
+    pub(crate) fn is_held(&self) -> bool {
+        matches!(self, Self::Server(it) if it.message.starts_with("quoin: a move held the call"))
+    }
+
     /// Whether the caller was not recognised, which a new token may mend. Nothing
     /// was executed.
     pub(crate) fn is_of_token(&self) -> bool {
@@ -347,9 +350,6 @@ impl Error {
         }
     }
 }
-
-/// A cluster that is fenced, or is cutting over, has not let the call in.
-const HELD: &str = "quoin: a move held the call";
 
 /// How tonic words a reply that ended without a status, which is how proxies end streams that they
 /// take for idle.

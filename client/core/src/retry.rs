@@ -371,7 +371,9 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
     ) -> Result<(), Error> {
         let (core, balancer) = (self.core, &self.core.balancer);
         // The endpoints may lead to both sites.
-        let may_find_source = !core.options.is_inspection && error.is_of_standby();
+        // A write that is held a second time would run into its limit, with an unknown outcome.
+        let may_find_source =
+            !core.options.is_inspection && error.is_of_standby() || !is_harmless && error.is_held();
         if error.is_of_member() {
             balancer.failed(connection);
         } else if may_find_source {
@@ -415,7 +417,9 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
         if let Some(sent) = self.sent.last().filter(|it| it.at.elapsed() >= LATE_MIN) {
             balancer.failed(&sent.connection);
         }
-        let may_be_executed = self.is_unsure || !self.sent.is_empty();
+        // A read executes nothing, and its caller needs the reason.
+        let is_held = self.repeat == Repeat::Always && self.last.iter().any(Error::is_held);
+        let may_be_executed = !is_held && (self.is_unsure || !self.sent.is_empty());
         let source = match may_be_executed {
             true => self.last.filter(|it| !it.certainly_not_executed()),
             false => Some(self.obstacle()),

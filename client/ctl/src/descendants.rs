@@ -3,6 +3,7 @@
 //! A process group of its own would take the command off the terminal, and out of reach of Ctrl-C.
 //! So its descendants are read from `/proc`. Other systems than Linux stop the command alone.
 
+use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fs;
 use std::io::Write as _;
@@ -24,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The first argument with which [`WATCHDOG`] has this program run [`stop_orphans`].
 pub(crate) const STOP_ORPHANS: &str = "--stop-orphans";
 
-/// Reads lines with the ids of this process's children. If the last one is not `ended`, this
+/// Reads lines with the command's id and `ID:START` of the rest. If the last is not `ended`, this
 /// process was killed. A shell waits for that, because `pkill quoinctl` spares it. It holds the
 /// program open as its output, because an upgrade may replace the file.
 const WATCHDOG: &str = r#"
@@ -118,16 +119,14 @@ impl Family {
         self.known = family_of(&self.known, is_root);
         // Without a `/proc`, the command is all that is known.
         let others = self.known.iter().filter(|it| Some(it.pid) != command);
-        // Only children, because their ids are not reused until this process has reaped them.
-        let children = others
+        let names = others
             .clone()
-            .filter(|it| it.parent == own)
-            .map(|it| it.pid);
-        let ids = command
+            .map(|it| format!("{}:{}", it.pid.as_raw_pid(), it.started));
+        let names = command
+            .map(|it| it.as_raw_pid().to_string())
             .into_iter()
-            .chain(children)
-            .map(|it| it.as_raw_pid().to_string());
-        self.tell_watchdog(&Vec::from_iter(ids).join(" "));
+            .chain(names);
+        self.tell_watchdog(&Vec::from_iter(names).join(" "));
         command.into_iter().chain(others.map(|it| it.pid)).collect()
     }
 
@@ -166,19 +165,21 @@ impl Drop for Family {
 }
 
 /// Stops the processes of a command whose holder was killed. The arguments are its badge and the
-/// holder's last known children. The badge finds the newer ones. `None` without a `/proc`.
+/// processes that the holder knew. The badge finds the newer ones. `None` without a `/proc`.
 pub(crate) fn stop_orphans(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     let badge = Badge::parse(arguments.next()?.to_str()?)?;
-    let ids = arguments.filter_map(|it| it.to_str()?.parse().ok().filter(|id| *id > 1));
-    let mut children = Vec::from_iter(ids.filter_map(Pid::from_raw));
+    let mut names = HashSet::<_>::from_iter(arguments.filter_map(|it| it.into_string().ok()));
     let (began, mut signal, mut family) = (Instant::now(), Some(Signal::TERM), Vec::new());
     processes().next()?;
     while began.elapsed() < GRACE * 2 {
         family = family_of(&family, |it| {
-            children.contains(&it.pid) || badge.is_on(it.pid)
+            let id = it.pid.as_raw_pid();
+            names.contains(&format!("{id}:{}", it.started))
+                || names.contains(&id.to_string())
+                || badge.is_on(it.pid)
         });
-        // Their ids may be reused from now on.
-        children.clear();
+        // The command's id may be reused from now on.
+        names.clear();
         if family.is_empty() {
             break;
         }

@@ -62,7 +62,9 @@ impl Probe {
             crate::complain(&format!(
                 "Warning: no endpoint works; still trying\n{lines}"
             ));
-        } else if let Some((MovePhase::Seeding, lines)) = self.examine_move().await {
+        } else if let Some((MovePhase::Seeding | MovePhase::Fenced, lines)) =
+            self.examine_move().await
+        {
             crate::complain(&format!("Warning: still trying\n{lines}"));
         }
     }
@@ -91,13 +93,23 @@ impl Probe {
 
     async fn examine(&self, endpoint: &str) -> Option<Finding> {
         let client = self.0.with_endpoints([endpoint]).ok()?;
-        let (status, page) = tokio::join!(client.status(StatusRequest {}), client.metrics());
+        let (status, page, version) = tokio::join!(
+            client.status(StatusRequest {}),
+            client.metrics(),
+            client.quoin_version()
+        );
         // Such a member answers `Status`, and refuses other calls with a code that is retried.
-        if page.is_ok_and(|it| {
-            it.lines()
-                .any(|it| it == "quoin_state_digest_quarantined 1")
-        }) || status.as_ref().is_ok_and(has_own_corrupt_alarm)
-        {
+        let shown = page.unwrap_or_default();
+        let shown = shown
+            .lines()
+            .find_map(|it| it.strip_prefix("quoin_state_digest_quarantined "));
+        let is_quarantined = match shown {
+            Some(value) => value == "1",
+            None => {
+                matches!(version, Ok(Some(_))) && status.as_ref().is_ok_and(has_own_corrupt_alarm)
+            }
+        };
+        if is_quarantined {
             let cause = format!("{endpoint}: the member is quarantined, and serves no keys");
             let next_step = QUARANTINED;
             return Some(Finding { cause, next_step });

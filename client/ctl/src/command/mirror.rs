@@ -6,7 +6,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quoin_client::proto::etcdserverpb::LeaseTimeToLiveRequest;
+use quoin_client::proto::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseTimeToLiveRequest,
+};
+use quoin_client::proto::quoinapipb::MoveStatusRequest;
 use quoin_client::{Client, Delete, Error, Event, EventType, Get, Put, Txn, Watch};
 
 use crate::connect::{self, Patience};
@@ -86,24 +89,30 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
 }
 
 /// Two clusters can have one id, and one cluster has many addresses. But only the same cluster, or
-/// its standby, knows a lease of the destination.
+/// one that follows it, knows a lease of the destination.
 async fn is_same(source: &Client, destination: &Client) -> bool {
     if (destination.endpoints()).any(|one| source.endpoints().any(|other| one == other)) {
         return true;
     }
+    let request = LeaseGrantRequest {
+        id: 0,
+        ttl: PROBE_TTL_SECONDS,
+    };
     // The first write reports a destination that refuses this.
-    let Ok(lease) = destination.grant(PROBE_TTL).await else {
+    let Ok(LeaseGrantResponse { id, header, .. }) = destination.lease_grant(request).await else {
         return false;
     };
     let found = source
-        .lease_time_to_live(LeaseTimeToLiveRequest {
-            id: lease,
-            keys: false,
-        })
+        .lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false })
         .await;
     // Otherwise the lease expires.
-    let _ = destination.revoke(lease).await;
-    found.is_ok_and(|it| it.ttl > 0)
+    let _ = destination.revoke(id).await;
+    match found {
+        Ok(lease) => lease.ttl > 0,
+        // A standby answers nothing about leases, but names its source.
+        Err(_) => (source.move_status(MoveStatusRequest {}).await)
+            .is_ok_and(|it| it.source_cluster_id == header.unwrap_or_default().cluster_id),
+    }
 }
 
 /// For a failure of the source's watch. `next` is the first revision that is not mirrored.
@@ -234,7 +243,7 @@ impl Mirror {
     }
 }
 
-const PROBE_TTL: Duration = Duration::from_secs(30);
+const PROBE_TTL_SECONDS: i64 = 30;
 /// Pairs in one read: at most 1.5 GiB with the largest values, within the limit of a reply.
 const PAGE_COUNT_MAX: i64 = 1000;
 /// Of one transaction of the first copy, well below the default `--max-request-bytes`.

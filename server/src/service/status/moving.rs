@@ -72,7 +72,7 @@ pub(crate) fn probed<T>(moving: &quoin_state::moving::Moving, reply: T) -> tonic
         MovePhase::Deposed => Reason::Deposed,
         // The other side may have opened, although a broken link keeps that from this one.
         MovePhase::Fenced => Reason::Moving,
-        MovePhase::Following if !mark.is_of_etcd() => Reason::Standby,
+        MovePhase::Following | MovePhase::Cutting if !mark.is_of_etcd() => Reason::Standby,
         _ => return response,
     };
     response

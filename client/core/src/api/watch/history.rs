@@ -225,19 +225,20 @@ impl Witness {
             return cross(client, before, now, key).await;
         }
         if let Some(point) = before.point {
+            // The watcher has had events of an epoch that it could not ask for.
+            if before.expires_at.is_some() {
+                return Ok(Verdict::Changed);
+            }
             let mut answers = self.0.lock().await;
             let covers = |it: HistoryPoint| {
                 (it.term, it.nonce) == (point.term, point.nonce) && it.revision >= point.revision
             };
-            let mut is_ancestor = now.point.into_iter().chain(answers.ancestor).any(covers);
-            if !is_ancestor && let Some((_, relation)) = ask(client, Some(point)).await? {
-                if relation != Relation::Ancestor {
-                    return Ok(Verdict::Changed);
-                }
-                (answers.ancestor, is_ancestor) = (Some(point), true);
-            }
-            if is_ancestor && before.expires_at.is_none() {
+            if now.point.into_iter().chain(answers.ancestor).any(covers) {
                 return Ok(Verdict::Continues);
+            }
+            if let Some((_, relation)) = ask(client, Some(point)).await? {
+                answers.ancestor = (relation == Relation::Ancestor).then_some(point);
+                return Ok(Verdict::continues_if(answers.ancestor.is_some()));
             }
         }
         let reached = before.is_reached(client, now, key).await?;

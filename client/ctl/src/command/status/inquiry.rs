@@ -6,10 +6,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures_util::future::join_all;
 use quoin_client::proto::etcdserverpb::{self as pb, MemberListRequest};
-use quoin_client::proto::quoinapipb::LinksRequest;
+use quoin_client::proto::quoinapipb::{LinksRequest, MovePhase};
 use quoin_client::{Client, Error, ServerErrorKind};
 
 use super::metrics::Metrics;
+use super::problems::move_phase;
 use super::survey::{Answer, Member, Survey};
 use crate::output::plain;
 
@@ -254,30 +255,35 @@ async fn question(client: &Client, answer: &mut Option<Answer>) -> Result<(), Er
     }
     status?;
     if answer.has_leader() && !answer.is_learner() {
-        read(client).await?;
+        read(client, &answer.metrics).await?;
         answer.has_quorum = true;
     }
     Ok(())
 }
 
 /// Passes the read barrier.
-async fn read(client: &Client) -> Result<(), Error> {
-    match client
-        .get("health")
-        .await
-        .map_err(|it| (it.server_kind(), it))
-    {
-        // Both refusals come after the read barrier.
-        Ok(_) | Err((Some(ServerErrorKind::PermissionDenied | ServerErrorKind::Standby), _)) => {}
-        // A move refuses reads of keys, also with a quorum.
-        Err((Some(ServerErrorKind::Moving), _)) => {
-            client
-                .member_list(MemberListRequest { linearizable: true })
-                .await?;
+async fn read(client: &Client, metrics: &Metrics) -> Result<(), Error> {
+    // A move holds or refuses reads of keys, also with a quorum.
+    if !matches!(
+        move_phase(metrics),
+        Some(MovePhase::Cutting | MovePhase::Fenced)
+    ) {
+        match client
+            .get("health")
+            .await
+            .map_err(|it| (it.server_kind(), it))
+        {
+            // Both refusals come after the read barrier.
+            Ok(_)
+            | Err((Some(ServerErrorKind::PermissionDenied | ServerErrorKind::Standby), _)) => {
+                return Ok(());
+            }
+            Err((Some(ServerErrorKind::Moving), _)) => {}
+            Err((_, error)) => return Err(error),
         }
-        Err((_, error)) => return Err(error),
     }
-    Ok(())
+    let request = MemberListRequest { linearizable: true };
+    client.member_list(request).await.map(drop)
 }
 
 /// Seconds pass while a silent member is waited for, in which the others may lose their quorum.
@@ -287,7 +293,7 @@ pub(super) async fn confirm_quorum(survey: &mut Survey) {
     }
     let confirm = async |member: &mut Member| {
         let answer = member.answer.as_mut().filter(|it| it.has_quorum)?;
-        member.error = Some(read(answer.client.as_ref()?).await.err()?);
+        member.error = Some(read(answer.client.as_ref()?, &answer.metrics).await.err()?);
         answer.has_quorum = false;
         Some(())
     };
