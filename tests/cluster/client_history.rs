@@ -245,6 +245,11 @@ async fn a_mirror_asks_for_a_new_copy_when_its_source_goes_back() {
     start(&mut source, &[0]).await;
     let said = String::from_utf8(mirror.wait_with_output().unwrap().stderr).unwrap();
     assert!(said.contains("start without --rev"), "{said}");
+    let (status, _, said) = finish(&mut command(&format!("{line} --rev=3")), "");
+    assert!(
+        status == 1 && said.contains("start without --rev"),
+        "{said}"
+    );
 }
 
 #[tokio::test]

@@ -4,8 +4,8 @@
 //! What the client has learnt about the member is therefore kept here, as its [`Standing`].
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
@@ -40,6 +40,8 @@ struct Facts {
     newest_answered: AtomicU64,
     standing: watch::Sender<Standing>,
     serial: AtomicU64,
+    /// Known only behind a proxy.
+    cluster_id: OnceLock<u64>,
 }
 
 /// Where a connection leads.
@@ -89,6 +91,7 @@ impl Connection {
             newest_answered: AtomicU64::new(0),
             standing: watch::Sender::new(Standing::Trusted),
             serial: AtomicU64::new(0),
+            cluster_id: OnceLock::new(),
         });
         let (executor, stream) = OneTask::spawn(stream);
         let (sender, driver) = Builder::new(executor.clone())
@@ -161,6 +164,13 @@ impl Connection {
     /// Sends new calls, reads and streams elsewhere. Writes that were sent may still be answered.
     pub(crate) fn leave(&self) {
         self.facts.standing.send_replace(Standing::Left);
+    }
+
+    /// Leaves the connection if it has led to another cluster before.
+    pub(crate) fn note_cluster_id(&self, id: u64) {
+        if *self.facts.cluster_id.get_or_init(|| id) != id {
+            self.leave();
+        }
     }
 
     pub(crate) fn is_left(&self) -> bool {

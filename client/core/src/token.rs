@@ -103,9 +103,9 @@ impl TokenSource {
             _ = check => return,
             login = login => match login {
                 Ok(token) => Some(token),
-                Err(error) if error.is_of_member() => return,
                 // The next call meets the same refusal, and reports it.
-                Err(_) => None,
+                Err(error) if error.server_kind() == Some(ServerErrorKind::AuthFailed) => None,
+                Err(_) => return,
             },
         };
         let mut state = self.state.lock().await;

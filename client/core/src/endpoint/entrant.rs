@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::probe::{Prober, Role, echo};
-use crate::connection::{Connection, Standing};
+use crate::connection::Connection;
 use crate::dial::Target;
 use crate::error::Error;
 
@@ -50,15 +50,7 @@ impl Entrant {
     /// Without a choice of members, a probe would only delay the first call.
     pub(super) async fn run(self, prober: Prober, has_choice: bool, patience: Duration) -> Outcome {
         let (connection, limit) = match self {
-            Self::InUse(connection) => {
-                // A proxy's connection outlives a restore, and the proxy answers probes itself.
-                if connection.standing() == Standing::Failed {
-                    prober
-                        .carry_token_over(&connection, OTHER_PROBE_LIMIT)
-                        .await;
-                }
-                (connection, OWN_PROBE_LIMIT)
-            }
+            Self::InUse(connection) => (connection, OWN_PROBE_LIMIT),
             Self::Name(target) => {
                 return match target.resolve().await {
                     Ok(addresses) => Outcome::Resolved(target, addresses),

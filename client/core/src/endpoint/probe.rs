@@ -7,7 +7,8 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use quoin_proto::etcdserverpb::{MemberListRequest, cluster_client::ClusterClient};
+use quoin_proto::etcdserverpb::{MemberListRequest, TxnRequest};
+use quoin_proto::etcdserverpb::{cluster_client::ClusterClient, kv_client::KvClient};
 use quoin_proto::grpc::health::v1::health_check_response::ServingStatus;
 use quoin_proto::grpc::health::v1::{HealthCheckRequest, health_client::HealthClient};
 use quoin_proto::reason::Reason;
@@ -42,7 +43,7 @@ impl Role {
 pub(crate) struct Prober(pub(crate) Weak<Core>);
 
 impl Prober {
-    /// Prepares the token, if there is one, for a connection that is new or has failed. The probe finds a silent member.
+    /// Prepares the token, if there is one, for a new connection. The probe finds a silent member.
     pub(super) async fn carry_token_over(&self, connection: &Connection, limit: Duration) {
         if let Some(core) = self.0.upgrade() {
             let _ = tokio::time::timeout(limit, core.token.carry_over(&core, connection)).await;
@@ -65,6 +66,20 @@ impl Prober {
         }
     }
 
+    /// etcd's grpc-proxy answers the list itself, without a header, and its connection outlives a
+    /// restore. The client leaves a connection whose cluster has changed, so that watchers resume.
+    async fn look_behind_proxy(&self, connection: &Connection) -> Option<()> {
+        let request = {
+            let core = self.0.upgrade()?;
+            core.token.carry_over(&core, connection).await;
+            core.token.request_now(&core).0
+        };
+        let mut client = KvClient::new(connection.clone());
+        let reply = client.txn(request.map(|()| TxnRequest::default())).await;
+        connection.note_cluster_id(reply.ok()?.get_ref().header?.cluster_id);
+        Some(())
+    }
+
     /// `None` for a refusal that concerns the caller.
     async fn ask(
         &self,
@@ -80,10 +95,12 @@ impl Prober {
         let ask = async {
             if may_list && generation.is_some() {
                 let request = request.map(|()| MemberListRequest { linearizable: true });
-                return ClusterClient::new(connection.clone())
-                    .member_list(request)
-                    .await
-                    .map(|it| Role::of(it.metadata()));
+                let mut client = ClusterClient::new(connection.clone());
+                let reply = client.member_list(request).await?;
+                if reply.get_ref().header.is_none() {
+                    self.look_behind_proxy(connection).await;
+                }
+                return Ok(Role::of(reply.metadata()));
             }
             let request = request.map(|()| HealthCheckRequest::default());
             let reply = HealthClient::new(connection.clone()).check(request).await?;

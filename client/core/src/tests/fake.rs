@@ -64,7 +64,7 @@ pub(super) struct State {
     pub(super) ttl_seconds: i64,
     /// Every call is refused.
     pub(super) is_standby: bool,
-    /// No request for progress is answered.
+    /// No request for progress is answered, and the list of members has no header.
     pub(super) is_proxy: bool,
     /// Reads executed.
     pub(super) reads_count: usize,
@@ -289,7 +289,14 @@ async fn route(
         }
         Some("etcdserverpb.Cluster" | "grpc.health.v1.Health") => {
             let trailers = async { Some(Ok(Status::ok("").into_http::<()>().headers().clone())) };
-            let empty = Full::new(Bytes::from_static(&[0; 5])).with_trailers(trailers);
+            let has_header = request.uri().path().contains("MemberList")
+                && !service.cluster.state.lock().unwrap().is_proxy;
+            let message: &[u8] = if has_header {
+                &[0, 0, 0, 0, 2, 10, 0]
+            } else {
+                &[0; 5]
+            };
+            let empty = Full::new(Bytes::from_static(message)).with_trailers(trailers);
             let mut reply = http::Response::builder();
             if service.cluster.state.lock().unwrap().is_standby {
                 reply = reply.header("quoin-reason", "standby");

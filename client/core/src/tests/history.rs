@@ -92,6 +92,28 @@ async fn behind_a_proxy_a_sync_finds_a_restore_that_no_header_shows() {
 }
 
 #[tokio::test]
+async fn behind_a_proxy_an_idle_watcher_notices_another_cluster() {
+    let cluster = Cluster::new();
+    cluster.id.send_replace(1);
+    cluster.state.lock().unwrap().is_proxy = true;
+    let member = Member::start(&cluster).await;
+    let client = Client::new(Config::new([member.endpoint()])).unwrap();
+    let mut watcher = client.watch("a").await.unwrap();
+    let probed = async {
+        while cluster.state.lock().unwrap().txns_count < 2 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, probed).await.unwrap();
+    cluster.id.send_replace(2);
+    let ended = timeout(PATIENCE, watcher.next()).await.unwrap().unwrap();
+    assert!(
+        matches!(ended, Err(Error::HistoryChanged { .. })),
+        "{ended:?}"
+    );
+}
+
+#[tokio::test]
 async fn a_cache_outlasts_a_standby_that_knows_neither_its_user_nor_the_present() {
     let cluster = Cluster::new();
     let member = Member::start(&cluster).await;

@@ -114,14 +114,14 @@ async fn a_token_that_a_restored_etcd_waits_for_is_replaced() {
     cluster.state.lock().unwrap().valid_token = Some(3);
     let other = client.with_endpoints(client.endpoints()).unwrap();
     other.get("a").await.unwrap();
-    // Behind a proxy, only a call that runs into its limit shows it.
+    // Behind a proxy, no connection breaks, and the probe passes.
     {
         let mut state = cluster.state.lock().unwrap();
         (state.valid_token, state.is_proxy) = (Some(4), true);
     }
-    let hasty = other.with_timeout(Duration::from_millis(1500));
+    let hasty = other.with_timeout(Duration::from_millis(200));
     let is_served = async |_| hasty.get("a").await.is_ok();
-    assert!(futures_util::stream::iter(0..20).any(is_served).await);
+    assert!(futures_util::stream::iter(0..150).any(is_served).await);
 }
 
 #[tokio::test]

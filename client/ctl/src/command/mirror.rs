@@ -52,6 +52,13 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     }
     let source = connect::client(flags, Patience::Endless).await?;
     let destination = connect::destination(flags, source.config(), endpoints)?;
+    // The pages of the copy and the watch after it cannot tell that they are of different
+    // histories. A watcher from before the copy can.
+    let no_events = Watch::from(from)
+        .for_prefix()
+        .without_puts()
+        .without_deletes();
+    let mut sentinel = source.watch(no_events).await?;
     if (from.starts_with(to) || to.starts_with(from)) && is_same(&source, &destination).await {
         return Err(Failure::arguments(
             "the mirror would copy its own writes: name another cluster, or a --dest-prefix \
@@ -65,13 +72,6 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         operations_count_max,
         written_count: 0,
     };
-    // The pages of the copy and the watch after it cannot tell that they are of different
-    // histories. A watcher from before the copy can.
-    let no_events = Watch::from(from)
-        .for_prefix()
-        .without_puts()
-        .without_deletes();
-    let mut sentinel = source.watch(no_events).await?;
     let restored = async {
         loop {
             match sentinel.next().await {
@@ -115,6 +115,24 @@ async fn is_same(source: &Client, destination: &Client) -> bool {
     }
 }
 
+/// A watch from beyond the next revision would skip writes in silence.
+async fn check_start(source: &Client, prefix: &str, start: i64) -> Result<(), Failure> {
+    // A standby refuses this read, and may only lag.
+    let reply = source
+        .get(Get::from(prefix).for_prefix().count_only())
+        .await;
+    match reply.ok().and_then(|it| it.header) {
+        Some(header) if start - 1 > header.revision => {
+            let text = format!(
+                "--rev={start} is beyond the source's revision {}, as after a restore\n{GONE}",
+                header.revision
+            );
+            Err(Failure::new(STATUS_ERROR, text))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// For a failure of the source's watch. `next` is the first revision that is not mirrored.
 fn with_advice(error: Error, next: i64) -> Failure {
     let is_gone = matches!(
@@ -125,7 +143,7 @@ fn with_advice(error: Error, next: i64) -> Failure {
     if !is_gone {
         return resumable(failure, next);
     }
-    failure.text += "\nThe changes are gone: empty the destination, and start without --rev";
+    failure.text += &format!("\n{GONE}");
     failure
 }
 
@@ -138,7 +156,10 @@ impl Mirror {
     async fn run(&mut self, source: &Client, prefix: &str, start: i64) -> Result<(), Failure> {
         let next = match start {
             0 => self.copy(source, prefix).await? + 1,
-            given => given,
+            given => {
+                check_start(source, prefix, given).await?;
+                given
+            }
         };
         self.follow(source, prefix, next).await
     }
@@ -243,6 +264,7 @@ impl Mirror {
     }
 }
 
+const GONE: &str = "The changes are gone: empty the destination, and start without --rev";
 const PROBE_TTL_SECONDS: i64 = 30;
 /// Pairs in one read: at most 1.5 GiB with the largest values, within the limit of a reply.
 const PAGE_COUNT_MAX: i64 = 1000;
