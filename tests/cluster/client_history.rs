@@ -305,6 +305,18 @@ async fn no_watcher_passes_between_a_source_and_a_standby_without_a_cut() {
         128,
         "a mirror of its own writes"
     );
+    // Its later term does not make the standby the better source of a backup.
+    standby.kill(0).unwrap();
+    standby.start_member(0).unwrap();
+    run(&standby, "move status --wait");
+    let file = source.member(0).unwrap().data.with_extension("db");
+    let mut save = command(&format!("snapshot save {}", file.display()));
+    save.env(
+        "ETCDCTL_ENDPOINTS",
+        [source.url(0), standby.url(0)].join(","),
+    );
+    let (status, _, said) = finish(&mut save, "");
+    assert!(status == 0 && said.contains(&source.url(0)), "{said}");
     let client = Client::new(Config::new([source.url(0), standby.url(0)])).unwrap();
     let is_changed = |ended| matches!(ended, Some(Err(Error::HistoryChanged { .. })));
     source.kill(0).unwrap();

@@ -112,6 +112,26 @@ async fn orphans_are_told_apart_without_their_environment() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
+async fn a_job_that_keeps_passing_its_work_to_a_child_does_not_escape() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    // It ends by itself after a minute, and then says so.
+    let step = "[ $(date +%s) -lt $1 ] || exec echo escaped; sh step $1 &";
+    fs::write(folder.path().join("step"), step).unwrap();
+    for _ in 0..3 {
+        let mut holder = aimed_at(&cluster, "lock job -- sh -c");
+        holder.arg("sh step $(($(date +%s) + 60)); echo began; sleep 60");
+        let mut holder = holder.current_dir(&folder).spawn().unwrap();
+        let mut lines = BufReader::new(holder.stdout.take().unwrap()).lines();
+        assert_eq!(lines.next().unwrap().unwrap(), "began");
+        succeed(&mut aimed_at(&cluster, "del job/ --prefix"));
+        assert_eq!(holder.wait().unwrap().code(), Some(1));
+        assert!(lines.next().is_none());
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
 async fn the_status_of_a_command_survives_an_ignored_sigchld() {
     let cluster = Cluster::start(Options::new(1)).await.unwrap();
     let holder = aimed_at(&cluster, "lock job -- sh -c");

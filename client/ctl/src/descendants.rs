@@ -21,6 +21,8 @@ use crate::badge::Badge;
 const GRACE: Duration = Duration::from_secs(2);
 const REAP_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const LISTINGS_MAX: usize = 64;
+const IDLE_LOOKS_COUNT: usize = 10;
 
 /// The first argument with which [`WATCHDOG`] has this program run [`stop_orphans`].
 pub(crate) const STOP_ORPHANS: &str = "--stop-orphans";
@@ -170,7 +172,8 @@ pub(crate) fn stop_orphans(mut arguments: impl Iterator<Item = OsString>) -> Opt
     let badge = Badge::parse(arguments.next()?.to_str()?)?;
     let mut names = HashSet::<_>::from_iter(arguments.filter_map(|it| it.into_string().ok()));
     let (began, mut signal, mut family) = (Instant::now(), Some(Signal::TERM), Vec::new());
-    processes().next()?;
+    let mut idle_count = 0;
+    ids().next()?;
     while began.elapsed() < GRACE * 2 {
         family = family_of(&family, |it| {
             let id = it.pid.as_raw_pid();
@@ -180,7 +183,9 @@ pub(crate) fn stop_orphans(mut arguments: impl Iterator<Item = OsString>) -> Opt
         });
         // The command's id may be reused from now on.
         names.clear();
-        if family.is_empty() {
+        // A process may pass its work to a child and be reaped before its badge is read.
+        idle_count = if family.is_empty() { idle_count + 1 } else { 0 };
+        if idle_count == IDLE_LOOKS_COUNT {
             break;
         }
         send(signal, &Vec::from_iter(family.iter().map(|it| it.pid)));
@@ -198,7 +203,7 @@ fn family_of(known: &[Process], is_root: impl Fn(&Process) -> bool) -> Vec<Proce
             .iter()
             .any(|old| (old.pid, old.started) == (it.pid, it.started))
     };
-    let running = processes().filter(|it| !it.has_ended);
+    let running = processes().into_iter().filter(|it| !it.has_ended);
     let (mut found, mut rest): (Vec<_>, Vec<_>) =
         running.partition(|it| is_known(it) || is_root(it));
     let mut at = 0;
@@ -224,32 +229,51 @@ fn id(child: &Child) -> Option<Pid> {
 }
 
 fn children() -> impl Iterator<Item = Pid> {
-    processes().filter_map(|it| (it.parent == getpid()).then_some(it.pid))
+    let all = processes().into_iter();
+    all.filter_map(|it| (it.parent == getpid()).then_some(it.pid))
 }
 
-fn processes() -> impl Iterator<Item = Process> {
-    let parse = |text: &str| Pid::from_raw(text.parse().ok()?);
+/// A process that ends during a listing may have forked after it. So the listing is repeated until
+/// all its new processes were found running.
+fn processes() -> Vec<Process> {
+    let (mut seen, mut found) = (HashSet::new(), Vec::new());
+    for _ in 0..LISTINGS_MAX {
+        let new = Vec::from_iter(ids().filter(|it| seen.insert(*it)));
+        let read = Vec::from_iter(new.into_iter().map(Process::read));
+        found.extend(read.iter().flatten());
+        if read.iter().all(|it| it.is_some_and(|it| !it.has_ended)) {
+            break;
+        }
+    }
+    found
+}
+
+fn ids() -> impl Iterator<Item = Pid> {
     // A `/proc` of another PID namespace would name other processes.
     let own = fs::read_link("/proc/self")
         .ok()
-        .and_then(|it| parse(it.to_str()?));
+        .and_then(|it| parse_id(it.to_str()?));
     let entries = fs::read_dir("/proc").ok().filter(|_| own == Some(getpid()));
-    entries
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(move |entry| {
-            let pid = parse(entry.file_name().to_str()?)?;
-            let stat = fs::read(entry.path().join("stat")).ok()?;
-            let stat = String::from_utf8_lossy(&stat);
-            let mut fields = stat.rsplit_once(") ")?.1.split(' ');
-            let (state, parent, threads_count) = (fields.next()?, fields.next()?, fields.nth(15)?);
-            Some(Process {
-                pid,
-                parent: parse(parent)?,
-                started: fields.nth(1)?.parse().ok()?,
-                // A process whose main thread has ended shows as a zombie while other threads work.
-                has_ended: state == "Z" && threads_count == "1",
-            })
+    let entries = entries.into_iter().flatten().flatten();
+    entries.filter_map(|entry| parse_id(entry.file_name().to_str()?))
+}
+
+fn parse_id(text: &str) -> Option<Pid> {
+    Pid::from_raw(text.parse().ok()?)
+}
+
+impl Process {
+    fn read(pid: Pid) -> Option<Self> {
+        let stat = fs::read(format!("/proc/{}/stat", pid.as_raw_pid())).ok()?;
+        let stat = String::from_utf8_lossy(&stat);
+        let mut fields = stat.rsplit_once(") ")?.1.split(' ');
+        let (state, parent, threads_count) = (fields.next()?, fields.next()?, fields.nth(15)?);
+        Some(Self {
+            pid,
+            parent: parse_id(parent)?,
+            started: fields.nth(1)?.parse().ok()?,
+            // A process whose main thread has ended shows as a zombie while other threads work.
+            has_ended: state == "Z" && threads_count == "1",
         })
+    }
 }

@@ -264,7 +264,8 @@ impl Mirror {
     }
 }
 
-const GONE: &str = "The changes are gone: empty the destination, and start without --rev";
+const GONE: &str =
+    "The changes are gone: delete the mirrored keys at the destination, and start without --rev";
 const PROBE_TTL_SECONDS: i64 = 30;
 /// Pairs in one read: at most 1.5 GiB with the largest values, within the limit of a reply.
 const PAGE_COUNT_MAX: i64 = 1000;

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use futures_util::future::join_all;
 use quoin_client::proto::etcdserverpb::StatusRequest;
+use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest, MoveStatusResponse};
 use quoin_client::{Client, Error};
 use quoin_offline::{BackupWriter, KeyFile, Unfinished};
 use serde_json::json;
@@ -69,7 +70,7 @@ pub(crate) async fn save(
 }
 
 /// Of several endpoints from `ETCDCTL_ENDPOINTS` or DNS, which name a cluster for every verb, the
-/// leader, else the member that has applied most.
+/// leader, else the member that has applied most. A standby counts only if no source answers.
 async fn freshest_member(flags: Flags<'_>, client: Client) -> Result<Client, Failure> {
     if client.endpoints().count() < 2 {
         return Ok(client);
@@ -80,8 +81,11 @@ async fn freshest_member(flags: Flags<'_>, client: Client) -> Result<Client, Fai
         let status = tokio::time::timeout(limit, member.status(StatusRequest {}));
         let status = status.await.ok()?.ok().filter(|it| !it.is_learner)?;
         let is_leader = status.header?.member_id == status.leader;
+        let moving = tokio::time::timeout(limit, member.move_status(MoveStatusRequest {}));
+        let may_lag = matches!(moving.await, Ok(Ok(it)) if may_lag(&it));
         Some((
             (
+                !may_lag,
                 status.leader != 0,
                 status.raft_term,
                 is_leader,
@@ -92,10 +96,24 @@ async fn freshest_member(flags: Flags<'_>, client: Client) -> Result<Client, Fai
     };
     let answers = join_all(client.endpoints().map(&ask)).await;
     let freshest = answers.into_iter().flatten().max_by_key(|(rank, _)| *rank);
+    if freshest.as_ref().is_some_and(|(rank, _)| !rank.0) {
+        crate::complain(
+            "Warning: only a follower, a standby, or a fenced or deposed cluster, answers; the snapshot may \
+             lack writes",
+        );
+    }
     freshest.map(|(_, member)| member).ok_or_else(|| {
         let text = "no voting member answers; `quoinctl endpoint health` says why";
         Failure::new(STATUS_INTERRUPTED, text)
     })
+}
+
+/// Whether another cluster takes the writes, or may.
+fn may_lag(status: &MoveStatusResponse) -> bool {
+    !matches!(
+        status.phase(),
+        MovePhase::None | MovePhase::Open | MovePhase::Returning
+    )
 }
 
 async fn download(
