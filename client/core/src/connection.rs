@@ -40,7 +40,7 @@ struct Facts {
     newest_answered: AtomicU64,
     standing: watch::Sender<Standing>,
     serial: AtomicU64,
-    /// Known only behind a proxy.
+    /// As the first watcher, or the first look behind a proxy, has found it.
     cluster_id: OnceLock<u64>,
 }
 
@@ -166,11 +166,9 @@ impl Connection {
         self.facts.standing.send_replace(Standing::Left);
     }
 
-    /// Leaves the connection if it has led to another cluster before.
-    pub(crate) fn note_cluster_id(&self, id: u64) {
-        if *self.facts.cluster_id.get_or_init(|| id) != id {
-            self.leave();
-        }
+    /// Returns whether the connection has led to another cluster before. 0 stands for no id.
+    pub(crate) fn note_cluster_id(&self, id: u64) -> bool {
+        id != 0 && *self.facts.cluster_id.get_or_init(|| id) != id
     }
 
     pub(crate) fn is_left(&self) -> bool {

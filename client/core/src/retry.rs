@@ -38,6 +38,8 @@ pub(crate) struct Core {
     pub(crate) token: TokenSource,
     pub(crate) watch_streams: WatchStreams,
     pub(crate) renewal_streams: RenewalStreams,
+    /// Held while the client looks behind a proxy.
+    pub(crate) proxy_look: tokio::sync::Mutex<()>,
     _searcher: OwnedTask,
 }
 
@@ -82,6 +84,7 @@ impl Core {
                 token,
                 watch_streams: WatchStreams::default(),
                 renewal_streams: RenewalStreams::default(),
+                proxy_look: tokio::sync::Mutex::default(),
                 _searcher: OwnedTask::spawn(searcher.run()),
             }
         }))
@@ -372,9 +375,12 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
         let (core, balancer) = (self.core, &self.core.balancer);
         // The endpoints may lead to both sites.
         // A write that is held a second time would run into its limit, with an unknown outcome.
-        let may_find_source =
-            !core.options.is_inspection && error.is_of_standby() || !is_harmless && error.is_held();
-        if error.is_of_member() {
+        let may_find_source = !core.options.is_inspection && error.is_of_standby()
+            || self.repeat != Repeat::Always && error.is_held();
+        if error.is_held() {
+            // Every member of its cluster would hold the call.
+            balancer.met_standby(connection);
+        } else if error.is_of_member() {
             balancer.failed(connection);
         } else if may_find_source {
             balancer.met_standby(connection);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quoin_client::proto::etcdserverpb::{StatusRequest, StatusResponse};
-use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest};
+use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest, MoveStatusResponse};
 use quoin_client::{Client, Config, Error, Rejection, ServerErrorKind, Tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -69,9 +69,17 @@ impl Probe {
         }
     }
 
-    /// The phase and its diagnosis, if a move holds calls up. `None` with authentication.
+    /// The phase and its diagnosis, if a move holds calls up.
     async fn examine_move(&self) -> Option<(MovePhase, String)> {
-        let status = self.0.move_status(MoveStatusRequest {}).await.ok()?;
+        let status = match self.0.move_status(MoveStatusRequest {}).await {
+            Ok(status) => status,
+            // The metrics need no password.
+            Err(Error::Server(_)) => MoveStatusResponse {
+                phase: sample(&self.0.metrics().await.ok()?, "quoin_move_phase ")?,
+                ..MoveStatusResponse::default()
+            },
+            Err(_) => return None,
+        };
         let cause = match status.phase() {
             MovePhase::Seeding => "the cluster is copying its source",
             MovePhase::Cutting | MovePhase::Returning | MovePhase::Fenced => "a move holds writes",
@@ -99,12 +107,9 @@ impl Probe {
             client.quoin_version()
         );
         // Such a member answers `Status`, and refuses other calls with a code that is retried.
-        let shown = page.unwrap_or_default();
-        let shown = shown
-            .lines()
-            .find_map(|it| it.strip_prefix("quoin_state_digest_quarantined "));
+        let shown = sample(&page.unwrap_or_default(), "quoin_state_digest_quarantined ");
         let is_quarantined = match shown {
-            Some(value) => value == "1",
+            Some(value) => value == 1,
             None => {
                 matches!(version, Ok(Some(_))) && status.as_ref().is_ok_and(has_own_corrupt_alarm)
             }
@@ -154,6 +159,12 @@ impl Probe {
         let cause = format!("{endpoint}: {cause}");
         Some(Finding { cause, next_step })
     }
+}
+
+/// The value on the line of a page of metrics that begins with `start`.
+fn sample(page: &str, start: &str) -> Option<i32> {
+    page.lines()
+        .find_map(|it| it.strip_prefix(start)?.parse().ok())
 }
 
 /// Shows a quarantine where the metrics are on another port.

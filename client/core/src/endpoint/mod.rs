@@ -10,6 +10,7 @@ mod balancer;
 mod entrant;
 mod membership;
 mod probe;
+mod proxy;
 mod search;
 
 pub(crate) use address::{Address, parse};

@@ -7,8 +7,7 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use quoin_proto::etcdserverpb::{MemberListRequest, TxnRequest};
-use quoin_proto::etcdserverpb::{cluster_client::ClusterClient, kv_client::KvClient};
+use quoin_proto::etcdserverpb::{MemberListRequest, cluster_client::ClusterClient};
 use quoin_proto::grpc::health::v1::health_check_response::ServingStatus;
 use quoin_proto::grpc::health::v1::{HealthCheckRequest, health_client::HealthClient};
 use quoin_proto::reason::Reason;
@@ -25,15 +24,18 @@ pub(super) enum Role {
     Source,
     /// Another cluster does. This one follows it, or is deposed.
     Standby,
+    /// It holds the writes during a switch, which may have opened the other side or may fall back.
+    Fenced,
     /// It serves, but was not asked or has refused to tell.
     Unknown,
 }
 
 impl Role {
     fn of(metadata: &MetadataMap) -> Self {
-        match metadata.contains_key(Reason::KEY) {
-            true => Self::Standby,
-            false => Self::Source,
+        match metadata.get(Reason::KEY) {
+            Some(reason) if reason == Reason::Moving.name() => Self::Fenced,
+            Some(_) => Self::Standby,
+            None => Self::Source,
         }
     }
 }
@@ -66,20 +68,6 @@ impl Prober {
         }
     }
 
-    /// etcd's grpc-proxy answers the list itself, without a header, and its connection outlives a
-    /// restore. The client leaves a connection whose cluster has changed, so that watchers resume.
-    async fn look_behind_proxy(&self, connection: &Connection) -> Option<()> {
-        let request = {
-            let core = self.0.upgrade()?;
-            core.token.carry_over(&core, connection).await;
-            core.token.request_now(&core).0
-        };
-        let mut client = KvClient::new(connection.clone());
-        let reply = client.txn(request.map(|()| TxnRequest::default())).await;
-        connection.note_cluster_id(reply.ok()?.get_ref().header?.cluster_id);
-        Some(())
-    }
-
     /// `None` for a refusal that concerns the caller.
     async fn ask(
         &self,
@@ -98,7 +86,7 @@ impl Prober {
                 let mut client = ClusterClient::new(connection.clone());
                 let reply = client.member_list(request).await?;
                 if reply.get_ref().header.is_none() {
-                    self.look_behind_proxy(connection).await;
+                    super::proxy::look_behind(self.0.clone(), connection.clone());
                 }
                 return Ok(Role::of(reply.metadata()));
             }

@@ -70,7 +70,8 @@ struct Race {
     fallback: Option<(Connection, bool)>,
     /// Whether a standby has to wait for the others.
     seeks_source: bool,
-    standby: Option<Connection>,
+    /// The first one that has passed. A fenced source counts too, and displaces a standby.
+    standby: Option<(Connection, Role)>,
     /// The source has only just failed, or a member has refused its probe and may pass the next.
     has_hope: bool,
     /// The endpoints that have rejected a handshake.
@@ -245,9 +246,13 @@ impl Searcher {
             Outcome::Resolved(target, addresses) => race.enter(&target, addresses),
             Outcome::Serves(connection, ..) | Outcome::Refuses(connection, _)
                 if connection.is_left() => {}
-            Outcome::Serves(connection, Role::Standby, _) if race.seeks_source => {
+            Outcome::Serves(connection, role @ (Role::Standby | Role::Fenced), _)
+                if race.seeks_source || role == Role::Fenced =>
+            {
+                race.standby
+                    .take_if(|it| (it.1, role) == (Role::Standby, Role::Fenced));
                 if race.standby.is_none() {
-                    race.standby = Some(connection);
+                    race.standby = Some((connection, role));
                     race.waiting
                         .extend(self.balancer.displaced().map(Entrant::Name));
                 }
@@ -295,13 +300,18 @@ impl Searcher {
 
     /// Returns whether there is one.
     fn settle_for_standby(&mut self, race: &mut Race) -> bool {
-        let Some(standby) = race.standby.take().filter(|it| !it.is_left()) else {
+        let Some((standby, role)) = race.standby.take().filter(|it| !it.0.is_left()) else {
             return false;
         };
-        let now = Instant::now();
-        self.sourceless.get_or_insert((now, now)).1 = now;
-        if self.has_had_source {
-            self.balancer.note_source_lost();
+        if role == Role::Fenced {
+            // The switch may end at any moment, so the next search looks for the source again.
+            self.sourceless = None;
+        } else {
+            let now = Instant::now();
+            self.sourceless.get_or_insert((now, now)).1 = now;
+            if self.has_had_source {
+                self.balancer.note_source_lost();
+            }
         }
         self.choose(race, &standby);
         true

@@ -247,6 +247,20 @@ async fn endpoints_that_cannot_be_used_are_refused_at_once() {
 }
 
 #[tokio::test]
+async fn a_held_write_is_not_sent_to_another_member_of_that_cluster() {
+    let cluster = Cluster::new();
+    let members = [Member::start(&cluster).await, Member::start(&cluster).await];
+    let client = Client::new(Config::new(members.iter().map(Member::endpoint))).unwrap();
+    client.get("a").await.unwrap();
+    cluster.become_standby();
+    let text = "quoin: a move held the call for too long; see `quoinctl move status`";
+    cluster.state.lock().unwrap().refusal = Some(Status::unavailable(text));
+    let error = client.put(("a", "1")).await.unwrap_err();
+    assert!(error.certainly_not_executed());
+    assert_eq!(error.to_string(), text);
+}
+
+#[tokio::test]
 async fn an_oversized_request_is_not_executed_unlike_one_with_an_oversized_reply() {
     let cluster = Cluster::new();
     let member = Member::start(&cluster).await;

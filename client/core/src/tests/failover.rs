@@ -353,3 +353,25 @@ async fn a_write_passes_the_standbys_among_the_endpoints() {
         "{error:?}"
     );
 }
+
+#[tokio::test]
+async fn a_fenced_source_is_kept_until_its_standby_has_opened() {
+    let (old, new) = (Cluster::new(), Cluster::new());
+    new.become_standby();
+    let members = [Member::start(&old).await, Member::start(&new).await];
+    let client = Client::new(Config::new(members.iter().map(Member::endpoint))).unwrap();
+    client.put(("a", "1")).await.unwrap();
+    old.state.lock().unwrap().is_fenced = true;
+    let balancer = &client.core.balancer;
+    for _ in 0..2 {
+        let connection = balancer.in_use().unwrap();
+        balancer.failed(&connection);
+        balancer.keeps(&connection).await;
+        let in_use = balancer.connection().await.unwrap();
+        assert_eq!(in_use.endpoint(), members[0].endpoint());
+    }
+    new.state.lock().unwrap().is_standby = false;
+    old.become_standby();
+    client.put(("a", "2")).await.unwrap();
+    assert_eq!(new.writes_count(), 1);
+}

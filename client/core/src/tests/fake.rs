@@ -64,6 +64,8 @@ pub(super) struct State {
     pub(super) ttl_seconds: i64,
     /// Every call is refused.
     pub(super) is_standby: bool,
+    /// Probes are told so.
+    pub(super) is_fenced: bool,
     /// No request for progress is answered, and the list of members has no header.
     pub(super) is_proxy: bool,
     /// Reads executed.
@@ -97,7 +99,7 @@ impl Cluster {
         let (revision, _) = watch::channel(1);
         Arc::new(Self {
             state: Mutex::default(),
-            id: watch::Sender::new(0),
+            id: watch::Sender::new(1),
             term: watch::Sender::new(0),
             revision,
         })
@@ -300,6 +302,8 @@ async fn route(
             let mut reply = http::Response::builder();
             if service.cluster.state.lock().unwrap().is_standby {
                 reply = reply.header("quoin-reason", "standby");
+            } else if service.cluster.state.lock().unwrap().is_fenced {
+                reply = reply.header("quoin-reason", "moving");
             }
             Ok(reply.body(tonic::body::Body::new(empty)).unwrap())
         }

@@ -80,8 +80,12 @@ fn create(
     let mut state = cluster.state.lock().unwrap();
     state.watch_starts.push(start);
     let refusal = state.watch_refusal.take();
+    let made_up = (state.is_proxy && start != 0).then(|| ResponseHeader {
+        revision: start,
+        ..ResponseHeader::default()
+    });
     let mut responses = vec![WatchResponse {
-        header,
+        header: made_up.or(header),
         watch_id: refusal.map_or(watch_id, |_| -1),
         created: true,
         canceled: refusal.is_some(),

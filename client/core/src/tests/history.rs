@@ -92,19 +92,34 @@ async fn behind_a_proxy_a_sync_finds_a_restore_that_no_header_shows() {
 }
 
 #[tokio::test]
+async fn a_header_that_a_proxy_has_made_up_is_no_restore() {
+    let cluster = Cluster::new();
+    cluster.state.lock().unwrap().is_proxy = true;
+    let member = Member::start(&cluster).await;
+    let client = Client::new(Config::new([member.endpoint()])).unwrap();
+    let mut watcher = client.watch("a").await.unwrap();
+    let left = client.core.balancer.in_use().unwrap().left();
+    member.break_connections();
+    left.await;
+    cluster.put("a", "1");
+    timeout(PATIENCE, watcher.next())
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
+}
+
+#[tokio::test]
 async fn behind_a_proxy_an_idle_watcher_notices_another_cluster() {
     let cluster = Cluster::new();
     cluster.id.send_replace(1);
     cluster.state.lock().unwrap().is_proxy = true;
     let member = Member::start(&cluster).await;
-    let client = Client::new(Config::new([member.endpoint()])).unwrap();
+    cluster.state.lock().unwrap().valid_token = Some(1);
+    let builder = Client::builder(Config::new([member.endpoint()]));
+    let client = builder.user("app", "secret").build().unwrap();
     let mut watcher = client.watch("a").await.unwrap();
-    let probed = async {
-        while cluster.state.lock().unwrap().txns_count < 2 {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(PATIENCE, probed).await.unwrap();
+    cluster.state.lock().unwrap().valid_token = Some(2);
     cluster.id.send_replace(2);
     let ended = timeout(PATIENCE, watcher.next()).await.unwrap().unwrap();
     assert!(

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quoin_client::proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseTimeToLiveRequest,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesRequest, LeaseTimeToLiveRequest,
 };
 use quoin_client::proto::quoinapipb::MoveStatusRequest;
 use quoin_client::{Client, Delete, Error, Event, EventType, Get, Put, Txn, Watch};
@@ -102,17 +102,27 @@ async fn is_same(source: &Client, destination: &Client) -> bool {
     let Ok(LeaseGrantResponse { id, header, .. }) = destination.lease_grant(request).await else {
         return false;
     };
-    let found = source
-        .lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false })
-        .await;
+    let request = LeaseTimeToLiveRequest { id, keys: false };
+    let is_known = match source.lease_time_to_live(request).await {
+        Ok(lease) => lease.ttl > 0,
+        // A standby refuses that call.
+        Err(_) => follows(source, header.unwrap_or_default().cluster_id, id).await,
+    };
     // Otherwise the lease expires.
     let _ = destination.revoke(id).await;
-    match found {
-        Ok(lease) => lease.ttl > 0,
-        // A standby answers nothing about leases, but names its source.
-        Err(_) => (source.move_status(MoveStatusRequest {}).await)
-            .is_ok_and(|it| it.source_cluster_id == header.unwrap_or_default().cluster_id),
-    }
+    is_known
+}
+
+/// Whether `standby` gets the `lease` of that cluster, also through other standbys. One that lags
+/// can only be judged by its source's id.
+async fn follows(standby: &Client, cluster_id: u64, lease: i64) -> bool {
+    tokio::time::sleep(STANDBY_LAG).await;
+    let status = standby.move_status(MoveStatusRequest {}).await;
+    let listed = standby.lease_leases(LeaseLeasesRequest {}).await;
+    let is_current = |lag: u64| listed.is_ok() && Duration::from_millis(lag) < STANDBY_LAG;
+    status.is_ok_and(|it| {
+        it.source_cluster_id == cluster_id && !it.lag_millis.is_some_and(is_current)
+    }) || listed.is_ok_and(|it| it.leases.iter().any(|it| it.id == lease))
 }
 
 /// A watch from beyond the next revision would skip writes in silence.
@@ -266,6 +276,8 @@ impl Mirror {
 
 const GONE: &str =
     "The changes are gone: delete the mirrored keys at the destination, and start without --rev";
+/// Twice the usual lag of a standby.
+const STANDBY_LAG: Duration = Duration::from_secs(2);
 const PROBE_TTL_SECONDS: i64 = 30;
 /// Pairs in one read: at most 1.5 GiB with the largest values, within the limit of a reply.
 const PAGE_COUNT_MAX: i64 = 1000;

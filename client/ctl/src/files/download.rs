@@ -14,7 +14,7 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use crate::connect::{self, Patience};
-use crate::failure::{Failure, STATUS_CONNECTION, STATUS_INTERRUPTED, describe};
+use crate::failure::{Failure, STATUS_CONNECTION, STATUS_INTERRUPTED, describe, is_outage};
 use crate::files::part::{create, file, rename};
 use crate::files::uncached::Uncached;
 use crate::flags::Flags;
@@ -70,7 +70,8 @@ pub(crate) async fn save(
 }
 
 /// Of several endpoints from `ETCDCTL_ENDPOINTS` or DNS, which name a cluster for every verb, the
-/// leader, else the member that has applied most. A standby counts only if no source answers.
+/// leader, else the member that has applied most. They may name both sides of a move, whose terms
+/// do not compare. A side that takes writes comes first, and then the one with the later revision.
 async fn freshest_member(flags: Flags<'_>, client: Client) -> Result<Client, Failure> {
     if client.endpoints().count() < 2 {
         return Ok(client);
@@ -80,32 +81,42 @@ async fn freshest_member(flags: Flags<'_>, client: Client) -> Result<Client, Fai
         let member = client.with_endpoints([endpoint]).ok()?;
         let status = tokio::time::timeout(limit, member.status(StatusRequest {}));
         let status = status.await.ok()?.ok().filter(|it| !it.is_learner)?;
-        let is_leader = status.header?.member_id == status.leader;
         let moving = tokio::time::timeout(limit, member.move_status(MoveStatusRequest {}));
-        let may_lag = matches!(moving.await, Ok(Ok(it)) if may_lag(&it));
-        Some((
-            (
-                !may_lag,
-                status.leader != 0,
-                status.raft_term,
-                is_leader,
-                status.raft_applied_index,
-            ),
-            member,
-        ))
+        let is_current = status.leader != 0
+            && moving.await.is_ok_and(|moving| match moving {
+                Ok(moving) => !may_lag(&moving),
+                // etcd and earlier releases do not have the call.
+                Err(error) => !is_outage(&error),
+            });
+        Some((member, status.header?, status, is_current))
     };
     let answers = join_all(client.endpoints().map(&ask)).await;
-    let freshest = answers.into_iter().flatten().max_by_key(|(rank, _)| *rank);
-    if freshest.as_ref().is_some_and(|(rank, _)| !rank.0) {
+    let answers = answers.iter().flatten();
+    let freshest = answers
+        .clone()
+        .max_by_key(|(_, header, status, is_current)| {
+            let side = answers
+                .clone()
+                .filter(|it| it.1.cluster_id == header.cluster_id);
+            (
+                *is_current,
+                side.map(|it| it.1.revision).max(),
+                status.leader != 0,
+                status.raft_term,
+                header.member_id == status.leader,
+                status.raft_applied_index,
+            )
+        });
+    let Some((member, .., is_current)) = freshest else {
+        let text = "no voting member answers; `quoinctl endpoint health` says why";
+        return Err(Failure::new(STATUS_INTERRUPTED, text));
+    };
+    if !is_current {
         crate::complain(
-            "Warning: only a follower, a standby, or a fenced or deposed cluster, answers; the snapshot may \
-             lack writes",
+            "Warning: no endpoint has a leader and takes the writes; the snapshot may lack some",
         );
     }
-    freshest.map(|(_, member)| member).ok_or_else(|| {
-        let text = "no voting member answers; `quoinctl endpoint health` says why";
-        Failure::new(STATUS_INTERRUPTED, text)
-    })
+    Ok(member.clone())
 }
 
 /// Whether another cluster takes the writes, or may.

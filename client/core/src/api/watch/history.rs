@@ -246,6 +246,20 @@ impl Witness {
     }
 }
 
+/// grpc-proxy confirms a watcher that joins another's with a header of its own making, which has no
+/// ids. A read of `key` then gives the cluster's.
+pub(super) async fn real_header(
+    client: &Client,
+    header: ResponseHeader,
+    key: Bytes,
+) -> Result<ResponseHeader, Error> {
+    if header.cluster_id != 0 {
+        return Ok(header);
+    }
+    let read = unless_refused(client.get(Get::key(key).count_only()).await)?;
+    Ok(read.and_then(|it| it.header).unwrap_or(header))
+}
+
 /// Judges a watcher that has come to another cluster.
 async fn cross(client: &Client, before: Mark, now: Mark, key: Bytes) -> Result<Verdict, Error> {
     let former_id = before.header.cluster_id;

@@ -15,7 +15,7 @@ use tonic::Code;
 
 use quoin_proto::etcdserverpb::{ResponseHeader, WatchResponse};
 
-use super::history::{Mark, Sample, Verdict};
+use super::history::{Mark, Sample, Verdict, real_header};
 use super::resume::{Resume, Step};
 use super::routes::{End, Item, RETRY_PAUSE, WHOLE_STREAM};
 use super::stream::Subscription;
@@ -288,6 +288,7 @@ impl Task {
         };
         match checked {
             Ok(Checked::Continues(mark)) => {
+                connection.note_cluster_id(mark.cluster_id());
                 self.mark = Some(mark);
                 self.serial.store(connection.serial(), Ordering::Relaxed);
                 None
@@ -323,6 +324,7 @@ impl Task {
             &Client::over(self.client.core.clone()),
             &from.stream.witness,
         );
+        let header = real_header(client, header, self.resume.key()).await?;
         let now = witness.mark(client, header).await?;
         let Some(before) = self.mark.filter(|_| is_first) else {
             return Ok(Checked::Continues(now));
