@@ -85,9 +85,11 @@ async fn orphans_are_told_apart_without_their_environment() {
     let holder = aimed_at(&cluster, "lock job -- sh job");
     let program = holder.get_program().display();
     let nested = format!("{program} --endpoints={} lock inner --", cluster.url(0));
-    let job = "$NESTED sh -c '(sleep 60; echo nested) &'; (env -i sh -c 'sleep 60; echo worker' &); touch began; \
+    let job = "$NESTED sh -c '(sleep 60; echo nested) &'; \
+               (env -i sh -c 'sleep 60; echo worker' &); touch began; \
                until [ -e orphaned ]; do sleep 0.1; done; \
-               bash -c \"ulimit -x unlimited; trap '' TERM; echo ready; sleep 60; echo unmarked\"; :";
+               bash -c \"ulimit -x unlimited; trap '' TERM; echo ready; \
+               sleep 60; echo unmarked\"; :";
     fs::write(folder.path().join("job"), job).unwrap();
     // The holder inherits a child, which leaves an orphan of its own once the command runs.
     let wrapper = "(until [ -e began ]; do sleep 0.1; done; \

@@ -246,8 +246,8 @@ const SILENT: &str = "Next: read the member's log. It may be paused or overloade
 const NO_LEADER: &str = "Next: start or reconnect members until a majority is together. 'get \
     --consistency=s' reads meanwhile; if the majority is lost for good, see 'quoinctl recover \
     --help'";
-const QUARANTINED: &str = "Next: put the other members into --endpoints, and run 'quoinctl status', \
-    which names the repair";
+const QUARANTINED: &str = "Next: put the other members into --endpoints, and run 'quoinctl \
+    status', which names the repair";
 const SLOW: &str = "Next: raise --command-timeout, and look for slow requests in the members' \
     logs. A write that timed out may still be applied";
 

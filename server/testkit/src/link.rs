@@ -42,7 +42,7 @@ struct Path {
     member_address: String,
     partition: Partition,
     delay: Mutex<Duration>,
-    /// Locked while a connection is accepted, so that a reset finds it in the backlog or subscribed.
+    /// Locked during an accept, so that a reset finds a connection in the backlog or subscribed.
     reset: Mutex<watch::Sender<()>>,
 }
 

@@ -200,7 +200,7 @@ impl Reads {
         }
     }
 
-    /// Takes a new snapshot on the connection in use. It must have the pairs that the body has seen.
+    /// Takes a new snapshot on the connection in use. It must have the pairs read so far.
     async fn renew(&mut self, client: &Client) -> Result<(), Error> {
         let mut renewed = Self::default();
         for key in self.pairs.keys() {

@@ -118,7 +118,7 @@ async fn is_same(source: &Client, destination: &Client) -> bool {
 async fn follows(standby: &Client, cluster_id: u64, lease: i64) -> bool {
     tokio::time::sleep(STANDBY_LAG).await;
     let status = standby.move_status(MoveStatusRequest {}).await;
-    let listed = standby.lease_leases(LeaseLeasesRequest {}).await;
+    let listed = standby.leases(LeaseLeasesRequest {}).await;
     let is_current = |lag: u64| listed.is_ok() && Duration::from_millis(lag) < STANDBY_LAG;
     status.is_ok_and(|it| {
         it.source_cluster_id == cluster_id && !it.lag_millis.is_some_and(is_current)

@@ -88,7 +88,7 @@ async fn freshest_member(flags: Flags<'_>, client: Client) -> Result<Client, Fai
                 // etcd and earlier releases do not have the call.
                 Err(error) => !is_outage(&error),
             });
-        Some((member, status.header?, status, is_current))
+        Some((member.clone(), status.header?, status, is_current))
     };
     let answers = join_all(client.endpoints().map(&ask)).await;
     let answers = answers.iter().flatten();

@@ -160,8 +160,8 @@ impl Task {
             let is_connected = self.serial.load(Ordering::Relaxed) != 0;
             tokio::select! {
                 item = subscription.next() => match item {
-                    Ok(Item::Synced(header)) => match self.witness(header, false, &subscription).await {
-                        None => self.resume.synced(header.revision),
+                    Ok(Item::Synced(at)) => match self.witness(at, false, &subscription).await {
+                        None => self.resume.synced(at.revision),
                         Some(ended) => return ended,
                     },
                     Ok(Item::Response(mut response)) => {

@@ -229,8 +229,8 @@ impl Findings {
             self.add(
                 "damaged",
                 format!("{name} cannot read all its data"),
-                "check its disk, and aim 'quoinctl endpoint hashkv' at it, which reads its data. If \
-                 it is then quarantined, repair it; if no member can take over, restore a backup",
+                "check its disk, and aim 'quoinctl endpoint hashkv' at it, which reads its data. \
+                 If it is then quarantined, repair it; if no member can take over, restore a backup",
             );
         }
         if metrics.has_room() == Some(false) {
