@@ -4,7 +4,7 @@
 //! What the client has learnt about the member is therefore kept here, as its [`Standing`].
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
@@ -42,6 +42,7 @@ struct Facts {
     serial: AtomicU64,
     /// As the first watcher, or the first look behind a proxy, has found it.
     cluster_id: OnceLock<u64>,
+    is_proxy: AtomicBool,
 }
 
 /// Where a connection leads.
@@ -92,6 +93,7 @@ impl Connection {
             standing: watch::Sender::new(Standing::Trusted),
             serial: AtomicU64::new(0),
             cluster_id: OnceLock::new(),
+            is_proxy: AtomicBool::new(false),
         });
         let (executor, stream) = OneTask::spawn(stream);
         let (sender, driver) = Builder::new(executor.clone())
@@ -169,6 +171,11 @@ impl Connection {
     /// Returns whether the connection has led to another cluster before. 0 stands for no id.
     pub(crate) fn note_cluster_id(&self, id: u64) -> bool {
         id != 0 && *self.facts.cluster_id.get_or_init(|| id) != id
+    }
+
+    /// Whether a probe has shown etcd's grpc-proxy, with `is_shown` for the latest one.
+    pub(crate) fn note_proxy(&self, is_shown: bool) -> bool {
+        self.facts.is_proxy.fetch_or(is_shown, Ordering::Relaxed) || is_shown
     }
 
     pub(crate) fn is_left(&self) -> bool {

@@ -402,6 +402,7 @@ impl<R, F: Future<Output = Result<Response<R>, Status>>> Call<'_, F> {
         let needs_other = match error.server_kind() {
             Some(ServerErrorKind::NoLeader) => core.config.require_leader,
             Some(ServerErrorKind::NotSupportedForLearner) => is_alone,
+            Some(ServerErrorKind::Standby) if balancer.is_switching() => false,
             _ => may_find_source || is_alone && !error.is_transient(),
         };
         let is_kept = balancer.keeps(connection).map(Ok);

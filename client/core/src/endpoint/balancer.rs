@@ -38,6 +38,8 @@ pub(crate) struct Balancer {
     pub(super) demand: Notify,
     served_serial: AtomicU64,
     source: Mutex<Source>,
+    /// When a probe last found a fenced cluster.
+    fenced_at: Mutex<Option<Instant>>,
 }
 
 /// Whether a standby has had to stand in for a source that the client has used.
@@ -75,6 +77,7 @@ impl Balancer {
             demand: Notify::new(),
             served_serial: AtomicU64::new(0),
             source: Mutex::new(Source::NeverLost),
+            fenced_at: Mutex::default(),
         }
     }
 
@@ -219,6 +222,15 @@ impl Balancer {
             .iter()
             .map(|it| it.name.clone())
             .collect()
+    }
+
+    pub(super) fn note_fenced(&self) {
+        *lock(&self.fenced_at) = Some(Instant::now());
+    }
+
+    /// Whether a switch is under way or has just ended, so that the last search may be outdated.
+    pub(crate) fn is_switching(&self) -> bool {
+        lock(&self.fenced_at).is_some_and(|at| at.elapsed() < 4 * PATIENCE_MAX)
     }
 
     pub(super) fn note_source_lost(&self) {

@@ -80,16 +80,21 @@ impl Prober {
             core.token.request_now(&core)
         };
         demand_leader(request.metadata_mut());
+        let look_behind_proxy = |is_shown| {
+            if connection.note_proxy(is_shown) {
+                super::proxy::look_behind(self.0.clone(), connection.clone());
+            }
+        };
         let ask = async {
             if may_list && generation.is_some() {
                 let request = request.map(|()| MemberListRequest { linearizable: true });
                 let mut client = ClusterClient::new(connection.clone());
                 let reply = client.member_list(request).await?;
-                if reply.get_ref().header.is_none() {
-                    super::proxy::look_behind(self.0.clone(), connection.clone());
-                }
+                look_behind_proxy(reply.get_ref().header.is_none());
                 return Ok(Role::of(reply.metadata()));
             }
+            // An earlier look may have lost the token, without which no list shows the proxy.
+            look_behind_proxy(false);
             let request = request.map(|()| HealthCheckRequest::default());
             let reply = HealthClient::new(connection.clone()).check(request).await?;
             match reply.get_ref().status() {

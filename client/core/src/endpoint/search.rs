@@ -249,6 +249,9 @@ impl Searcher {
             Outcome::Serves(connection, role @ (Role::Standby | Role::Fenced), _)
                 if race.seeks_source || role == Role::Fenced =>
             {
+                if role == Role::Fenced {
+                    self.balancer.note_fenced();
+                }
                 race.standby
                     .take_if(|it| (it.1, role) == (Role::Standby, Role::Fenced));
                 if race.standby.is_none() {

@@ -370,8 +370,14 @@ async fn a_fenced_source_is_kept_until_its_standby_has_opened() {
         let in_use = balancer.connection().await.unwrap();
         assert_eq!(in_use.endpoint(), members[0].endpoint());
     }
-    new.state.lock().unwrap().is_standby = false;
+    // The old side refuses before a search has found the new one open.
     old.become_standby();
-    client.put(("a", "2")).await.unwrap();
+    let open = async {
+        let connection = balancer.in_use().unwrap();
+        connection.until(|it| !it.is_settled()).await;
+        connection.until(|it| it.is_settled()).await;
+        new.state.lock().unwrap().is_standby = false;
+    };
+    tokio::join!(client.put(("a", "2")), open).0.unwrap();
     assert_eq!(new.writes_count(), 1);
 }

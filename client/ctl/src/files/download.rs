@@ -85,8 +85,11 @@ async fn freshest_member(flags: Flags<'_>, client: Client) -> Result<Client, Fai
         let is_current = status.leader != 0
             && moving.await.is_ok_and(|moving| match moving {
                 Ok(moving) => !may_lag(&moving),
-                // etcd and earlier releases do not have the call.
-                Err(error) => !is_outage(&error),
+                // etcd and earlier releases do not have the call. This alarm is etcd's fence.
+                Err(error) => {
+                    !is_outage(&error)
+                        && !status.errors.iter().any(|it| it.contains("alarm:CORRUPT"))
+                }
             });
         Some((member.clone(), status.header?, status, is_current))
     };
