@@ -21,26 +21,31 @@ struct Line {
     flags: OverloadFlags,
 }
 
-fn run(system: &System, load: Load) {
+/// The error is an outcome in which a client has completed no call.
+fn run(system: &System, load: Load) -> Result<(), String> {
     let flags = Line::parse_from(["overload"]).flags;
     let trial = trial::run(system, Scenario::new(load, 0.001), &flags);
     let outcome = local(trial).unwrap().unwrap();
     assert_eq!(outcome.problem, None, "{load:?}");
     assert_eq!(outcome.killed_count, 0, "{load:?}");
     assert!(outcome.peak_bytes > 0, "{load:?}: {outcome:?}");
-    assert!(outcome.heavy.completed_count > 0, "{load:?}: {outcome:?}");
-    assert!(
-        outcome.light.calls.completed_count > 0,
-        "{load:?}: {outcome:?}"
-    );
+    match outcome.heavy.completed_count > 0 && outcome.light.calls.completed_count > 0 {
+        true => Ok(()),
+        false => Err(format!("{load:?}: {outcome:?}")),
+    }
 }
 
 #[test]
 fn every_load_completes_and_reads_what_it_wrote() {
     let system = &System::quoin(None).unwrap();
-    std::thread::scope(|scope| {
-        for load in Load::ALL.into_iter().filter(|it| *it != Load::SlowFollower) {
-            scope.spawn(move || run(system, load));
-        }
+    let starved = std::thread::scope(|scope| {
+        let loads = Load::ALL.into_iter().filter(|it| *it != Load::SlowFollower);
+        let start = |load| scope.spawn(move || run(system, load).is_err().then_some(load));
+        let threads = Vec::from_iter(loads.map(start));
+        Vec::from_iter(threads.into_iter().filter_map(|it| it.join().unwrap()))
     });
+    // A load lasts a fixed time, of which the other clusters may leave it too little.
+    for load in starved {
+        run(system, load).unwrap();
+    }
 }
