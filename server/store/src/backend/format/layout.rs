@@ -50,7 +50,19 @@ impl Layout {
     /// The records in order, if each is stored with `overhead_bytes` more.
     pub(crate) fn slots(&self, overhead_bytes: usize) -> impl Iterator<Item = Slot> {
         let mut rest = &self.0[..];
-        let mut next = move || (!rest.is_empty()).then(|| decode_varint(&mut rest).ok())?;
+        // A list decodes about ten of these for each key, and nearly all have one or two bytes.
+        let mut next = move || match *rest {
+            [] => None,
+            [low @ ..0x80, ref after @ ..] => {
+                rest = after;
+                Some(u64::from(low))
+            }
+            [low, high @ ..0x80, ref after @ ..] => {
+                rest = after;
+                Some(u64::from(low & 0x7f) | u64::from(high) << 7)
+            }
+            _ => decode_varint(&mut rest).ok(),
+        };
         let mut end = next().unwrap_or(0).min(SECTOR_MAX) * SECTOR_BYTES;
         let mut revision = Revision::ZERO;
         std::iter::from_fn(move || {
@@ -150,6 +162,15 @@ impl LayoutRow {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_layout_has_lengths_of_one_two_and_three_bytes() {
+        let (lengths, zeros) = ([1, 31, 32, 4095, 4096], [0; 4096]);
+        let records = lengths.map(|it| &zeros[..it]).into_iter().zip(1..);
+        let block = Block::from_records(records.map(|(it, main)| (Revision::new(main, 0), it)));
+        let layout = LayoutRow::new(0, &block).layout;
+        assert!(layout.slots(0).map(|it| it.bytes).eq(lengths));
+    }
 
     #[test]
     fn a_layout_places_records_of_any_revisions_and_refuses_any_changed_byte() {

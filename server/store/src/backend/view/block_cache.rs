@@ -5,9 +5,10 @@
 //! passes through without driving out what is read again. Nothing is allocated
 //! before the first block. Two readers that miss the same block both fetch it.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use hashbrown::HashMap;
 use parking_lot::Mutex;
 
 use crate::backend::format::block::Block;

@@ -12,12 +12,12 @@
 //! A record's checksum or seal covers its block's id and its revision. So a lost or misdirected
 //! write is found even where it leaves another intact record in that place.
 
-use std::collections::HashMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes};
+use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock};
 use quoin_base::revision::Revision;
 use quoin_failpoint::failpoint;

@@ -31,7 +31,7 @@ struct Chunk {
     base: i64,
     /// The [`distance`] of each block's end from `base`. During a list these stay in the
     /// processor's cache, whereas a bisection of `blocks` would miss it at most steps.
-    ends: Vec<u32>,
+    ends: Vec<u64>,
 }
 
 impl Chunk {
@@ -48,16 +48,22 @@ impl Chunk {
     fn find(&self, revision: Revision) -> usize {
         let wanted = distance(self.base, revision);
         let at = self.ends.partition_point(|end| *end < wanted);
-        match self.ends[at] == wanted {
+        match self.blocks[at].last < revision {
             true => self.blocks.partition_point(|it| it.last < revision),
             false => at,
         }
     }
 }
 
-/// Keeps the order of revisions, but makes some of them equal.
-fn distance(base: i64, revision: Revision) -> u32 {
-    u32::try_from(revision.main.saturating_sub(base).max(0)).unwrap_or(u32::MAX)
+/// Keeps the order of revisions, but makes those before `base` equal, and those far beyond it.
+/// A large transaction fills several blocks, so `sub` counts too.
+fn distance(base: i64, Revision { main, sub }: Revision) -> u64 {
+    let sub = u64::from(sub.clamp(0, u32::MAX.into()) as u32);
+    match u32::try_from(main.saturating_sub(base)) {
+        Ok(mains) => u64::from(mains) << u32::BITS | sub,
+        Err(_) if main < base => 0,
+        Err(_) => u64::MAX,
+    }
 }
 
 impl Directory {
@@ -145,3 +151,30 @@ impl Directory {
 
 /// Copied as a whole when one of its blocks changes: 28 KB.
 const CHUNK_BLOCKS: usize = 512;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_is_found_within_a_transaction_and_across_any_gap() {
+        let mains = [5, 6, 1 << 31, 1 << 33, 1 << 34];
+        let subs = [0, 10, 20, 1 << 33, 1 << 34];
+        let firsts = mains.iter().flat_map(|main| subs.map(|sub| (*main, sub)));
+        let blocks = Vec::from_iter((0..).zip(firsts).map(|(id, (main, sub))| BlockEntry {
+            id,
+            first: Revision::new(main, sub),
+            last: Revision::new(main, sub + 4),
+            records_count: 5,
+            block_bytes: 1,
+            key_row_bytes: 1,
+        }));
+        let directory = Directory::new(None, &blocks);
+        for block in &blocks {
+            let found = |step| Revision::new(block.first.main, block.first.sub + step);
+            let ids = [0, 2, 4, 5].map(|step| directory.block_of(found(step)).map(|it| it.id));
+            assert_eq!(ids, [Some(block.id), Some(block.id), Some(block.id), None]);
+        }
+        assert!(directory.block_of(Revision::new(4, 3)).is_none());
+    }
+}
