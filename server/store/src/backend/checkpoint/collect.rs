@@ -55,6 +55,9 @@ pub(crate) struct Collector {
     marks: DeadMarks,
     /// First revisions of blocks whose row is out of date.
     changed_blocks: BTreeSet<Revision>,
+    /// Where the next plan's sweep over all blocks begins. Were it always the oldest block, that
+    /// would be copied for each quarter that dies, while emptier ones behind it waited.
+    sweep_from: Revision,
 }
 
 /// A directory that views may still hold.
@@ -93,6 +96,11 @@ impl Effort {
         }
     }
 
+    /// Whether blocks count that are too full to be among the collector's candidates.
+    fn sweeps(self) -> bool {
+        self.live_percent_min > CANDIDATE_PERCENT
+    }
+
     /// Whether any two small neighbours are merged.
     fn is_full(self) -> bool {
         self.live_percent_min >= FULL_PERCENT
@@ -104,7 +112,7 @@ impl Effort {
 pub(super) struct Plan {
     /// Records in memory that need not be written.
     pub(super) dead: BTreeSet<Revision>,
-    /// Neighbouring blocks to pack anew, in order.
+    /// Neighbouring blocks to pack anew, each run in order.
     pub(super) runs: Vec<Vec<Victim>>,
     /// Rows to remove.
     pub(super) graves: Vec<Grave>,
@@ -288,11 +296,15 @@ impl Collector {
         };
         let graves = self.free_graves(graves_max);
         let marks = self.marks();
+        let runs = self.runs(effort);
+        if effort.sweeps() {
+            self.sweep_from = runs.left_out.unwrap_or(self.sweep_from);
+        }
         Plan {
             marks,
             changed_marks: self.marks.take_unwritten(),
             dead: self.pending.clone(),
-            runs: self.runs(effort),
+            runs: runs.done,
             held_bytes: self.held_bytes(),
             graves,
         }
@@ -300,7 +312,7 @@ impl Collector {
 
     /// Whether a plan would do anything for blocks that exist.
     pub(super) fn has_work(&mut self, effort: Effort) -> bool {
-        !self.free_graves(1).is_empty() || !self.runs(effort).is_empty()
+        !self.free_graves(1).is_empty() || !self.runs(effort).done.is_empty()
     }
 
     /// Graves that remain once a plan is carried out.
@@ -444,18 +456,27 @@ impl Collector {
     }
 
     /// Runs of neighbours that are worth packing anew.
-    fn runs(&self, effort: Effort) -> Vec<Vec<Victim>> {
+    fn runs(&self, effort: Effort) -> Runs {
         let mut runs = Runs {
             effort,
             left_bytes: effort.budget_bytes,
             run: Run::default(),
             done: vec![],
             done_count: 0,
+            left_out: None,
         };
-        if effort.live_percent_min > CANDIDATE_PERCENT {
-            for life in self.blocks.values() {
-                let is_candidate = life.is_small() || life.is_sparse(effort.live_percent_min);
-                runs.visit(is_candidate.then_some(life.as_ref()));
+        if effort.sweeps() {
+            // No run spans the sweep's start, and a full effort must merge all small neighbours.
+            let from = match effort.is_full() {
+                true => Revision::ZERO,
+                false => self.sweep_from,
+            };
+            for part in [self.blocks.range(from..), self.blocks.range(..from)] {
+                for (_, life) in part {
+                    let is_candidate = life.is_small() || life.is_sparse(effort.live_percent_min);
+                    runs.visit(is_candidate.then_some(life.as_ref()));
+                }
+                runs.visit(None);
             }
         } else {
             let mut before = None;
@@ -469,7 +490,7 @@ impl Collector {
             }
         }
         runs.visit(None);
-        runs.done
+        runs
     }
 
     fn is_neighbour(&self, first: Revision, second: Revision) -> bool {
@@ -489,6 +510,8 @@ struct Runs {
     done: Vec<Vec<Victim>>,
     /// Victims in `done`.
     done_count: usize,
+    /// The first block for which the budget did not suffice.
+    left_out: Option<Revision>,
 }
 
 #[derive(Default)]
@@ -502,11 +525,13 @@ impl Runs {
     /// Takes the next block of the run; `None` ends the run.
     fn visit(&mut self, life: Option<&BlockLife>) {
         let victims_count = self.run.victims.len() + self.done_count;
-        let Some(life) =
-            life.filter(|life| life.live_bytes() <= self.left_bytes && victims_count < VICTIMS_MAX)
-        else {
+        let Some(life) = life else {
             return self.end_run();
         };
+        if life.live_bytes() > self.left_bytes || victims_count >= VICTIMS_MAX {
+            self.left_out.get_or_insert(life.entry.first);
+            return self.end_run();
+        }
         self.left_bytes -= life.live_bytes();
         self.run.live_bytes += life.live_bytes();
         self.run.has_sparse |= life.is_sparse(self.effort.live_percent_min);
@@ -552,6 +577,38 @@ const SMALL_RUN_BLOCKS: usize = 16;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sweep_goes_on_where_the_budget_ended_and_wraps_around() {
+        let blocks = (0..5).map(|id| BlockEntry {
+            id,
+            first: Revision::new(id.cast_signed() * 10 + 1, 0),
+            last: Revision::new(id.cast_signed() * 10 + 10, 0),
+            records_count: 10,
+            block_bytes: 30_000,
+            key_row_bytes: 0,
+        });
+        let blocks = blocks.map(|it| (it, Shape::default())).collect();
+        let dead = (1..=50).filter(|main| main % 10 < 4);
+        let marks = (
+            RowTable::default(),
+            dead.map(|main| Revision::new(main, 0)).collect(),
+        );
+        let (last, newest) = (Revision::new(50, 0), Arc::default());
+        let mut collector = Collector::recovered(blocks, vec![], last, &newest, marks);
+        let mut next_runs = |live_percent_min| {
+            let runs = collector.plan(Effort {
+                budget_bytes: 40_000,
+                live_percent_min,
+            });
+            let ids = |run: &Vec<Victim>| Vec::from_iter(run.iter().map(|it| it.entry.id));
+            Vec::from_iter(runs.runs.iter().map(ids))
+        };
+        assert_eq!(next_runs(LITTERED_PERCENT), [[0, 1]]);
+        assert_eq!(next_runs(LITTERED_PERCENT), [[2, 3]]);
+        assert_eq!(next_runs(LITTERED_PERCENT), [[4], [0]]);
+        assert_eq!(next_runs(FULL_PERCENT), [[0, 1]]);
+    }
 
     #[test]
     fn a_checkpoint_removes_only_so_many_blocks_unless_somebody_waits() {
