@@ -228,7 +228,7 @@ pub(super) fn read_at(file: &File, offset: u64, buffer: &mut [u8]) -> io::Result
 
 /// Linux makes a folio of the page cache as large as the write that creates it, and each later
 /// append and sync goes through its whole folio.
-const FOLIO_BYTES: u64 = 32 << 10;
+const FOLIO_BYTES: u64 = 16 << 10;
 /// The log has every value in it: nobody but its owner gets into the directory,
 const DIRECTORY_MODE: u32 = 0o700;
 /// nor reads a file in one that others made.
