@@ -173,9 +173,13 @@ impl Connection {
         id != 0 && *self.facts.cluster_id.get_or_init(|| id) != id
     }
 
-    /// Whether a probe has shown etcd's grpc-proxy, with `is_shown` for the latest one.
-    pub(crate) fn note_proxy(&self, is_shown: bool) -> bool {
-        self.facts.is_proxy.fetch_or(is_shown, Ordering::Relaxed) || is_shown
+    pub(crate) fn note_proxy(&self) {
+        self.facts.is_proxy.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a probe has shown etcd's grpc-proxy.
+    pub(crate) fn is_proxy(&self) -> bool {
+        self.facts.is_proxy.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_left(&self) -> bool {

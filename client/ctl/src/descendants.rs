@@ -3,7 +3,7 @@
 //! A process group of its own would take the command off the terminal, and out of reach of Ctrl-C.
 //! So its descendants are read from `/proc`. Other systems than Linux stop the command alone.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
 use std::fs;
 use std::io::Write as _;
@@ -16,12 +16,12 @@ use tokio::process::Child;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::badge::Badge;
+use crate::processes::{self, Process};
 
 /// Between SIGTERM and SIGKILL. It is short, because another holder may be running already.
 const GRACE: Duration = Duration::from_secs(2);
 const REAP_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-const LISTINGS_MAX: usize = 64;
 const IDLE_LOOKS_COUNT: usize = 10;
 
 /// The first argument with which [`WATCHDOG`] has this program run [`stop_orphans`].
@@ -46,15 +46,8 @@ pub(crate) struct Family {
     known: Vec<Process>,
     /// Runs [`WATCHDOG`], if there is a shell.
     watchdog: Option<std::process::Child>,
-}
-
-#[derive(Clone, Copy)]
-struct Process {
-    pid: Pid,
-    parent: Pid,
-    /// In clock ticks since the boot. It tells the processes apart that have had one id.
-    started: u64,
-    has_ended: bool,
+    /// The watchdog's last line. Its shell reads a byte at a time, so no line is repeated.
+    told: String,
 }
 
 impl Family {
@@ -75,6 +68,7 @@ impl Family {
         let mut family = Self {
             badge: None,
             known: Vec::new(),
+            told: String::new(),
             watchdog: shell
                 .stdout(
                     fs::File::open("/proc/self/exe").map_or_else(|_| Stdio::null(), Stdio::from),
@@ -89,16 +83,13 @@ impl Family {
         Ok((family, child?))
     }
 
-    /// Waits for the command, and meanwhile reaps the orphans that this process has inherited.
+    /// Waits for the command, and meanwhile keeps track of its processes.
     pub(crate) async fn wait(&mut self, child: &mut Child) -> std::io::Result<ExitStatus> {
         loop {
             self.look(child);
             if let Ok(status) = timeout(REAP_INTERVAL, child.wait()).await {
                 self.look(child);
                 return status;
-            }
-            for orphan in children().filter(|it| Some(*it) != id(child)) {
-                let _ = waitpid(Some(orphan), WaitOptions::NOHANG);
             }
         }
     }
@@ -110,15 +101,20 @@ impl Family {
         }
     }
 
-    /// Finds the command's running processes, and tells the watchdog.
+    /// Finds the command's running processes, tells the watchdog, and reaps inherited orphans.
     fn look(&mut self, child: &Child) -> Vec<Pid> {
-        let (command, own) = (id(child), getpid());
+        let (command, own, all) = (id(child), getpid(), processes::list());
+        let is_ended_orphan =
+            |it: &&Process| it.has_ended && it.parent == own && Some(it.pid) != command;
+        for orphan in all.iter().filter(is_ended_orphan) {
+            let _ = waitpid(Some(orphan.pid), WaitOptions::NOHANG);
+        }
         let is_root = |it: &Process| {
             let is_orphan = it.parent == own && !self.strangers.contains(&it.pid);
             Some(it.pid) == command
                 || is_orphan && self.badge.iter().all(|badge| badge.is_on(it.pid))
         };
-        self.known = family_of(&self.known, is_root);
+        self.known = family_of(all, &self.known, is_root);
         // Without a `/proc`, the command is all that is known.
         let others = self.known.iter().filter(|it| Some(it.pid) != command);
         let names = others
@@ -128,7 +124,11 @@ impl Family {
             .map(|it| it.as_raw_pid().to_string())
             .into_iter()
             .chain(names);
-        self.tell_watchdog(&Vec::from_iter(names).join(" "));
+        let line = Vec::from_iter(names).join(" ");
+        if line != self.told {
+            self.tell_watchdog(&line);
+            self.told = line;
+        }
         command.into_iter().chain(others.map(|it| it.pid)).collect()
     }
 
@@ -173,9 +173,9 @@ pub(crate) fn stop_orphans(mut arguments: impl Iterator<Item = OsString>) -> Opt
     let mut names = HashSet::<_>::from_iter(arguments.filter_map(|it| it.into_string().ok()));
     let (began, mut signal, mut family) = (Instant::now(), Some(Signal::TERM), Vec::new());
     let mut idle_count = 0;
-    ids().next()?;
+    processes::ids().next()?;
     while began.elapsed() < GRACE * 2 {
-        family = family_of(&family, |it| {
+        family = family_of(processes::list(), &family, |it| {
             let id = it.pid.as_raw_pid();
             names.contains(&format!("{id}:{}", it.started))
                 || names.contains(&id.to_string())
@@ -197,18 +197,22 @@ pub(crate) fn stop_orphans(mut arguments: impl Iterator<Item = OsString>) -> Opt
 
 /// The running processes that are `known` or roots, and their descendants. Older ones come first,
 /// so that a signalled shell does not go on to its next command.
-fn family_of(known: &[Process], is_root: impl Fn(&Process) -> bool) -> Vec<Process> {
-    let is_known = |it: &Process| {
-        known
-            .iter()
-            .any(|old| (old.pid, old.started) == (it.pid, it.started))
-    };
-    let running = processes().into_iter().filter(|it| !it.has_ended);
-    let (mut found, mut rest): (Vec<_>, Vec<_>) =
-        running.partition(|it| is_known(it) || is_root(it));
+fn family_of(
+    all: Vec<Process>,
+    known: &[Process],
+    is_root: impl Fn(&Process) -> bool,
+) -> Vec<Process> {
+    let known = HashSet::<_>::from_iter(known.iter().map(|it| (it.pid, it.started)));
+    let (mut found, mut by_parent) = (Vec::new(), HashMap::<Pid, Vec<Process>>::new());
+    for process in all.into_iter().filter(|it| !it.has_ended) {
+        match known.contains(&(process.pid, process.started)) || is_root(&process) {
+            true => found.push(process),
+            false => by_parent.entry(process.parent).or_default().push(process),
+        }
+    }
     let mut at = 0;
     while let Some(&Process { pid, .. }) = found.get(at) {
-        found.extend(rest.extract_if(.., |it| it.parent == pid));
+        found.extend(by_parent.remove(&pid).unwrap_or_default());
         at += 1;
     }
     found.sort_by_key(|it| it.started);
@@ -229,51 +233,6 @@ fn id(child: &Child) -> Option<Pid> {
 }
 
 fn children() -> impl Iterator<Item = Pid> {
-    let all = processes().into_iter();
+    let all = processes::list().into_iter();
     all.filter_map(|it| (it.parent == getpid()).then_some(it.pid))
-}
-
-/// A process that ends during a listing may have forked after it. So the listing is repeated until
-/// all its new processes were found running.
-fn processes() -> Vec<Process> {
-    let (mut seen, mut found) = (HashSet::new(), Vec::new());
-    for _ in 0..LISTINGS_MAX {
-        let new = Vec::from_iter(ids().filter(|it| seen.insert(*it)));
-        let read = Vec::from_iter(new.into_iter().map(Process::read));
-        found.extend(read.iter().flatten());
-        if read.iter().all(|it| it.is_some_and(|it| !it.has_ended)) {
-            break;
-        }
-    }
-    found
-}
-
-fn ids() -> impl Iterator<Item = Pid> {
-    // A `/proc` of another PID namespace would name other processes.
-    let own = fs::read_link("/proc/self")
-        .ok()
-        .and_then(|it| parse_id(it.to_str()?));
-    let entries = fs::read_dir("/proc").ok().filter(|_| own == Some(getpid()));
-    let entries = entries.into_iter().flatten().flatten();
-    entries.filter_map(|entry| parse_id(entry.file_name().to_str()?))
-}
-
-fn parse_id(text: &str) -> Option<Pid> {
-    Pid::from_raw(text.parse().ok()?)
-}
-
-impl Process {
-    fn read(pid: Pid) -> Option<Self> {
-        let stat = fs::read(format!("/proc/{}/stat", pid.as_raw_pid())).ok()?;
-        let stat = String::from_utf8_lossy(&stat);
-        let mut fields = stat.rsplit_once(") ")?.1.split(' ');
-        let (state, parent, threads_count) = (fields.next()?, fields.next()?, fields.nth(15)?);
-        Some(Self {
-            pid,
-            parent: parse_id(parent)?,
-            started: fields.nth(1)?.parse().ok()?,
-            // A process whose main thread has ended shows as a zombie while other threads work.
-            has_ended: state == "Z" && threads_count == "1",
-        })
-    }
 }

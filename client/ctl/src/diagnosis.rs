@@ -15,6 +15,8 @@ use quoin_client::{Client, Config, Error, Rejection, ServerErrorKind, Tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::metrics::Metrics;
+
 /// Asks endpoints what is wrong with them.
 #[derive(Debug)]
 pub(crate) struct Probe(Client);
@@ -75,7 +77,7 @@ impl Probe {
             Ok(status) => status,
             // The metrics need no password.
             Err(Error::Server(_)) => MoveStatusResponse {
-                phase: sample(&self.0.metrics().await.ok()?, "quoin_move_phase ")?,
+                phase: Metrics(self.0.metrics().await.ok()?).value("quoin_move_phase")? as i32,
                 ..MoveStatusResponse::default()
             },
             Err(_) => return None,
@@ -107,9 +109,9 @@ impl Probe {
             client.quoin_version()
         );
         // Such a member answers `Status`, and refuses other calls with a code that is retried.
-        let shown = sample(&page.unwrap_or_default(), "quoin_state_digest_quarantined ");
+        let shown = Metrics(page.unwrap_or_default()).value("quoin_state_digest_quarantined");
         let is_quarantined = match shown {
-            Some(value) => value == 1,
+            Some(value) => value > 0.0,
             None => {
                 matches!(version, Ok(Some(_))) && status.as_ref().is_ok_and(has_own_corrupt_alarm)
             }
@@ -159,12 +161,6 @@ impl Probe {
         let cause = format!("{endpoint}: {cause}");
         Some(Finding { cause, next_step })
     }
-}
-
-/// The value on the line of a page of metrics that begins with `start`.
-fn sample(page: &str, start: &str) -> Option<i32> {
-    page.lines()
-        .find_map(|it| it.strip_prefix(start)?.parse().ok())
 }
 
 /// Shows a quarantine where the metrics are on another port.

@@ -80,8 +80,8 @@ impl Prober {
             core.token.request_now(&core)
         };
         demand_leader(request.metadata_mut());
-        let look_behind_proxy = |is_shown| {
-            if connection.note_proxy(is_shown) {
+        let look_behind_proxy = || {
+            if connection.is_proxy() {
                 super::proxy::look_behind(self.0.clone(), connection.clone());
             }
         };
@@ -90,11 +90,14 @@ impl Prober {
                 let request = request.map(|()| MemberListRequest { linearizable: true });
                 let mut client = ClusterClient::new(connection.clone());
                 let reply = client.member_list(request).await?;
-                look_behind_proxy(reply.get_ref().header.is_none());
+                if reply.get_ref().header.is_none() {
+                    connection.note_proxy();
+                }
+                look_behind_proxy();
                 return Ok(Role::of(reply.metadata()));
             }
             // An earlier look may have lost the token, without which no list shows the proxy.
-            look_behind_proxy(false);
+            look_behind_proxy();
             let request = request.map(|()| HealthCheckRequest::default());
             let reply = HealthClient::new(connection.clone()).check(request).await?;
             match reply.get_ref().status() {

@@ -167,10 +167,8 @@ impl Mark {
     }
 
     async fn is_reached_by_read(&self, client: &Client, key: Bytes) -> Result<Option<bool>, Error> {
-        let read = unless_refused(client.get(Get::key(key).count_only()).await)?;
-        Ok(read
-            .and_then(|it| it.header)
-            .map(|it| self.is_reached_by(it)))
+        let header = read_header(client, key).await?;
+        Ok(header.map(|it| self.is_reached_by(it)))
     }
 
     fn is_reached_by(&self, header: ResponseHeader) -> bool {
@@ -256,8 +254,13 @@ pub(super) async fn real_header(
     if header.cluster_id != 0 {
         return Ok(header);
     }
+    Ok(read_header(client, key).await?.unwrap_or(header))
+}
+
+/// The header of a linearizable read of `key`; `None` if the cluster refuses that.
+async fn read_header(client: &Client, key: Bytes) -> Result<Option<ResponseHeader>, Error> {
     let read = unless_refused(client.get(Get::key(key).count_only()).await)?;
-    Ok(read.and_then(|it| it.header).unwrap_or(header))
+    Ok(read.and_then(|it| it.header))
 }
 
 /// Judges a watcher that has come to another cluster.

@@ -9,9 +9,9 @@ use quoin_client::proto::etcdserverpb::{self as pb, MemberListRequest};
 use quoin_client::proto::quoinapipb::{LinksRequest, MovePhase};
 use quoin_client::{Client, Error, ServerErrorKind};
 
-use super::metrics::Metrics;
 use super::problems::move_phase;
 use super::survey::{Answer, Member, Survey};
+use crate::metrics::Metrics;
 use crate::output::plain;
 
 /// Connections to a URL that leads to a random member. One of five is then missed once in 1,000.

@@ -2,7 +2,6 @@
 
 mod disks;
 mod inquiry;
-mod metrics;
 mod pages;
 mod problems;
 mod report;

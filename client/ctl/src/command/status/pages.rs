@@ -3,8 +3,8 @@
 use futures_util::future::join_all;
 use quoin_client::{Client, Error};
 
-use super::metrics::Metrics;
 use super::survey::{Answer, Member, Survey};
+use crate::metrics::Metrics;
 use crate::{diagnosis::http_get, output::plain};
 
 const METRICS_BYTES_MAX: u64 = 4 << 20;

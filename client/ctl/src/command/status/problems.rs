@@ -3,10 +3,10 @@
 use quoin_client::proto::quoinapipb::MovePhase;
 use quoin_client::{Error, ServerError, ServerErrorKind};
 
-use super::metrics::Metrics;
 use super::survey::{Answer, Member, Survey};
 use crate::failure::describe;
 use crate::link_findings::{self, Finding};
+use crate::metrics::Metrics;
 use crate::output::plain;
 
 const QUOTA_PERCENT_MAX: f64 = 80.0;

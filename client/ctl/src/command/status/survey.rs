@@ -4,7 +4,7 @@ use quoin_client::proto::etcdserverpb::{self as pb, StatusResponse};
 use quoin_client::proto::quoinapipb::LinksResponse;
 use quoin_client::{Client, Error};
 
-use super::metrics::Metrics;
+use crate::metrics::Metrics;
 use crate::output::plain;
 
 const BACKEND_STEP_SECONDS_MAX: f64 = 30.0;

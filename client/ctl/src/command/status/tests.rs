@@ -3,9 +3,9 @@
 use quoin_client::proto::etcdserverpb::{self as pb, StatusResponse};
 use quoin_client::proto::quoinapipb::PeerLink;
 
-use super::metrics::Metrics;
 use super::survey::{Answer, Member, Survey};
 use super::{disks, inquiry, pages, problems};
+use crate::metrics::Metrics;
 
 fn serving(metrics: &str) -> Member {
     Member {

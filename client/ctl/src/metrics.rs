@@ -5,11 +5,11 @@ const AVAILABLE_BYTES_MIN: f64 = (128 << 20) as f64;
 
 /// A page in Prometheus' text format, whose samples have no timestamps.
 #[derive(Debug, Default)]
-pub(super) struct Metrics(pub(super) String);
+pub(crate) struct Metrics(pub(crate) String);
 
 impl Metrics {
     /// The samples of the family `name`: the text between their braces, and their values.
-    pub(super) fn samples(&self, name: &str) -> impl Iterator<Item = (&str, f64)> {
+    pub(crate) fn samples(&self, name: &str) -> impl Iterator<Item = (&str, f64)> {
         self.0.lines().filter_map(move |line| {
             let (labels, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
             let labels = match labels {
@@ -20,21 +20,21 @@ impl Metrics {
         })
     }
 
-    pub(super) fn value(&self, name: &str) -> Option<f64> {
+    pub(crate) fn value(&self, name: &str) -> Option<f64> {
         self.samples(name).next().map(|(_, value)| value)
     }
 
-    pub(super) fn is_set(&self, name: &str) -> bool {
+    pub(crate) fn is_set(&self, name: &str) -> bool {
         self.samples(name).any(|(_, value)| value > 0.0)
     }
 
     /// `None` for etcd, for earlier releases, and if the volume does not tell.
-    pub(super) fn has_room(&self) -> Option<bool> {
+    pub(crate) fn has_room(&self) -> Option<bool> {
         let bytes = self.value("quoin_volume_available_bytes")?;
         (!bytes.is_nan()).then_some(bytes >= AVAILABLE_BYTES_MIN)
     }
 
-    pub(super) fn member_id(&self) -> Option<u64> {
+    pub(crate) fn member_id(&self) -> Option<u64> {
         let (labels, _) = self.samples("etcd_server_id").next()?;
         u64::from_str_radix(labels.split('"').nth(1)?, 16).ok()
     }
