@@ -15,7 +15,7 @@ use crate::recover::{plan, recovered};
 use crate::support::get;
 use crate::wrong_data::{assert_refused, copy};
 
-fn recording(name: &str) -> TempDir {
+pub(crate) fn recording(name: &str) -> TempDir {
     let (folder, name) = (
         TempDir::new().unwrap(),
         format!("testdata/upgrade/{name}.tar.gz"),

@@ -10,6 +10,8 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
 use crate::client_tls::{command, finish};
+use crate::recovery_recorded::recording;
+use crate::wrong_data::copy;
 
 fn run(cluster: &Cluster, line: &str) -> (i32, String, String) {
     finish(
@@ -153,6 +155,20 @@ async fn damage_is_reported_after_a_restart_until_a_scrub_finds_none() {
         .unwrap();
     cluster.start_all().unwrap();
     wait_status(&cluster, "", 0, &[]).await;
+}
+
+/// A read met a damaged block. The member was killed, and the block was put right.
+#[tokio::test]
+async fn a_recorded_mark_of_damage_is_reported() {
+    let options = Options::new(1).flags(["--backend-scrub-interval=0"]);
+    let mut cluster = Cluster::prepare(options).unwrap();
+    let folder = recording("v10-damaged");
+    copy(folder.path(), &cluster.member(0).unwrap().data);
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    assert_eq!(run(&cluster, "get key").1, "key\nrecorded\n");
+    let (status, output, _) = run(&cluster, "status -w json");
+    assert!(status != 0 && output.contains("\"damaged\""), "{output}");
 }
 
 #[tokio::test]
