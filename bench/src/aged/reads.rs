@@ -17,23 +17,25 @@ pub(super) const LARGE_PAGE: u64 = 10_000;
 /// distances are timed, and stand for the others.
 const PAGES_MAX: usize = 300;
 const GETS_MAX: u64 = 200_000;
+/// A list of a second or two varies by a fifth between runs.
+const LISTS_COUNT: usize = 3;
 
 pub(super) async fn measure(member: &mut Member<'_>) -> Result<()> {
     let (pid, count) = (member.pid()?, member.objects.count);
     let before = usage::io_counter(pid, "rchar:")?;
-    let took = list(member, Call::Range, LARGE_PAGE).await?;
+    let took = median_list(member, Call::Range, LARGE_PAGE).await?;
     member.record_both("list all in pages of 10,000, s", [0.5, 0.8], took);
     // etcd maps its file.
     if !member.system.is_etcd() {
-        let ratio =
-            (usage::io_counter(pid, "rchar:")? - before) as f64 / member.objects.total_bytes();
+        let bytes = (usage::io_counter(pid, "rchar:")? - before) / LISTS_COUNT as u64;
+        let ratio = bytes as f64 / member.objects.total_bytes();
         member.record(
             "bytes read for that list, over its pairs",
             Target::AtMost(2.0),
             ratio,
         );
     }
-    let took = list(member, Call::RangeStream, count).await?;
+    let took = median_list(member, Call::RangeStream, count).await?;
     member.record_both("list all by RangeStream, s", [0.5, 0.8], took);
     let took = list(member, Call::Range, 500).await?;
     member.record_both("list all in pages of 500, s", [0.15, 0.15], took);
@@ -64,6 +66,15 @@ pub(super) async fn measure(member: &mut Member<'_>) -> Result<()> {
         mebibytes,
     );
     Ok(())
+}
+
+async fn median_list(member: &Member<'_>, call: Call, limit: u64) -> Result<f64> {
+    let mut times = [0.0; LISTS_COUNT];
+    for took in &mut times {
+        *took = list(member, call, limit).await?;
+    }
+    times.sort_by(f64::total_cmp);
+    Ok(times[LISTS_COUNT / 2])
 }
 
 /// The seconds that a list of all keys takes.

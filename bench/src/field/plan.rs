@@ -113,6 +113,7 @@ fn sites() -> Vec<Site> {
     });
     let zones = [
         row("put-100", Load::PutCost(100.0), At::All),
+        row("put-200", Load::PutCost(200.0), At::All),
         row("put-500", Load::PutCost(500.0), At::All),
     ];
     let far = [within(2.0, row("put", Load::FarPut, At::Leader))];

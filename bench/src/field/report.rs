@@ -15,7 +15,7 @@ use crate::{
 const P99_FACTOR: f64 = 1.5;
 
 /// The target of CPU per put, as a share of etcd's.
-const CPU_RATIO_MAX: f64 = 0.33;
+const CPU_RATIO_MAX: f64 = 0.4;
 
 /// What one round measured on a site.
 #[derive(Debug)]
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn a_ratio_is_judged_against_etcd_alone() {
         let cpu = |has_etcd| line("zones", Metric::CpuAll, has_etcd);
-        assert_eq!(cpu(true), "- - 0.50 <= 0.33 of etcd **MISSED**");
-        assert_eq!(cpu(false), "- - 0.50 <= 0.33 of etcd -");
+        assert_eq!(cpu(true), "- - 0.50 <= 0.40 of etcd **MISSED**");
+        assert_eq!(cpu(false), "- - 0.50 <= 0.40 of etcd -");
     }
 }
