@@ -16,6 +16,7 @@ use bytes::Bytes;
 use quoin_base::revision::Revision;
 
 use super::inventory::Tally;
+use super::runs::Runs;
 use crate::backend::format::block::{BLOCK_BYTES_MAX, BlockEntry, Shape};
 use crate::backend::format::layout::Layout;
 use crate::backend::format::meta::Grave;
@@ -70,10 +71,10 @@ struct Known {
 }
 
 #[derive(Debug)]
-struct BlockLife {
-    entry: BlockEntry,
+pub(super) struct BlockLife {
+    pub(super) entry: BlockEntry,
     shape: Shape,
-    dead: DeadSet,
+    pub(super) dead: DeadSet,
     /// Until the block is weighed, its live records count the same.
     dead_bytes: u64,
 }
@@ -102,7 +103,7 @@ impl Effort {
     }
 
     /// Whether any two small neighbours are merged.
-    fn is_full(self) -> bool {
+    pub(super) fn is_full(self) -> bool {
         self.live_percent_min >= FULL_PERCENT
     }
 }
@@ -163,11 +164,11 @@ impl BlockLife {
             .map(|(_, revision)| revision)
     }
 
-    fn live_bytes(&self) -> u64 {
+    pub(super) fn live_bytes(&self) -> u64 {
         self.bytes() - self.dead_bytes
     }
 
-    fn is_sparse(&self, live_percent_min: u64) -> bool {
+    pub(super) fn is_sparse(&self, live_percent_min: u64) -> bool {
         self.live_bytes() * 100 < self.bytes() * live_percent_min
     }
 
@@ -457,14 +458,7 @@ impl Collector {
 
     /// Runs of neighbours that are worth packing anew.
     fn runs(&self, effort: Effort) -> Runs {
-        let mut runs = Runs {
-            effort,
-            left_bytes: effort.budget_bytes,
-            run: Run::default(),
-            done: vec![],
-            done_count: 0,
-            left_out: None,
-        };
+        let mut runs = Runs::new(effort);
         if effort.sweeps() {
             // No run spans the sweep's start, and a full effort must merge all small neighbours.
             let from = match effort.is_full() {
@@ -502,59 +496,6 @@ impl Collector {
     }
 }
 
-/// Cuts the candidates into runs until the budget is spent.
-struct Runs {
-    effort: Effort,
-    left_bytes: u64,
-    run: Run,
-    done: Vec<Vec<Victim>>,
-    /// Victims in `done`.
-    done_count: usize,
-    /// The first block for which the budget did not suffice.
-    left_out: Option<Revision>,
-}
-
-#[derive(Default)]
-struct Run {
-    victims: Vec<Victim>,
-    live_bytes: u64,
-    has_sparse: bool,
-}
-
-impl Runs {
-    /// Takes the next block of the run; `None` ends the run.
-    fn visit(&mut self, life: Option<&BlockLife>) {
-        let victims_count = self.run.victims.len() + self.done_count;
-        let Some(life) = life else {
-            return self.end_run();
-        };
-        if life.live_bytes() > self.left_bytes || victims_count >= VICTIMS_MAX {
-            self.left_out.get_or_insert(life.entry.first);
-            return self.end_run();
-        }
-        self.left_bytes -= life.live_bytes();
-        self.run.live_bytes += life.live_bytes();
-        self.run.has_sparse |= life.is_sparse(self.effort.live_percent_min);
-        self.run.victims.push(Victim {
-            entry: life.entry,
-            dead: life.dead.clone(),
-        });
-    }
-
-    fn end_run(&mut self) {
-        let run = std::mem::take(&mut self.run);
-        let is_enough = self.effort.is_full()
-            || run.live_bytes >= BLOCK_BYTES_MAX as u64
-            || run.victims.len() >= SMALL_RUN_BLOCKS;
-        if run.has_sparse || (run.victims.len() > 1 && is_enough) {
-            self.done_count += run.victims.len();
-            self.done.push(run.victims);
-        } else {
-            self.left_bytes += run.live_bytes;
-        }
-    }
-}
-
 /// What a block has to fall below to be looked at in the usual course.
 pub(super) const CANDIDATE_PERCENT: u64 = 50;
 /// The same while much is dead: what lives then takes at most a third more.
@@ -569,10 +510,7 @@ const ETCD_RECORD_BYTES: u64 = 21;
 const LITTER_BYTES_MIN: u64 = 1 << 20;
 /// Blocks replaced per checkpoint at most: bounds the meta row to 128 KB. Removed are as
 /// many, unless somebody waits.
-const VICTIMS_MAX: usize = 8192;
-/// So many small neighbours are merged even if they do not fill a block: each
-/// record is copied at most once per factor of 16.
-const SMALL_RUN_BLOCKS: usize = 16;
+pub(super) const VICTIMS_MAX: usize = 8192;
 
 #[cfg(test)]
 mod tests {

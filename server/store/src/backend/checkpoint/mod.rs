@@ -33,6 +33,7 @@ pub(crate) mod page;
 pub(crate) mod pump;
 pub(crate) mod recovery;
 mod recycle;
+mod runs;
 pub(crate) mod scrub;
 pub(crate) mod shared;
 pub(crate) mod space;
