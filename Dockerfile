@@ -3,10 +3,13 @@
 FROM rust:1.95-bookworm AS build
 RUN apt-get update \
  && apt-get install --yes --no-install-recommends ca-certificates musl-tools \
+      $([ "$(uname -m)" != x86_64 ] || echo libllvmlibc-19-dev) \
  && rustup target add "$(uname -m)-unknown-linux-musl"
 WORKDIR /src
 COPY . .
-RUN server/packaging/build --binaries-only \
+# A file of server/packaging/train in the build's context.
+ARG PROFILE
+RUN server/packaging/build --binaries-only ${PROFILE:+--profile "$PROFILE"} \
  && server/packaging/image-root target/*-linux-musl/dist /image
 
 # No USER and no ENTRYPOINT, as in etcd's image: kubeadm runs `etcd` as root on a directory of the

@@ -1,5 +1,6 @@
 # For a tag vX.Y.Z: a draft release with the archive, the Debian package and the image (for
-# `docker load`) of x86-64 and ARM64, and SHA256SUMS. Nothing is pushed to a registry.
+# `docker load`) of x86-64 and ARM64, the profiles with which they can be built again, and
+# SHA256SUMS. Nothing is pushed to a registry.
 # Checked with actionlint; this workflow has not run on a forge.
 name: Release
 
@@ -39,7 +40,7 @@ jobs:
     needs: version
     uses: ./.github/workflows/advisories.yml
 
-  packages:
+  profile:
     needs: version
     strategy:
       fail-fast: false
@@ -51,13 +52,34 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: ./.github/actions/rust
-      - name: Install the tools
-        run: |
-          sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends help2man musl-tools
-          rustup target add "$(uname -m)-unknown-linux-musl"
-      - run: server/packaging/build
+      - uses: ./.github/actions/packaging
+      - run: rustup component add llvm-tools
+      - run: server/packaging/train
+      - uses: actions/upload-artifact@v7
+        with:
+          name: release-profile-${{ runner.arch }}
+          path: target/profiles/*.profdata
+          if-no-files-found: error
+          overwrite: true
+          retention-days: 7
+
+  packages:
+    needs: profile
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/packaging
+      - uses: actions/download-artifact@v8
+        with:
+          name: release-profile-${{ runner.arch }}
+      - run: server/packaging/build --profile quoin-*.profdata
       # As root, because Ubuntu restricts the namespaces of other users.
       - name: Three members of the archive serve
         run: sudo server/packaging/check archive
@@ -76,7 +98,7 @@ jobs:
           retention-days: 7
 
   image:
-    needs: version
+    needs: profile
     strategy:
       fail-fast: false
       matrix:
@@ -87,10 +109,13 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+      - uses: actions/download-artifact@v8
+        with:
+          name: release-profile-${{ runner.arch }}
       - name: Build the image
         run: |
           version=$(server/packaging/version)
-          docker build --tag "quoin:$version" .
+          docker build --build-arg PROFILE="$(echo quoin-*.profdata)" --tag "quoin:$version" .
           docker save "quoin:$version" |
             gzip --no-name >"quoin-image-$version-$(dpkg --print-architecture).tar.gz"
       - name: The image serves

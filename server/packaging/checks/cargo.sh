@@ -99,13 +99,16 @@ END
 }
 
 check_reproducible() {
+  local profile flags=()
+  profile=$target/profiles/$(profile_name)
+  [ ! -f "$profile" ] || flags=(--profile "$profile")
   unpack
   (
     umask 077
     git clone --quiet "$root" clone
-    env -u CARGO_TARGET_DIR TZ=Asia/Tokyo clone/server/packaging/build
+    env -u CARGO_TARGET_DIR TZ=Asia/Tokyo clone/server/packaging/build "${flags[@]}"
   )
   diff "$target/packages/SHA256SUMS" clone/target/packages/SHA256SUMS ||
-    fail "the builds differ; was target/packages built from this commit, without changes?"
+    fail "the builds differ; was target/packages built from this commit${flags:+ and $profile}?"
   ok "the same SHA-256 from another path, umask and time zone"
 }
