@@ -151,6 +151,14 @@ pub struct RangeResult {
 pub(super) trait RecordSource {
     /// The record of a revision that the index names.
     fn record(&self, revision: Revision) -> Result<Bytes, Error>;
+
+    /// The records of such revisions, each read when the caller asks for it.
+    fn each_record(
+        &self,
+        revisions: impl Iterator<Item = Revision> + Clone,
+    ) -> impl Iterator<Item = Result<Bytes, Error>> {
+        revisions.map(|revision| self.record(revision))
+    }
 }
 
 /// Reads all of `scan`; `revision` is the store's newest.

@@ -303,6 +303,14 @@ impl RecordSource for ReadTransaction {
             .record(revision)?
             .ok_or(Error::MissingRecord(revision))
     }
+
+    fn each_record(
+        &self,
+        revisions: impl Iterator<Item = Revision> + Clone,
+    ) -> impl Iterator<Item = Result<Bytes, Error>> {
+        let records = self.records.each_record(revisions.clone()).zip(revisions);
+        records.map(|(record, revision)| record?.ok_or(Error::MissingRecord(revision)))
+    }
 }
 
 /// Records fetched at once by walks that do not keep them.

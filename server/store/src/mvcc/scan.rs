@@ -139,10 +139,12 @@ impl Scan {
         while *bytes_left > 0 {
             let batch = self.next_batch(view.index(), usize::MAX);
             let wanted = self.query.pairs_max() - self.returned_count;
-            for (change, _) in batch.hits.iter().take(wanted) {
-                take(match view.records.stored_length(change.revision()) {
-                    Some(length) => length,
-                    None => view.record(change.revision())?.len(),
+            let hits = batch.hits.iter().take(wanted);
+            let revisions = Vec::from_iter(hits.map(|(change, _)| change.revision()));
+            for (place, revision) in view.records.places(&revisions).iter().zip(&revisions) {
+                take(match place {
+                    Some((_, slot)) => slot.bytes,
+                    None => view.record(*revision)?.len(),
                 });
                 self.returned_count += 1;
             }
@@ -234,16 +236,20 @@ impl Scan {
         while *bytes_left > 0 {
             let batch = self.next_batch(index, *bytes_left);
             let (mut last, mut result) = (None, Ok(!batch.is_cut));
-            for (change, place) in batch.hits {
+            // The index knows whether a key has a lease, but not which.
+            let keys_only = self.query.keys_only;
+            let is_read = move |change: &Change| !keys_only || change.is_leased();
+            let changes = batch.hits.iter().map(|(change, _)| *change);
+            let mut records = source.each_record(changes.filter(is_read).map(Change::revision));
+            for (change, place) in &batch.hits {
                 self.more = self.returned_count == pairs_max;
                 if self.more || *bytes_left == 0 {
                     result = Ok(self.more);
                     break;
                 }
-                // The index knows whether a key has a lease, but not which.
-                let pair = match self.query.keys_only && !change.is_leased() {
-                    true => Ok(batch.keys.slice(place)),
-                    false => self.pair(source, change.revision()),
+                let pair = match is_read(change).then(|| records.next()).flatten() {
+                    Some(record) => record.and_then(|it| self.pair(it)),
+                    None => Ok(batch.keys.slice(place.clone())),
                 };
                 match pair {
                     Ok(pair) => take(last.insert(pair), bytes_left),
@@ -315,14 +321,13 @@ impl Scan {
             if *bytes_left == 0 {
                 return Ok(false);
             }
-            take(&self.pair(source, *revision)?, bytes_left);
+            take(&self.pair(source.record(*revision)?)?, bytes_left);
             self.returned_count += 1;
         }
         Ok(true)
     }
 
-    fn pair(&self, source: &impl RecordSource, revision: Revision) -> Result<Bytes, Error> {
-        let record = source.record(revision)?;
+    fn pair(&self, record: Bytes) -> Result<Bytes, Error> {
         Ok(match self.query.keys_only {
             true => Record::decode(record)?.encode_without_value(),
             false => record,

@@ -84,6 +84,16 @@ impl Layout {
         })
     }
 
+    pub(crate) fn slot(&self, revision: Revision, overhead_bytes: usize) -> Option<Slot> {
+        self.slots(overhead_bytes)
+            .find(|it| it.revision == revision)
+    }
+
+    /// Begins to load the bytes into the processor's cache.
+    pub(crate) fn prefetch(&self) {
+        std::hint::black_box((self.0.first().copied(), self.0.last().copied()));
+    }
+
     /// The whole sectors that the block takes.
     pub(crate) fn extent(&self, overhead_bytes: usize) -> Range<u64> {
         let start = self.slots(0).next().map_or(0, |first| first.offset);

@@ -60,6 +60,30 @@ fn a_scattered_record_is_read_alone_and_a_run_of_them_by_blocks() {
 }
 
 #[test]
+fn scattered_records_that_are_found_in_groups_are_the_ones_asked_for() {
+    for is_sealed in [false, true] {
+        let place = Place::new(EngineKind::Redb);
+        let mut config = written(&place, is_sealed).0;
+        config.block_cache_bytes_max = 0;
+        let backend = place.try_open(config).unwrap();
+        commit(&backend, 2);
+        // In the block file, in memory, and beyond either end.
+        let mains = (0..1009).map(|at| at * 97 % 1009);
+        let revisions = Vec::from_iter(mains.map(|main| Revision::new(main, 0)));
+        let expected = |it: &Revision| (2..1002).contains(&it.main).then(|| value(it.main).into());
+        let read = backend.read();
+        let records = read.each_record(revisions.iter().copied());
+        assert!(
+            records
+                .map(Result::unwrap)
+                .eq(revisions.iter().map(expected))
+        );
+        let places = read.places(&revisions);
+        assert!(places.iter().flatten().count() >= 500);
+    }
+}
+
+#[test]
 fn a_changed_or_misplaced_record_is_refused_alone_and_a_short_file_at_the_start() {
     for (is_sealed, stored_bytes) in [(false, 1004), (true, 1044)] {
         let place = Place::new(EngineKind::Redb);

@@ -110,8 +110,24 @@ impl BlockFile {
 
     /// The place of `revision`, if the block has it.
     pub(super) fn slot(&self, id: u64, revision: Revision) -> Option<Slot> {
-        let is_wanted = |slot: &Slot| slot.revision == revision;
-        self.with_layout(id, |it| it.slots(self.overhead_bytes).find(is_wanted))?
+        self.with_layout(id, |it| it.slot(revision, self.overhead_bytes))?
+    }
+
+    /// As [`Self::slot`] for many, in stages whose cache misses overlap.
+    pub(super) fn slots(
+        &self,
+        ids: impl Iterator<Item = Option<u64>>,
+        revisions: &[Revision],
+    ) -> Vec<Option<Slot>> {
+        // A lock for each record would order the loads. Readers take the shards in one order, and
+        // the writer holds one at a time, so they cannot deadlock.
+        let shards = self.layouts.each_ref().map(RwLock::read);
+        let layout = |id: u64| shards[id as usize % SHARDS_COUNT].get(&id);
+        let layouts = Vec::from_iter(ids.map(|id| layout(id?)));
+        layouts.iter().flatten().for_each(|it| it.prefetch());
+        (layouts.iter().zip(revisions))
+            .map(|(layout, revision)| (*layout)?.slot(*revision, self.overhead_bytes))
+            .collect()
     }
 
     pub(super) fn record(&self, id: u64, slot: Slot, wait: Wait) -> io::Result<Bytes> {

@@ -47,7 +47,11 @@ impl Chunk {
     /// The place of the first block that ends at or after `revision`, which the chunk must have.
     fn find(&self, revision: Revision) -> usize {
         let wanted = distance(self.base, revision);
-        let at = self.ends.partition_point(|end| *end < wanted);
+        self.settle(self.ends.partition_point(|end| *end < wanted), revision)
+    }
+
+    /// Corrects the result of a search in `ends`, where equal distances have left it too low.
+    fn settle(&self, at: usize, revision: Revision) -> usize {
         match self.blocks[at].last < revision {
             true => self.blocks.partition_point(|it| it.last < revision),
             false => at,
@@ -87,6 +91,29 @@ impl Directory {
             .blocks
             .get(at)
             .filter(|it| it.first <= revision)
+    }
+
+    /// As [`Self::block_of`] for each of `revisions`. The bisections advance in step, so that their
+    /// cache misses overlap.
+    pub(super) fn blocks_of(&self, revisions: &[Revision]) -> Vec<Option<&BlockEntry>> {
+        let start = |revision: &Revision| {
+            let at = self.ends.partition_point(|end| end < revision);
+            let chunk = self.chunks.get(at)?;
+            Some((&**chunk, distance(chunk.base, *revision), 0))
+        };
+        let mut searches = Vec::from_iter(revisions.iter().map(start));
+        for step in (0..CHUNK_BLOCKS.ilog2()).rev().map(|bit| 1 << bit) {
+            for (chunk, wanted, at) in searches.iter_mut().flatten() {
+                let end = chunk.ends[(*at + step).min(chunk.ends.len()) - 1];
+                *at += step * usize::from(end < *wanted);
+            }
+        }
+        let found = searches.iter().zip(revisions).map(|(search, revision)| {
+            let (chunk, _, at) = (*search)?;
+            let block = &chunk.blocks[chunk.settle(at, *revision)];
+            Some(block).filter(|it| it.first <= *revision)
+        });
+        found.collect()
     }
 
     /// The blocks that end at or after `revision`, in order.
@@ -151,6 +178,7 @@ impl Directory {
 
 /// Copied as a whole when one of its blocks changes: 28 KB.
 const CHUNK_BLOCKS: usize = 512;
+const _: () = assert!(CHUNK_BLOCKS.is_power_of_two(), "for `blocks_of`");
 
 #[cfg(test)]
 mod tests {
@@ -176,5 +204,29 @@ mod tests {
             assert_eq!(ids, [Some(block.id), Some(block.id), Some(block.id), None]);
         }
         assert!(directory.block_of(Revision::new(4, 3)).is_none());
+        assert_found_alike(&directory, blocks.iter().flat_map(|it| [it.first, it.last]));
+    }
+
+    #[test]
+    fn a_group_finds_the_blocks_that_single_searches_find() {
+        for count in [0, 1, 2, 3, 511, 512, 513, 1300] {
+            let blocks = Vec::from_iter((0..count).map(|id: u64| BlockEntry {
+                id,
+                first: Revision::new(id.cast_signed() * 3 + 2, 0),
+                last: Revision::new(id.cast_signed() * 3 + 3, 0),
+                records_count: 2,
+                block_bytes: 1,
+                key_row_bytes: 1,
+            }));
+            let mains = (0..count.cast_signed() * 3 + 5).rev();
+            let directory = Directory::new(None, &blocks);
+            assert_found_alike(&directory, mains.map(|main| Revision::new(main, 0)));
+        }
+    }
+
+    fn assert_found_alike(directory: &Directory, revisions: impl Iterator<Item = Revision>) {
+        let revisions = Vec::from_iter(revisions);
+        let alone = Vec::from_iter(revisions.iter().map(|it| directory.block_of(*it)));
+        assert_eq!(directory.blocks_of(&revisions), alone);
     }
 }

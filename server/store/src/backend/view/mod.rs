@@ -16,6 +16,7 @@ pub(crate) mod read_transaction;
 pub(crate) mod read_view;
 pub(crate) mod record_infos;
 pub(crate) mod row_table;
+mod scattered;
 pub(crate) mod segment;
 mod segment_list;
 pub(crate) mod tombstone_run;

@@ -15,6 +15,7 @@ use quoin_base::revision::Revision;
 use super::block_file::Wait;
 use super::cold::ColdStore;
 use super::read_view::View;
+use super::scattered::Place;
 use super::segment::HotRecord;
 use crate::backend::error::Error;
 use crate::backend::format::block::{BLOCK_BYTES_MAX, Block, BlockEntry};
@@ -91,12 +92,14 @@ impl ReadTransaction {
         }
     }
 
-    /// A record of the block `entry`, and that block if the record was not read alone.
+    /// A record of the block `entry`, and that block if the record was not read alone. The caller
+    /// may have found its `slot` already.
     fn cold_record(
         &self,
         cold: &ColdStore,
         entry: &BlockEntry,
         revision: Revision,
+        slot: Option<Slot>,
     ) -> Result<(Option<Bytes>, Option<Block>), Error> {
         let of_block = |block: Block| (block.record(revision), Some(block));
         let fetch_block = || {
@@ -116,19 +119,14 @@ impl ReadTransaction {
             return Ok(found);
         }
         let fetch = |slot: Slot| cold.fetch_record(file, entry.id, slot, self.allow(slot.bytes)?);
-        Ok((file.slot(entry.id, revision).map(fetch).transpose()?, None))
+        let slot = slot.or_else(|| file.slot(entry.id, revision));
+        Ok((slot.map(fetch).transpose()?, None))
     }
 
     /// Whether the blocks are in a block file, from which records are read one at a time.
     pub fn has_block_file(&self) -> bool {
         let cold = self.view.directory.cold.as_ref();
         cold.is_some_and(|cold| cold.file().is_some())
-    }
-
-    /// The length of a record, if the block file has it and so need not read it for that.
-    pub(crate) fn stored_length(&self, revision: Revision) -> Option<usize> {
-        let (cold, entry) = self.cold_block_of(revision)?;
-        Some(cold.file()?.slot(entry.id, revision)?.bytes)
     }
 
     /// Main revision of the store at this version.
@@ -174,16 +172,29 @@ impl ReadTransaction {
     ///
     /// The block that holds it could not be read or is corrupt.
     pub fn record(&self, revision: Revision) -> Result<Option<Bytes>, Error> {
+        Ok(self.record_at(revision, None)?.0)
+    }
+
+    /// The record, whose `place` may be known, and the id of its block if it was read alone.
+    pub(super) fn record_at(
+        &self,
+        revision: Revision,
+        place: Option<Place<'_>>,
+    ) -> Result<(Option<Bytes>, Option<u64>), Error> {
         if revision.main > self.view.revision {
-            return Ok(None);
+            return Ok((None, None));
         }
         if let Some(record) = self.view.segments.record(revision) {
-            return Ok(Some(record));
+            return Ok((Some(record), None));
         }
-        match self.cold_block_of(revision) {
-            Some((cold, entry)) => Ok(self.cold_record(cold, entry, revision)?.0),
-            None => Ok(None),
-        }
+        let (directory, (entry, slot)) = (&self.view.directory, place.unzip());
+        debug_assert!(slot.is_none_or(|it| it.revision == revision));
+        let entry = entry.or_else(|| directory.block_of(revision));
+        let Some((cold, entry)) = directory.cold.as_deref().zip(entry) else {
+            return Ok((None, None));
+        };
+        let (record, block) = self.cold_record(cold, entry, revision, slot)?;
+        Ok((record, block.is_none().then_some(entry.id)))
     }
 
     /// The records named, in the order asked for; each block is fetched once.
@@ -211,7 +222,7 @@ impl ReadTransaction {
             };
             let (record, block) = match last.take() {
                 Some((id, block)) if id == entry.id => (block.record(revision), Some(block)),
-                _ => self.cold_record(cold, entry, revision)?,
+                _ => self.cold_record(cold, entry, revision, None)?,
             };
             (*slot, last) = (record, Some(entry.id).zip(block));
         }
