@@ -1,6 +1,6 @@
 //! One system's member, and its column of the table.
 
-use std::{fs, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{cell::RefCell, fs, io, net::SocketAddr, path::PathBuf, time::Duration};
 
 use quoin_tests::cluster::{Cluster, Options};
 
@@ -19,7 +19,7 @@ pub(super) struct Member<'a> {
     pub(super) cluster: Cluster,
     pub(super) address: SocketAddr,
     pub(super) objects: Objects,
-    table: &'a mut Table,
+    table: &'a RefCell<Table>,
 }
 
 impl<'a> Member<'a> {
@@ -27,7 +27,7 @@ impl<'a> Member<'a> {
         system: &'a System,
         is_encrypted: bool,
         objects: Objects,
-        table: &'a mut Table,
+        table: &'a RefCell<Table>,
     ) -> Result<Self> {
         let options = Options::new(1).binary(Some(system.binary.clone()));
         let options = options.flags(["--quota-backend-bytes=64000000000"]);
@@ -51,8 +51,8 @@ impl<'a> Member<'a> {
     /// Records a figure that only the plain members have.
     pub(super) fn record(&mut self, title: &str, target: Target, value: f64) {
         if !self.is_encrypted {
-            self.table
-                .record(self.system, title, target, Figure::Measured(value));
+            let mut table = self.table.borrow_mut();
+            table.record(self.system, title, target, Figure::Measured(value));
         }
     }
 
@@ -61,8 +61,8 @@ impl<'a> Member<'a> {
         self.record(title, Target::OfEtcd(plain), value);
         if self.is_encrypted || self.system.is_etcd() {
             let (title, target) = (format!("encrypted: {title}"), Target::OfEtcd(encrypted));
-            self.table
-                .record(self.system, &title, target, Figure::Measured(value));
+            let mut table = self.table.borrow_mut();
+            table.record(self.system, &title, target, Figure::Measured(value));
         }
     }
 
@@ -84,6 +84,26 @@ impl<'a> Member<'a> {
                 && after.written_bytes - before.written_bytes < 1 << 20
             {
                 break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads its files into the page cache, which the other members' turns may have displaced.
+    pub(super) fn warm(&self) -> Result<()> {
+        for path in self.files()? {
+            let read = |file| {
+                io::copy(
+                    &mut io::BufReader::with_capacity(1 << 20, file),
+                    &mut io::sink(),
+                )
+            };
+            match fs::File::open(&path).and_then(read) {
+                // The member may have removed it since.
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(Error::io(path.display().to_string())(error));
+                }
+                _ => {}
             }
         }
         Ok(())

@@ -7,43 +7,87 @@ use quoin_proto::etcdserverpb::RangeRequest;
 use super::member::Member;
 use super::objects::{END, key};
 use super::updates::CLIENTS_COUNT;
+use crate::compare::statistics::Spread;
 use crate::connection::{Call, Connection, Frames};
 use crate::report::table::Target;
-use crate::{Result, dataset::all, error::ensure, random::Random, usage};
+use crate::{Result, dataset::all, error::ensure, progress::note, random::Random, usage};
 
 /// The page of kube-apiserver's watch cache.
 pub(super) const LARGE_PAGE: u64 = 10_000;
-/// etcd counts the rest of the range for each page. Of a longer list, this many pages at even
+/// etcd counts the rest of the range for each page. Of a list in small pages, this many at even
 /// distances are timed, and stand for the others.
-const PAGES_MAX: usize = 300;
-const GETS_MAX: u64 = 200_000;
-/// A list of a second or two varies by a fifth between runs.
-const LISTS_COUNT: usize = 3;
+const PAGES_MAX: usize = 60;
+/// In one turn.
+const GETS_MAX: u64 = 40_000;
+const TURNS_COUNT: usize = 5;
 
-pub(super) async fn measure(member: &mut Member<'_>) -> Result<()> {
+/// One member's figures in one turn.
+struct Turn {
+    large_pages: f64,
+    read_ratio: f64,
+    streamed: f64,
+    small_pages: f64,
+    get_micros: f64,
+}
+
+pub(super) async fn measure(members: &mut [Member<'_>]) -> Result<()> {
+    let mut turns = Vec::from_iter(members.iter().map(|_| Vec::new()));
+    for number in 0..TURNS_COUNT {
+        note(&format!("reads, turn {} of {TURNS_COUNT}", number + 1));
+        for (member, turns) in members.iter_mut().zip(&mut turns) {
+            turns.push(take_turn(member, number as u64).await?);
+        }
+    }
+    let mut both = members.iter_mut().zip(&turns);
+    both.try_for_each(|(member, turns)| record(member, turns))
+}
+
+async fn take_turn(member: &mut Member<'_>, number: u64) -> Result<Turn> {
+    member.warm()?;
     let (pid, count) = (member.pid()?, member.objects.count);
     let before = usage::io_counter(pid, "rchar:")?;
-    let took = median_list(member, Call::Range, LARGE_PAGE).await?;
+    let large_pages = list(member, Call::Range, LARGE_PAGE).await?;
+    let read_bytes = usage::io_counter(pid, "rchar:")? - before;
+    Ok(Turn {
+        large_pages,
+        read_ratio: read_bytes as f64 / member.objects.total_bytes(),
+        streamed: list(member, Call::RangeStream, count).await?,
+        small_pages: list(member, Call::Range, 500).await?,
+        get_micros: get(member, number).await?,
+    })
+}
+
+fn record(member: &mut Member<'_>, turns: &[Turn]) -> Result<()> {
+    let median = |figure: fn(&Turn) -> f64| {
+        Spread::of(&Vec::from_iter(turns.iter().map(figure))).map_or(f64::NAN, |it| it.median)
+    };
+    let took = median(|it| it.large_pages);
     member.record_both("list all in pages of 10,000, s", [0.5, 0.8], took);
     // etcd maps its file.
     if !member.system.is_etcd() {
-        let bytes = (usage::io_counter(pid, "rchar:")? - before) / LISTS_COUNT as u64;
-        let ratio = bytes as f64 / member.objects.total_bytes();
-        member.record(
-            "bytes read for that list, over its pairs",
-            Target::AtMost(2.0),
-            ratio,
-        );
+        let title = "bytes read for that list, over its pairs";
+        member.record(title, Target::AtMost(2.0), median(|it| it.read_ratio));
     }
-    let took = median_list(member, Call::RangeStream, count).await?;
+    let took = median(|it| it.streamed);
     member.record_both("list all by RangeStream, s", [0.5, 0.8], took);
-    let took = list(member, Call::Range, 500).await?;
+    let took = median(|it| it.small_pages);
     member.record_both("list all in pages of 500, s", [0.15, 0.15], took);
+    let micros = median(|it| it.get_micros);
+    member.record_both("CPU per random get, us", [0.3, 1.0], micros);
+    let mebibytes = (usage::anonymous_bytes(member.pid()?)? >> 20) as f64;
+    let title = "memory without mapped files, MiB";
+    member.record(title, Target::OfEtcd(1.0), mebibytes);
+    Ok(())
+}
 
+/// The member's CPU for a get, in microseconds. Each turn asks for other keys.
+async fn get(member: &mut Member<'_>, turn: u64) -> Result<f64> {
     let (connection, before) = (Connection::open(member.address).await?, member.usage()?);
+    let count = member.objects.count;
     let each = count.min(GETS_MAX) / CLIENTS_COUNT;
-    all((0..CLIENTS_COUNT).map(|seed| {
-        let (mut connection, mut random) = (connection.clone(), Random::new(seed));
+    all((0..CLIENTS_COUNT).map(|client| {
+        let mut random = Random::new(turn * CLIENTS_COUNT + client);
+        let mut connection = connection.clone();
         async move {
             for _ in 0..each {
                 let request = RangeRequest {
@@ -56,25 +100,7 @@ pub(super) async fn measure(member: &mut Member<'_>) -> Result<()> {
         }
     }))
     .await?;
-    let micros =
-        (member.usage()?.cpu - before.cpu).as_secs_f64() * 1e6 / (each * CLIENTS_COUNT) as f64;
-    member.record_both("CPU per random get, us", [0.3, 1.0], micros);
-    let mebibytes = (usage::anonymous_bytes(pid)? >> 20) as f64;
-    member.record(
-        "memory without mapped files, MiB",
-        Target::OfEtcd(1.0),
-        mebibytes,
-    );
-    Ok(())
-}
-
-async fn median_list(member: &Member<'_>, call: Call, limit: u64) -> Result<f64> {
-    let mut times = [0.0; LISTS_COUNT];
-    for took in &mut times {
-        *took = list(member, call, limit).await?;
-    }
-    times.sort_by(f64::total_cmp);
-    Ok(times[LISTS_COUNT / 2])
+    Ok((member.usage()?.cpu - before.cpu).as_secs_f64() * 1e6 / (each * CLIENTS_COUNT) as f64)
 }
 
 /// The seconds that a list of all keys takes.
@@ -83,7 +109,11 @@ pub(super) async fn list(member: &Member<'_>, call: Call, limit: u64) -> Result<
     keys.sort_unstable();
     let mut connection = Connection::open(member.address).await?;
     let (pages, mut listed_count) = (keys.chunks(limit as usize), 0);
-    let (stride, began) = (pages.len().div_ceil(PAGES_MAX), Instant::now());
+    let stride = match limit < LARGE_PAGE {
+        true => pages.len().div_ceil(PAGES_MAX),
+        false => 1,
+    };
+    let began = Instant::now();
     for page in pages.step_by(stride) {
         let request = RangeRequest {
             key: page[0].clone(),

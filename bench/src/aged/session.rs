@@ -1,6 +1,6 @@
-//! Measures one system after the other, and rewrites the page after each.
+//! Runs the parts in order, and rewrites the page after each.
 
-use std::{fs, path::PathBuf};
+use std::{cell::RefCell, fs, path::PathBuf};
 
 use clap::{Args, value_parser};
 
@@ -72,43 +72,51 @@ pub async fn run(flags: &Flags) -> Result<()> {
     let fact = ("etcd", etcd.as_ref().map_or("not run", |it| &it.version));
     let preamble = preamble("An aged store", &command, &Machine::survey()?, fact);
     let encrypted = (!flags.no_encryption).then_some((&quoin, true));
-    let mut table = Table::default();
-    for (system, is_encrypted) in [
+    let (table, mut members) = (RefCell::new(Table::default()), Vec::new());
+    let systems = [
         Some((&quoin, false)),
         encrypted,
         etcd.as_ref().zip(Some(false)),
-    ]
-    .into_iter()
-    .flatten()
-    {
-        note(&format!("{}: writing {keys} keys", system.name));
+    ];
+    for (system, is_encrypted) in systems.into_iter().flatten() {
         let objects = Objects::new(*keys, DATA_BYTES);
-        measure(
-            Member::start(system, is_encrypted, objects, &mut table).await?,
-            flags,
-        )
-        .await?;
-        if !is_encrypted && *history_keys > 0 {
-            note(&format!("{}: writing a long history", system.name));
-            let objects = Objects::new(*history_keys, HISTORY_DATA_BYTES);
-            starts::long_history(&mut Member::start(system, false, objects, &mut table).await?)
-                .await?;
-        }
-        fs::write(output, format!("{preamble}{table}"))
-            .map_err(Error::io(output.display().to_string()))?;
+        members.push(Member::start(system, is_encrypted, objects, &table).await?);
     }
-    print(&table.to_string());
+    let write = || {
+        fs::write(output, format!("{preamble}{}", table.borrow()))
+            .map_err(Error::io(output.display().to_string()))
+    };
+    updates::measure(&mut members, *updates).await?;
+    write()?;
+    reads::measure(&mut members).await?;
+    write()?;
+    start_each(members, flags).await?;
+    write()?;
+    for system in [&quoin]
+        .into_iter()
+        .chain(&etcd)
+        .filter(|_| *history_keys > 0)
+    {
+        note(&format!("{}: writing a long history", system.name));
+        let objects = Objects::new(*history_keys, HISTORY_DATA_BYTES);
+        starts::long_history(&mut Member::start(system, false, objects, &table).await?).await?;
+        write()?;
+    }
+    print(&table.borrow().to_string());
     Ok(())
 }
 
-async fn measure(mut member: Member<'_>, flags: &Flags) -> Result<()> {
-    updates::measure(&mut member, flags.updates).await?;
-    reads::measure(&mut member).await?;
-    if !member.is_encrypted {
-        starts::cold(&mut member).await?;
-    }
-    if let Some(program) = &flags.api_server {
+async fn start_each(mut members: Vec<Member<'_>>, flags: &Flags) -> Result<()> {
+    for member in members.iter_mut().filter(|it| !it.is_encrypted) {
+        starts::cold(member).await?;
         member.rest().await?;
+    }
+    let Some(program) = &flags.api_server else {
+        return Ok(());
+    };
+    // Each member ends after its turn, and leaves its memory to the next kube-apiserver.
+    for mut member in members {
+        member.warm()?;
         api_server::measure(&mut member, program).await?;
     }
     Ok(())

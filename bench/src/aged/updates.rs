@@ -1,7 +1,8 @@
 //! Ages a store as Kubernetes does: guarded updates under `prev_kv` watchers, with compactions.
 
-use std::{cell::Cell, os::unix::fs::MetadataExt as _, rc::Rc};
+use std::{cell::Cell, ops::Range, os::unix::fs::MetadataExt as _, rc::Rc, time::Duration};
 
+use futures_util::future::try_join_all;
 use prost::Message as _;
 use quoin_proto::etcdserverpb::{self as pb, compare, request_op, watch_request::RequestUnion};
 use quoin_proto::raw::WatchResponse;
@@ -32,64 +33,99 @@ pub(super) async fn write_all(member: &Member<'_>) -> Result<Rc<[Cell<i64>]>> {
     Ok(revisions.into())
 }
 
-pub(super) async fn measure(member: &mut Member<'_>, count: u64) -> Result<()> {
-    let revisions = write_all(member).await?;
-    member.rest().await?;
-    let (connection, mut watchers) = (Connection::open(member.address).await?, Vec::new());
-    for _ in 0..WATCHERS_COUNT {
-        watchers.push(count_events(watch(member).await?, count));
+/// One member's updates so far.
+struct Progress {
+    revisions: Rc<[Cell<i64>]>,
+    watchers: Vec<Stream>,
+    cpu: Duration,
+    written_bytes: u64,
+    /// `None` if the device does not tell.
+    device_bytes: Option<u64>,
+}
+
+pub(super) async fn measure(members: &mut [Member<'_>], count: u64) -> Result<()> {
+    let mut progresses = Vec::new();
+    for member in &mut *members {
+        progresses.push(Progress::begin(member).await?);
     }
-    let (before, on_device) = (member.usage()?, device_bytes()?);
-    let updates = async {
-        for round in 0..count.div_ceil(UPDATES_PER_COMPACTION) {
-            let revision = ready::revision(member.address).await?;
-            let seeds = batch(round, UPDATES_PER_COMPACTION, count);
-            note(&format!("    {} of {count} updates", seeds.start));
-            all((0..CLIENTS_COUNT).map(|client| {
-                let seeds = seeds
-                    .clone()
-                    .filter(move |seed| seed % CLIENTS_COUNT == client);
-                update(
-                    connection.clone(),
-                    member.objects.clone(),
-                    Rc::clone(&revisions),
-                    seeds,
-                )
-            }))
-            .await?;
-            // As kube-apiserver does, it keeps the last round, which the watchers may still need.
-            compact(member, revision).await?;
+    for round in 0..count.div_ceil(UPDATES_PER_COMPACTION) {
+        let seeds = batch(round, UPDATES_PER_COMPACTION, count);
+        note(&format!("{} of {count} updates", seeds.start));
+        for (member, progress) in members.iter_mut().zip(&mut progresses) {
+            progress.take_turn(member, seeds.clone()).await?;
         }
-        Ok(())
-    };
-    tokio::try_join!(updates, all(watchers))?;
-    member.rest().await?;
-    let (after, count) = (member.usage()?, count as f64);
-    let micros = (after.cpu - before.cpu).as_secs_f64() * 1e6 / count;
-    member.record_both("CPU per update, us", [0.2, 1.0], micros);
-    let written =
-        (after.written_bytes - before.written_bytes) as f64 / count / member.objects.pair_bytes();
-    member.record(
-        "bytes written for each byte of an update",
-        Target::AtMost(4.0),
-        written,
-    );
-    if let Some((before, after)) = on_device.zip(device_bytes()?) {
-        let written = (after - before) as f64 / count / member.objects.pair_bytes();
-        member.record(
-            "the same, as the device counts them",
-            Target::OfEtcd(1.0),
-            written,
-        );
     }
-    let sectors: u64 = member
-        .files()?
-        .iter()
-        .filter_map(|it| Some(it.metadata().ok()?.blocks()))
-        .sum();
-    let ratio = sectors as f64 * 512.0 / member.objects.total_bytes();
-    member.record("data directory over live data", Target::OfEtcd(1.0), ratio);
-    Ok(())
+    let mut both = members.iter_mut().zip(progresses);
+    both.try_for_each(|(member, progress)| progress.record(member, count as f64))
+}
+
+impl Progress {
+    async fn begin(member: &mut Member<'_>) -> Result<Self> {
+        let (name, count) = (member.system.name, member.objects.count);
+        note(&format!("{name}: writing {count} keys"));
+        let (revisions, mut watchers) = (write_all(member).await?, Vec::new());
+        member.rest().await?;
+        for _ in 0..WATCHERS_COUNT {
+            watchers.push(watch(member).await?);
+        }
+        Ok(Self {
+            revisions,
+            watchers,
+            cpu: Duration::ZERO,
+            written_bytes: 0,
+            device_bytes: Some(0),
+        })
+    }
+
+    async fn take_turn(&mut self, member: &mut Member<'_>, seeds: Range<u64>) -> Result<()> {
+        member.warm()?;
+        let (before, on_device) = (member.usage()?, device_bytes()?);
+        let connection = Connection::open(member.address).await?;
+        let revision = ready::revision(member.address).await?;
+        let clients = all((0..CLIENTS_COUNT).map(|client| {
+            let seeds = (seeds.clone()).filter(move |seed| seed % CLIENTS_COUNT == client);
+            let (objects, revisions) = (member.objects.clone(), Rc::clone(&self.revisions));
+            update(connection.clone(), objects, revisions, seeds)
+        }));
+        let count = seeds.end - seeds.start;
+        let watchers = self.watchers.iter_mut().map(|it| count_events(it, count));
+        tokio::try_join!(clients, try_join_all(watchers))?;
+        // As kube-apiserver does, it keeps the last round.
+        compact(member, revision).await?;
+        member.rest().await?;
+        let after = member.usage()?;
+        self.cpu += after.cpu - before.cpu;
+        self.written_bytes += after.written_bytes - before.written_bytes;
+        let added = on_device.zip(device_bytes()?).map(|(a, b)| b - a);
+        self.device_bytes = self.device_bytes.zip(added).map(|(sum, added)| sum + added);
+        Ok(())
+    }
+
+    fn record(self, member: &mut Member<'_>, count: f64) -> Result<()> {
+        let micros = self.cpu.as_secs_f64() * 1e6 / count;
+        member.record_both("CPU per update, us", [0.2, 1.0], micros);
+        let updated_bytes = count * member.objects.pair_bytes();
+        member.record(
+            "bytes written for each byte of an update",
+            Target::AtMost(4.0),
+            self.written_bytes as f64 / updated_bytes,
+        );
+        if let Some(bytes) = self.device_bytes {
+            member.record(
+                "the same, as the device counts them",
+                Target::OfEtcd(1.0),
+                bytes as f64 / updated_bytes,
+            );
+        }
+        let sectors: u64 = member
+            .files()?
+            .iter()
+            .filter_map(|it| Some(it.metadata().ok()?.blocks()))
+            .sum();
+        let ratio = sectors as f64 * 512.0 / member.objects.total_bytes();
+        member.record("data directory over live data", Target::OfEtcd(1.0), ratio);
+        Ok(())
+    }
 }
 
 fn device_bytes() -> Result<Option<u64>> {
@@ -154,7 +190,7 @@ async fn watch(member: &Member<'_>) -> Result<Stream> {
     Ok(stream)
 }
 
-async fn count_events(mut stream: Stream, expected: u64) -> Result<()> {
+async fn count_events(stream: &mut Stream, expected: u64) -> Result<()> {
     let mut count = 0;
     while count < expected {
         let response = stream
