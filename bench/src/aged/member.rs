@@ -92,11 +92,12 @@ impl<'a> Member<'a> {
     /// Reads its files into the page cache, which the other members' turns may have displaced.
     pub(super) fn warm(&self) -> Result<()> {
         for path in self.files()? {
-            let read = |file| {
-                io::copy(
-                    &mut io::BufReader::with_capacity(1 << 20, file),
-                    &mut io::sink(),
-                )
+            let read = |file: fs::File| {
+                // Read-ahead makes folios of megabytes, which would tax the member's next writes.
+                #[cfg(target_os = "linux")]
+                rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::Random)?;
+                let mut pieces = io::BufReader::with_capacity(1 << 20, file);
+                io::copy(&mut pieces, &mut io::sink())
             };
             match fs::File::open(&path).and_then(read) {
                 // The member may have removed it since.
