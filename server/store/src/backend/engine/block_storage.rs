@@ -5,24 +5,16 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use redb::{BackendError, StorageBackend};
 
 use super::page_cache::{is_miss, read_cached, will_need};
+use super::read_around::ReadAround;
 use super::write_behind::WriteBehind;
 
 /// The block file's name in a state directory.
 pub(crate) const BLOCK_FILE: &str = "blocks";
-
-/// Cloud volumes count a read of up to this size as one operation.
-const REGION_BYTES: u64 = 256 << 10;
-/// Regions that are 16 GiB apart share their count of misses.
-const REGIONS_COUNT: usize = 64 << 10;
-/// A region is fetched whole once single reads of it have cost about as much.
-const REGION_MISSES_MIN: u8 = 3;
-/// If the page cache is too small to keep the region, only one miss in this many fetches it again.
-const REGION_MISSES_PERIOD: u8 = 32;
 
 /// How a block file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,8 +54,7 @@ pub(super) struct DiskFile {
     behind: WriteBehind,
     /// Cleared when the file system turns out not to have reads that do not wait.
     has_nowait: AtomicBool,
-    /// Misses of the page cache, by region.
-    misses: Box<[AtomicU8]>,
+    around: ReadAround,
 }
 
 impl DiskFile {
@@ -83,20 +74,8 @@ impl DiskFile {
             behind: WriteBehind::new(file.try_clone()?),
             file,
             has_nowait: AtomicBool::new(true),
-            misses: (0..REGIONS_COUNT).map(|_| AtomicU8::new(0)).collect(),
+            around: ReadAround::new(),
         })
-    }
-
-    /// A list of a cold store would otherwise make one request to the disk for each key.
-    fn read_around(&self, offset: u64) {
-        let region = offset / REGION_BYTES;
-        let before = self.misses[region as usize % REGIONS_COUNT].fetch_add(1, Ordering::Relaxed);
-        if before % REGION_MISSES_PERIOD + 1 == REGION_MISSES_MIN {
-            will_need(
-                &self.file,
-                region * REGION_BYTES..(region + 1) * REGION_BYTES,
-            );
-        }
     }
 }
 
@@ -109,14 +88,20 @@ impl BlockStorage for DiskFile {
         if result.as_ref().is_err_and(|error| !is_miss(error)) {
             self.has_nowait.store(false, Ordering::Relaxed);
         }
-        result.is_ok_and(|count| count == out.len())
+        let is_hit = result.is_ok_and(|count| count == out.len());
+        if is_hit {
+            self.around.note_hit();
+        }
+        is_hit
     }
 
     fn read_scattered(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         if self.try_read(offset, out) {
             return Ok(());
         }
-        self.read_around(offset);
+        if let Some(region) = self.around.note_miss(offset) {
+            will_need(&self.file, region);
+        }
         self.file.read_exact_at(out, offset)
     }
 

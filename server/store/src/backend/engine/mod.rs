@@ -12,6 +12,7 @@ mod contract;
 mod memory;
 mod page_cache;
 mod read_ahead;
+mod read_around;
 mod redb;
 mod redb_copy;
 mod redb_nowait;
