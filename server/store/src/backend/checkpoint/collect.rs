@@ -298,7 +298,7 @@ impl Collector {
         let graves = self.free_graves(graves_max);
         let marks = self.marks();
         let runs = self.runs(effort);
-        if effort.sweeps() {
+        if effort.sweeps() && !effort.is_full() {
             self.sweep_from = runs.left_out.unwrap_or(self.sweep_from);
         }
         Plan {
@@ -546,6 +546,7 @@ mod tests {
         assert_eq!(next_runs(LITTERED_PERCENT), [[2, 3]]);
         assert_eq!(next_runs(LITTERED_PERCENT), [[4], [0]]);
         assert_eq!(next_runs(FULL_PERCENT), [[0, 1]]);
+        assert_eq!(next_runs(LITTERED_PERCENT), [[1, 2]]);
     }
 
     #[test]

@@ -50,18 +50,9 @@ impl Layout {
     /// The records in order, if each is stored with `overhead_bytes` more.
     pub(crate) fn slots(&self, overhead_bytes: usize) -> impl Iterator<Item = Slot> {
         let mut rest = &self.0[..];
-        // A list decodes about ten of these for each key, and nearly all have one or two bytes.
-        let mut next = move || match *rest {
-            [] => None,
-            [low @ ..0x80, ref after @ ..] => {
-                rest = after;
-                Some(u64::from(low))
-            }
-            [low, high @ ..0x80, ref after @ ..] => {
-                rest = after;
-                Some(u64::from(low & 0x7f) | u64::from(high) << 7)
-            }
-            _ => decode_varint(&mut rest).ok(),
+        let mut next = move || {
+            rest.has_remaining()
+                .then(|| decode_varint(&mut rest).ok())?
         };
         let mut end = next().unwrap_or(0).min(SECTOR_MAX) * SECTOR_BYTES;
         let mut revision = Revision::ZERO;

@@ -29,8 +29,8 @@ struct Chunk {
     blocks: Vec<BlockEntry>,
     /// The main revision at which the first block ends.
     base: i64,
-    /// The [`distance`] of each block's end from `base`. During a list these stay in the
-    /// processor's cache, whereas a bisection of `blocks` would miss it at most steps.
+    /// The [`distance`] of each block's end from `base`. Eight share a cache line, so their
+    /// bisection misses the processor's cache less often than one of `blocks`.
     ends: Vec<u64>,
 }
 

@@ -15,7 +15,7 @@ use quoin_base::revision::Revision;
 use super::block_file::Wait;
 use super::cold::ColdStore;
 use super::read_view::View;
-use super::scattered::Place;
+use super::scattered::RecordPlace;
 use super::segment::HotRecord;
 use crate::backend::error::Error;
 use crate::backend::format::block::{BLOCK_BYTES_MAX, Block, BlockEntry};
@@ -179,7 +179,7 @@ impl ReadTransaction {
     pub(super) fn record_at(
         &self,
         revision: Revision,
-        place: Option<Place<'_>>,
+        place: Option<RecordPlace<'_>>,
     ) -> Result<(Option<Bytes>, Option<u64>), Error> {
         if revision.main > self.view.revision {
             return Ok((None, None));

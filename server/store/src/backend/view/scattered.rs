@@ -15,7 +15,7 @@ use crate::backend::format::{block::BlockEntry, layout::Slot};
 const GROUP_RECORDS: usize = 64;
 
 /// Where the block file has a record.
-pub(crate) type Place<'a> = (&'a BlockEntry, Slot);
+pub(crate) type RecordPlace<'a> = (&'a BlockEntry, Slot);
 
 impl ReadTransaction {
     /// As [`Self::record`] for each of `revisions`, when the caller asks for it.
@@ -39,7 +39,7 @@ impl ReadTransaction {
     }
 
     /// The place of each of `revisions`, if the block file has it.
-    pub(crate) fn places(&self, revisions: &[Revision]) -> Vec<Option<Place<'_>>> {
+    pub(crate) fn places(&self, revisions: &[Revision]) -> Vec<Option<RecordPlace<'_>>> {
         let directory = &self.view.directory;
         let Some(file) = directory.cold.as_ref().and_then(|it| it.file()) else {
             return vec![None; revisions.len()];
