@@ -74,10 +74,10 @@ profile_name() {
   echo "quoin-$(workspace_value version)-$(uname -m)-rust-$rust.profdata"
 }
 
-# [only=PROGRAM] compile TARGET [RUSTC_FLAG...]: builds static programs in TARGET/$triple/dist.
+# compile TARGET --bins|--bin=NAME [RUSTC_FLAG...]: builds static programs in TARGET/$triple/dist.
 compile() (
-  folder=$1
-  shift
+  folder=$1 programs=$2
+  shift 2
   # Panic messages and assertions hold source paths. In both compilers the last match wins.
   rust_commit=$(rustc --version --verbose | sed -n 's/^commit-hash: //p')
   maps=(
@@ -104,8 +104,7 @@ compile() (
   cd "$root" || exit
   SOURCE_DATE_EPOCH=0 CARGO_ENCODED_RUSTFLAGS=$rust_flags CFLAGS=$c_flags CC_SHELL_ESCAPED_FLAGS=1 \
     CARGO_TARGET_DIR=$folder CARGO_INCREMENTAL=0 \
-    cargo build --locked --profile dist --target "$triple" -p quoin-server -p quoinctl \
-    ${only:+--bin "$only"}
+    cargo build --locked --profile dist --target "$triple" -p quoin-server -p quoinctl "$programs"
 )
 
 # Makes the folder $scratch, which is removed at the end of the script.
