@@ -19,7 +19,6 @@ pub(super) const LARGE_PAGE: u64 = 10_000;
 const PAGES_MAX: usize = 60;
 /// In one turn.
 const GETS_MAX: u64 = 40_000;
-const TURNS_COUNT: usize = 5;
 
 /// One member's figures in one turn.
 struct Turn {
@@ -30,12 +29,12 @@ struct Turn {
     get_micros: f64,
 }
 
-pub(super) async fn measure(members: &mut [Member<'_>]) -> Result<()> {
+pub(super) async fn measure(members: &mut [Member<'_>], turns_count: u64) -> Result<()> {
     let mut turns = Vec::from_iter(members.iter().map(|_| Vec::new()));
-    for number in 0..TURNS_COUNT {
-        note(&format!("reads, turn {} of {TURNS_COUNT}", number + 1));
+    for number in 0..turns_count {
+        note(&format!("reads, turn {} of {turns_count}", number + 1));
         for (member, turns) in members.iter_mut().zip(&mut turns) {
-            turns.push(take_turn(member, number as u64).await?);
+            turns.push(take_turn(member, number).await?);
         }
     }
     let mut both = members.iter_mut().zip(&turns);

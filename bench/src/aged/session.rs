@@ -37,6 +37,12 @@ pub struct Flags {
     /// Number of updates of random keys.
     #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u64).range(1..1 << 32))]
     updates: u64,
+    /// Number of updates between two compactions.
+    #[arg(long, default_value_t = 30_000, value_parser = value_parser!(u64).range(1..1 << 32))]
+    compact_every: u64,
+    /// How often each member's lists and gets are timed.
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u64).range(1..=100))]
+    read_turns: u64,
     /// Keys of a second store, with 100 revisions each; 0 leaves it out.
     #[arg(long, default_value_t = 15_000, value_parser = value_parser!(u64).range(..1 << 26))]
     history_keys: u64,
@@ -57,12 +63,16 @@ pub async fn run(flags: &Flags) -> Result<()> {
     let Flags {
         keys,
         updates,
+        compact_every,
+        read_turns,
         history_keys,
         output,
         ..
     } = flags;
-    let mut command =
-        format!("aged --keys {keys} --updates {updates} --history-keys {history_keys}");
+    let mut command = format!(
+        "aged --keys {keys} --updates {updates} --compact-every {compact_every} \
+         --read-turns {read_turns} --history-keys {history_keys}"
+    );
     command.extend(
         flags
             .api_server
@@ -86,9 +96,9 @@ pub async fn run(flags: &Flags) -> Result<()> {
         fs::write(output, format!("{preamble}{}", table.borrow()))
             .map_err(Error::io(output.display().to_string()))
     };
-    updates::measure(&mut members, *updates).await?;
+    updates::measure(&mut members, *updates, *compact_every).await?;
     write()?;
-    reads::measure(&mut members).await?;
+    reads::measure(&mut members, *read_turns).await?;
     write()?;
     start_each(members, flags).await?;
     write()?;

@@ -17,7 +17,6 @@ use crate::{Error, Result, error::ensure, progress::note, random::Random, ready,
 
 pub(super) const CLIENTS_COUNT: u64 = 64;
 const WATCHERS_COUNT: usize = 3;
-const UPDATES_PER_COMPACTION: u64 = 30_000;
 
 /// Writes every object, and returns their revisions.
 pub(super) async fn write_all(member: &Member<'_>) -> Result<Rc<[Cell<i64>]>> {
@@ -43,13 +42,13 @@ struct Progress {
     device_bytes: Option<u64>,
 }
 
-pub(super) async fn measure(members: &mut [Member<'_>], count: u64) -> Result<()> {
+pub(super) async fn measure(members: &mut [Member<'_>], count: u64, per_turn: u64) -> Result<()> {
     let mut progresses = Vec::new();
     for member in &mut *members {
         progresses.push(Progress::begin(member).await?);
     }
-    for round in 0..count.div_ceil(UPDATES_PER_COMPACTION) {
-        let seeds = batch(round, UPDATES_PER_COMPACTION, count);
+    for round in 0..count.div_ceil(per_turn) {
+        let seeds = batch(round, per_turn, count);
         note(&format!("{} of {count} updates", seeds.start));
         for (member, progress) in members.iter_mut().zip(&mut progresses) {
             progress.take_turn(member, seeds.clone()).await?;
