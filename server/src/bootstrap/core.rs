@@ -213,7 +213,7 @@ impl Plan {
             self.parts.registry.clone(),
             node.entry_pool().clone(),
             quoin_state::proposal::failing_lost_entries(
-                propose_fn(node.clone(), stores.backend.clone()),
+                propose_fn(node.clone(), stores.backend.clone(), self.parts.hub.clone()),
                 self.parts.registry.clone(),
                 self.parts.applied.clone(),
                 limits.timeout,
@@ -279,14 +279,17 @@ impl Plan {
 /// checkpoint of others' bulk writes.
 const LIGHT_ENTRY_BYTES_MAX: usize = 16 << 10;
 
-/// Offers an entry once the hot tier has room: past its bound, proposals wait before apply does.
+/// Offers an entry once the watch hub and the hot tier have room, so that proposals wait before
+/// watchers and apply do.
 fn propose_fn(
     node: Node,
     backend: quoin_store::backend::Backend,
+    hub: quoin_state::watch::Hub,
 ) -> quoin_state::proposal::ProposeFn {
     Arc::new(move |frame| {
-        let (node, backend) = (node.clone(), backend.clone());
+        let (node, backend, hub) = (node.clone(), backend.clone(), hub.clone());
         Box::pin(async move {
+            hub.wait_for_room().await;
             let is_over = match frame.len() <= LIGHT_ENTRY_BYTES_MAX {
                 true => backend.over_apply_limit(),
                 false => backend.over_hot_limit(),

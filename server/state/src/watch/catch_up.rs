@@ -200,11 +200,19 @@ impl Span {
                 if !watcher.wants(event) {
                     continue;
                 }
-                let encoding = watcher.encoding(revision, index).unwrap_or_else(|| {
-                    let resolved = revision.resolve_previous(index, history);
+                let encoding = watcher.encoding(revision, index).or_else(|| {
+                    let resolved = revision.resolve_previous(index, history)?;
                     *spent_bytes += resolved.len().max(LOOKUP_BYTES_MIN);
-                    resolved
+                    Some(resolved)
                 });
+                let Some(encoding) = encoding else {
+                    events.truncate(whole);
+                    // A transfer reads the pair again, and its failure ends this stream alone.
+                    return match whole {
+                        0 => Portion::oversized(from, revision.revision, history),
+                        _ => Portion::of(from, events, revision.revision),
+                    };
+                };
                 *spent_bytes += size_of::<Bytes>();
                 bytes += encoded_bytes(&encoding);
                 if bytes > limits.bytes_max && whole > 0 {

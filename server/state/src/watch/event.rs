@@ -100,10 +100,11 @@ impl RevisionEvents {
         self.encodings[index].with_previous.get().cloned()
     }
 
-    /// The event with the previous pair, looked up now if need be. May block.
-    pub(super) fn resolve_previous(&self, index: usize, history: &dyn History) -> Bytes {
+    /// The event with the previous pair, looked up now if need be. May block. `None` if the store
+    /// cannot read the pair: without it, the event would say that the key had none.
+    pub(super) fn resolve_previous(&self, index: usize, history: &dyn History) -> Option<Bytes> {
         if let Some(known) = self.with_previous(index) {
-            return known;
+            return Some(known);
         }
         let event = &self.events[index];
         let found = previous_revision(event).map(|before| history.key_value(&event.key, before));
@@ -112,10 +113,10 @@ impl RevisionEvents {
             None | Some(Err(HistoryError::Compacted)) => None,
             Some(Err(error)) => {
                 tracing::error!(revision = self.revision, %error, "previous pair is unreadable");
-                None
+                return None;
             }
         };
-        self.keep(index, previous.as_ref())
+        Some(self.keep(index, previous.as_ref()))
     }
 
     /// Looks the previous pair up if that needs no disk; returns whether it did.
@@ -224,12 +225,12 @@ mod tests {
         assert_eq!(event.r#type(), mvccpb::event::EventType::Put);
         assert_eq!(event.kv, Some(pair("k", "two", 2, 3, 2)));
         assert_eq!(event.prev_kv, None);
-        let event = decode(put.resolve_previous(0, &*history));
+        let event = decode(put.resolve_previous(0, &*history).unwrap());
         assert_eq!(event.kv, Some(pair("k", "two", 2, 3, 2)));
         assert_eq!(event.prev_kv, Some(pair("k", "one", 2, 2, 1)));
 
         let delete = share(4, delete);
-        let event = decode(delete.resolve_previous(0, &*history));
+        let event = decode(delete.resolve_previous(0, &*history).unwrap());
         assert_eq!(event.r#type(), mvccpb::event::EventType::Delete);
         assert_eq!(event.kv, Some(pair("k", "", 0, 4, 0)));
         assert_eq!(event.prev_kv, Some(pair("k", "two", 2, 3, 2)));
@@ -243,7 +244,7 @@ mod tests {
         let shared = share(revision, events);
         assert_eq!(shared.with_previous(0), None);
         assert_eq!(shared.plain(0).as_ptr(), shared.plain(0).as_ptr());
-        let resolved = shared.resolve_previous(0, &*history);
+        let resolved = shared.resolve_previous(0, &*history).unwrap();
         assert_eq!(
             shared.with_previous(0).map(|bytes| bytes.as_ptr()),
             Some(resolved.as_ptr())
@@ -259,6 +260,9 @@ mod tests {
         let (revision, changed) = history.put("k", "two");
         history.compact(revision);
         let changed = share(revision, changed);
-        assert_eq!(decode(changed.resolve_previous(0, &*history)).prev_kv, None);
+        assert_eq!(
+            decode(changed.resolve_previous(0, &*history).unwrap()).prev_kv,
+            None
+        );
     }
 }

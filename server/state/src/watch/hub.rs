@@ -16,6 +16,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Waker;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use quoin_base::blocking;
@@ -36,10 +37,18 @@ use super::queue::{QueueLimits, StreamQueue};
 use super::sending::Resumed;
 use super::stream::WatchStream;
 use super::watcher::{Mode, Watcher};
-use super::worker::Worker;
+use super::worker::{BATCH_EVENTS_MAX, Worker};
 
 /// Watchers from which the worker's steps are offloaded: a pass over them takes milliseconds.
 const OFFLOADED_WATCHERS_MIN: usize = 32 << 10;
+/// Events in the inbox from which writers wait: some tens of milliseconds of the worker. It sheds
+/// crowds at a shorter backlog, so a crowd slows no writer.
+const CONGESTED_EVENTS_MIN: usize = 6 * BATCH_EVENTS_MAX;
+/// The worker may be waiting for a disk, which must not make writes time out.
+const CONGESTION_WAIT_MAX: Duration = Duration::from_millis(500);
+/// A congested worker goes on for this long before it yields. On a shared thread, apply publishes
+/// many batches in one turn, and other members' writers do not wait for this hub.
+const CONGESTED_TURN: Duration = Duration::from_millis(20);
 
 /// Fan-out of changes to watch streams. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -56,6 +65,8 @@ pub(super) struct Shared {
     /// revision; while it is read-locked nobody becomes live or lags.
     pub(super) processed: RwLock<i64>,
     pub(super) inbox: Mutex<Inbox>,
+    /// Wakes the writers that wait for the worker.
+    pub(super) inbox_taken: Notify,
     /// Lagging watchers that can go on; taken by the worker.
     pub(super) ready: Mutex<VecDeque<Arc<Watcher>>>,
     /// Streams whose progress request waits for a revision to be handed out.
@@ -90,6 +101,7 @@ impl Hub {
             group: Group::default(),
             processed: RwLock::new(revision),
             inbox: Mutex::new(inbox),
+            inbox_taken: Notify::new(),
             ready: Mutex::default(),
             progress_waiting: Mutex::default(),
             pieces_wanted: Mutex::default(),
@@ -112,6 +124,27 @@ impl Hub {
         if is_awaited {
             self.shared.wake.notify_one();
         }
+    }
+
+    /// Waits briefly while the worker is far behind. Writers call it before they propose, since
+    /// they could otherwise outrun the worker and delay every watcher. Cancel safe.
+    pub async fn wait_for_room(&self) {
+        let room = async {
+            loop {
+                let taken = self.shared.inbox_taken.notified();
+                if !self.is_congested() {
+                    return;
+                }
+                taken.await;
+            }
+        };
+        if self.is_congested() {
+            let _ = tokio::time::timeout(CONGESTION_WAIT_MAX, room).await;
+        }
+    }
+
+    fn is_congested(&self) -> bool {
+        self.shared.inbox.lock().is_congested(CONGESTED_EVENTS_MIN)
     }
 
     /// Whether there are watchers.
@@ -235,10 +268,18 @@ impl Hub {
         if self.shared.watchers_count() >= OFFLOADED_WATCHERS_MIN {
             return self.offloaded_step(worker).await;
         }
-        if let Some(lookups) = worker.prepare() {
-            joined(self.spawn_read(move |history| lookups.run(history))).await;
+        let mut began = None;
+        loop {
+            if let Some(lookups) = worker.prepare() {
+                joined(self.spawn_read(move |history| lookups.run(history))).await;
+            }
+            worker.dispatch();
+            if !self.is_congested()
+                || began.get_or_insert_with(Instant::now).elapsed() > CONGESTED_TURN
+            {
+                break;
+            }
         }
-        worker.dispatch();
         worker.catch_up();
         worker
     }

@@ -104,6 +104,8 @@ pub(super) struct Inbox {
     last: i64,
     /// The store was replaced since the worker last looked.
     is_restored: bool,
+    /// When the oldest revision was published that an overflow has dropped since then.
+    overflow: Option<Instant>,
     /// Watchers in existence. Counted here, so that a publication either sees
     /// a watcher or happens before that watcher reads the store's revision.
     listeners_count: usize,
@@ -119,6 +121,7 @@ impl Inbox {
             bytes: 0,
             last,
             is_restored: false,
+            overflow: None,
             listeners_count: 0,
             revisions_max,
             bytes_max,
@@ -145,6 +148,7 @@ impl Inbox {
             self.bytes += published.bytes;
             self.queued.push_back(Published { at, ..published });
             if self.bytes > self.bytes_max || self.queued.len() > self.revisions_max {
+                self.overflow = self.overflow.or(self.oldest());
                 self.forget();
             }
         }
@@ -215,6 +219,19 @@ impl Inbox {
     /// Whether the store was replaced since this was last asked.
     pub(super) fn take_restored(&mut self) -> bool {
         std::mem::take(&mut self.is_restored)
+    }
+
+    pub(super) fn take_overflow(&mut self) -> Option<Instant> {
+        self.overflow.take()
+    }
+
+    /// Whether more than `count` events wait, or so many bytes that an overflow is near.
+    pub(super) fn is_congested(&self, count: usize) -> bool {
+        self.bytes > self.bytes_max / 2 || self.holds_more_than(count)
+    }
+
+    fn oldest(&self) -> Option<Instant> {
+        self.queued.front()?.at
     }
 
     fn forget(&mut self) {

@@ -37,6 +37,7 @@ mod catch_up;
 mod inbox;
 mod laggards;
 mod loader;
+mod lookups;
 mod progress;
 mod touched;
 mod worker;

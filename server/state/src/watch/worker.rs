@@ -26,11 +26,12 @@ use super::event_ring::EventRing;
 use super::eviction::Pressure;
 use super::fragment::encoded_bytes;
 use super::group::CrowdRule;
-use super::history::{ChangesLimits, History, HistoryError};
+use super::history::{ChangesLimits, HistoryError};
 use super::hub::Shared;
 use super::inbox::hull;
-use super::laggards::{Laggards, Readers, WATCHERS_PER_STEP};
+use super::laggards::{Class, Laggards, Readers, WATCHERS_PER_STEP};
 use super::loader::{Loader, PieceJob, PieceRead};
+use super::lookups::Lookups;
 use super::queue::{Effects, Offered};
 use super::touched::{Touched, touch};
 use super::watcher::{Mode, Watcher};
@@ -49,6 +50,9 @@ pub(super) struct Worker {
     crowd_rule: CrowdRule,
     /// When its first revision was published, until it is dispatched.
     batch_since: Option<Instant>,
+    /// When the first revision that the inbox has dropped was published, and the last such
+    /// revision, until the light watchers have read them from the store.
+    overflow: Option<(Instant, i64)>,
     /// The inbox was not emptied.
     has_more: bool,
     loader: Loader,
@@ -61,10 +65,6 @@ pub(super) struct Worker {
     touched: Vec<Touched>,
     effects: Effects,
 }
-
-/// Previous pairs to look up before a batch can be dispatched.
-#[derive(Debug)]
-pub(super) struct Lookups(Vec<(Arc<RevisionEvents>, usize)>);
 
 /// Events compared with watchers' ranges in one step of catching up from the
 /// ring, before other tasks of the runtime get a turn: about a millisecond.
@@ -80,14 +80,12 @@ const COMPARISON_COST_BYTES: usize = 32;
 const BATCH_VISITS_MAX: usize = 8 << 10;
 /// Events taken from the inbox at once. With a longer backlog no previous pairs are looked up for
 /// live watchers: those who want them lag, and the others do not wait for the disk.
-const BATCH_EVENTS_MAX: usize = 1 << 10;
-/// Previous pairs of one batch that are looked up on the worker's own thread, if in memory.
-const INLINE_LOOKUPS_MAX: usize = 128;
+pub(super) const BATCH_EVENTS_MAX: usize = 1 << 10;
 /// Pairs of an event and a watcher after which a step dispatches no further revision.
 const VISITS_PER_STEP: usize = 32 << 10;
 /// Such pairs in one revision, beyond two for each watcher, after which its watchers lag instead:
 /// some milliseconds, and 8 MiB of handles.
-const REVISION_VISITS_MAX: usize = 256 << 10;
+pub(super) const REVISION_VISITS_MAX: usize = 256 << 10;
 /// The least that a stream's queue and a response are limited to while the budget is short.
 const SHARE_BYTES_MIN: usize = 16 << 10;
 
@@ -103,6 +101,7 @@ impl Worker {
             batch_visits: 0,
             crowd_rule: CrowdRule::USUAL,
             batch_since: None,
+            overflow: None,
             has_more: false,
             loader: Loader::new(config),
             shared,
@@ -130,7 +129,11 @@ impl Worker {
             true => CrowdRule::STRICT,
             false => CrowdRule::USUAL,
         };
+        if let Some(since) = inbox.take_overflow() {
+            self.overflow = Some((self.overflow.map_or(since, |(first, _)| first), before));
+        }
         drop(inbox);
+        self.shared.inbox_taken.notify_waiters();
         self.shared.group.begin_batch();
         self.batch.clear();
         (self.batch_visits, self.batch_since) = (0, taken.first().and_then(|first| first.at));
@@ -148,7 +151,7 @@ impl Worker {
             return None;
         }
         self.ring.trim();
-        Some(self.lookups()).filter(|lookups| !lookups.0.is_empty())
+        Some(Lookups::of(&self.batch, &self.shared)).filter(|lookups| !lookups.is_empty())
     }
 
     /// Hands revisions of the batch out to the live watchers.
@@ -164,9 +167,7 @@ impl Worker {
             self.ring.push(events);
         }
         self.batch_visits += visits;
-        if let Some(since) = self.batch_since.take_if(|_| self.batch.is_empty()) {
-            self.shared.metrics.dispatch_delays.observe(since.elapsed());
-        }
+        self.observe_delay();
         self.answer_progress();
         self.wake_streams();
     }
@@ -174,17 +175,20 @@ impl Worker {
     /// Lets laggards catch up as far as that is possible without blocking.
     pub(super) fn catch_up(&mut self) {
         self.shared.close_abandoned(WATCHERS_PER_STEP);
-        self.backlog.extend(self.shared.ready.lock().drain(..));
+        let ready = std::mem::take(&mut *self.shared.ready.lock());
+        self.backlog.extend(ready);
         let mut comparisons = 0;
-        for _ in 0..self.backlog.light.len().min(WATCHERS_PER_STEP) {
-            let Some(watcher) = self.backlog.light.pop_front() else {
-                break;
-            };
-            self.advance(watcher, &mut comparisons);
+        for class in [Class::Light, Class::Bulk] {
+            for _ in 0..self.backlog.of(class).len().min(WATCHERS_PER_STEP) {
+                let Some(watcher) = self.backlog.of(class).pop_front() else {
+                    break;
+                };
+                self.advance(watcher, &mut comparisons);
+            }
         }
         let mut bytes = 0;
         while bytes < SHED_BYTES_PER_STEP
-            && let Some(watcher) = self.backlog.shed.pop_front()
+            && let Some(watcher) = self.backlog.of(Class::Shed).pop_front()
         {
             let mut comparisons = 0;
             bytes += self.advance(watcher, &mut comparisons);
@@ -294,36 +298,22 @@ impl Worker {
     pub(super) fn has_work(&self) -> bool {
         self.has_more
             || !self.batch.is_empty()
+            || (!self.is_reading && self.overflow.is_some())
             || !self.backlog.is_empty()
             || (!self.is_reading && !self.readers.waiting.is_empty())
             || self.loader.has_work()
             || self.shared.has_abandoned()
     }
 
-    /// The previous pairs that watchers of the batch want and that are not in memory, as far as
-    /// they are found with a bounded effort.
-    fn lookups(&self) -> Lookups {
-        let (mut lookups, mut wanted_count, mut visits) = (Vec::new(), 0, 0);
-        for revision in &self.batch {
-            for (index, event) in revision.events().iter().enumerate() {
-                let is_spent = wanted_count >= 2 * BATCH_EVENTS_MAX || visits > REVISION_VISITS_MAX;
-                if is_spent || !revision.has_room_for_previous() {
-                    return Lookups(lookups);
-                }
-                if revision.with_previous(index).is_some()
-                    || !self.shared.group.wants_previous_of(event, &mut visits)
-                {
-                    continue;
-                }
-                wanted_count += 1;
-                if wanted_count > INLINE_LOOKUPS_MAX
-                    || !revision.resolve_previous_in_memory(index, &*self.shared.history)
-                {
-                    lookups.push((Arc::clone(revision), index));
-                }
-            }
+    /// After an overflow no watcher is live, so the light laggards' wait is the delay.
+    fn observe_delay(&mut self) {
+        let dispatched = self.batch_since.take_if(|_| self.batch.is_empty());
+        if let Some(since) = self.overflow.map(|(since, _)| since).or(dispatched) {
+            self.shared.metrics.dispatch_delays.observe(since.elapsed());
         }
-        Lookups(lookups)
+        self.overflow.take_if(|(_, last)| {
+            !(self.is_reading || self.backlog.lacks(*last) || self.readers.waiting.lacks(*last))
+        });
     }
 
     /// Event bytes of one response of a watcher that catches up.
@@ -547,17 +537,5 @@ impl Worker {
 
     fn wake_streams(&mut self) {
         self.effects.wakers.drain(..).for_each(Waker::wake);
-    }
-}
-
-impl Lookups {
-    /// Looks the pairs up. Blocks.
-    pub(super) fn run(self, history: &dyn History) {
-        for (revision, index) in self.0 {
-            if !revision.has_room_for_previous() {
-                break;
-            }
-            revision.resolve_previous(index, history);
-        }
     }
 }

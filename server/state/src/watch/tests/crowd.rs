@@ -1,5 +1,7 @@
 //! A crowd on a busy prefix delays nobody else, and loses nothing.
 
+use futures_util::FutureExt as _;
+
 use super::*;
 
 /// 1,000 watchers of different ranges, and a backlog of 100 revisions for them.
@@ -90,4 +92,53 @@ fn a_crowd_takes_neither_a_wider_watcher_nor_those_of_a_quiet_key_with_it() {
     bench.worker.dispatch();
     assert_eq!(told(&read(&mut wide)).len(), 101);
     assert_eq!(told(&read(&mut quiet)).len(), 40);
+}
+
+#[test]
+fn a_light_laggard_does_not_queue_behind_a_stream_with_thousands() {
+    let mut bench = Bench::new();
+    let first = bench.put("quiet", "v");
+    let second = bench.put("other", "v");
+    let [mut bulk, mut light] = [(); 2].map(|()| bench.stream());
+    (0..5000).for_each(|number| bulk.create(from(&format!("k{number}"), "", second)));
+    light.create(from("quiet", "", first));
+    for _ in 0..2 {
+        bench.step().into_iter().for_each(|job| bench.finish(job));
+    }
+    assert_eq!(told(&read(&mut light)).len(), 1);
+    assert!(bench.hub.metrics().slow_watchers_count > 4000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn writers_wait_for_a_worker_that_is_far_behind_but_not_for_ever() {
+    let mut bench = Bench::new();
+    let (hub, mut stream) = (bench.hub.clone(), bench.stream());
+    stream.create(wish("quiet", ""));
+    (0..5000).for_each(|_| _ = bench.put("busy", "v"));
+    assert!(hub.wait_for_room().now_or_never().is_some());
+    (0..2000).for_each(|_| _ = bench.put("busy", "v"));
+    let began = tokio::time::Instant::now();
+    hub.wait_for_room().await;
+    assert_eq!(began.elapsed().as_millis(), 500);
+    let mut writer = std::pin::pin!(hub.wait_for_room());
+    assert!(writer.as_mut().now_or_never().is_none());
+    bench.step();
+    assert!(writer.now_or_never().is_some());
+}
+
+#[test]
+fn the_delay_is_reported_until_the_watchers_have_read_what_an_overflow_dropped() {
+    let mut bench = Bench::with(Config {
+        inbox_revisions_max: 3,
+        ..Config::default()
+    });
+    let (delays, mut stream) = (bench.hub.dispatch_delays(), bench.stream());
+    stream.create(wish("k", ""));
+    (0..4).for_each(|_| _ = bench.put("k", "v"));
+    let job = bench.step().unwrap();
+    bench.step();
+    assert_eq!(delays.count(), 2);
+    bench.finish(job);
+    (0..5).for_each(|_| _ = bench.step());
+    assert_eq!(delays.count(), 3);
 }

@@ -263,3 +263,27 @@ fn the_encoding_of_an_event_is_shared_by_all_watchers() {
     assert_eq!(addresses.len(), 6);
     assert!(addresses.iter().all(|address| *address == addresses[0]));
 }
+
+#[test]
+fn an_unreadable_previous_pair_ends_the_stream_that_wants_it() {
+    let mut bench = Bench::new();
+    bench.put("k", "old");
+    let [mut plain, mut with_previous] = [(); 2].map(|()| bench.stream());
+    plain.create(wish("k", ""));
+    with_previous.create(Create {
+        previous: true,
+        ..wish("k", "")
+    });
+    bench.drain(&mut with_previous);
+    bench.history.break_reads();
+    bench.delete("k");
+    let next = (0..10).find_map(|_| {
+        bench.settle();
+        match with_previous.poll_next(Waker::noop()) {
+            Poll::Ready(next) => Some(next),
+            Poll::Pending => None,
+        }
+    });
+    assert_eq!(next, Some(Err(crate::watch::StreamError::Unreadable)));
+    assert_eq!(told(&read(&mut plain)).len(), 1);
+}
