@@ -28,7 +28,8 @@ pub fn start_line(config: &ServerConfig, initialized: bool, threads_count: usize
     add("go-os", json!(std::env::consts::OS));
     add("go-arch", json!(go_arch()));
     add("max-cpu-set", json!(threads_count));
-    add("max-cpu-available", json!(threads_count));
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    add("max-cpu-available", json!(processors));
     add("member-initialized", json!(initialized));
     add("name", json!(config.name));
     add("data-dir", path(&config.data_directory));
