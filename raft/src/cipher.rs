@@ -14,4 +14,9 @@ pub trait Cipher: Debug + Send + Sync {
     /// # Errors
     /// Why the bytes are not that.
     fn open(&self, context: &[u8], sealed: &[u8]) -> Result<Bytes, &'static str>;
+
+    /// Whether stored bytes may be under another key than the one that `seal` uses now.
+    fn has_older_keys(&self) -> bool {
+        false
+    }
 }

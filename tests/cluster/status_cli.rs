@@ -157,6 +157,34 @@ async fn damage_is_reported_after_a_restart_until_a_scrub_finds_none() {
     wait_status(&cluster, "", 0, &[]).await;
 }
 
+#[tokio::test]
+async fn damage_that_the_replay_of_the_log_meets_is_blamed_on_the_state() {
+    let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
+    assert_eq!(run(&cluster, "put key value").0, 0);
+    cluster.terminate(0).await.unwrap();
+    let mut files = files_under(&cluster.member(0).unwrap().data).into_iter();
+    let blocks = files.find(|it| it.ends_with("blocks")).unwrap();
+    std::fs::write(blocks, [0xff; 4096]).unwrap();
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+    assert_ne!(run(&cluster, "put key --ignore-value").0, 0);
+    // The log records the commit with a later write, which may be that of the next start.
+    let blamed = wait::until("a refused start", wait::DEADLINE, async || {
+        let process = cluster.process(0).unwrap();
+        let (has_ended, output) = (process.ended().is_some(), process.output());
+        assert!(!output.contains("failed to open the write-ahead log"));
+        if output.contains("failed to load the state") {
+            return Ok(());
+        }
+        if has_ended {
+            cluster.kill(0).unwrap();
+            cluster.start_member(0).unwrap();
+        }
+        Err(output)
+    });
+    blamed.await.unwrap();
+}
+
 /// A read met a damaged block. The member was killed, and the block was put right.
 #[tokio::test]
 async fn a_recorded_mark_of_damage_is_reported() {

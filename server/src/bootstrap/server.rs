@@ -242,7 +242,8 @@ async fn open_and_start(
     }
     let log = log_store.clone();
     let peers = Arc::downgrade(&transport);
-    let node = Node::start_on(raft_config, log_store, applier, transport, handler).await?;
+    let node = Node::start_on(raft_config, log_store, applier, transport, handler).await;
+    let node = node.map_err(|error| stores::or_damage(&config, &stores.backend, error.into()))?;
     directory.finish_enrolment().map_err(unmanageable)?;
     peer::warn_of_unserved_tls(
         &config,

@@ -61,10 +61,15 @@ pub(super) fn open(
         .map_err(|error| error.with_advice(&directory))?;
     // Rebuilding the stores reads key rows, and the values of leased keys.
     let stores = stand_on(config, backend.clone());
-    stores.map_err(|error| match backend.damage() {
-        Some(damage) => damage.with_advice(&directory).into(),
+    stores.map_err(|error| or_damage(config, &backend, error))
+}
+
+/// Names the backend's damage, if it has met any, as the cause of a failed start.
+pub(super) fn or_damage(config: &ServerConfig, backend: &Backend, error: StartError) -> StartError {
+    match backend.damage() {
+        Some(damage) => damage.with_advice(&backend_directory(config)).into(),
         None => error,
-    })
+    }
 }
 
 /// How the backend of this member is opened.

@@ -14,6 +14,7 @@ use quoin_proto::{
     server::etcdserverpb::maintenance_server::Maintenance,
 };
 use quoin_state::proposal::Outcome;
+use quoin_store::backend::Error as BackendError;
 use tonic::{Request, Response, Status, metadata::MetadataValue};
 
 use super::{
@@ -125,6 +126,17 @@ impl Maintenance for MaintenanceService {
         _request: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
         let collected = self.context.backend.defragment().await;
+        let collected = collected.map_err(|error| match error {
+            // Its text asks for a start, but the member is still running.
+            BackendError::NoSpace {
+                path, needed_bytes, ..
+            } => BackendError::NotDefragmented {
+                path,
+                needed_bytes,
+                undone: "repack its blocks",
+            },
+            other => other,
+        });
         collected.map_err(|error| status::internal(&error))?;
         // Source: etcd 3.7, whose reply has no header.
         Ok(Response::new(DefragmentResponse::default()))

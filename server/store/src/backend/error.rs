@@ -128,6 +128,20 @@ pub enum Error {
         /// Bytes wanted, with reserve.
         needed_bytes: u64,
     },
+    /// A defragmentation lacked the room for a part of its job. The backend goes on.
+    #[error(
+        "{} needs {needed_bytes} bytes free to {undone}; make room on this volume, let running \
+         backups end, and run defrag again",
+        path.display()
+    )]
+    NotDefragmented {
+        /// The directory.
+        path: PathBuf,
+        /// Bytes wanted, with reserve.
+        needed_bytes: u64,
+        /// The part that is left.
+        undone: &'static str,
+    },
     /// The disk filled up while it was written to.
     #[error("the volume of {} is full; {MAKE_ROOM}", path.display())]
     Full {

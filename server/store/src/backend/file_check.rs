@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use super::checkpoint::thread::Stop;
 use super::engine::state_directory::CURRENT;
+use super::engine::{EngineKind, REDB_FILE, block_storage::BLOCK_FILE};
 use super::error::Error;
 use super::handle::Backend;
 
@@ -54,6 +55,15 @@ impl FileCheck {
         if let Some(cold) = unseen {
             self.paths.truncate(1);
             self.paths.push((shared.state.root().join(CURRENT), None));
+            // The listing misses a file that was deleted before it.
+            let is_redb = shared.config.engine == EngineKind::Redb;
+            let names = [
+                is_redb.then_some(REDB_FILE),
+                cold.file().and(Some(BLOCK_FILE)),
+            ];
+            let names = names.into_iter().flatten();
+            self.paths
+                .extend(names.map(|it| (cold.path().join(it), None)));
             // Without a free descriptor the listing fails, and the next check repeats it.
             let listed = list(cold.path(), &mut self.paths);
             self.generation = listed.is_ok().then_some(cold.generation);

@@ -18,6 +18,13 @@ impl Backend {
         self.shared().space.charged_bytes(hot_bytes as u64)
     }
 
+    /// Has the discarded records count with their lengths, and not with their blocks' average.
+    pub(crate) fn weigh_discarded(&self) {
+        let mut collector = self.shared().collector.lock();
+        collector.refresh();
+        self.shared().space.note_collector(&collector);
+    }
+
     /// Has the backend give space back sooner while its files are near `quota_bytes`.
     pub fn keep_below(&self, quota_bytes: u64) {
         self.shared()

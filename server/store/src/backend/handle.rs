@@ -189,8 +189,7 @@ impl Backend {
         let shared = self.shared();
         {
             let mut collector = shared.collector.lock();
-            dead.iter()
-                .for_each(|revision| collector.discard(*revision));
+            collector.discard_all(dead, &shared.view.load().segments);
             shared.space.note_collector(&collector);
         }
         shared.note_garbage();

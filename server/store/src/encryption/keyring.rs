@@ -245,6 +245,10 @@ impl Cipher for Keyring {
             .map(Bytes::from)
             .ok_or("its authentication tag is wrong")
     }
+
+    fn has_older_keys(&self) -> bool {
+        self.keys.load().data.len() > 1
+    }
 }
 
 impl Keys {

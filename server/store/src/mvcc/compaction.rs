@@ -139,7 +139,10 @@ impl Active {
                 hasher.forget(&chunk.dead);
             }
             self.phase = match chunk.cursor {
-                None => Phase::Summing,
+                None => {
+                    shared.backend.weigh_discarded();
+                    Phase::Summing
+                }
                 cursor => Phase::Removing(cursor),
             };
         }

@@ -109,6 +109,10 @@ impl Checkpointer {
         }
     }
 
+    pub(super) fn has_file(&self) -> bool {
+        self.cold.iter().any(|it| it.file().is_some())
+    }
+
     /// Writes the job to `cold` and makes that what is current.
     pub(super) async fn carry_out(
         &mut self,
@@ -149,15 +153,12 @@ impl Checkpointer {
         let inventory = self.inventory(&job.plan, &added);
         self.commit(cold, job, checkpointed, inventory).await?;
         failpoint!("backend-checkpoint-before-publish");
-        self.publish(cold, &job.plan, added, checkpointed);
+        self.publish(cold, &job.plan, added, checkpointed, stored_bytes);
         let position = job.view.position();
         *self.shared.durable.lock() = position.clone();
         self.shared
             .unwritten_bytes
             .fetch_sub(memory_bytes, Ordering::AcqRel);
-        self.shared
-            .unwritten_stored_bytes
-            .fetch_sub(stored_bytes, Ordering::AcqRel);
         self.shared.below_hot_limit.notify_waiters();
         for grave in &job.plan.graves {
             cold.forget(grave.id);
@@ -166,8 +167,13 @@ impl Checkpointer {
             Error::failpoint(text)
         ));
         cold.engine()?.maintain()?;
-        (self.shared.space).note_disk_beside_readers(cold.disk_bytes(), job.plan.held_bytes);
-        self.shared.space.note_pages(self.pages.bytes());
+        let space = &self.shared.space;
+        if space.is_cramped() && space.is_near_quota() {
+            // Free extents count against the quota now, and no rewrite will remove them.
+            cold.punch_holes()?;
+        }
+        space.note_disk_beside_readers(cold.disk_bytes(), job.plan.held_bytes);
+        space.note_pages(self.pages.bytes());
         Ok(position)
     }
 
@@ -291,6 +297,7 @@ impl Checkpointer {
         plan: &Plan,
         added: Vec<(BlockEntry, Shape)>,
         checkpointed: Revision,
+        stored_bytes: usize,
     ) {
         let removed: BTreeSet<Revision> = plan
             .runs
@@ -318,8 +325,10 @@ impl Checkpointer {
             checkpointed,
             directory: &directory,
         });
+        // First, or a write in between would find these records charged twice, and be refused.
+        (self.shared.unwritten_stored_bytes).fetch_sub(stored_bytes, Ordering::AcqRel);
         self.shared.space.note_collector(&collector);
-        if collector.has_graves() {
+        if collector.has_graves() || self.shared.space.is_cramped() {
             self.shared.has_garbage.store(true, Ordering::SeqCst);
         }
     }
@@ -377,7 +386,7 @@ fn rewrite(
 
 /// A block, and the encoded infos of its records.
 fn read(cold: &ColdStore, victim: &Victim) -> Result<(Block, Vec<Bytes>), Error> {
-    let block = cold.block_uncached(&victim.entry)?;
+    let block = cold.salvage_block(&victim.entry, &victim.dead)?;
     let mut infos = Vec::with_capacity(victim.entry.records_count as usize);
     cold.key_row(&victim.entry)?
         .for_each(&mut |_, bytes| infos.push(bytes))

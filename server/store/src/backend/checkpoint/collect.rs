@@ -24,6 +24,7 @@ use crate::backend::format::table::Table;
 use crate::backend::view::dead_marks::{DeadMarks, DeadRecords, DeadSet, block_key};
 use crate::backend::view::directory::Directory;
 use crate::backend::view::row_table::RowTable;
+use crate::backend::view::segment_list::SegmentList;
 
 /// What is dead, and what may be removed.
 #[derive(Debug, Default)]
@@ -35,6 +36,8 @@ pub(crate) struct Collector {
     candidates: BTreeSet<Revision>,
     /// Dead records that are not in a block yet.
     pending: BTreeSet<Revision>,
+    /// What they count for in memory. It leaves out those that a running checkpoint has missed.
+    pub(super) pending_bytes: u64,
     /// Records up to here are in blocks or gone.
     checkpointed: Revision,
     /// Blocks to remove, with the number of the first directory without them.
@@ -232,7 +235,7 @@ impl Collector {
     }
 
     /// Brings the marks and the dead bytes of the changed blocks up to date.
-    pub(super) fn refresh(&mut self) {
+    pub(crate) fn refresh(&mut self) {
         let directory = self.directories.back().and_then(|it| it.held.upgrade());
         let file = directory.as_ref().and_then(|it| it.cold.as_ref()?.file());
         for first in std::mem::take(&mut self.changed_blocks) {
@@ -262,8 +265,19 @@ impl Collector {
         }
     }
 
+    /// Marks records dead. `hot` has those that are not in a block yet.
+    pub(crate) fn discard_all(&mut self, dead: &[Revision], hot: &SegmentList) {
+        for revision in dead {
+            let pending_count = self.pending.len();
+            self.discard(*revision);
+            if self.pending.len() > pending_count {
+                self.pending_bytes += hot.stored_bytes_at(*revision) as u64;
+            }
+        }
+    }
+
     /// Marks a record dead, wherever it is now.
-    pub(crate) fn discard(&mut self, revision: Revision) {
+    fn discard(&mut self, revision: Revision) {
         if revision > self.checkpointed {
             self.pending.insert(revision);
             return;
@@ -347,7 +361,7 @@ impl Collector {
             self.insert(entry, shape);
         }
         self.add_directory(number, outcome.directory);
-        self.checkpointed = outcome.checkpointed;
+        (self.checkpointed, self.pending_bytes) = (outcome.checkpointed, 0);
         let later = Revision::new(outcome.checkpointed.main, outcome.checkpointed.sub + 1);
         let still_pending = self.pending.split_off(&later);
         marks.extend(std::mem::replace(&mut self.pending, still_pending));
@@ -502,6 +516,8 @@ pub(super) const CANDIDATE_PERCENT: u64 = 50;
 pub(super) const LITTERED_PERCENT: u64 = 75;
 /// The same while the files are near the quota.
 pub(super) const TIGHT_PERCENT: u64 = 85;
+/// The same near the quota without layouts, where one dead record may be most of its block.
+pub(super) const UNWEIGHED_PERCENT: u64 = 99;
 /// The same when everything is to be collected: a single dead record may be most of a block.
 pub(super) const FULL_PERCENT: u64 = 100;
 /// What bbolt's key and leaf element take beyond an entry in a block's table.

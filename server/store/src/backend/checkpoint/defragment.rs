@@ -192,9 +192,27 @@ impl Checkpointer {
                 let needed_bytes = available_bytes + room_for(0);
                 self.end_defragmentation(&self.shared.check_space(available_bytes, needed_bytes));
             }
-            _ => self.note_rewritten(),
+            _ => match self.owed_rewrite().filter(|_| is_sound) {
+                Some(error) => self.end_defragmentation(&Err(error)),
+                None => self.note_rewritten(),
+            },
         }
         Ok(())
+    }
+
+    /// What the operator expects of a defragmentation, and only a move does.
+    fn owed_rewrite(&self) -> Option<Error> {
+        let undone = match &self.shared.config.cipher {
+            _ if !self.is_current || self.shared.opener.is_volatile() => return None,
+            _ if self.is_outdated() => "convert the state to the new format",
+            Some(cipher) if cipher.has_older_keys() => "encrypt all data with the newest key",
+            _ => return None,
+        };
+        Some(Error::NotDefragmented {
+            path: self.shared.state.root().to_owned(),
+            needed_bytes: self.room_for_move(),
+            undone,
+        })
     }
 }
 

@@ -22,7 +22,7 @@ use quoin_base::error_chain::error_chain;
 use quoin_base::revision::Revision;
 use quoin_failpoint::failpoint;
 
-use super::checkpointer::Checkpointer;
+use super::checkpointer::{Checkpointer, room_for};
 use super::collect::{Effort, Plan};
 use super::page::PageMap;
 use crate::backend::engine::Change;
@@ -178,7 +178,7 @@ impl Checkpointer {
 
     /// What a move would write, without padding and the engine's own structures.
     fn stored_bytes(&self) -> u64 {
-        let has_file = self.is_outdated() || self.cold.iter().any(|it| it.file().is_some());
+        let has_file = self.is_outdated() || self.has_file();
         let is_sealed = has_file && self.shared.config.cipher.is_some();
         let collector = self.shared.collector.lock();
         let seals_bytes = u64::from(is_sealed) * collector.records_count * SEALED_RECORD_BYTES;
@@ -186,7 +186,7 @@ impl Checkpointer {
     }
 
     /// Whether a move would convert the state to a newer format.
-    fn is_outdated(&self) -> bool {
+    pub(super) fn is_outdated(&self) -> bool {
         let version = self.shared.view.load().tables.version();
         self.cold
             .as_ref()
@@ -204,13 +204,15 @@ impl Checkpointer {
             return Ok(false);
         };
         let live_bytes = self.stored_bytes();
-        let needed_bytes = with_overhead(live_bytes) + self.reserve_bytes();
+        let needed_bytes = self.room_for_move();
         if self.shared.available_bytes()? < needed_bytes {
             tracing::warn!(
                 needed_bytes,
                 converts = self.is_outdated(),
                 "cannot give space back: free this much on the volume"
             );
+            cold.punch_holes()?;
+            self.shared.space.note_disk(cold.disk_bytes());
             self.recycle_not_before = Some(Instant::now() + RETRY_PAUSE);
             return Ok(false);
         }
@@ -391,11 +393,21 @@ impl Checkpointer {
             .recycling
             .as_ref()
             .map_or(0, |it| it.target.disk_bytes());
+        // A block file shrinks in place, for which the room of the largest checkpoint is enough.
+        let room_bytes_max = match self.has_file() {
+            true => room_for(self.shared.config.hot_bytes_max as u64),
+            false => u64::MAX,
+        };
         self.shared.space.note_available(
             available_bytes.saturating_add(copy_bytes),
-            with_overhead(self.stored_bytes()),
+            with_overhead(self.stored_bytes()).min(room_bytes_max),
         );
         Ok(available_bytes)
+    }
+
+    /// The free space without which no move begins.
+    pub(super) fn room_for_move(&self) -> u64 {
+        with_overhead(self.stored_bytes()) + self.reserve_bytes()
     }
 
     /// Left alone by a move: what the checkpoints beside it may need.

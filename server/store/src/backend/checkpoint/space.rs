@@ -43,7 +43,9 @@ pub(crate) struct Space {
     counted_disk_bytes: AtomicU64,
     /// The part of `live_bytes` that repeats the keys, which etcd stores once.
     repeated_bytes: AtomicU64,
-    /// Whether the last checkpoint found too little room for a rewrite and the log.
+    /// The part of the bytes in memory that a compaction has discarded.
+    dead_hot_bytes: AtomicU64,
+    /// Whether the volume has too little room to give space back, and for the log.
     is_cramped: AtomicBool,
     /// 0 without a quota.
     pub(crate) quota_bytes: AtomicU64,
@@ -81,6 +83,8 @@ impl Space {
     pub(crate) fn note_collector(&self, collector: &Collector) {
         self.live_bytes
             .store(collector.live_bytes(), Ordering::Relaxed);
+        self.dead_hot_bytes
+            .store(collector.pending_bytes, Ordering::Relaxed);
         self.repeated_bytes
             .store(collector.repeated_bytes(), Ordering::Relaxed);
         self.block_bytes
@@ -107,7 +111,7 @@ impl Space {
         }
     }
 
-    /// The volume has `bytes` free, and a rewrite would take `rewrite_bytes`.
+    /// The volume has `bytes` free, and giving space back would take `rewrite_bytes`.
     pub(super) fn note_available(&self, bytes: u64, rewrite_bytes: u64) {
         let needed_bytes = rewrite_bytes + self.disk_bytes().min(LOG_BYTES_MAX);
         self.is_cramped
@@ -116,8 +120,9 @@ impl Space {
 
     /// What counts against the quota: the data, and the slack only if the volume is short.
     pub(crate) fn charged_bytes(&self, hot_bytes: u64) -> u64 {
-        let sizes = self.sizes(hot_bytes);
-        match self.is_cramped.load(Ordering::Relaxed) {
+        let dead_bytes = self.dead_hot_bytes.load(Ordering::Relaxed);
+        let sizes = self.sizes(hot_bytes.saturating_sub(dead_bytes));
+        match self.is_cramped() {
             true => sizes.allocated_bytes,
             false => (sizes.in_use_bytes + BASE_FREE_BYTES)
                 .saturating_sub(self.repeated_bytes.load(Ordering::Relaxed)),
@@ -126,8 +131,17 @@ impl Space {
 
     /// Whether slack should go sooner, because etcd's alerts compare the files with the quota.
     pub(super) fn is_near_quota(&self) -> bool {
+        self.nears_quota(self.taken_bytes(0))
+    }
+
+    pub(super) fn nears_quota(&self, bytes: u64) -> bool {
         let quota_bytes = self.quota_bytes.load(Ordering::Relaxed);
-        quota_bytes > 0 && self.taken_bytes(0) > quota_bytes / 5 * 4
+        quota_bytes > 0 && bytes > quota_bytes / 5 * 4
+    }
+
+    /// Whether slack counts against the quota.
+    pub(super) fn is_cramped(&self) -> bool {
+        self.is_cramped.load(Ordering::Relaxed)
     }
 
     fn taken_bytes(&self, hot_bytes: u64) -> u64 {

@@ -17,7 +17,9 @@ use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
 use super::checkpointer::{Checkpointer, SPACE_RESERVE_BYTES};
-use super::collect::{CANDIDATE_PERCENT, Effort, LITTERED_PERCENT, TIGHT_PERCENT};
+use super::collect::{
+    CANDIDATE_PERCENT, Effort, LITTERED_PERCENT, TIGHT_PERCENT, UNWEIGHED_PERCENT,
+};
 use super::defragment::Waiter as DefragmentWaiter;
 use super::install::Staged;
 use super::shared::Shared;
@@ -357,15 +359,15 @@ impl Checkpointer {
 
     /// Runs without the lock of the orders, because apply takes that.
     fn finds_garbage(&self) -> Result<bool, Error> {
-        let effort = self.usual_effort().within(self.shared.available_bytes()?);
+        let effort = self.usual_effort().within(self.measure_volume()?);
         // Held until the end: what is discarded after this look sets the flag again.
         let mut collector = self.shared.collector.lock();
         if collector.has_work(effort) {
             return Ok(true);
         }
-        self.shared
-            .has_garbage
-            .store(collector.has_graves(), Ordering::SeqCst);
+        // A member that refuses writes makes no checkpoint, and must still see its volume grow.
+        let looks_again = collector.has_graves() || self.shared.space.is_cramped();
+        self.shared.has_garbage.store(looks_again, Ordering::SeqCst);
         Ok(false)
     }
 
@@ -382,9 +384,12 @@ impl Checkpointer {
         let mut collector = self.shared.collector.lock();
         collector.refresh();
         self.shared.space.note_collector(&collector);
+        let space = &self.shared.space;
         Effort {
             budget_bytes: quarter.max(BUDGET_BYTES_MIN),
-            live_percent_min: if self.shared.space.is_near_quota() {
+            live_percent_min: if !self.has_file() && space.nears_quota(space.charged_bytes(0)) {
+                UNWEIGHED_PERCENT
+            } else if space.is_near_quota() {
                 TIGHT_PERCENT
             } else if collector.is_littered() {
                 LITTERED_PERCENT

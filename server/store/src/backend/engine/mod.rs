@@ -43,8 +43,8 @@ use super::engine::state_directory::disk_bytes;
 use super::error::Error;
 
 pub(super) use self::memory::MemoryOpener;
-pub(super) use self::redb::RedbOpener;
 pub(super) use self::redb::redb_on;
+pub(super) use self::redb::{FILE_NAME as REDB_FILE, RedbOpener};
 pub use self::redb_copy::SealedCopy;
 pub(super) use self::sealed::SealedOpener;
 #[cfg(feature = "sled")]

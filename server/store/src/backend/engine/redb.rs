@@ -441,7 +441,7 @@ fn failed<E: Into<redb::Error>>(operation: &'static str) -> impl FnOnce(E) -> Er
 }
 
 const NAME: &str = "redb";
-pub(super) const FILE_NAME: &str = "state.redb";
+pub(crate) const FILE_NAME: &str = "state.redb";
 /// Holds the upper levels of the trees for the scrub; it starts empty.
 const UNCACHED_CACHE_BYTES: usize = 1 << 20;
 const BLOCKS: Rows = TableDefinition::new("block");

@@ -9,8 +9,10 @@ use quoin_raft::storage::{FaultyStorage, Loss};
 
 use super::space::{check_kept, commit, commit_at_level, discard_most, value};
 use super::{Place, hooked::hooked, limits, pumped::Log, wait};
-use crate::backend::{Backend, Config, EngineKind, Error, SimulatedDisk, SimulatedEngine};
-use crate::encryption::{KeyFile, Keyring};
+use crate::backend::{
+    Backend, Config, EngineKind, Error, FileCheck, SimulatedDisk, SimulatedEngine,
+};
+use crate::encryption::{KeyFile, Keyring, create_key_file, rotate_key_file};
 
 /// A closed state with the revisions 2 to 501, its settings, and its block file.
 fn written(place: &Place, is_sealed: bool) -> (Config, PathBuf) {
@@ -104,10 +106,17 @@ fn a_changed_or_misplaced_record_is_refused_alone_and_a_short_file_at_the_start(
         let backend = place.try_open(config.clone()).unwrap();
         assert_eq!(unreadable(&backend), [3, 7]);
         assert!(backend.damage().unwrap().is_damage());
-        discard_most(&backend, 502);
+        backend.discard(&[Revision::new(3, 0)]);
         assert!(wait(backend.defragment()).unwrap_err().is_damage());
+        assert_eq!(unreadable(&backend), [3, 7]);
+        discard_most(&backend, 502);
+        // Both are dead now, so a defragmentation leaves the damage behind.
+        wait(backend.defragment()).unwrap();
+        assert!(backend.damage().is_none());
         check_kept(&backend, 1);
-        drop(backend);
+        let cold = backend.read().view.directory.cold.clone().unwrap();
+        let path = cold.path().join("blocks");
+        drop((cold, backend));
 
         let bytes = fs::read(&path).unwrap();
         fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();
@@ -189,7 +198,7 @@ fn one_large_dead_record_among_small_ones_counts_with_its_length() {
     backend.discard(&Vec::from_iter(
         large.map(|index| Revision::new(index + 1, 0)),
     ));
-    wait(backend.checkpoint()).unwrap();
+    backend.weigh_discarded();
     assert!(backend.charged_bytes() < before + 25_000);
 }
 
@@ -242,4 +251,41 @@ fn a_defragmentation_without_room_to_repack_says_so() {
     opener.free_bytes.store(24 << 20, Ordering::Relaxed);
     wait(backend.defragment()).unwrap();
     check_kept(&backend, 1);
+}
+
+#[test]
+fn a_defragmentation_without_room_to_convert_or_to_encrypt_anew_says_so() {
+    for (level, is_rotated, undone) in [(1, false, "convert"), (2, true, "newest key")] {
+        let (place, opener) = hooked(EngineKind::Redb);
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("key");
+        let keyring = Arc::new(Keyring::new(&create_key_file(&path).unwrap()));
+        let mut config = place.config();
+        config.cipher = Some(keyring.clone());
+        opener.free_bytes.store(24 << 20, Ordering::Relaxed);
+        let backend = place.try_open(config).unwrap();
+        commit_at_level(&backend, 1, level);
+        wait(backend.defragment()).unwrap();
+        commit(&backend, 2);
+        if is_rotated {
+            let file = rotate_key_file(&path).unwrap();
+            assert!(keyring.rotate(folder.path(), &file).unwrap());
+        }
+        let told = wait(backend.defragment()).unwrap_err().to_string();
+        assert!(told.contains(undone), "{told}");
+        opener.free_bytes.store(1 << 30, Ordering::Relaxed);
+        wait(backend.defragment()).unwrap();
+    }
+}
+
+#[test]
+fn a_file_that_is_deleted_before_the_first_check_fails_the_backend() {
+    for name in ["blocks", "state.redb"] {
+        let place = Place::new(EngineKind::Redb);
+        let (config, path) = written(&place, false);
+        let backend = place.try_open(config).unwrap();
+        fs::remove_file(path.with_file_name(name)).unwrap();
+        FileCheck::new(backend.clone()).run();
+        assert!(matches!(backend.failure(), Some(Error::Displaced { .. })));
+    }
 }

@@ -15,6 +15,7 @@ mod inventory;
 mod limits;
 mod model;
 mod pumped;
+mod quota;
 mod random;
 mod readers;
 mod rot;

@@ -23,6 +23,7 @@ use quoin_base::revision::Revision;
 use quoin_failpoint::failpoint;
 use quoin_raft::Cipher;
 
+use super::dead_marks::DeadSet;
 use super::extents::Extents;
 use crate::backend::engine::block_storage::BlockStorage;
 use crate::backend::format::block::Block;
@@ -151,6 +152,17 @@ impl BlockFile {
         for slot in layout.slots(self.overhead_bytes) {
             let stored = rest.split_to(slot.bytes + self.overhead_bytes);
             records.push((slot.revision, self.open(id, slot, stored)?));
+        }
+        let records = records.iter().map(|(revision, it)| (*revision, &it[..]));
+        Ok(Block::from_records(records))
+    }
+
+    /// The block with empty records in place of the `dead` ones, which are not read.
+    pub(super) fn live_part(&self, id: u64, dead: &DeadSet) -> io::Result<Block> {
+        let mut records = Vec::new();
+        for (at, slot) in self.layout(id)?.slots(self.overhead_bytes).enumerate() {
+            let record = (!dead.contains(at)).then(|| self.record(id, slot, Wait::Allowed));
+            records.push((slot.revision, record.transpose()?.unwrap_or_default()));
         }
         let records = records.iter().map(|(revision, it)| (*revision, &it[..]));
         Ok(Block::from_records(records))

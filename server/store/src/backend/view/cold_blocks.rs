@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::block_file::{BlockFile, Wait};
 use super::cold::{ColdStore, delete_blob, put_blob};
+use super::dead_marks::DeadSet;
 use crate::backend::engine::{Change, EngineTable, RowKey, block_storage::Access};
 use crate::backend::error::Error;
 use crate::backend::format::block::{BLOCK_BYTES_MAX, Block, BlockEntry, Shape};
@@ -66,6 +67,15 @@ impl ColdStore {
         }
         let bytes = self.blob(EngineTable::Block, id, entry.block_bytes)?;
         Block::parse(bytes, entry).map_err(self.bad_block(id))
+    }
+
+    /// As [`Self::block_uncached`], but damage in `dead` records is only noted. All of those are
+    /// empty then.
+    pub(crate) fn salvage_block(&self, entry: &BlockEntry, dead: &DeadSet) -> Result<Block, Error> {
+        self.block_uncached(entry).or_else(|error| {
+            let salvaged = self.file().and_then(|it| it.live_part(entry.id, dead).ok());
+            salvaged.ok_or(error)
+        })
     }
 
     /// Reads and verifies one record of the block `id`.

@@ -18,5 +18,5 @@ pub(crate) mod record_infos;
 pub(crate) mod row_table;
 mod scattered;
 pub(crate) mod segment;
-mod segment_list;
+pub(crate) mod segment_list;
 pub(crate) mod tombstone_run;

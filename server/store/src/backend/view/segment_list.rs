@@ -75,10 +75,24 @@ impl SegmentList {
 
     /// The record named `revision`.
     pub(super) fn record(&self, revision: Revision) -> Option<Bytes> {
+        self.segment_of(revision)?.record(revision)
+    }
+
+    /// The [`HotItem::stored_bytes`] of the item that ends at `revision`.
+    pub(crate) fn stored_bytes_at(&self, revision: Revision) -> usize {
+        let before = Revision {
+            sub: revision.sub - 1,
+            ..revision
+        };
+        let segment = self.segment_of(revision);
+        segment.map_or(0, |it| it.sum(before, revision, HotItem::stored_bytes))
+    }
+
+    fn segment_of(&self, revision: Revision) -> Option<&Arc<Segment>> {
         let after = self
             .segments
             .partition_point(|segment| segment.first() <= revision);
-        self.segments.get(after.checked_sub(1)?)?.record(revision)
+        self.segments.get(after.checked_sub(1)?)
     }
 
     /// Calls `f` for every record after `after` and not after `to`, in order.
