@@ -284,7 +284,7 @@ const LIGHT_ENTRY_BYTES_MAX: usize = 16 << 10;
 fn propose_fn(
     node: Node,
     backend: quoin_store::backend::Backend,
-    hub: quoin_state::watch::Hub,
+    hub: Hub,
 ) -> quoin_state::proposal::ProposeFn {
     Arc::new(move |frame| {
         let (node, backend, hub) = (node.clone(), backend.clone(), hub.clone());

@@ -69,11 +69,12 @@ fn scattered_records_that_are_found_in_groups_are_the_ones_asked_for() {
         config.block_cache_bytes_max = 0;
         let backend = place.try_open(config).unwrap();
         commit(&backend, 2);
-        // In the block file, in memory, and beyond either end.
-        let mains = (0..1009).map(|at| at * 97 % 1009);
+        // In the block file, in memory, and beyond either end; then a run past the view's end.
+        let mains = (0..1009).map(|at| at * 97 % 1009).chain(490..1009);
         let revisions = Vec::from_iter(mains.map(|main| Revision::new(main, 0)));
         let expected = |it: &Revision| (2..1002).contains(&it.main).then(|| value(it.main).into());
         let read = backend.read();
+        commit(&backend, 3);
         let records = read.each_record(revisions.iter().copied());
         assert!(
             records

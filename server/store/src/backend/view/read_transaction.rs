@@ -172,21 +172,21 @@ impl ReadTransaction {
     ///
     /// The block that holds it could not be read or is corrupt.
     pub fn record(&self, revision: Revision) -> Result<Option<Bytes>, Error> {
-        Ok(self.record_at(revision, None)?.0)
+        if revision.main > self.view.revision {
+            return Ok(None);
+        }
+        match self.view.segments.record(revision) {
+            None => Ok(self.record_at(revision, None)?.0),
+            hot => Ok(hot),
+        }
     }
 
-    /// The record, whose `place` may be known, and the id of its block if it was read alone.
+    /// A record in a block, whose `place` may be known, and the block's id if it was read alone.
     pub(super) fn record_at(
         &self,
         revision: Revision,
         place: Option<RecordPlace<'_>>,
     ) -> Result<(Option<Bytes>, Option<u64>), Error> {
-        if revision.main > self.view.revision {
-            return Ok((None, None));
-        }
-        if let Some(record) = self.view.segments.record(revision) {
-            return Ok((Some(record), None));
-        }
         let (directory, (entry, slot)) = (&self.view.directory, place.unzip());
         debug_assert!(slot.is_none_or(|it| it.revision == revision));
         let entry = entry.or_else(|| directory.block_of(revision));

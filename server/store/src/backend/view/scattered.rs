@@ -4,6 +4,8 @@
 //! have pushed them all out of the processor's cache. So a group of records is found one link at a
 //! time, and the processor waits for the group's misses together.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use quoin_base::revision::Revision;
 
@@ -24,8 +26,19 @@ impl ReadTransaction {
         mut revisions: impl Iterator<Item = Revision> + Clone,
     ) -> impl Iterator<Item = Result<Option<Bytes>, Error>> {
         let (mut ahead, mut missed_before) = (Vec::new().into_iter(), None);
+        let mut run = VecDeque::new();
         std::iter::from_fn(move || {
-            let read = self.record_at(revisions.next()?, ahead.next().flatten());
+            let (revision, place) = (revisions.next()?, ahead.next().flatten());
+            let hot = run.pop_front().or_else(|| {
+                let next = revisions.clone().take(GROUP_RECORDS);
+                let segment = self.view.segments.segment_of(revision)?;
+                segment.record_and_run(revision, next, &mut run)
+            });
+            let read = match hot {
+                _ if revision.main > self.view.revision => Ok((None, None)),
+                None => self.record_at(revision, place),
+                hot => Ok((hot, None)),
+            };
             let missed = read.as_ref().ok().and_then(|(_, missed)| *missed);
             // Records in memory, and runs within one block, need no places.
             let is_scattered = missed.zip(missed_before).is_some_and(|(a, b)| a != b);

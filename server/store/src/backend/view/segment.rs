@@ -167,6 +167,27 @@ impl Segment {
         HotItem::find(&self.records.read().list, revision)
     }
 
+    /// As [`Self::record`]. Also adds the records of `next` to `run` while they follow it here,
+    /// which saves a lock and a bisection for each of the keys that were written in order.
+    pub(super) fn record_and_run(
+        &self,
+        revision: Revision,
+        next: impl Iterator<Item = Revision>,
+        run: &mut VecDeque<Bytes>,
+    ) -> Option<Bytes> {
+        let list = &self.records.read().list;
+        let at = list.partition_point(|item| item.last() < revision);
+        let record = HotItem::find(list.get(at..=at)?, revision)?;
+        run.extend(
+            next.zip(&list[at + 1..])
+                .map_while(|(wanted, item)| match item {
+                    HotItem::Record(hot) if hot.revision == wanted => Some(hot.record()),
+                    _ => None,
+                }),
+        );
+        Some(record)
+    }
+
     /// Sums `measure` over the items that end after `after` and not after `to`.
     pub(super) fn sum(
         &self,

@@ -88,7 +88,8 @@ impl SegmentList {
         segment.map_or(0, |it| it.sum(before, revision, HotItem::stored_bytes))
     }
 
-    fn segment_of(&self, revision: Revision) -> Option<&Arc<Segment>> {
+    /// The segment that would hold `revision`.
+    pub(super) fn segment_of(&self, revision: Revision) -> Option<&Arc<Segment>> {
         let after = self
             .segments
             .partition_point(|segment| segment.first() <= revision);
