@@ -230,8 +230,8 @@ impl Findings {
                 "damaged",
                 format!("{name} cannot read all its data"),
                 "check its disk, and aim 'quoinctl endpoint hashkv' at it, which reads its data. \
-                 If it is then quarantined, repair it; if none can take over, put the unreadable \
-                 keys again, compact and defrag, or restore a backup",
+                 If it is then quarantined, repair it; if none can take over, restore a backup. \
+                 If only old revisions are unreadable, first try a compaction and defrag",
             );
         }
         if metrics.has_room() == Some(false) {

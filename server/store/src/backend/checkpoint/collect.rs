@@ -15,10 +15,10 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use quoin_base::revision::Revision;
 
+use super::block_life::BlockLife;
 use super::inventory::Tally;
 use super::runs::Runs;
-use crate::backend::format::block::{BLOCK_BYTES_MAX, BlockEntry, Shape};
-use crate::backend::format::layout::Layout;
+use crate::backend::format::block::{BlockEntry, Shape};
 use crate::backend::format::meta::Grave;
 use crate::backend::format::table::Table;
 use crate::backend::view::dead_marks::{DeadMarks, DeadRecords, DeadSet, block_key};
@@ -59,6 +59,8 @@ pub(crate) struct Collector {
     marks: DeadMarks,
     /// First revisions of blocks whose row is out of date.
     changed_blocks: BTreeSet<Revision>,
+    /// First revisions of blocks with new dead records, whose lengths no layout tells.
+    unweighed: BTreeSet<Revision>,
     /// Where the next plan's sweep over all blocks begins. Were it always the oldest block, that
     /// would be copied for each quarter that dies, while emptier ones behind it waited.
     sweep_from: Revision,
@@ -71,15 +73,6 @@ struct Known {
     /// Blocks from this id on were made after it.
     next_id: u64,
     held: Weak<Directory>,
-}
-
-#[derive(Debug)]
-pub(super) struct BlockLife {
-    pub(super) entry: BlockEntry,
-    shape: Shape,
-    pub(super) dead: DeadSet,
-    /// Until the block is weighed, its live records count the same.
-    dead_bytes: u64,
 }
 
 /// How much a checkpoint may do for space.
@@ -145,41 +138,6 @@ pub(super) struct Outcome<'a> {
     pub(super) directory: &'a Arc<Directory>,
 }
 
-impl BlockLife {
-    fn bytes(&self) -> u64 {
-        u64::from(self.entry.block_bytes) + u64::from(self.entry.key_row_bytes)
-    }
-
-    /// Corrects `dead_bytes` by the lengths of the records: a single one may be most of a block.
-    fn weigh(&mut self, layout: &Layout) {
-        let (mut rest, mut dead) = (self.bytes(), 0);
-        for (at, slot) in layout.slots(0).enumerate() {
-            rest -= slot.bytes as u64;
-            dead += slot.bytes as u64 * u64::from(self.dead.contains(at));
-        }
-        self.dead_bytes =
-            dead + rest * u64::from(self.dead.count) / u64::from(self.entry.records_count);
-    }
-
-    fn dead_revisions(&self) -> impl Iterator<Item = Revision> {
-        let all = self.shape.revisions(&self.entry).enumerate();
-        all.filter(|(at, _)| self.dead.contains(*at))
-            .map(|(_, revision)| revision)
-    }
-
-    pub(super) fn live_bytes(&self) -> u64 {
-        self.bytes() - self.dead_bytes
-    }
-
-    pub(super) fn is_sparse(&self, live_percent_min: u64) -> bool {
-        self.live_bytes() * 100 < self.bytes() * live_percent_min
-    }
-
-    fn is_small(&self) -> bool {
-        (self.entry.block_bytes as usize) < BLOCK_BYTES_MAX / 2
-    }
-}
-
 impl Victim {
     fn live_records_count(&self) -> u32 {
         self.entry.records_count - self.dead.count
@@ -239,19 +197,38 @@ impl Collector {
         let directory = self.directories.back().and_then(|it| it.held.upgrade());
         let file = directory.as_ref().and_then(|it| it.cold.as_ref()?.file());
         for first in std::mem::take(&mut self.changed_blocks) {
-            if let Some((file, life)) = file.zip(self.blocks.get_mut(&first)) {
-                self.dead_bytes -= life.dead_bytes;
-                file.with_layout(life.entry.id, |layout| life.weigh(layout));
-                self.dead_bytes += life.dead_bytes;
-                match life.is_small() || life.is_sparse(CANDIDATE_PERCENT) {
-                    true => self.candidates.insert(first),
-                    false => self.candidates.remove(&first),
-                };
+            let id = self.blocks.get(&first).map(|life| life.entry.id);
+            let lengths = file.zip(id).and_then(|(file, id)| {
+                file.with_layout(id, |it| Vec::from_iter(it.slots(0).map(|slot| slot.bytes)))
+            });
+            match lengths {
+                Some(lengths) => self.weigh(first, &lengths),
+                None => self.unweighed.extend(id.and(Some(first))),
             }
             let life = self.blocks.get(&first);
             let dead = life.into_iter().flat_map(|life| life.dead_revisions());
             self.marks.set(block_key(first), dead);
         }
+    }
+
+    /// A block that the caller has to read for [`Self::weigh`].
+    pub(super) fn take_unweighed(&mut self) -> Option<BlockEntry> {
+        Some(self.blocks.get(&self.unweighed.pop_last()?)?.entry)
+    }
+
+    /// Counts the dead records of the block that begins at `first` with their `lengths`.
+    pub(super) fn weigh(&mut self, first: Revision, lengths: &[usize]) {
+        let Some(life) = self.blocks.get_mut(&first) else {
+            return;
+        };
+        debug_assert_eq!(lengths.len(), life.entry.records_count as usize);
+        self.dead_bytes -= life.dead_bytes;
+        life.weigh(lengths);
+        self.dead_bytes += life.dead_bytes;
+        match life.is_small() || life.is_sparse(CANDIDATE_PERCENT) {
+            true => self.candidates.insert(first),
+            false => self.candidates.remove(&first),
+        };
     }
 
     /// The records that are marked dead now.
@@ -432,6 +409,7 @@ impl Collector {
     fn remove(&mut self, first: Revision) -> Option<BlockLife> {
         let life = self.blocks.remove(&first)?;
         self.candidates.remove(&first);
+        self.unweighed.remove(&first);
         self.changed_blocks.insert(first);
         self.total_bytes -= life.bytes();
         self.tally.remove_block(&life.entry);
@@ -516,8 +494,6 @@ pub(super) const CANDIDATE_PERCENT: u64 = 50;
 pub(super) const LITTERED_PERCENT: u64 = 75;
 /// The same while the files are near the quota.
 pub(super) const TIGHT_PERCENT: u64 = 85;
-/// The same near the quota without layouts, where one dead record may be most of its block.
-pub(super) const UNWEIGHED_PERCENT: u64 = 99;
 /// The same when everything is to be collected: a single dead record may be most of a block.
 pub(super) const FULL_PERCENT: u64 = 100;
 /// What bbolt's key and leaf element take beyond an entry in a block's table.

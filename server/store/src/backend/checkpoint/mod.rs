@@ -23,6 +23,7 @@
 //! checkpoint goes. Readers and snapshots keep the engine that their view knows. The old files are
 //! freed gradually (`engine/removal`).
 
+mod block_life;
 pub(crate) mod block_writer;
 pub(crate) mod checkpointer;
 mod collect;

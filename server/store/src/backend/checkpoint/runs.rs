@@ -2,7 +2,8 @@
 
 use quoin_base::revision::Revision;
 
-use super::collect::{BlockLife, Effort, VICTIMS_MAX, Victim};
+use super::block_life::BlockLife;
+use super::collect::{Effort, VICTIMS_MAX, Victim};
 use crate::backend::format::block::BLOCK_BYTES_MAX;
 
 /// So many small neighbours are merged even if they do not fill a block: each

@@ -131,12 +131,13 @@ impl Space {
 
     /// Whether slack should go sooner, because etcd's alerts compare the files with the quota.
     pub(super) fn is_near_quota(&self) -> bool {
-        self.nears_quota(self.taken_bytes(0))
+        let quota_bytes = self.quota_bytes.load(Ordering::Relaxed);
+        quota_bytes > 0 && self.taken_bytes(0) > quota_bytes / 5 * 4
     }
 
-    pub(super) fn nears_quota(&self, bytes: u64) -> bool {
+    pub(super) fn is_past_half_quota(&self) -> bool {
         let quota_bytes = self.quota_bytes.load(Ordering::Relaxed);
-        quota_bytes > 0 && bytes > quota_bytes / 5 * 4
+        quota_bytes > 0 && self.taken_bytes(0) > quota_bytes / 2
     }
 
     /// Whether slack counts against the quota.

@@ -17,9 +17,7 @@ use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
 use super::checkpointer::{Checkpointer, SPACE_RESERVE_BYTES};
-use super::collect::{
-    CANDIDATE_PERCENT, Effort, LITTERED_PERCENT, TIGHT_PERCENT, UNWEIGHED_PERCENT,
-};
+use super::collect::{CANDIDATE_PERCENT, Effort, LITTERED_PERCENT, TIGHT_PERCENT};
 use super::defragment::Waiter as DefragmentWaiter;
 use super::install::Staged;
 use super::shared::Shared;
@@ -359,6 +357,7 @@ impl Checkpointer {
 
     /// Runs without the lock of the orders, because apply takes that.
     fn finds_garbage(&self) -> Result<bool, Error> {
+        let has_more = self.weigh_some()?;
         let effort = self.usual_effort().within(self.measure_volume()?);
         // Held until the end: what is discarded after this look sets the flag again.
         let mut collector = self.shared.collector.lock();
@@ -366,7 +365,7 @@ impl Checkpointer {
             return Ok(true);
         }
         // A member that refuses writes makes no checkpoint, and must still see its volume grow.
-        let looks_again = collector.has_graves() || self.shared.space.is_cramped();
+        let looks_again = has_more || collector.has_graves() || self.shared.space.is_cramped();
         self.shared.has_garbage.store(looks_again, Ordering::SeqCst);
         Ok(false)
     }
@@ -379,6 +378,30 @@ impl Checkpointer {
             && self.measure_volume()? < SPACE_RESERVE_BYTES)
     }
 
+    /// Without a block file, only a block itself tells whether one dead record is most of it. So
+    /// some are read once the quota comes into sight. Returns whether more may be waiting.
+    fn weigh_some(&self) -> Result<bool, Error> {
+        let (space, collector) = (&self.shared.space, &self.shared.collector);
+        let Some(cold) = self.cold.as_ref().filter(|_| space.is_past_half_quota()) else {
+            return Ok(false);
+        };
+        let mut read_bytes = 0;
+        while read_bytes < self.shared.config.checkpoint_bytes {
+            let Some(entry) = collector.lock().take_unweighed() else {
+                return Ok(false);
+            };
+            read_bytes += entry.block_bytes as usize;
+            let block = match cold.block_uncached(&entry) {
+                // The store has noted the damage.
+                Err(Error::Corrupt { .. }) => continue,
+                found => found?,
+            };
+            let lengths = Vec::from_iter(block.borrowed_records().map(|(_, it)| it.len()));
+            collector.lock().weigh(entry.first, &lengths);
+        }
+        Ok(true)
+    }
+
     fn usual_effort(&self) -> Effort {
         let quarter = (self.shared.config.checkpoint_bytes / 4) as u64;
         let mut collector = self.shared.collector.lock();
@@ -387,9 +410,7 @@ impl Checkpointer {
         let space = &self.shared.space;
         Effort {
             budget_bytes: quarter.max(BUDGET_BYTES_MIN),
-            live_percent_min: if !self.has_file() && space.nears_quota(space.charged_bytes(0)) {
-                UNWEIGHED_PERCENT
-            } else if space.is_near_quota() {
+            live_percent_min: if space.is_near_quota() {
                 TIGHT_PERCENT
             } else if collector.is_littered() {
                 LITTERED_PERCENT
@@ -401,6 +422,7 @@ impl Checkpointer {
 
     /// A checkpoint, unless it would change nothing.
     async fn checkpoint_if_needed(&mut self) -> Result<Recovered, Error> {
+        self.weigh_some()?;
         let effort = self.usual_effort();
         let is_dirty = self.shared.is_dirty.load(Ordering::SeqCst);
         if !is_dirty && !self.shared.collector.lock().has_work(effort) {

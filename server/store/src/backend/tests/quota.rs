@@ -37,6 +37,7 @@ fn without_layouts_large_dead_records_are_collected_near_the_quota() {
         .step_by(10)
         .map(|index| Revision::new(index + 1, 0));
     backend.discard(&Vec::from_iter(large));
+    backend.weigh_discarded();
     wait(backend.checkpoint()).unwrap();
     assert!(backend.charged_bytes() < 100_000);
 }
