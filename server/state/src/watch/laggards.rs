@@ -11,7 +11,7 @@ pub(super) const WATCHERS_PER_STEP: usize = 4 << 10;
 /// Shed watchers in one job. Their streams send its portions before the worker's next step.
 const SHED_PER_JOB: usize = 16;
 /// A stream with more laggards is no light client.
-const LIGHT_LAGGARDS_MAX: usize = 31;
+const LIGHT_LAGGARDS_MAX: usize = 8;
 
 /// The queue of a laggard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

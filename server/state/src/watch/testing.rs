@@ -136,7 +136,7 @@ impl MemoryHistory {
     }
 
     /// Lets every further read fail.
-    pub(crate) fn break_reads(&self) {
+    pub fn break_reads(&self) {
         self.state.lock().is_broken = true;
     }
 

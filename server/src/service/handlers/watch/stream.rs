@@ -24,7 +24,7 @@ use quoin_proto::etcdserverpb::watch_request::RequestUnion;
 use quoin_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use quoin_state::agreement::Quarantine;
 use quoin_state::watch::{Refusal, StreamError, WatchStream};
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep, interval_at, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::{Code, Status};
 
@@ -75,6 +75,8 @@ pub(super) struct ResponseStream<R> {
     is_input_held_back: bool,
     /// The auth state changed, and idle watchers were not checked since.
     is_recheck_due: bool,
+    /// Runs from an unreadable record to the end of the stream.
+    failing: Option<Pin<Box<Sleep>>>,
 }
 
 /// Remembers that one of the inputs has something, and wakes the stream's task.
@@ -94,6 +96,8 @@ async fn quarantined(quarantine: Quarantine, moved: BoxFuture<'static, Status>) 
 
 /// Requests read in one poll, before responses get their turn.
 const REQUESTS_PER_POLL: usize = 128;
+/// etcd's Go client resumes a failed stream at once, and meets the same damage again.
+const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 
 impl<R> ResponseStream<R>
 where
@@ -126,6 +130,7 @@ where
             signal: Arc::new(signal),
             is_input_held_back: false,
             is_recheck_due: false,
+            failing: None,
         }
     }
 
@@ -135,6 +140,10 @@ where
         context: &mut Context<'_>,
         chunk_bytes_max: usize,
     ) -> Poll<Result<Output, Status>> {
+        if let Some(pause) = &mut self.failing {
+            ready!(pause.as_mut().poll(context));
+            return Poll::Ready(Err(status::internal(&StreamError::Unreadable)));
+        }
         self.signal.task.register(context.waker());
         if (self.signal.is_raised.swap(false, Ordering::AcqRel) || self.may_read_again())
             && let Poll::Ready(status) = self.poll_inputs()
@@ -159,7 +168,10 @@ where
         };
         Poll::Ready(match next {
             Ok(response) => Ok(response::output(response, &self.header)),
-            Err(error @ StreamError::Unreadable) => Err(status::internal(&error)),
+            Err(StreamError::Unreadable) => {
+                self.failing = Some(Box::pin(sleep(UNREADABLE_PAUSE)));
+                return self.poll_output(context, chunk_bytes_max);
+            }
             Err(error) => Err(status::watch_interrupted(&error)),
         })
     }

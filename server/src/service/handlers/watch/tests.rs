@@ -548,3 +548,19 @@ async fn a_client_that_takes_nothing_of_a_half_sent_response_is_told_to_resume()
     assert_eq!(status.code(), Code::Unavailable);
     assert!(status.message().contains("--client-stall-timeout"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_meets_damage_ends_after_a_pause() {
+    let mut call = Call::quiet();
+    call.put("k");
+    call.history.break_reads();
+    call.client.create(WatchCreateRequest {
+        key: "k".into(),
+        start_revision: 2,
+        ..WatchCreateRequest::default()
+    });
+    assert!(call.response().await.created);
+    let began = tokio::time::Instant::now();
+    assert_eq!(call.end().await.code(), Code::Internal);
+    assert_eq!(began.elapsed().as_secs(), 1);
+}
