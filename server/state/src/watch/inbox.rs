@@ -100,6 +100,8 @@ pub(super) struct Inbox {
     queued: VecDeque<Published>,
     /// Memory of `queued`.
     bytes: usize,
+    /// Events of `queued`. An omitted revision counts as one.
+    events_count: usize,
     /// Last revision published.
     last: i64,
     /// The store was replaced since the worker last looked.
@@ -119,6 +121,7 @@ impl Inbox {
         Self {
             queued,
             bytes: 0,
+            events_count: 0,
             last,
             is_restored: false,
             overflow: None,
@@ -146,6 +149,7 @@ impl Inbox {
                 continue;
             }
             self.bytes += published.bytes;
+            self.events_count += published.events.len().max(1);
             self.queued.push_back(Published { at, ..published });
             if self.bytes > self.bytes_max || self.queued.len() > self.revisions_max {
                 self.overflow = self.overflow.or(self.oldest());
@@ -206,14 +210,14 @@ impl Inbox {
             taken.push(published);
         }
         self.bytes -= bytes;
+        self.events_count -= events_count;
+        debug_assert_eq!(self.queued.is_empty(), self.events_count == 0);
         (taken, before)
     }
 
     /// Whether more than `count` events wait.
     pub(super) fn holds_more_than(&self, count: usize) -> bool {
-        let counts = self.queued.iter().take(count + 1);
-        let counts = counts.map(|published| published.events.len().max(1));
-        counts.sum::<usize>() > count
+        self.events_count > count
     }
 
     /// Whether the store was replaced since this was last asked.
@@ -236,7 +240,7 @@ impl Inbox {
 
     fn forget(&mut self) {
         self.queued.clear();
-        self.bytes = 0;
+        (self.bytes, self.events_count) = (0, 0);
     }
 }
 
