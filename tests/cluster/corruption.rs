@@ -13,7 +13,7 @@ use quoin_tests::{
 use crate::support::{get, put};
 
 /// A value that can be found in the files.
-const MARK: &str = "a-value-that-stands-out-in-any-file-0123456789";
+pub(crate) const MARK: &str = "a-value-that-stands-out-in-any-file-0123456789";
 
 /// A member that was stopped after writing, with `MARK` far from the end of
 /// its log.
@@ -42,7 +42,7 @@ async fn assert_refused(cluster: &mut Cluster, path: &Path) {
 
 /// Flips one bit of `MARK` wherever it stands below `folder`: engines leave copies
 /// behind that nobody reads any more. Returns a file that holds it.
-fn damage(folder: &Path) -> PathBuf {
+pub(crate) fn damage(folder: &Path) -> PathBuf {
     let mut damaged = None;
     for path in files_under(folder) {
         let mut bytes = fs::read(&path).unwrap();

@@ -22,6 +22,7 @@ mod client_tls;
 mod connections;
 mod corruption;
 mod crash;
+mod damaged_values;
 mod deadlines;
 mod deployment_verbs;
 mod diagnostics;

@@ -27,7 +27,7 @@ use tonic::{Request, Response, Status};
 use super::{
     quota,
     range_stream::{self, RangeStream},
-    validate,
+    stored_values, validate,
 };
 use crate::service::{
     Buffered, Call, Context, Meter,
@@ -226,6 +226,7 @@ impl KvService {
         validate::put(&request)?;
         call.identity = self.context.require_user(call).await?;
         self.context.check_quota(quota::put_cost(&request)).await?;
+        stored_values::check(&self.context, call, &request).await?;
         let request = CommandRequest::Put(request);
         self.write(call, request, &self.durations().put).await
     }
@@ -295,6 +296,7 @@ impl KvService {
             self.context.require_feature(Feature::DeepTxn).await?;
         }
         self.context.check_quota(quota::txn_cost(&request)).await?;
+        stored_values::check(&self.context, call, &request).await?;
         let request = CommandRequest::Txn(request);
         self.write(call, request, &self.durations().txn).await
     }

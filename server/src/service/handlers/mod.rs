@@ -17,6 +17,7 @@ mod quota;
 mod range_stream;
 pub(crate) mod repair;
 pub(crate) mod snapshot;
+mod stored_values;
 pub(crate) mod topology;
 pub(crate) mod upgrade;
 pub(super) mod validate;

@@ -67,15 +67,14 @@ pub(super) fn put_one(
     reads: &mut ReadList,
 ) -> Result<raw::PutResponse, ApplyError> {
     let (mut value, mut lease) = (request.value.clone(), request.lease);
-    if request.ignore_value || request.ignore_lease {
+    if request.ignore_value {
         let kept = context.tx.key_value(&request.key).map_err(refused)?;
         let kept = Record::decode(kept.ok_or(ApplyError::KeyNotFound)?).map_err(refused)?;
-        if request.ignore_value {
-            value = kept.value();
-        }
-        if request.ignore_lease {
-            lease = kept.lease();
-        }
+        value = kept.value();
+    }
+    if request.ignore_lease {
+        let kept = context.tx.key_info(&request.key).map_err(refused)?;
+        lease = kept.ok_or(ApplyError::KeyNotFound)?.lease;
     }
     context.tally.put(request, &value);
     let key = || KeyRange::One(request.key.clone());

@@ -3,7 +3,6 @@
 use super::Error;
 use super::generation::Change;
 use super::range::RecordSource;
-use super::record::Record;
 
 /// Revisions, version and lease of a live key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -21,16 +20,11 @@ pub struct KeyInfo {
 impl KeyInfo {
     /// Everything but the lease is in the index.
     pub(super) fn of(change: Change, source: &impl RecordSource) -> Result<Self, Error> {
-        let lease = if change.is_leased() {
-            Record::decode(source.record(change.revision())?)?.lease()
-        } else {
-            0
-        };
         Ok(Self {
             create_revision: change.create_revision(),
             mod_revision: change.main(),
             version: change.version(),
-            lease,
+            lease: source.lease(change)?,
         })
     }
 }

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use quoin_base::{key_range::KeyRange, revision::Revision};
 
+use super::record::{Fields, Record};
 use super::{Error, Scan, generation::Change, tree_index::TreeIndex};
+use crate::backend::RecordInfo;
 
 /// A range read.
 #[derive(Clone, Debug)]
@@ -158,6 +160,41 @@ pub(super) trait RecordSource {
         revisions: impl Iterator<Item = Revision> + Clone,
     ) -> impl Iterator<Item = Result<Bytes, Error>> {
         revisions.map(|revision| self.record(revision))
+    }
+
+    /// What the key row says of a record, if that is in a block.
+    fn cold_info(&self, _revision: Revision) -> Result<Option<RecordInfo>, Error> {
+        Ok(None)
+    }
+
+    /// Decodes what was `read` of a put for a caller that ignores its value. The key row stands in
+    /// for a damaged record, whose key could otherwise never be replaced or deleted. The backend
+    /// has noted the damage.
+    fn metadata(&self, revision: Revision, read: Result<Bytes, Error>) -> Result<Record, Error> {
+        let damage = match read {
+            Err(Error::Backend(damage)) if damage.is_damage() => damage,
+            read => return Record::decode(read?),
+        };
+        let (info, mut encoded) = (self.cold_info(revision)?.ok_or(damage)?, Vec::new());
+        let fields = Fields {
+            key: &info.key,
+            create_revision: info.create_revision,
+            mod_revision: revision.main,
+            version: info.version,
+            value: &[],
+            lease: info.lease,
+        };
+        fields.encode(&mut encoded);
+        Record::decode(encoded.into())
+    }
+
+    /// The lease of a put, or 0. The index knows only whether it has one.
+    fn lease(&self, put: Change) -> Result<i64, Error> {
+        if !put.is_leased() {
+            return Ok(0);
+        }
+        let revision = put.revision();
+        Ok(self.metadata(revision, self.record(revision))?.lease())
     }
 }
 

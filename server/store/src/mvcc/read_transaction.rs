@@ -19,7 +19,6 @@ use super::{
     hash::{self, HashKv},
     lineage::{Ancestry, Lineage, Point, reached},
     range::{self, RangeQuery, RangeResult, RecordSource},
-    record::Record,
     store::{Published, Shared},
     tree_index::{TreeIndex, for_each_alive},
 };
@@ -232,11 +231,9 @@ impl ReadTransaction {
         );
         // In key order, a block would be read again for each of its records.
         leased.sort_unstable();
-        for revisions in leased.chunks(RECORDS_PER_READ) {
-            for encoded in self.records(revisions)? {
-                let record = Record::decode(encoded)?;
-                visit(record.key_bytes(), record.lease());
-            }
+        for (read, revision) in self.each_record(leased.iter().copied()).zip(&leased) {
+            let record = self.metadata(*revision, read)?;
+            visit(record.key_bytes(), record.lease());
         }
         Ok(())
     }
@@ -302,6 +299,10 @@ impl RecordSource for ReadTransaction {
         self.records
             .record(revision)?
             .ok_or(Error::MissingRecord(revision))
+    }
+
+    fn cold_info(&self, revision: Revision) -> Result<Option<backend::RecordInfo>, Error> {
+        Ok(self.records.cold_info(revision)?)
     }
 
     fn each_record(

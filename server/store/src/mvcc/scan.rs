@@ -19,7 +19,7 @@ use super::{
     epoch::RevocableHold,
     generation::Change,
     range::{RangeQuery, RecordSource, SortTarget},
-    record::{self, Fields, Record},
+    record::{self, Fields},
     sort,
     store::Published,
     tree_index::{CHUNK_KEYS, TreeIndex, for_each_alive, for_each_key},
@@ -248,7 +248,7 @@ impl Scan {
                     break;
                 }
                 let pair = match is_read(change).then(|| records.next()).flatten() {
-                    Some(record) => record.and_then(|it| self.pair(it)),
+                    Some(record) => self.pair(source, change.revision(), record),
                     None => Ok(batch.keys.slice(place.clone())),
                 };
                 match pair {
@@ -321,17 +321,25 @@ impl Scan {
             if *bytes_left == 0 {
                 return Ok(false);
             }
-            take(&self.pair(source.record(*revision)?)?, bytes_left);
+            take(
+                &self.pair(source, *revision, source.record(*revision))?,
+                bytes_left,
+            );
             self.returned_count += 1;
         }
         Ok(true)
     }
 
-    fn pair(&self, record: Bytes) -> Result<Bytes, Error> {
-        Ok(match self.query.keys_only {
-            true => Record::decode(record)?.encode_without_value(),
-            false => record,
-        })
+    fn pair(
+        &self,
+        source: &impl RecordSource,
+        revision: Revision,
+        read: Result<Bytes, Error>,
+    ) -> Result<Bytes, Error> {
+        match self.query.keys_only {
+            true => Ok(source.metadata(revision, read)?.encode_without_value()),
+            false => read,
+        }
     }
 
     fn count(&self, index: &RwLock<TreeIndex>) -> i64 {

@@ -547,26 +547,13 @@ impl WriteTransaction {
 
     /// Looks at the put that a change replaces, as far as somebody needs it.
     fn replaced(&self, put: Option<Change>, previous: Previous) -> Result<Replaced, Error> {
-        let Some(put) = put else {
+        let Some(put) = put.filter(|_| previous != Previous::SkipLease) else {
             return Ok(Replaced::default());
         };
-        let is_needed = match previous {
-            Previous::Return => true,
-            Previous::Skip => put.is_leased(),
-            Previous::SkipLease => false,
-        };
-        if !is_needed {
-            return Ok(Replaced::default());
-        }
-        let record = self.record(put.revision())?;
-        let lease = if put.is_leased() {
-            Record::decode(record.clone())?.lease()
-        } else {
-            0
-        };
+        let record = (previous == Previous::Return).then(|| self.record(put.revision()));
         Ok(Replaced {
-            lease,
-            record: (previous == Previous::Return).then_some(record),
+            lease: self.lease(put)?,
+            record: record.transpose()?,
         })
     }
 }
@@ -576,6 +563,10 @@ impl RecordSource for WriteTransaction {
         self.batch
             .record(revision)?
             .ok_or(Error::MissingRecord(revision))
+    }
+
+    fn cold_info(&self, revision: Revision) -> Result<Option<RecordInfo>, Error> {
+        Ok(self.batch.base().cold_info(revision)?)
     }
 }
 

@@ -30,7 +30,7 @@ use crate::backend::format::table::Table;
 pub struct ReadTransaction {
     pub(crate) view: Arc<View>,
     /// Fail rather than wait for the disk.
-    in_memory: bool,
+    pub(super) in_memory: bool,
     /// Bytes that may still be fetched from the system's page cache if `in_memory`.
     fetches_left: Allowance,
     /// Whether scans put the blocks they read into the cache.
@@ -334,7 +334,7 @@ impl ReadTransaction {
     }
 
     /// The block that would hold `revision`, with the store to read it from.
-    fn cold_block_of(&self, revision: Revision) -> Option<(&ColdStore, &BlockEntry)> {
+    pub(super) fn cold_block_of(&self, revision: Revision) -> Option<(&ColdStore, &BlockEntry)> {
         let directory = &self.view.directory;
         Some((directory.cold.as_deref()?, directory.block_of(revision)?))
     }

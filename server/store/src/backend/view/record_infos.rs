@@ -1,4 +1,4 @@
-//! The infos of a view's records, in parts that several threads can read at once.
+//! The infos of a view's records: a single one, or parts that several threads can read at once.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quoin_base::revision::Revision;
 
 use super::dead_marks::DeadRecords;
+use super::read_transaction::ReadTransaction;
 use super::read_view::View;
 use crate::backend::engine::EngineTable;
 use crate::backend::error::Error;
@@ -26,6 +27,26 @@ pub(crate) enum Part {
     Blocks { first: Revision, count: usize },
     /// Those that no checkpoint has written.
     Hot,
+}
+
+impl ReadTransaction {
+    /// The info of a record in a block. It is in the key row, so it outlasts damage to the block.
+    pub(crate) fn cold_info(&self, revision: Revision) -> Result<Option<RecordInfo>, Error> {
+        let Some((cold, entry)) = self.cold_block_of(revision) else {
+            return Ok(None);
+        };
+        if self.in_memory {
+            return Err(Error::NotInMemory);
+        }
+        let (row, mut found) = (cold.key_row(entry)?, None);
+        row.for_each_borrowed(|info, _| {
+            if info.revision == revision {
+                found = Some(info.shared_with(row.bytes()));
+            }
+        })
+        .map_err(|reason| cold.corrupt(EngineTable::KeyRow, entry.id, reason))?;
+        Ok(found)
+    }
 }
 
 impl RecordInfos {
