@@ -19,4 +19,10 @@ pub trait Cipher: Debug + Send + Sync {
     fn has_older_keys(&self) -> bool {
         false
     }
+
+    /// How many calls of `open` have needed such a key. If the count stays the same while a caller
+    /// reads, all that it has read is under the newest key.
+    fn older_key_uses(&self) -> u64 {
+        0
+    }
 }

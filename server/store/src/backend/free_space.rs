@@ -20,9 +20,7 @@ impl Backend {
 
     /// Has the discarded records count with their lengths, and not with their blocks' average.
     pub(crate) fn weigh_discarded(&self) {
-        let mut collector = self.shared().collector.lock();
-        collector.refresh();
-        self.shared().space.note_collector(&collector);
+        self.shared().weigh_discarded();
     }
 
     /// Has the backend give space back sooner while its files are near `quota_bytes`.

@@ -229,7 +229,7 @@ impl Backend {
             return None;
         }
         let view = self.shared().view.load();
-        view.directory.cold.as_ref()?.damage().cloned()
+        view.directory.cold.as_ref()?.damage()
     }
 
     /// Space taken and space needed, from counters and without a lock: asked for

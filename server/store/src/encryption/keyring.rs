@@ -7,7 +7,10 @@ use std::{
     fs::File,
     io::{self, Read as _},
     path::Path,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -44,6 +47,8 @@ pub struct Keyring {
     /// The sessions that were read from last, by the first byte of their salts. The records of one
     /// list can be from all sessions in the store's life.
     readers: [ArcSwapOption<Session>; 256],
+    /// See [`Cipher::older_key_uses`].
+    older_key_uses: AtomicU64,
 }
 
 #[derive(Clone, Debug)]
@@ -124,6 +129,7 @@ impl Keyring {
             keys: ArcSwap::from_pointee(keys),
             writer: Mutex::new((session, 0)),
             readers: std::array::from_fn(|_| ArcSwapOption::empty()),
+            older_key_uses: AtomicU64::new(0),
         }
     }
 
@@ -240,6 +246,15 @@ impl Cipher for Keyring {
         header.copy_to_slice(&mut salt);
         let session = self.session_of(key_id, salt);
         let session = session.ok_or("sealed with a data key that member/keyring does not have")?;
+        if self
+            .keys
+            .load()
+            .data
+            .last()
+            .is_some_and(|it| it.0 != key_id)
+        {
+            self.older_key_uses.fetch_add(1, Ordering::Relaxed);
+        }
         let plain = (session.key).open(header.get_u64_le(), context, ciphertext.to_vec());
         plain
             .map(Bytes::from)
@@ -248,6 +263,10 @@ impl Cipher for Keyring {
 
     fn has_older_keys(&self) -> bool {
         self.keys.load().data.len() > 1
+    }
+
+    fn older_key_uses(&self) -> u64 {
+        self.older_key_uses.load(Ordering::Relaxed)
     }
 }
 

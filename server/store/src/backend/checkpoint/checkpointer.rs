@@ -99,14 +99,25 @@ impl Checkpointer {
     pub(super) fn make_room(&self) -> Result<u64, Error> {
         let available_bytes = self.measure_volume()?;
         let wanted_bytes = 2 * room_for(self.shared.view.load().checkpoint_bytes() as u64);
-        match &self.cold {
-            Some(cold) if available_bytes < wanted_bytes => {
-                cold.punch_holes()?;
-                self.shared.space.note_disk(cold.disk_bytes());
-                self.measure_volume()
-            }
-            _ => Ok(available_bytes),
+        if available_bytes >= wanted_bytes {
+            return Ok(available_bytes);
         }
+        self.punch_holes()?;
+        self.measure_volume()
+    }
+
+    /// Gives the block file's free extents back to the volume.
+    pub(super) fn punch_holes(&self) -> Result<(), Error> {
+        if let Some(cold) = &self.cold {
+            cold.punch_holes()?;
+            self.shared.space.note_disk(cold.disk_bytes());
+        }
+        Ok(())
+    }
+
+    /// Whether a start would find this state.
+    pub(super) fn is_on_disk(&self) -> bool {
+        self.is_current && !self.shared.opener.is_volatile()
     }
 
     pub(super) fn has_file(&self) -> bool {

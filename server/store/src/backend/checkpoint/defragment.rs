@@ -5,6 +5,9 @@
 //! steps the thread looks at its orders: an installation takes the place of the
 //! move, a stop ends it. The move ends however much is written beside it, because
 //! after each checkpoint twice of what that added is copied before the next.
+//!
+//! Without room for a move, the files shrink in place. If the state had damage, or may have data
+//! under a rotated key, a pass of the scrub at full speed then tells whether any is left.
 
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -14,6 +17,7 @@ use tokio::sync::oneshot;
 use super::checkpointer::{Checkpointer, room_for};
 use super::collect::{Effort, FULL_PERCENT};
 use super::recycle::{RETRY_PAUSE, Step};
+use super::scrub::{Pass, STEP_BYTES};
 use crate::backend::error::Error;
 use crate::backend::format::position::Recovered;
 
@@ -30,10 +34,12 @@ pub(super) struct Defragmentation {
     began_bytes: u64,
     /// Of all blocks, when the files were last shrunk in place.
     shrunk_at_bytes: u64,
+    /// The verification has met data under a rotated key.
+    has_older_key: bool,
 }
 
 /// How far it is.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 enum Phase {
     /// Blocks are packed anew; they held so many bytes before the last step.
     Collect { before_bytes: u64 },
@@ -41,6 +47,8 @@ enum Phase {
     Settle,
     /// The state moves.
     Move,
+    /// The state could not move, and is read back. `None` before the first step.
+    Verify(Option<Pass>),
 }
 
 impl Checkpointer {
@@ -60,6 +68,7 @@ impl Checkpointer {
             waiters,
             started: Instant::now(),
             shrunk_at_bytes: u64::MAX,
+            has_older_key: false,
             began_bytes: self.shared.space.sizes(self.hot_bytes()).allocated_bytes,
             phase: Phase::Collect {
                 before_bytes: u64::MAX,
@@ -77,9 +86,7 @@ impl Checkpointer {
         let bytes_max = running.map_or(u64::MAX, |running| running.began_bytes);
         let space = &self.shared.space;
         space.note_rewritten(self.hot_bytes(), bytes_max);
-        // New files have no damage, so any means that the state could not be rewritten.
-        let damage = self.cold.as_ref().and_then(|it| it.damage()).cloned();
-        self.end_defragmentation(&damage.map_or(Ok(()), Err));
+        self.end_defragmentation(&Ok(()));
     }
 
     /// Tells who waits, if anybody does.
@@ -108,7 +115,7 @@ impl Checkpointer {
 
     /// Whether the next checkpoint is one that collects.
     pub(super) fn is_collecting(&self) -> bool {
-        let phase = self.defragmentation.as_ref().map(|running| running.phase);
+        let phase = self.defragmentation.as_ref().map(|running| &running.phase);
         matches!(phase, Some(Phase::Collect { .. } | Phase::Settle))
     }
 
@@ -136,7 +143,7 @@ impl Checkpointer {
                     self.shrink_in_place()?;
                 }
             }
-            Phase::Move => {}
+            Phase::Move | Phase::Verify(_) => {}
         }
         Ok(position)
     }
@@ -174,6 +181,10 @@ impl Checkpointer {
         let dead_bytes = bytes - collector.live_bytes();
         let is_sound = self.cold.iter().all(|it| it.damage().is_none());
         drop(collector);
+        let is_on_disk = self.is_on_disk();
+        let is_outdated = is_on_disk && self.is_outdated();
+        let cipher = self.shared.config.cipher.as_ref();
+        let is_doubtful = is_on_disk && (!is_sound || cipher.is_some_and(|it| it.has_older_keys()));
         match &mut self.defragmentation {
             // The collection had run out of room, and the holes have made some.
             Some(running) if has_work && bytes < running.shrunk_at_bytes => {
@@ -192,30 +203,70 @@ impl Checkpointer {
                 let needed_bytes = available_bytes + room_for(0);
                 self.end_defragmentation(&self.shared.check_space(available_bytes, needed_bytes));
             }
-            _ => match self.owed_rewrite().filter(|_| is_sound) {
-                Some(error) => self.end_defragmentation(&Err(error)),
-                None => self.note_rewritten(),
-            },
+            Some(running) if is_doubtful => running.phase = Phase::Verify(None),
+            _ if is_outdated => self.refuse_without_room(CONVERSION),
+            _ => self.note_rewritten(),
         }
         Ok(())
     }
 
-    /// What the operator expects of a defragmentation, and only a move does.
-    fn owed_rewrite(&self) -> Option<Error> {
-        let undone = match &self.shared.config.cipher {
-            _ if !self.is_current || self.shared.opener.is_volatile() => return None,
-            _ if self.is_outdated() => "convert the state to the new format",
-            Some(cipher) if cipher.has_older_keys() => "encrypt all data with the newest key",
-            _ => return None,
+    /// Whether [`Self::verify_step`] is due.
+    pub(super) fn is_verifying(&self) -> bool {
+        let phase = self.defragmentation.as_ref().map(|running| &running.phase);
+        matches!(phase, Some(Phase::Verify(_)))
+    }
+
+    /// Reads some of the state back, and ends the defragmentation once its result is known.
+    pub(super) fn verify_step(&mut self) -> Result<(), Error> {
+        let phase = self.defragmentation.as_mut().map(|it| &mut it.phase);
+        let (Some(Phase::Verify(pass)), Some(cold)) = (phase, self.cold.clone()) else {
+            unreachable!("only a stored state is verified");
         };
-        Some(Error::NotDefragmented {
+        let mut pass = pass.take().map_or_else(|| self.begin_pass(&cold), Ok)?;
+        let cipher = self.shared.config.cipher.clone();
+        let older_key_uses = || cipher.as_ref().map(|it| it.older_key_uses());
+        let uses_before = older_key_uses();
+        if let Err(error) = self.check_some(&cold, &mut pass, STEP_BYTES) {
+            // After a checksum error sled refuses every call until it is reopened.
+            cold.engine()?.drop_caches()?;
+            if error.is_damage() {
+                cold.unreadable(error.clone());
+            }
+            self.end_defragmentation(&Err(error));
+            return Ok(());
+        }
+        let Some(running) = &mut self.defragmentation else {
+            unreachable!("a check ends no defragmentation");
+        };
+        running.has_older_key |= older_key_uses() != uses_before;
+        let is_decided = running.has_older_key && cold.damage().is_none();
+        if pass.has_ended() {
+            cold.note_verified();
+        } else if !is_decided {
+            running.phase = Phase::Verify(Some(pass));
+            return Ok(());
+        }
+        if running.has_older_key {
+            self.refuse_without_room("encrypt all data with the newest key");
+        } else if self.is_outdated() {
+            self.refuse_without_room(CONVERSION);
+        } else {
+            self.note_rewritten();
+        }
+        Ok(())
+    }
+
+    /// Fails the defragmentation, because the operator expects of it what only a move does.
+    fn refuse_without_room(&mut self, undone: &'static str) {
+        self.end_defragmentation(&Err(Error::NotDefragmented {
             path: self.shared.state.root().to_owned(),
             needed_bytes: self.room_for_move(),
             undone,
-        })
+        }));
     }
 }
 
+const CONVERSION: &str = "convert the state to the new format";
 /// Rewritten per commit: bounds what an engine holds back, and what others wait for.
 const STEP: Effort = Effort {
     budget_bytes: 32 << 20,

@@ -164,7 +164,7 @@ impl Recycling {
 impl Checkpointer {
     /// Whether the files are much larger than what they hold.
     fn is_wasteful(&self) -> bool {
-        if !self.is_current || self.shared.opener.is_volatile() {
+        if !self.is_on_disk() {
             return false;
         }
         let needed = self.stored_bytes();
@@ -199,8 +199,7 @@ impl Checkpointer {
         if self.recycling.is_some() {
             return Ok(true);
         }
-        let is_possible = self.is_current && !self.shared.opener.is_volatile();
-        let Some(cold) = self.cold.as_ref().filter(|_| is_possible) else {
+        let Some(cold) = self.cold.as_ref().filter(|_| self.is_on_disk()) else {
             return Ok(false);
         };
         let live_bytes = self.stored_bytes();
@@ -211,8 +210,7 @@ impl Checkpointer {
                 converts = self.is_outdated(),
                 "cannot give space back: free this much on the volume"
             );
-            cold.punch_holes()?;
-            self.shared.space.note_disk(cold.disk_bytes());
+            self.punch_holes()?;
             self.recycle_not_before = Some(Instant::now() + RETRY_PAUSE);
             return Ok(false);
         }

@@ -7,7 +7,7 @@
 //! below it where possible (`Engine::drop_caches`, `OpenEngine::open_uncached`).
 //!
 //! The first damage is recorded in the cold store, as by a failed read, and ends
-//! the scrub until another state replaces this one. Nothing is repaired here.
+//! the scrub until a repair or a defragmentation has removed it. Nothing is repaired here.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub(super) struct Scrub {
 }
 
 #[derive(Debug)]
-struct Pass {
+pub(super) struct Pass {
     next: Cursor,
     /// Later records are left to the next pass, so that this one ends under any load.
     last: Revision,
@@ -64,6 +64,12 @@ enum Cursor {
     /// The first block that ends at or after this revision.
     Block(Revision),
     End,
+}
+
+impl Pass {
+    pub(super) fn has_ended(&self) -> bool {
+        matches!(self.next, Cursor::End)
+    }
 }
 
 impl Scrub {
@@ -93,33 +99,26 @@ impl Checkpointer {
     /// The engine failed while it dropped its caches. Damage is not an error here.
     pub(super) fn scrub_step(&mut self) -> Result<(), Error> {
         let interval = self.shared.config.scrub_interval;
-        let is_on_disk = self.is_current && !self.shared.opener.is_volatile();
-        let cold = self.cold.clone().filter(|_| is_on_disk);
+        let cold = self.cold.clone().filter(|_| self.is_on_disk());
         let Some(cold) = cold.filter(|cold| cold.damage().is_none()) else {
             self.scrub.rest(interval.min(FIRST_PAUSE));
             return Ok(());
         };
         let mut pass = match self.scrub.pass.take() {
             Some(pass) => pass,
-            None => {
-                cold.engine()?.drop_caches()?;
-                Pass {
-                    next: Cursor::Meta,
-                    last: self.shared.view.load().checkpointed,
-                    bytes: 0,
-                    began: Instant::now(),
-                }
-            }
+            None => self.begin_pass(&cold)?,
         };
-        match self.check_some(&cold, &mut pass) {
-            Ok(_) if matches!(pass.next, Cursor::End) => {
+        let (rate, began) = (self.shared.config.scrub_bytes_per_second, Instant::now());
+        match self.check_some(&cold, &mut pass, rate.min(STEP_BYTES)) {
+            Ok(_) if pass.has_ended() => {
                 self.shared.scrubbed.passes.fetch_add(1, Ordering::Relaxed);
                 let took = pass.began.elapsed();
                 tracing::info!(bytes = pass.bytes, ?took, "finished scrub: no damage found");
                 self.scrub.rest(interval);
             }
-            Ok(pause) => {
-                self.scrub.due = Some(Instant::now() + pause);
+            Ok(bytes) => {
+                let at_rate = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / rate);
+                self.scrub.due = Some(Instant::now() + at_rate.max(began.elapsed() * IDLE_PARTS));
                 self.scrub.pass = Some(pass);
             }
             // A file could not be opened, for example for want of descriptors.
@@ -142,24 +141,36 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Checks one step's worth of blobs; returns the pause that keeps to the rate.
-    fn check_some(&mut self, cold: &Arc<ColdStore>, pass: &mut Pass) -> Result<Duration, Error> {
-        let began = Instant::now();
+    pub(super) fn begin_pass(&self, cold: &ColdStore) -> Result<Pass, Error> {
+        cold.engine()?.drop_caches()?;
+        Ok(Pass {
+            next: Cursor::Meta,
+            last: self.shared.view.load().checkpointed,
+            bytes: 0,
+            began: Instant::now(),
+        })
+    }
+
+    /// Checks about `bytes_max` of blobs; returns the bytes read.
+    pub(super) fn check_some(
+        &mut self,
+        cold: &Arc<ColdStore>,
+        pass: &mut Pass,
+        bytes_max: u64,
+    ) -> Result<u64, Error> {
         let reader = match self.scrub.reader.take() {
             Some(reader) => reader,
             None => cold.uncached()?,
         };
-        let rate = self.shared.config.scrub_bytes_per_second;
         let mut bytes = 0;
-        while bytes < rate.min(STEP_BYTES) && !matches!(pass.next, Cursor::End) {
+        while bytes < bytes_max && !pass.has_ended() {
             bytes += self.check_next(&reader, pass)?;
         }
         self.scrub.reader = Some(reader);
         pass.bytes += bytes;
         let counter = &self.shared.scrubbed.bytes;
         counter.fetch_add(bytes, Ordering::Relaxed);
-        let at_rate = Duration::from_nanos(bytes.saturating_mul(1_000_000_000) / rate);
-        Ok(at_rate.max(began.elapsed() * IDLE_PARTS))
+        Ok(bytes)
     }
 
     /// Checks what the cursor points at and advances it; returns the bytes read.
@@ -216,6 +227,6 @@ impl Checkpointer {
 /// Longest wait for the first pass, and for a state that can be scrubbed.
 const FIRST_PAUSE: Duration = Duration::from_secs(60);
 /// Read per step: what a checkpoint may have to wait for.
-const STEP_BYTES: u64 = 1 << 20;
+pub(super) const STEP_BYTES: u64 = 1 << 20;
 /// On a slow disk, a step is followed by three times its own duration without one.
 const IDLE_PARTS: u32 = 3;

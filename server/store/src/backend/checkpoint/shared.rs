@@ -251,6 +251,13 @@ impl Shared {
         Ok(cold)
     }
 
+    /// Has the discarded records count with their lengths, and not with their blocks' average.
+    pub(crate) fn weigh_discarded(&self) {
+        let mut collector = self.collector.lock();
+        collector.refresh();
+        self.space.note_collector(&collector);
+    }
+
     /// Fails when the checkpoint thread has ended.
     pub(crate) fn running(&self) -> Result<(), Error> {
         self.orders.lock().ended().map_or(Ok(()), Err)

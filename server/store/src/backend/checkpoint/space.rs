@@ -131,13 +131,13 @@ impl Space {
 
     /// Whether slack should go sooner, because etcd's alerts compare the files with the quota.
     pub(super) fn is_near_quota(&self) -> bool {
-        let quota_bytes = self.quota_bytes.load(Ordering::Relaxed);
-        quota_bytes > 0 && self.taken_bytes(0) > quota_bytes / 5 * 4
+        self.exceeds_quota_percent(80)
     }
 
-    pub(super) fn is_past_half_quota(&self) -> bool {
+    /// Whether there is a quota, and the files take more than this part of it.
+    pub(super) fn exceeds_quota_percent(&self, percent: u64) -> bool {
         let quota_bytes = self.quota_bytes.load(Ordering::Relaxed);
-        quota_bytes > 0 && self.taken_bytes(0) > quota_bytes / 2
+        quota_bytes > 0 && self.taken_bytes(0) > quota_bytes / 100 * percent
     }
 
     /// Whether slack counts against the quota.

@@ -63,6 +63,8 @@ enum Task {
     EndPause,
     /// A step of the scrub.
     Scrub,
+    /// A step of the pass that ends a defragmentation in place.
+    Verify,
     Stop(Stop),
 }
 
@@ -235,7 +237,10 @@ impl Checkpointer {
                 task => task,
             };
             *self.shared.step_began.lock() = (!matches!(task, Task::Wait(_))).then(Instant::now);
-            if !matches!(task, Task::Wait(_) | Task::Look | Task::Scrub) {
+            if !matches!(
+                task,
+                Task::Wait(_) | Task::Look | Task::Scrub | Task::Verify
+            ) {
                 self.scrub.reader = None;
             }
             match task {
@@ -283,6 +288,10 @@ impl Checkpointer {
                 }
                 Task::Scrub => {
                     self.scrub_step().map_err(explained)?;
+                    continue;
+                }
+                Task::Verify => {
+                    self.verify_step().map_err(explained)?;
                     continue;
                 }
                 Task::EndPause => self.recycle_not_before = None,
@@ -336,6 +345,9 @@ impl Checkpointer {
         if step.is_some_and(|step| step <= now) {
             return Task::Recycle;
         }
+        if self.is_verifying() {
+            return Task::Verify;
+        }
         let has_garbage = shared.has_garbage.load(Ordering::SeqCst);
         let look = looked + shared.config.collect_interval;
         let look = self.collect_not_before.map_or(look, |at| at.max(look));
@@ -382,7 +394,11 @@ impl Checkpointer {
     /// some are read once the quota comes into sight. Returns whether more may be waiting.
     fn weigh_some(&self) -> Result<bool, Error> {
         let (space, collector) = (&self.shared.space, &self.shared.collector);
-        let Some(cold) = self.cold.as_ref().filter(|_| space.is_past_half_quota()) else {
+        let Some(cold) = self
+            .cold
+            .as_ref()
+            .filter(|_| space.exceeds_quota_percent(50))
+        else {
             return Ok(false);
         };
         let mut read_bytes = 0;
@@ -404,15 +420,12 @@ impl Checkpointer {
 
     fn usual_effort(&self) -> Effort {
         let quarter = (self.shared.config.checkpoint_bytes / 4) as u64;
-        let mut collector = self.shared.collector.lock();
-        collector.refresh();
-        self.shared.space.note_collector(&collector);
-        let space = &self.shared.space;
+        self.shared.weigh_discarded();
         Effort {
             budget_bytes: quarter.max(BUDGET_BYTES_MIN),
-            live_percent_min: if space.is_near_quota() {
+            live_percent_min: if self.shared.space.is_near_quota() {
                 TIGHT_PERCENT
-            } else if collector.is_littered() {
+            } else if self.shared.collector.lock().is_littered() {
                 LITTERED_PERCENT
             } else {
                 CANDIDATE_PERCENT

@@ -44,7 +44,9 @@ pub(crate) trait BlockStorage: StorageBackend {
     }
 
     /// Returns the space of an unused extent to the file system, if that can punch holes.
-    fn discard(&self, _extent: Range<u64>) {}
+    fn discard(&self, _extent: Range<u64>) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A block file on disk.
@@ -110,11 +112,12 @@ impl BlockStorage for DiskFile {
     }
 
     #[cfg(target_os = "linux")]
-    fn discard(&self, extent: Range<u64>) {
+    fn discard(&self, extent: Range<u64>) -> io::Result<()> {
         use rustix::fs::{FallocateFlags, fallocate};
         let mode = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         // After a refusal the extent keeps its space, and the next blocks reuse it.
         let _ = fallocate(&self.file, mode, extent.start, extent.end - extent.start);
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@
 
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -227,7 +228,13 @@ impl fmt::Debug for RedbFile {
     }
 }
 
-impl BlockStorage for RedbFile {}
+impl BlockStorage for RedbFile {
+    /// A hole reads as zeros, and like a write it may outlast a power loss in part.
+    fn discard(&self, extent: Range<u64>) -> io::Result<()> {
+        let zeros = vec![0; (extent.end - extent.start) as usize];
+        self.file.write_at(extent.start, &zeros)
+    }
+}
 
 impl redb::StorageBackend for RedbFile {
     fn len(&self) -> Result<u64, redb::BackendError> {

@@ -127,8 +127,8 @@ fn a_changed_or_misplaced_record_is_refused_alone_and_a_short_file_at_the_start(
     }
 }
 
-/// Converts a state, and then repacks it so that the last checkpoint reuses extents.
-async fn convert_and_reuse(backend: &Backend) -> Result<(), Error> {
+/// Converts a state, and then repacks it so that checkpoints reuse extents, and punch holes.
+async fn convert_and_reuse(backend: &Backend, storage: &FaultyStorage) -> Result<(), Error> {
     for index in 1..=5 {
         commit_at_level(backend, index, index.min(2) as u32);
         if index > 2 {
@@ -137,13 +137,16 @@ async fn convert_and_reuse(backend: &Backend) -> Result<(), Error> {
         backend.checkpoint().await?;
         if index == 2 {
             backend.defragment().await?;
+        } else if index == 3 {
+            storage.limit_bytes(Some(24 << 20));
         }
     }
-    Ok(())
+    backend.defragment().await
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_power_loss_in_the_conversion_or_the_reuse_of_extents_leaves_the_last_checkpoint() {
+async fn a_power_loss_in_the_conversion_or_in_reusing_or_punching_extents_leaves_the_last_checkpoint()
+ {
     let log = Log::default();
     log.durable.store(u64::MAX, Ordering::Relaxed);
     for operation in 0.. {
@@ -151,7 +154,7 @@ async fn a_power_loss_in_the_conversion_or_the_reuse_of_extents_leaves_the_last_
         let disk = SimulatedDisk::new(SimulatedEngine::Memory, storage.clone());
         let backend = log.open(&disk);
         storage.die_at(storage.operations_count() + operation);
-        let ended = convert_and_reuse(&backend).await;
+        let ended = convert_and_reuse(&backend, &storage).await;
         let acknowledged = backend.recovered().applied.map(|it| it.index);
         drop(backend);
         let backend = log.open(&disk.after_crash(storage.after_crash(Loss::Mix)));
@@ -160,6 +163,9 @@ async fn a_power_loss_in_the_conversion_or_the_reuse_of_extents_leaves_the_last_
         found.inspect(|index| check_kept(&backend, *index));
         if ended.is_ok() {
             assert!(operation > 50 && backend.read().has_block_file());
+            let has_hole = |bytes: &[u8]| bytes.chunks(8192).any(|it| it == [0; 8192]);
+            let mut files = storage.files().into_iter();
+            assert!(files.any(|(path, bytes)| path.ends_with("blocks") && has_hole(&bytes)));
             break;
         }
     }
@@ -264,7 +270,7 @@ fn a_defragmentation_without_room_to_convert_or_to_encrypt_anew_says_so() {
         let mut config = place.config();
         config.cipher = Some(keyring.clone());
         opener.free_bytes.store(24 << 20, Ordering::Relaxed);
-        let backend = place.try_open(config).unwrap();
+        let backend = place.try_open(config.clone()).unwrap();
         commit_at_level(&backend, 1, level);
         wait(backend.defragment()).unwrap();
         commit(&backend, 2);
@@ -276,7 +282,33 @@ fn a_defragmentation_without_room_to_convert_or_to_encrypt_anew_says_so() {
         assert!(told.contains(undone), "{told}");
         opener.free_bytes.store(1 << 30, Ordering::Relaxed);
         wait(backend.defragment()).unwrap();
+        // Nothing is owed any more, which also holds after a restart.
+        drop(backend);
+        opener.free_bytes.store(24 << 20, Ordering::Relaxed);
+        let backend = place.try_open(config).unwrap();
+        wait(backend.defragment()).unwrap();
     }
+}
+
+#[test]
+fn a_defragmentation_in_place_ends_the_report_of_damage_once_none_is_left() {
+    let (place, opener) = hooked(EngineKind::Redb);
+    let (config, path) = written(&place, false);
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[1500] ^= 1;
+    bytes[300_000] ^= 1;
+    fs::write(&path, &bytes).unwrap();
+    opener.free_bytes.store(24 << 20, Ordering::Relaxed);
+    let backend = place.try_open(config).unwrap();
+    let damaged = unreadable(&backend);
+    assert_eq!(damaged.len(), 2);
+    for main in damaged {
+        assert!(wait(backend.defragment()).unwrap_err().is_damage());
+        assert!(backend.damage().is_some());
+        backend.discard(&[Revision::new(main, 0)]);
+    }
+    wait(backend.defragment()).unwrap();
+    assert!(backend.damage().is_none() && path.exists());
 }
 
 #[test]

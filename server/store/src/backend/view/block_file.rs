@@ -234,13 +234,9 @@ impl BlockFile {
 
     /// Gives the free extents back to the file system without moving a block.
     pub(super) fn reclaim(&self) -> io::Result<()> {
-        let writer = self.writer.lock();
-        self.storage.set_len(writer.extents.end())?;
-        writer
-            .extents
-            .holes()
-            .for_each(|it| self.storage.discard(it));
-        Ok(())
+        let extents = &mut self.writer.lock().extents;
+        self.storage.set_len(extents.end())?;
+        (extents.take_holes()).try_for_each(|it| self.storage.discard(it))
     }
 
     fn try_read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 
 use super::block_cache::BlockCache;
 use super::block_file::BlockFile;
@@ -36,7 +37,7 @@ pub(crate) struct ColdStore {
     pub(crate) generation: u64,
     is_obsolete: AtomicBool,
     /// The first thing that could not be read: the files are not to be trusted since.
-    damage: OnceLock<Error>,
+    damage: Mutex<Option<Error>>,
 }
 
 impl ColdStore {
@@ -57,7 +58,7 @@ impl ColdStore {
             opener,
             generation,
             is_obsolete: AtomicBool::new(false),
-            damage: OnceLock::new(),
+            damage: Mutex::default(),
         }
     }
 
@@ -104,8 +105,13 @@ impl ColdStore {
     }
 
     /// What could not be read of it, the first time.
-    pub(crate) fn damage(&self) -> Option<&Error> {
-        self.damage.get()
+    pub(crate) fn damage(&self) -> Option<Error> {
+        self.damage.lock().clone()
+    }
+
+    /// The caller has read the whole state back from the disk, and found it intact.
+    pub(crate) fn note_verified(&self) {
+        *self.damage.lock() = None;
     }
 
     /// Says whether the directory goes when this store does.
@@ -250,7 +256,7 @@ impl ColdStore {
 
     /// Remembers that something cannot be read.
     pub(crate) fn unreadable(&self, error: Error) -> Error {
-        self.damage.get_or_init(|| error.clone());
+        self.damage.lock().get_or_insert_with(|| error.clone());
         error
     }
 

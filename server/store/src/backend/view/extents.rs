@@ -10,6 +10,8 @@ pub(super) struct Extents {
     by_start: BTreeMap<u64, u64>,
     /// Their lengths and starts.
     by_length: BTreeSet<(u64, u64)>,
+    /// The starts of those that [`Self::take_holes`] has not returned in their present size.
+    unpunched: BTreeSet<u64>,
     /// Everything from here on is free.
     end: u64,
 }
@@ -59,14 +61,16 @@ impl Extents {
         self.end
     }
 
-    /// The free extents before [`Self::end`].
-    pub(super) fn holes(&self) -> impl Iterator<Item = Range<u64>> {
-        self.by_start.iter().map(|(start, end)| *start..*end)
+    /// The free extents before [`Self::end`] that have changed since the last call.
+    pub(super) fn take_holes(&mut self) -> impl Iterator<Item = Range<u64>> {
+        let starts = std::mem::take(&mut self.unpunched).into_iter();
+        starts.map(|start| start..self.by_start[&start])
     }
 
     fn insert(&mut self, Range { start, end }: Range<u64>) {
         if start < end {
             self.by_start.insert(start, end);
+            self.unpunched.insert(start);
             self.by_length.insert((end - start, start));
         }
     }
@@ -74,6 +78,7 @@ impl Extents {
     /// Returns the end of the free extent at `start`, if there was one.
     fn remove(&mut self, start: u64) -> Option<u64> {
         let end = self.by_start.remove(&start)?;
+        self.unpunched.remove(&start);
         self.by_length.remove(&(end - start, start));
         Some(end)
     }
@@ -84,6 +89,16 @@ mod tests {
     use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     use super::*;
+
+    #[test]
+    fn a_hole_is_punched_again_only_after_it_was_used() {
+        let mut extents = Extents::around(vec![0..1, 3..4, 9..10]).unwrap();
+        assert!(extents.take_holes().eq([1..3, 4..9]));
+        assert_eq!(extents.allocate(2), 1);
+        assert_eq!(extents.take_holes().count(), 0);
+        extents.free(1..3);
+        assert!(extents.take_holes().eq(Some(1..3)));
+    }
 
     #[test]
     fn extents_never_overlap_and_a_start_finds_the_same_free_space() {
