@@ -27,7 +27,7 @@ impl BlockLife {
             dead += *bytes as u64 * u64::from(self.dead.contains(at));
         }
         self.dead_bytes =
-            dead + rest * u64::from(self.dead.count) / u64::from(self.entry.records_count);
+            dead + rest * u64::from(self.dead.count()) / u64::from(self.entry.records_count);
     }
 
     pub(super) fn dead_revisions(&self) -> impl Iterator<Item = Revision> {

@@ -140,7 +140,7 @@ pub(super) struct Outcome<'a> {
 
 impl Victim {
     fn live_records_count(&self) -> u32 {
-        self.entry.records_count - self.dead.count
+        self.entry.records_count - self.dead.count()
     }
 
     /// Whether the block must be read: something in it lives.
@@ -175,6 +175,8 @@ impl Collector {
         for (entry, shape) in blocks {
             collector.insert(entry, shape);
         }
+        // A map that is built at once has full nodes.
+        collector.blocks = std::mem::take(&mut collector.blocks).into_iter().collect();
         collector.add_directory(0, directory);
         collector.marks = DeadMarks::recovered(marks);
         // Rows of blocks that are gone are to go too.
@@ -233,7 +235,7 @@ impl Collector {
 
     /// The records that are marked dead now.
     pub(crate) fn dead_records(&self) -> DeadRecords {
-        let marked = self.blocks.values().filter(|life| life.dead.count > 0);
+        let marked = self.blocks.values().filter(|life| life.dead.count() > 0);
         DeadRecords {
             in_blocks: marked
                 .map(|life| (life.entry.id, life.dead.clone()))
@@ -265,7 +267,7 @@ impl Collector {
         let Some(ordinal) = life.shape.ordinal(&life.entry, revision) else {
             return;
         };
-        let live_count = life.entry.records_count - life.dead.count;
+        let live_count = life.entry.records_count - life.dead.count();
         if life.dead.insert(ordinal, life.entry.records_count) {
             let bytes = life.live_bytes() / u64::from(live_count);
             life.dead_bytes += bytes;
@@ -391,7 +393,7 @@ impl Collector {
     fn insert(&mut self, entry: BlockEntry, shape: Shape) {
         let life = BlockLife {
             entry,
-            shape,
+            shape: shape.shrunk(&entry),
             dead: DeadSet::default(),
             dead_bytes: 0,
         };

@@ -151,7 +151,7 @@ fn load_blocks(cold: &Arc<ColdStore>, meta: &Meta) -> Result<Vec<(BlockEntry, Sh
         if id >= meta.next_id || row.entry.last > meta.checkpointed {
             return Err(cold.corrupt(EngineTable::KeyRow, id, "newer than the meta row"));
         }
-        blocks.push((row.entry, row.shape));
+        blocks.push((row.entry, row.shape.shrunk(&row.entry)));
         Ok(())
     })?;
     blocks.sort_by_key(|(entry, _)| entry.first);

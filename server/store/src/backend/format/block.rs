@@ -38,22 +38,39 @@ pub(crate) struct PackedBlock {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Shape {
     /// Per record: varint distance of main from the record before, varint sub.
-    /// Empty when the mains follow each other without gap and all subs are 0.
+    /// Empty when the mains follow each other without gap and all subs are 0. In memory it is
+    /// also empty for a run of one transaction: see [`Self::shrunk`].
     bytes: Box<[u8]>,
 }
 
+impl BlockEntry {
+    /// Whether the records have one main revision, and subs without a gap.
+    fn is_run(&self) -> bool {
+        let (first, last) = (self.first, self.last);
+        first.main == last.main && last.sub.abs_diff(first.sub) < self.records_count.into()
+    }
+}
+
 impl Shape {
+    /// The form to keep in memory, without what `entry` implies. It must not be stored, because
+    /// earlier releases would not read it.
+    pub(crate) fn shrunk(self, entry: &BlockEntry) -> Self {
+        if entry.is_run() {
+            Self::default()
+        } else {
+            self
+        }
+    }
+
     /// Place of `revision` in the block, `None` when it is not there.
     pub(crate) fn ordinal(&self, entry: &BlockEntry, revision: Revision) -> Option<usize> {
-        if self.bytes.is_empty() {
-            let is_inside = revision.sub == 0 && (entry.first..=entry.last).contains(&revision);
-            return is_inside.then(|| (revision.main - entry.first.main) as usize);
+        let is_inside = (entry.first..=entry.last).contains(&revision);
+        if entry.is_run() {
+            return is_inside.then(|| (revision.sub - entry.first.sub) as usize);
         }
-        // The tombstones of a large deletion: one main revision, and subs without a gap.
-        let (first, last) = (entry.first, entry.last);
-        if first.main == last.main && last.sub.abs_diff(first.sub) < entry.records_count.into() {
-            let is_inside = (first..=last).contains(&revision);
-            return is_inside.then(|| (revision.sub - first.sub) as usize);
+        if self.bytes.is_empty() {
+            let is_inside = is_inside && revision.sub == 0;
+            return is_inside.then(|| (revision.main - entry.first.main) as usize);
         }
         self.revisions(entry)
             .position(|present| present == revision)
@@ -63,8 +80,11 @@ impl Shape {
     pub(crate) fn revisions(&self, entry: &BlockEntry) -> impl Iterator<Item = Revision> + use<'_> {
         let mut bytes = &self.bytes[..];
         let mut main = entry.first.main;
-        let is_dense = bytes.is_empty();
+        let (is_dense, is_run, first) = (bytes.is_empty(), entry.is_run(), entry.first);
         (0..i64::from(entry.records_count)).map_while(move |at| {
+            if is_dense && is_run {
+                return Some(Revision::new(main, first.sub.saturating_add(at)));
+            }
             if is_dense {
                 return Some(Revision::new(main.saturating_add(at), 0));
             }
@@ -536,6 +556,22 @@ mod tests {
             let mut infos = Vec::new();
             row.for_each(&mut |info, _| infos.push(info)).unwrap();
             assert_eq!(infos, revisions.into_iter().map(info).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn a_run_of_one_transaction_has_a_stored_shape_and_none_in_memory() {
+        for (subs, is_run) in [([5, 6, 7], true), ([5, 6, 8], false)] {
+            let revisions = subs.map(|sub| Revision::new(9, sub));
+            let row = KeyRow::parse(5, packed(&revisions).key_row).unwrap();
+            assert_eq!(row.shape.bytes.len(), 6);
+            let shape = row.shape.shrunk(&row.entry);
+            assert_eq!(shape.bytes.is_empty(), is_run);
+            assert!(shape.revisions(&row.entry).eq(revisions));
+            for sub in 0..10 {
+                let ordinal = shape.ordinal(&row.entry, Revision::new(9, sub));
+                assert_eq!(ordinal, subs.iter().position(|it| *it == sub));
+            }
         }
     }
 

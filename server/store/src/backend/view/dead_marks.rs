@@ -123,10 +123,14 @@ pub(crate) fn decode(mut value: &[u8]) -> Result<Vec<Revision>, &'static str> {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DeadSet {
     words: Box<[u64]>,
-    pub(crate) count: u32,
 }
 
 impl DeadSet {
+    /// Counted anew, because a field would cost 16 bytes for each block of the store.
+    pub(crate) fn count(&self) -> u32 {
+        self.words.iter().map(|word| word.count_ones()).sum()
+    }
+
     /// Whether the record at this place is dead.
     pub(crate) fn contains(&self, ordinal: usize) -> bool {
         self.words
@@ -143,7 +147,6 @@ impl DeadSet {
         }
         if let Some(word) = self.words.get_mut(ordinal / 64) {
             *word |= 1 << (ordinal % 64);
-            self.count += 1;
         }
         true
     }
