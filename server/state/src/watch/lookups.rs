@@ -17,8 +17,12 @@ pub(super) struct Lookups(Vec<(Arc<RevisionEvents>, usize)>);
 
 impl Lookups {
     /// The previous pairs that watchers of the batch want and that are not in memory, as far as
-    /// they are found with a bounded effort.
-    pub(super) fn of(batch: &VecDeque<Arc<RevisionEvents>>, shared: &Shared) -> Self {
+    /// they are found with a bounded effort. If the worker `is_backlogged`, it leaves none for later.
+    pub(super) fn of(
+        batch: &VecDeque<Arc<RevisionEvents>>,
+        shared: &Shared,
+        is_backlogged: bool,
+    ) -> Self {
         let (mut lookups, mut wanted_count, mut visits) = (Vec::new(), 0, 0);
         for revision in batch {
             for (index, event) in revision.events().iter().enumerate() {
@@ -32,9 +36,9 @@ impl Lookups {
                     continue;
                 }
                 wanted_count += 1;
-                if wanted_count > INLINE_LOOKUPS_MAX
-                    || !revision.resolve_previous_in_memory(index, &*shared.history)
-                {
+                let is_found = (is_backlogged || wanted_count <= INLINE_LOOKUPS_MAX)
+                    && revision.resolve_previous_in_memory(index, &*shared.history);
+                if !is_found && !is_backlogged {
                     lookups.push((Arc::clone(revision), index));
                 }
             }

@@ -33,6 +33,8 @@ struct State {
     alive: BTreeMap<Bytes, KeyValue>,
     /// The next reads to fail, for tests of that.
     is_broken: bool,
+    /// Pairs can be looked up without the disk.
+    is_cached: bool,
     /// Calls of `key_value`.
     lookups_count: usize,
 }
@@ -44,6 +46,7 @@ impl MemoryHistory {
             revisions: Vec::new(),
             alive: BTreeMap::new(),
             is_broken: false,
+            is_cached: false,
             lookups_count: 0,
         };
         Arc::new(Self {
@@ -133,6 +136,10 @@ impl MemoryHistory {
                 EventKind::Delete => drop(state.alive.remove(&event.key)),
             }
         }
+    }
+
+    pub(crate) fn set_cached(&self, is_cached: bool) {
+        self.state.lock().is_cached = is_cached;
     }
 
     /// Lets every further read fail.
@@ -243,6 +250,12 @@ impl History for MemoryHistory {
             }
         }
         Ok(changes)
+    }
+
+    fn key_value_in_memory(&self, key: &[u8], revision: i64) -> Option<Option<Bytes>> {
+        let state = self.state.lock();
+        (state.is_cached && revision >= state.compact_revision)
+            .then(|| state.value_at(key, revision))
     }
 
     fn key_value(&self, key: &[u8], revision: i64) -> Result<Option<Bytes>, HistoryError> {

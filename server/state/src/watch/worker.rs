@@ -78,8 +78,8 @@ const COMPARISON_COST_BYTES: usize = 32;
 /// Pairs of an event and a watcher in one batch, after which the crowds of its later revisions are
 /// shed. They get many revisions in one response then, which also costs less.
 const BATCH_VISITS_MAX: usize = 8 << 10;
-/// Events taken from the inbox at once. With a longer backlog no previous pairs are looked up for
-/// live watchers: those who want them lag, and the others do not wait for the disk.
+/// Events taken from the inbox at once. With a longer backlog previous pairs are looked up in
+/// memory alone: a watcher that needs the disk lags, so that the others do not wait for it.
 pub(super) const BATCH_EVENTS_MAX: usize = 1 << 10;
 /// Pairs of an event and a watcher after which a step dispatches no further revision.
 const VISITS_PER_STEP: usize = 32 << 10;
@@ -147,11 +147,12 @@ impl Worker {
             .into_iter()
             .map(|published| self.ring.share(published));
         self.batch.extend(shared);
-        if is_backlogged || !self.shared.group.wants_previous() {
+        if !self.shared.group.wants_previous() {
             return None;
         }
         self.ring.trim();
-        Some(Lookups::of(&self.batch, &self.shared)).filter(|lookups| !lookups.is_empty())
+        Some(Lookups::of(&self.batch, &self.shared, is_backlogged))
+            .filter(|lookups| !lookups.is_empty())
     }
 
     /// Hands revisions of the batch out to the live watchers.

@@ -142,3 +142,26 @@ fn the_delay_is_reported_until_the_watchers_have_read_what_an_overflow_dropped()
     (0..5).for_each(|_| _ = bench.step());
     assert_eq!(delays.count(), 3);
 }
+
+#[test]
+fn in_a_backlog_a_watcher_lags_only_if_its_previous_pairs_need_the_disk() {
+    for is_cached in [true, false] {
+        let mut bench = Bench::new();
+        bench.history.set_cached(is_cached);
+        bench.put("quiet", "old");
+        let mut light = bench.stream();
+        light.create(Create {
+            previous: true,
+            ..wish("quiet", "")
+        });
+        read(&mut light);
+        bench.put("quiet", "new");
+        (0..3000).for_each(|_| _ = bench.put("busy", "v"));
+        let job = bench.step();
+        assert_eq!(bench.history.lookups_count(), 0);
+        assert_eq!(job.is_none(), is_cached);
+        job.into_iter().for_each(|job| bench.finish(job));
+        let event = read(&mut light).iter().flat_map(events).next().unwrap();
+        assert_eq!(event.prev_kv.unwrap().value, "old");
+    }
+}
