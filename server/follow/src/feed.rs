@@ -7,12 +7,12 @@ use prost::Message;
 use quoin_proto::etcdserverpb::ResponseHeader;
 use quoin_proto::quoinapipb::{AnnounceRequest, AnnounceResponse, FeedResponse, MovePhase};
 use quoin_state::moving::{Announcement, MoveStep};
-use quoin_store::mvcc::change_set::ChangeSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Result, within};
 use crate::member::{Local, TICK};
 use crate::tail::Tail;
+use crate::users::FeedChanges;
 
 const MESSAGE_BYTES: usize = 512 << 10;
 /// Entries that are applied within this time share a message.
@@ -47,7 +47,7 @@ pub(crate) async fn open(
         confirmed: Instant::now(),
         is_behind: true,
     };
-    let first = sender.message(&ChangeSet::default());
+    let first = sender.message(&FeedChanges::default());
     let rest = stream::try_unfold(sender, |mut sender| async move {
         Ok(Some((sender.next().await?, sender)))
     });
@@ -76,10 +76,11 @@ impl Sender {
             return Err(Error::Superseded);
         }
         self.is_behind = self.tail.index == index && !changes.is_empty();
-        Ok(self.message(&ChangeSet { changes }))
+        let users = self.tail.users.take();
+        Ok(self.message(&FeedChanges { changes, users }))
     }
 
-    fn message(&self, changes: &ChangeSet) -> FeedResponse {
+    fn message(&self, changes: &FeedChanges) -> FeedResponse {
         FeedResponse {
             header: Some(ResponseHeader {
                 revision: self.tail.revision(),

@@ -18,6 +18,8 @@
 //! 4. `outbound/guard` keeps etcd fenced, and `outbound/mirror` writes each later revision back.
 
 mod error;
+mod users;
+
 mod source;
 mod tail;
 

@@ -14,6 +14,7 @@ use quoin_store::mvcc::{Feed, HistoryPin, Store, record};
 
 use crate::error::{Error, Result};
 use crate::source::MESSAGE_BYTES_MAX;
+use crate::users::Users;
 
 /// Some 30,000 changes of leases. A reader that falls behind more gets whole tables again.
 const JOURNAL_BYTES: usize = 4 << 20;
@@ -29,6 +30,8 @@ pub(crate) struct Tail {
     pass: Option<(Arc<Feed>, Position)>,
     /// The changes read so far include the state at this log index; 0 during the first pass.
     pub(crate) index: u64,
+    /// Set if the last read began a pass whose users come only behind its records.
+    pub(crate) users: Option<Users>,
 }
 
 impl Tail {
@@ -45,6 +48,7 @@ impl Tail {
             position: Position::of_revision(after),
             pass: None,
             index: 0,
+            users: None,
         })
     }
 
@@ -59,6 +63,7 @@ impl Tail {
     }
 
     fn read(&mut self, bytes_max: usize) -> Result<Vec<Change>> {
+        self.users = None;
         let (feed, end) = self.pass.take().map_or_else(|| self.begin_pass(), Ok)?;
         let before = self.position;
         let (mut changes, mut bytes, mut is_cut) = (Vec::new(), 0, false);
@@ -97,6 +102,9 @@ impl Tail {
         };
         let journal = self.store.journal().filter(|_| self.index > 0);
         let feed = Feed::pinned(journal, &view, self.position)?;
+        if !feed.has_row_history() && feed.end().revision > self.revision() {
+            self.users = Some(Users::of(view.backend()));
+        }
         self.pin = view.pin();
         Ok((Arc::new(feed), view.position()))
     }

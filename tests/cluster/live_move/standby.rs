@@ -177,3 +177,35 @@ async fn a_standby_of_a_stalled_standby_reports_the_problem() {
     .await
     .unwrap();
 }
+
+#[tokio::test]
+async fn a_standby_that_catches_up_has_a_revocation_before_the_keys_after_it() {
+    let (source, mut standby) = pair(Options::new(1), 1).await;
+    for line in [
+        "user add root:secret",
+        "user grant-role root root",
+        "user add reader:word",
+        "role add readers",
+        "role grant-permission readers read later",
+        "user grant-role reader readers",
+        "auth enable",
+        "--user=root:secret put later public",
+    ] {
+        ctl(&source, line).unwrap();
+    }
+    let read_as = |user| format!("--user={user} get --consistency=s later");
+    eventually(&standby, &read_as("reader:word"), "public").await;
+    standby.terminate(0).await.unwrap();
+
+    ctl(&source, "--user=root:secret role delete readers").unwrap();
+    ctl(&source, "--user=root:secret put later private").unwrap();
+    let filler = format!("--user=root:secret put filler {}", "x".repeat(120_000));
+    (0..16).for_each(|_| drop(ctl(&source, &filler).unwrap()));
+    let stalls = "move-before-changes=2*off->pause".to_owned();
+    standby
+        .start_member_with(0, &[("QUOIN_FAILPOINTS", stalls)])
+        .unwrap();
+    eventually(&standby, &read_as("root:secret"), "private").await;
+    let refusal = ctl(&standby, &read_as("reader:word")).unwrap_err();
+    assert!(refusal.contains("permission denied"), "{refusal}");
+}

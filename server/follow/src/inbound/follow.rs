@@ -173,7 +173,9 @@ impl Following {
         };
         let batch_bytes = session.link()?.source.batch_bytes;
         loop {
-            let has_rows = self.source.is_etcd() || spool.index > 0;
+            // A feed begins before the snapshot, so its first rows are older than the keys here.
+            let has_rows =
+                self.source.is_etcd() || (spool.index > 0 && spool.revision >= session.revision());
             if seeded_at
                 .take_if(|at| has_rows && session.revision() >= *at)
                 .is_some()
@@ -187,7 +189,15 @@ impl Following {
             let is_due = session.figures.borrow().source_revision > session.revision()
                 || !self.source.is_etcd();
             match within(STALL_MAX, "the source's changes", spool.next(batch_bytes)).await {
-                Ok(changes) => commit_changes(session, changes?).await?,
+                Ok(changes) => {
+                    let mut changes = changes?;
+                    if let Some((place, users)) = spool.users.take() {
+                        commit_changes(session, changes.drain(..place).collect()).await?;
+                        let rows = users.changes_from(&session.backend.read());
+                        commit_changes(session, rows).await?;
+                    }
+                    commit_changes(session, changes).await?;
+                }
                 Err(stalled) if is_due => return Err(stalled),
                 Err(_) => {}
             }

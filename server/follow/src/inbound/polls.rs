@@ -11,10 +11,11 @@ use quoin_state::{apply::PLACEHOLDER_TTL, lease::LeaseRow};
 use quoin_store::mvcc::change_set::Row;
 
 use super::batches::commit_rows;
-use super::snapshot::{AUTH_TABLES, Snapshot};
+use super::snapshot::Snapshot;
 use crate::error::{Error, Result};
 use crate::source::fence::{self, Fence};
 use crate::source::{Connection, has_same_auth};
+use crate::users::AUTH_TABLES;
 use crate::{member::step, session::Session};
 
 /// Calls on leases in flight.

@@ -11,9 +11,10 @@ use quoin_store::mvcc::change_set::{Change, Effect, Position};
 use tokio::sync::mpsc::{self, error::TrySendError};
 
 use super::batches::{commit_changes, commit_rows, commit_seed};
-use super::snapshot::{AUTH_TABLES, Snapshot};
+use super::snapshot::Snapshot;
 use super::superseded;
 use crate::error::{Error, Result};
+use crate::users::AUTH_TABLES;
 use crate::{session::Session, source::Connection};
 
 /// Records that the reading thread hands over at once.

@@ -13,14 +13,13 @@ use quoin_state::moving::Rows;
 use quoin_store::backend::Table;
 use quoin_store::encryption::{BackupWriter, KeyFile};
 use quoin_store::etcd_file::{EtcdFile, Image};
-use quoin_store::mvcc::change_set::Row;
 use tempfile::NamedTempFile;
 
 use crate::error::{Error, Result, within};
 use crate::member::{Local, step};
 use crate::source::{Connection, path};
+use crate::users;
 
-pub(super) const AUTH_TABLES: [Table; 3] = [Table::Auth, Table::AuthUsers, Table::AuthRoles];
 /// A Quoin reads its whole state once before the first message.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(600);
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
@@ -128,19 +127,8 @@ impl Snapshot {
 
     /// The rows that make this cluster's `tables` equal to the snapshot's.
     pub(super) fn differences(&self, local: &Local, tables: &[Table]) -> Rows {
-        let (view, mut rows) = (local.backend.read(), Vec::new());
-        for ((table, key), value) in &self.image.rows {
-            if tables.contains(table) && view.row(*table, key).as_ref() != Some(value) {
-                rows.push(Row::new(*table, key.clone(), Some(value.clone())));
-            }
-        }
-        for &table in tables {
-            let keys = view.rows(table).into_iter().map(|(key, _)| (table, key));
-            let gone = keys.filter(|key| !self.image.rows.contains_key(key));
-            rows.extend(gone.map(|(_, key)| Row::new(table, key, None)));
-        }
         Rows {
-            rows,
+            rows: users::differences(&local.backend.read(), tables, &self.image.rows),
             compact_revision: None,
         }
     }

@@ -11,7 +11,7 @@ use futures_util::StreamExt;
 use prost::Message;
 use quoin_proto::quoinapipb::{FeedRequest, FeedResponse};
 use quoin_proto::raw::WatchResponse;
-use quoin_store::mvcc::change_set::{Change, ChangeSet, Effect, Position};
+use quoin_store::mvcc::change_set::{Change, Effect, Position};
 use quoin_store::mvcc::record::Record;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::task::AbortOnDropHandle;
@@ -20,6 +20,7 @@ use tonic::Status;
 use super::calls::{OPEN_TIMEOUT, path};
 use super::{connection::Connection, wire::Replies};
 use crate::error::{Error, Result};
+use crate::users::{FeedChanges, Users};
 
 /// The memory of a queued message beside its bytes.
 const MESSAGE_OVERHEAD_BYTES: usize = 96;
@@ -33,7 +34,9 @@ pub(crate) struct Spool {
     /// Of a feed: the changes returned so far include the source's state at this log index.
     pub(crate) index: u64,
     /// The revision of the last change returned.
-    revision: i64,
+    pub(crate) revision: i64,
+    /// Of a feed: users that belong before this place among the changes returned last.
+    pub(crate) users: Option<(usize, Users)>,
     source: Arc<Connection>,
     queue: mpsc::Receiver<Queued>,
     _receiver: AbortOnDropHandle<()>,
@@ -73,6 +76,7 @@ impl Spool {
             opened_at: 0,
             index: 0,
             revision,
+            users: None,
             source: Arc::clone(source),
             queue,
             _receiver: AbortOnDropHandle::new(tokio::spawn(receive(replies, sender, bytes_max))),
@@ -90,7 +94,7 @@ impl Spool {
             let (message, _room) = queued.map_err(|status| self.source.failed(status))?;
             bytes += message.len();
             self.decode(message, &mut changes)?;
-            if bytes < bytes_max {
+            if bytes < bytes_max && self.users.is_none() {
                 next = self.queue.try_recv().ok();
             }
         }
@@ -120,7 +124,9 @@ impl Spool {
             reply.header
         } else {
             let reply = FeedResponse::decode(message)?;
-            changes.extend(ChangeSet::decode(reply.changes)?.changes);
+            let sent = FeedChanges::decode(reply.changes)?;
+            self.users = sent.users.map(|users| (changes.len(), users));
+            changes.extend(sent.changes);
             self.index = self.index.max(reply.index);
             reply.header
         };
