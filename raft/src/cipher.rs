@@ -15,13 +15,8 @@ pub trait Cipher: Debug + Send + Sync {
     /// Why the bytes are not that.
     fn open(&self, context: &[u8], sealed: &[u8]) -> Result<Bytes, &'static str>;
 
-    /// Whether stored bytes may be under another key than the one that `seal` uses now.
-    fn has_older_keys(&self) -> bool {
-        false
-    }
-
-    /// How many calls of `open` have needed such a key. If the count stays the same while a caller
-    /// reads, all that it has read is under the newest key.
+    /// How many calls of `open` have needed another key than the one that `seal` uses. If the
+    /// count stays the same while a caller reads, all that it has read is under the newest key.
     fn older_key_uses(&self) -> u64 {
         0
     }

@@ -7,6 +7,7 @@ use quoin_proto::etcdserverpb::{
     maintenance_client::MaintenanceClient,
     request_op::Request,
 };
+use quoin_proto::quoinapipb::{RevertRequest, quoin_client::QuoinClient};
 use quoin_tests::cluster::{Cluster, Options};
 use tonic::Code;
 
@@ -146,5 +147,15 @@ async fn a_write_that_needs_a_damaged_value_fails_and_the_member_goes_on() {
             .get_ref()
             .succeeded
     );
-    assert_eq!(put(&cluster, 0, "next", "v").await, 7);
+    let revert = RevertRequest {
+        key: "a".into(),
+        to_revision: 6,
+        seen_revision: put(&cluster, 0, "a", "new").await,
+        ..RevertRequest::default()
+    };
+    let refusal = QuoinClient::new(cluster.channel(0).unwrap())
+        .revert(revert)
+        .await;
+    assert_eq!(refusal.unwrap_err().code(), Code::Internal);
+    assert_eq!(put(&cluster, 0, "next", "v").await, 8);
 }

@@ -11,7 +11,7 @@
 //! alarm. A quorum that agrees goes on. So does a member that cannot read what it has
 //! stored, as long as another one leads in its place.
 
-use std::{io, sync::atomic::Ordering, time::Duration};
+use std::{io, time::Duration};
 
 use parking_lot::Mutex;
 use quoin_base::{blocking, config::ServerConfig};
@@ -109,8 +109,8 @@ impl AgreementDuty {
                     self.see_to_damage(&damage, &mut is_damage_told).await;
                 }
                 Some(_) => {}
-                // Another state has replaced the damaged one, or the scrub has read all of this.
-                None if std::mem::take(&mut is_damage_told) || self.is_scrubbed() => {
+                // Another state has replaced the damaged one, or all of this one has been read.
+                None if std::mem::take(&mut is_damage_told) || self.backend.is_verified() => {
                     self.remember_damage(false).await;
                 }
                 None => {}
@@ -300,10 +300,6 @@ impl AgreementDuty {
             "this member stops serving until it is repaired; run 'quoinctl member repair'"
         );
         self.isolate().await;
-    }
-
-    fn is_scrubbed(&self) -> bool {
-        self.backend.scrub_counters().passes.load(Ordering::Relaxed) > 0
     }
 
     async fn remember_damage(&self, is_damaged: bool) {

@@ -59,6 +59,7 @@ pub(super) fn open(
     let directory = settings.directory.clone();
     let backend = Backend::open(settings, Arc::new(LogDurability(log.durable())))
         .map_err(|error| error.with_advice(&directory))?;
+    backend.note_log_directory(&config.wal_directory);
     // Rebuilding the stores reads key rows, and the values of leased keys.
     let stores = stand_on(config, backend.clone());
     stores.map_err(|error| or_damage(config, &backend, error))

@@ -1,9 +1,14 @@
 //! The free space of the backend's volume and of its quota, and whether the volume answers.
 
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{ReadTransaction, error::Error, handle::Backend};
+
+/// Other writers can change the free space of a pool by this much between two looks.
+const POOL_DRIFT_BYTES: u64 = 16 << 20;
 
 impl Backend {
     /// Tells how long the checkpoint thread has been at its step, without keeping the backend open.
@@ -29,6 +34,21 @@ impl Backend {
             .space
             .quota_bytes
             .store(quota_bytes, Ordering::Relaxed);
+    }
+
+    /// Has the quota keep no room for the log, if `directory` is on another volume. Blocks.
+    #[doc(hidden)]
+    pub fn note_log_directory(&self, directory: &Path) {
+        let volume = |path: &Path| {
+            let space = rustix::fs::statvfs(path).ok()?;
+            let free_bytes = space.f_bavail.saturating_mul(space.f_frsize);
+            Some((path.metadata().ok()?.dev(), free_bytes))
+        };
+        let shared = self.shared();
+        // The datasets of one ZFS or Btrfs pool are different devices with the same free space.
+        let is_apart = (volume(directory).zip(volume(shared.state.root())))
+            .is_some_and(|(log, own)| log.0 != own.0 && log.1.abs_diff(own.1) > POOL_DRIFT_BYTES);
+        shared.space.is_log_apart.store(is_apart, Ordering::Relaxed);
     }
 
     /// What the volume has free. Blocks.

@@ -232,6 +232,12 @@ impl Backend {
         view.directory.cold.as_ref()?.damage()
     }
 
+    /// Whether a scrub or a rewrite has passed over the whole state since it was opened.
+    #[doc(hidden)]
+    pub fn is_verified(&self) -> bool {
+        self.shared().is_verified.load(Ordering::Relaxed)
+    }
+
     /// Space taken and space needed, from counters and without a lock: asked for
     /// with every put.
     pub fn sizes(&self) -> Sizes {

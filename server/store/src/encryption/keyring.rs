@@ -261,10 +261,6 @@ impl Cipher for Keyring {
             .ok_or("its authentication tag is wrong")
     }
 
-    fn has_older_keys(&self) -> bool {
-        self.keys.load().data.len() > 1
-    }
-
     fn older_key_uses(&self) -> u64 {
         self.older_key_uses.load(Ordering::Relaxed)
     }

@@ -77,6 +77,14 @@ impl ReadTransaction {
         }
     }
 
+    /// The same view, but single records come from the files even if their blocks are cached.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn bypassing_cache(mut self) -> Self {
+        self.records.bypasses_cache = true;
+        self
+    }
+
     /// Newest revision of this view.
     pub fn revision(&self) -> i64 {
         self.published.revision

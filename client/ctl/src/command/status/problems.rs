@@ -231,7 +231,7 @@ impl Findings {
                 format!("{name} cannot read all its data"),
                 "check its disk, and aim 'quoinctl endpoint hashkv' at it, which reads its data. \
                  If it is then quarantined, repair it; if none can take over, restore a backup. \
-                 To give up only the unreadable keys, put or delete them, compact, and defrag",
+                 docs/corruption.md says when you can give up only the unreadable keys instead",
             );
         }
         if metrics.has_room() == Some(false) {

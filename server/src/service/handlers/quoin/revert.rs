@@ -9,14 +9,14 @@ use quoin_state::{
     cluster::Feature,
     proposal::{Envelope, Outcome, REVERT_BYTES_MAX, REVERT_KEYS_MAX, RequestStages, nesting},
 };
-use quoin_store::mvcc::ReadTransaction;
+use quoin_store::mvcc::{self, ReadTransaction};
 use tonic::Status;
 
 use super::QuoinService;
 use crate::service::{
     Call,
     grpc::unary,
-    handlers::quota::PUT_OVERHEAD_BYTES,
+    handlers::{quota::PUT_OVERHEAD_BYTES, stored_values::is_only_voter},
     notes::Effect,
     offload::beside::{self, Lane},
     status,
@@ -56,7 +56,7 @@ impl QuoinService {
             return Err(status::request_too_large());
         }
         drop(parts);
-        let request = self.check_revert_quota(request).await?;
+        let request = self.check_revert(request).await?;
         let (command, started) = (Envelope::revert(call.identity(), request), Instant::now());
         let answer = context.proposer.submit(call.client(), command).await;
         let (reply, times) = answer.map_err(|error| status::proposal(&error))?;
@@ -85,24 +85,25 @@ impl QuoinService {
     }
 
     /// Refuses a revert whose puts would cross the quota. Only a database that is full already
-    /// raises the alarm: the room that a revert lacks may serve other writes for long.
-    async fn check_revert_quota(&self, request: RevertRequest) -> Result<RevertRequest, Status> {
+    /// raises the alarm: the room that a revert lacks may serve other writes for long. A lone voter
+    /// also refuses one whose values it cannot read: see `stored_values`.
+    async fn check_revert(&self, request: RevertRequest) -> Result<RevertRequest, Status> {
         let context = &self.context;
         context.check_quota(1).await?;
-        let Some(quota_bytes) = context.limits.quota_bytes else {
-            return Ok(request);
-        };
+        let quota_bytes = context.limits.quota_bytes.unwrap_or(u64::MAX);
         let fits = |cost: usize| context.backend.charged_bytes() + (cost as u64) < quota_bytes;
-        if fits(REVERT_BYTES_MAX + REVERT_KEYS_MAX * PUT_OVERHEAD_BYTES) {
+        if fits(REVERT_BYTES_MAX + REVERT_KEYS_MAX * PUT_OVERHEAD_BYTES) && !is_only_voter(context)
+        {
             return Ok(request);
         }
         if context.store.revision() < request.seen_revision {
             context.linearize().await?;
         }
         let store = context.store.clone();
-        let measure = move || (cost(&store.read(), &request), request);
+        let measure = move || (cost(&store.read().bypassing_cache(), &request), request);
         match beside::run(Lane::Walk, measure).await? {
-            (Some(cost_bytes), _) if !fits(cost_bytes) => {
+            (Err(error @ mvcc::Error::Backend(_)), _) => Err(status::mvcc(&error)),
+            (Ok(Some(cost_bytes)), _) if !fits(cost_bytes) => {
                 tracing::warn!(
                     quota_bytes,
                     cost_bytes,
@@ -116,15 +117,15 @@ impl QuoinService {
 }
 
 /// What the puts of a revert cost; its deletions are free, as any others. `None` if apply will
-/// refuse the revert for its size or its revisions.
-fn cost(view: &ReadTransaction, request: &RevertRequest) -> Option<usize> {
+/// refuse the revert for its size.
+fn cost(view: &ReadTransaction, request: &RevertRequest) -> Result<Option<usize>, mvcc::Error> {
     if request.to_revision == 0 {
         let pairs = request.pairs.iter();
-        return Some(
+        return Ok(Some(
             pairs
                 .map(|it| PUT_OVERHEAD_BYTES + it.key.len() + it.value.len())
                 .sum(),
-        );
+        ));
     }
     let (mut cost, mut keys_count, mut bytes) = (Some(0), 0, 0);
     let range = KeyRange::new(request.key.clone(), request.range_end.clone());
@@ -142,7 +143,7 @@ fn cost(view: &ReadTransaction, request: &RevertRequest) -> Option<usize> {
         }
         ControlFlow::Continue(())
     });
-    walked.ok().and(cost)
+    walked.map(|_| cost)
 }
 
 fn validate(request: &RevertRequest) -> Result<(), Status> {

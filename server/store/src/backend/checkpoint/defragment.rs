@@ -6,8 +6,8 @@
 //! move, a stop ends it. The move ends however much is written beside it, because
 //! after each checkpoint twice of what that added is copied before the next.
 //!
-//! Without room for a move, the files shrink in place. If the state had damage, or may have data
-//! under a rotated key, a pass of the scrub at full speed then tells whether any is left.
+//! Without room for a move, the files shrink in place. A pass of the scrub at full speed then
+//! tells whether damage, or data under a rotated key, is left.
 
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -80,12 +80,13 @@ impl Checkpointer {
         self.shared.unwritten_stored_bytes.load(Ordering::Acquire) as u64
     }
 
-    /// The files were replaced or shrunk: ends the defragmentation, if there is one.
+    /// The files were replaced, or shrunk and verified: ends the defragmentation, if there is one.
     pub(super) fn note_rewritten(&mut self) {
         let running = self.defragmentation.as_ref();
         let bytes_max = running.map_or(u64::MAX, |running| running.began_bytes);
         let space = &self.shared.space;
         space.note_rewritten(self.hot_bytes(), bytes_max);
+        self.shared.is_verified.store(true, Ordering::Relaxed);
         self.end_defragmentation(&Ok(()));
     }
 
@@ -182,9 +183,6 @@ impl Checkpointer {
         let is_sound = self.cold.iter().all(|it| it.damage().is_none());
         drop(collector);
         let is_on_disk = self.is_on_disk();
-        let is_outdated = is_on_disk && self.is_outdated();
-        let cipher = self.shared.config.cipher.as_ref();
-        let is_doubtful = is_on_disk && (!is_sound || cipher.is_some_and(|it| it.has_older_keys()));
         match &mut self.defragmentation {
             // The collection had run out of room, and the holes have made some.
             Some(running) if has_work && bytes < running.shrunk_at_bytes => {
@@ -203,8 +201,7 @@ impl Checkpointer {
                 let needed_bytes = available_bytes + room_for(0);
                 self.end_defragmentation(&self.shared.check_space(available_bytes, needed_bytes));
             }
-            Some(running) if is_doubtful => running.phase = Phase::Verify(None),
-            _ if is_outdated => self.refuse_without_room(CONVERSION),
+            Some(running) if is_on_disk => running.phase = Phase::Verify(None),
             _ => self.note_rewritten(),
         }
         Ok(())
@@ -249,7 +246,7 @@ impl Checkpointer {
         if running.has_older_key {
             self.refuse_without_room("encrypt all data with the newest key");
         } else if self.is_outdated() {
-            self.refuse_without_room(CONVERSION);
+            self.refuse_without_room("convert the state to the new format");
         } else {
             self.note_rewritten();
         }
@@ -266,7 +263,6 @@ impl Checkpointer {
     }
 }
 
-const CONVERSION: &str = "convert the state to the new format";
 /// Rewritten per commit: bounds what an engine holds back, and what others wait for.
 const STEP: Effort = Effort {
     budget_bytes: 32 << 20,

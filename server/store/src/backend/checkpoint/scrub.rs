@@ -112,6 +112,7 @@ impl Checkpointer {
         match self.check_some(&cold, &mut pass, rate.min(STEP_BYTES)) {
             Ok(_) if pass.has_ended() => {
                 self.shared.scrubbed.passes.fetch_add(1, Ordering::Relaxed);
+                self.shared.is_verified.store(true, Ordering::Relaxed);
                 let took = pass.began.elapsed();
                 tracing::info!(bytes = pass.bytes, ?took, "finished scrub: no damage found");
                 self.scrub.rest(interval);

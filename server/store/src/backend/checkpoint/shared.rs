@@ -91,6 +91,8 @@ pub(crate) struct Shared {
     pub(crate) durable: Mutex<Recovered>,
     pub(crate) space: Space,
     pub(crate) scrubbed: Arc<ScrubCounters>,
+    /// Whether the whole state has been read without an error, or replaced, since it was opened.
+    pub(crate) is_verified: AtomicBool,
     /// When the checkpoint thread began its task; `None` while it waits for one.
     pub(crate) step_began: Arc<Mutex<Option<std::time::Instant>>>,
 }
@@ -141,6 +143,7 @@ impl Shared {
             durable: Mutex::default(),
             space: Space::default(),
             scrubbed: Arc::default(),
+            is_verified: AtomicBool::new(false),
             step_began: Arc::default(),
         }
     }

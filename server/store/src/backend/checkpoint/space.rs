@@ -47,6 +47,8 @@ pub(crate) struct Space {
     dead_hot_bytes: AtomicU64,
     /// Whether the volume has too little room to give space back, and for the log.
     is_cramped: AtomicBool,
+    /// Whether the log is known to take no space from this volume.
+    pub(crate) is_log_apart: AtomicBool,
     /// 0 without a quota.
     pub(crate) quota_bytes: AtomicU64,
 }
@@ -113,7 +115,10 @@ impl Space {
 
     /// The volume has `bytes` free, and giving space back would take `rewrite_bytes`.
     pub(super) fn note_available(&self, bytes: u64, rewrite_bytes: u64) {
-        let needed_bytes = rewrite_bytes + self.disk_bytes().min(LOG_BYTES_MAX);
+        let needed_bytes = match self.is_log_apart.load(Ordering::Relaxed) {
+            true => rewrite_bytes,
+            false => rewrite_bytes + self.disk_bytes().min(LOG_BYTES_MAX),
+        };
         self.is_cramped
             .store(bytes < needed_bytes, Ordering::Relaxed);
     }

@@ -400,6 +400,9 @@ impl Engine for RedbEngine {
             .write()
             .compact(CompactionMode::Balanced)
             .map_err(failed("compact"))?;
+        // redb's own commits lack `quick_repair`, and its walk after a crash refuses any damage.
+        let committed = self.begin()?.commit().map_err(failed("commit"));
+        committed.inspect_err(|_| self.is_failed.store(true, Ordering::Release))?;
         self.share_blocks();
         Ok(())
     }

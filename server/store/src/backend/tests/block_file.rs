@@ -300,15 +300,17 @@ fn a_defragmentation_in_place_ends_the_report_of_damage_once_none_is_left() {
     fs::write(&path, &bytes).unwrap();
     opener.free_bytes.store(24 << 20, Ordering::Relaxed);
     let backend = place.try_open(config).unwrap();
+    // No read has met the damage yet.
+    assert!(wait(backend.defragment()).unwrap_err().is_damage());
     let damaged = unreadable(&backend);
     assert_eq!(damaged.len(), 2);
     for main in damaged {
         assert!(wait(backend.defragment()).unwrap_err().is_damage());
-        assert!(backend.damage().is_some());
+        assert!(backend.damage().is_some() && !backend.is_verified());
         backend.discard(&[Revision::new(main, 0)]);
     }
     wait(backend.defragment()).unwrap();
-    assert!(backend.damage().is_none() && path.exists());
+    assert!(backend.damage().is_none() && backend.is_verified() && path.exists());
 }
 
 #[test]
@@ -320,5 +322,43 @@ fn a_file_that_is_deleted_before_the_first_check_fails_the_backend() {
         fs::remove_file(path.with_file_name(name)).unwrap();
         FileCheck::new(backend.clone()).run();
         assert!(matches!(backend.failure(), Some(Error::Displaced { .. })));
+    }
+}
+
+#[test]
+fn a_view_that_bypasses_the_cache_finds_the_damage_below_it() {
+    let place = Place::new(EngineKind::Redb);
+    let (config, path) = written(&place, false);
+    let backend = place.try_open(config).unwrap();
+    assert_eq!(unreadable(&backend), [0; 0]);
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[1500] ^= 1;
+    fs::write(&path, &bytes).unwrap();
+    let (mut view, revision) = (backend.read(), Revision::new(3, 0));
+    assert_eq!(view.record(revision).unwrap().unwrap(), value(3));
+    view.bypasses_cache = true;
+    assert!(view.record(revision).unwrap_err().is_damage());
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_volume_needs_room_for_the_log_only_if_that_is_on_it() {
+    let (place, opener) = hooked(EngineKind::Redb);
+    let backend = place.open();
+    (1..=40).for_each(|index| commit(&backend, index));
+    wait(backend.checkpoint()).unwrap();
+    discard_most(&backend, 20_000);
+    opener.free_bytes.store(38 << 20, Ordering::Relaxed);
+    for (index, log, is_short) in [
+        (41, place.directory.path(), true),
+        (42, "/proc".as_ref(), false),
+    ] {
+        backend.note_log_directory(log);
+        commit(&backend, index);
+        wait(backend.checkpoint()).unwrap();
+        assert_eq!(
+            backend.charged_bytes() == backend.sizes().allocated_bytes,
+            is_short
+        );
     }
 }

@@ -106,3 +106,24 @@ fn a_state_that_is_open_elsewhere_is_not_called_damaged() {
         "{text}"
     );
 }
+
+#[test]
+fn a_crash_after_a_defragmentation_in_place_needs_no_sound_values_to_start() {
+    let (place, opener) = hooked(EngineKind::Redb);
+    opener.free_bytes.store(24 << 20, Ordering::Relaxed);
+    let backend = place.open();
+    commit_at_level(&backend, 1, 1);
+    wait(backend.defragment()).unwrap();
+    let path = place.directory.path().join("state-1/state.redb");
+    let mut crashed = std::fs::read(&path).unwrap();
+    drop(backend);
+    let lost = value(400);
+    for at in 0..crashed.len() {
+        crashed[at] ^= u8::from(crashed[at..].starts_with(&lost));
+    }
+    std::fs::write(&path, crashed).unwrap();
+    let backend = place.open();
+    let read = |main| backend.read().record(Revision::new(main, 0));
+    assert!(read(400).unwrap_err().is_damage());
+    assert_eq!(read(4).unwrap().unwrap(), value(4));
+}

@@ -187,6 +187,10 @@ impl ColdStore {
     /// As [`Engine::reclaim`], for all files.
     pub(crate) fn reclaim(&self) -> Result<(), Error> {
         self.punch_holes()?;
+        if self.damage().is_some() {
+            // A crash in the engine's compaction would leave files that it refuses as a whole.
+            return Ok(());
+        }
         self.engine()?.reclaim()
     }
 

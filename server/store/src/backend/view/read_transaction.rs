@@ -35,6 +35,8 @@ pub struct ReadTransaction {
     fetches_left: Allowance,
     /// Whether scans put the blocks they read into the cache.
     fills_cache: bool,
+    /// Whether single records are read from the files even if their blocks are cached.
+    pub(crate) bypasses_cache: bool,
 }
 
 /// A count that goes down to zero; a clone has its own.
@@ -64,6 +66,7 @@ impl ReadTransaction {
             in_memory: false,
             fetches_left: Allowance::default(),
             fills_cache: true,
+            bypasses_cache: false,
         }
     }
 
@@ -106,14 +109,17 @@ impl ReadTransaction {
             let wait = self.allow((entry.block_bytes as usize).max(BLOCK_BYTES_MAX))?;
             cold.fetch_block(entry, wait).map(of_block)
         };
-        if let Some(block) = cold.cache.block(entry.id) {
+        if !self.bypasses_cache
+            && let Some(block) = cold.cache.block(entry.id)
+        {
             return Ok(of_block(block));
         }
         let Some(file) = cold.file() else {
             return fetch_block();
         };
         // The store has noted any damage, which may be in another record than this one.
-        if cold.cache.admits(entry.id, entry.block_bytes as usize)
+        if !self.bypasses_cache
+            && cold.cache.admits(entry.id, entry.block_bytes as usize)
             && let Ok(found) = fetch_block()
         {
             return Ok(found);
