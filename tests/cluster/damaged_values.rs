@@ -131,6 +131,13 @@ async fn a_write_that_needs_a_damaged_value_fails_and_the_member_goes_on() {
         kv.put(keeps.clone()).await.unwrap_err().code(),
         Code::Internal
     );
+    put(
+        &cluster,
+        0,
+        "A",
+        "fails the comparison, but could change before apply",
+    )
+    .await;
     let by_value = |key, end| guarded(key, end, CompareTarget::Value);
     for request in [
         by_value("a", ""),
@@ -157,5 +164,5 @@ async fn a_write_that_needs_a_damaged_value_fails_and_the_member_goes_on() {
         .revert(revert)
         .await;
     assert_eq!(refusal.unwrap_err().code(), Code::Internal);
-    assert_eq!(put(&cluster, 0, "next", "v").await, 8);
+    assert_eq!(put(&cluster, 0, "next", "v").await, 9);
 }

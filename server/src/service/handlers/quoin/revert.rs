@@ -16,7 +16,10 @@ use super::QuoinService;
 use crate::service::{
     Call,
     grpc::unary,
-    handlers::{quota::PUT_OVERHEAD_BYTES, stored_values::is_only_voter},
+    handlers::{
+        quota::PUT_OVERHEAD_BYTES,
+        stored_values::{from_files, is_only_voter},
+    },
     notes::Effect,
     offload::beside::{self, Lane},
     status,
@@ -100,9 +103,10 @@ impl QuoinService {
             context.linearize().await?;
         }
         let store = context.store.clone();
-        let measure = move || (cost(&store.read().bypassing_cache(), &request), request);
+        let measure = move || (cost(&from_files(&store.read()), &request), request);
         match beside::run(Lane::Walk, measure).await? {
-            (Err(error @ mvcc::Error::Backend(_)), _) => Err(status::mvcc(&error)),
+            // Also a future revision, which may exist at apply although nothing was checked.
+            (Err(error), _) => Err(status::mvcc(&error)),
             (Ok(Some(cost_bytes)), _) if !fits(cost_bytes) => {
                 tracing::warn!(
                     quota_bytes,
