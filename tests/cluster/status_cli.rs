@@ -162,12 +162,20 @@ async fn damage_that_the_replay_of_the_log_meets_is_blamed_on_the_state() {
     let mut cluster = Cluster::start(Options::new(1)).await.unwrap();
     assert_eq!(run(&cluster, "put key value").0, 0);
     cluster.terminate(0).await.unwrap();
-    let mut files = files_under(&cluster.member(0).unwrap().data).into_iter();
-    let blocks = files.find(|it| it.ends_with("blocks")).unwrap();
-    std::fs::write(blocks, [0xff; 4096]).unwrap();
+    let files = files_under(&cluster.member(0).unwrap().data.join("member/backend"));
+    let checkpoint = Vec::from_iter(files.iter().map(|it| std::fs::read(it).unwrap()));
     cluster.start_all().unwrap();
     cluster.wait_ready().await.unwrap();
-    assert_ne!(run(&cluster, "put key --ignore-value").0, 0);
+    assert_eq!(run(&cluster, "put key --ignore-value").0, 0);
+    cluster.kill(0).unwrap();
+    // As if the member had crashed before its next checkpoint, and the value was damaged since.
+    for (path, mut bytes) in files.iter().zip(checkpoint) {
+        if path.ends_with("blocks") {
+            bytes.fill(0xff);
+        }
+        std::fs::write(path, bytes).unwrap();
+    }
+    cluster.start_all().unwrap();
     // The log records the commit with a later write, which may be that of the next start.
     let blamed = wait::until("a refused start", wait::DEADLINE, async || {
         let process = cluster.process(0).unwrap();
