@@ -40,7 +40,7 @@ impl Users {
         Self { rows }
     }
 
-    /// The changes that give `view` these users. They have one position, and so take effect together.
+    /// The changes that give `view` these users. At one position, they take effect together.
     pub(crate) fn changes_from(self, view: &ReadTransaction) -> Vec<Change> {
         let entry = |row: Row| Some(((row.table()?, row.key), row.value?));
         let wanted = self.rows.into_iter().filter_map(entry).collect();

@@ -17,7 +17,7 @@ pub(super) struct Lookups(Vec<(Arc<RevisionEvents>, usize)>);
 
 impl Lookups {
     /// The previous pairs that watchers of the batch want and that are not in memory, as far as
-    /// they are found with a bounded effort. If the worker `is_backlogged`, it leaves none for later.
+    /// they are found with a bounded effort. If the worker `is_backlogged`, there are none.
     pub(super) fn of(
         batch: &VecDeque<Arc<RevisionEvents>>,
         shared: &Shared,

@@ -145,8 +145,7 @@ async fn convert_and_reuse(backend: &Backend, storage: &FaultyStorage) -> Result
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_power_loss_in_the_conversion_or_in_reusing_or_punching_extents_leaves_the_last_checkpoint()
- {
+async fn a_power_loss_in_the_conversion_or_the_reuse_of_extents_leaves_the_last_checkpoint() {
     let log = Log::default();
     log.durable.store(u64::MAX, Ordering::Relaxed);
     for operation in 0.. {
