@@ -64,7 +64,8 @@ pub(super) async fn check(
     let keys_in = |range| context.store.keys_in(range, INLINE_KEYS_MAX + 1);
     let is_long = ranges.len() > INLINE_KEYS_MAX
         || ranges.iter().map(keys_in).sum::<usize>() > INLINE_KEYS_MAX;
-    let work = move |view: &ReadTransaction| read_once(&from_files(view), &ranges);
+    // The cache may have lost its sound copy by the time of apply.
+    let work = move |view: &ReadTransaction| read_once(&view.clone().bypassing_cache(), &ranges);
     let read = beside::read(&context.store, is_long, mvcc::Error::is_not_in_memory, work);
     // Boxed, so that the future of every other write stays small.
     Box::pin(read).await?.map_err(|error| status::mvcc(&error))
@@ -72,15 +73,6 @@ pub(super) async fn check(
 
 pub(super) fn is_only_voter(context: &Context) -> bool {
     context.node.voters().len() <= 1
-}
-
-/// A view past the block cache, which may have lost its sound copy by the time of apply. Without a
-/// block file that would cost a whole block for each record.
-pub(super) fn from_files(view: &ReadTransaction) -> ReadTransaction {
-    match view.backend().has_block_file() {
-        true => view.clone().bypassing_cache(),
-        false => view.clone(),
-    }
 }
 
 /// Reads each value once, however many of `ranges` have its key. Unlike apply it goes past a key

@@ -78,10 +78,11 @@ impl ReadTransaction {
     }
 
     /// The same view, but single records come from the files even if their blocks are cached.
+    /// Without a block file that would cost a block for each record, so nothing changes then.
     #[doc(hidden)]
     #[must_use]
     pub fn bypassing_cache(mut self) -> Self {
-        self.records.bypasses_cache = true;
+        self.records.bypasses_cache = self.records.has_block_file();
         self
     }
 

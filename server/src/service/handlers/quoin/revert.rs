@@ -18,7 +18,7 @@ use crate::service::{
     grpc::unary,
     handlers::{
         quota::PUT_OVERHEAD_BYTES,
-        stored_values::{from_files, is_only_voter},
+        stored_values::is_only_voter,
     },
     notes::Effect,
     offload::beside::{self, Lane},
@@ -103,7 +103,7 @@ impl QuoinService {
             context.linearize().await?;
         }
         let store = context.store.clone();
-        let measure = move || (cost(&from_files(&store.read()), &request), request);
+        let measure = move || (cost(&store.read().bypassing_cache(), &request), request);
         match beside::run(Lane::Walk, measure).await? {
             // Also a future revision, which may exist at apply although nothing was checked.
             (Err(error), _) => Err(status::mvcc(&error)),

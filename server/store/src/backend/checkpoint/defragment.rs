@@ -36,6 +36,8 @@ pub(super) struct Defragmentation {
     shrunk_at_bytes: u64,
     /// The verification has met data under a rotated key.
     has_older_key: bool,
+    /// The reads that had met damage when the verification began.
+    failures_before: u64,
 }
 
 /// How far it is.
@@ -69,6 +71,7 @@ impl Checkpointer {
             started: Instant::now(),
             shrunk_at_bytes: u64::MAX,
             has_older_key: false,
+            failures_before: 0,
             began_bytes: self.shared.space.sizes(self.hot_bytes()).allocated_bytes,
             phase: Phase::Collect {
                 before_bytes: u64::MAX,
@@ -201,7 +204,10 @@ impl Checkpointer {
                 let needed_bytes = available_bytes + room_for(0);
                 self.end_defragmentation(&self.shared.check_space(available_bytes, needed_bytes));
             }
-            Some(running) if is_on_disk => running.phase = Phase::Verify(None),
+            Some(running) if is_on_disk => {
+                running.failures_before = self.cold.as_ref().map_or(0, |it| it.failures_count());
+                running.phase = Phase::Verify(None);
+            }
             _ => self.note_rewritten(),
         }
         Ok(())
@@ -238,7 +244,10 @@ impl Checkpointer {
         running.has_older_key |= older_key_uses() != uses_before;
         let is_decided = running.has_older_key && cold.damage().is_none();
         if pass.has_ended() {
-            cold.note_verified();
+            if let Err(damage) = cold.note_verified(running.failures_before) {
+                self.end_defragmentation(&Err(damage));
+                return Ok(());
+            }
         } else if !is_decided {
             running.phase = Phase::Verify(Some(pass));
             return Ok(());

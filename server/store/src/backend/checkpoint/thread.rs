@@ -268,6 +268,10 @@ impl Checkpointer {
                         let _ = waiter.send(result.clone());
                     }
                     result?;
+                    // Under heavy writes the next checkpoint is always due first.
+                    if self.is_verifying() {
+                        self.verify_step().map_err(explained)?;
+                    }
                 }
                 Task::Defragment(waiters) => {
                     self.begin_defragmentation(waiters);

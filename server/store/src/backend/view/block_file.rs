@@ -236,7 +236,7 @@ impl BlockFile {
     pub(super) fn reclaim(&self) -> io::Result<()> {
         let extents = &mut self.writer.lock().extents;
         self.storage.set_len(extents.end())?;
-        (extents.take_holes()).try_for_each(|it| self.storage.discard(it))
+        extents.punch_holes(|it| self.storage.discard(it))
     }
 
     fn try_read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {

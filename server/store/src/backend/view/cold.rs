@@ -7,7 +7,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
@@ -38,6 +38,8 @@ pub(crate) struct ColdStore {
     is_obsolete: AtomicBool,
     /// The first thing that could not be read: the files are not to be trusted since.
     damage: Mutex<Option<Error>>,
+    /// The reads that have met damage. It changes under the lock of `damage`.
+    failures_count: AtomicU64,
 }
 
 impl ColdStore {
@@ -59,6 +61,7 @@ impl ColdStore {
             generation,
             is_obsolete: AtomicBool::new(false),
             damage: Mutex::default(),
+            failures_count: AtomicU64::new(0),
         }
     }
 
@@ -109,9 +112,16 @@ impl ColdStore {
         self.damage.lock().clone()
     }
 
-    /// The caller has read the whole state back from the disk, and found it intact.
-    pub(crate) fn note_verified(&self) {
-        *self.damage.lock() = None;
+    /// The caller has read the whole state back from the disk, and found it intact. Fails if
+    /// another reader has met damage since [`Self::failures_count`] gave `failures_before`.
+    pub(crate) fn note_verified(&self, failures_before: u64) -> Result<(), Error> {
+        let mut damage = self.damage.lock();
+        damage.take_if(|_| self.failures_count() == failures_before);
+        damage.clone().map_or(Ok(()), Err)
+    }
+
+    pub(crate) fn failures_count(&self) -> u64 {
+        self.failures_count.load(Ordering::Relaxed)
     }
 
     /// Says whether the directory goes when this store does.
@@ -260,7 +270,9 @@ impl ColdStore {
 
     /// Remembers that something cannot be read.
     pub(crate) fn unreadable(&self, error: Error) -> Error {
-        self.damage.lock().get_or_insert_with(|| error.clone());
+        let mut damage = self.damage.lock();
+        damage.get_or_insert_with(|| error.clone());
+        self.failures_count.fetch_add(1, Ordering::Relaxed);
         error
     }
 

@@ -10,7 +10,7 @@ pub(super) struct Extents {
     by_start: BTreeMap<u64, u64>,
     /// Their lengths and starts.
     by_length: BTreeSet<(u64, u64)>,
-    /// The starts of those that [`Self::take_holes`] has not returned in their present size.
+    /// The starts of those that [`Self::punch_holes`] has not punched in their present size.
     unpunched: BTreeSet<u64>,
     /// Everything from here on is free.
     end: u64,
@@ -61,10 +61,16 @@ impl Extents {
         self.end
     }
 
-    /// The free extents before [`Self::end`] that have changed since the last call.
-    pub(super) fn take_holes(&mut self) -> impl Iterator<Item = Range<u64>> {
-        let starts = std::mem::take(&mut self.unpunched).into_iter();
-        starts.map(|start| start..self.by_start[&start])
+    /// Passes `punch` the free extents before [`Self::end`] for which it has not succeeded yet.
+    pub(super) fn punch_holes<E>(
+        &mut self,
+        mut punch: impl FnMut(Range<u64>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        while let Some(&start) = self.unpunched.first() {
+            punch(start..self.by_start[&start])?;
+            self.unpunched.remove(&start);
+        }
+        Ok(())
     }
 
     fn insert(&mut self, Range { start, end }: Range<u64>) {
@@ -93,11 +99,14 @@ mod tests {
     #[test]
     fn a_hole_is_punched_again_only_after_it_was_used() {
         let mut extents = Extents::around(vec![0..1, 3..4, 9..10]).unwrap();
-        assert!(extents.take_holes().eq([1..3, 4..9]));
+        assert_eq!(extents.punch_holes(Err), Err(1..3));
+        let only_first = |it| if it == (1..3) { Ok(()) } else { Err(it) };
+        assert_eq!(extents.punch_holes(only_first), Err(4..9));
+        extents.punch_holes(|_| Ok::<_, ()>(())).unwrap();
         assert_eq!(extents.allocate(2), 1);
-        assert_eq!(extents.take_holes().count(), 0);
+        assert_eq!(extents.punch_holes(Err), Ok(()));
         extents.free(1..3);
-        assert!(extents.take_holes().eq(Some(1..3)));
+        assert_eq!(extents.punch_holes(Err), Err(1..3));
     }
 
     #[test]
