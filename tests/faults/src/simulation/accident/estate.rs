@@ -178,7 +178,7 @@ impl Estate {
         }
         self.bucket.failing.step(now);
         self.end_conditions(now);
-        if now.is_multiple_of(RESTORE_GAP)
+        if (self.may_have_become_right() || now.is_multiple_of(RESTORE_GAP))
             && let Err(problem) = self.check_latest()
         {
             self.record.violated(|| format!("archive: {problem}"));

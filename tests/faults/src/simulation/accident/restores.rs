@@ -37,6 +37,12 @@ pub(super) struct Restores {
 }
 
 impl Estate {
+    /// Whether an upload may have ended a wrong restore. The next upload can begin another, and a
+    /// member that checks between the two is rightly green.
+    pub(super) fn may_have_become_right(&self) -> bool {
+        self.bucket.failing.take_has_stored() && !self.restores.wrong_since.is_empty()
+    }
+
     /// The state that a managed member would found its cluster with.
     pub(super) fn unattended(&mut self, client: Client) -> Checked<Restored> {
         match History::find(self.bucket.access(client)) {
@@ -180,12 +186,7 @@ impl Estate {
             .hid_timeline_at
             .iter()
             .any(|at| during.contains(at));
-        // Between two samples, the owner's sign of life may have made a rival a copy for a while.
-        let storage = &self.bucket.failing;
-        let was_right = during
-            .clone()
-            .any(|at| storage.has_outlived_others(since, at));
-        match health.is_green && since < *during.start() && !is_misled && !was_right {
+        match health.is_green && since < *during.start() && !is_misled {
             true => Err(format!(
                 "member {volume:?} is green at write {archived} by a check at {checked} ms; since \
                  {since} ms the unattended restore is wrong, and gives {restored:?}"

@@ -37,8 +37,7 @@ pub(super) struct State {
     pub(super) in_flight: Vec<(u64, String, Bytes)>,
     /// The names of those that have appeared.
     pub(super) late_names: BTreeSet<String>,
-    /// Each object that was stored, with the time.
-    stored: Vec<(u64, String)>,
+    has_stored: bool,
     /// The time of the last write or delete.
     pub(super) changed_at: u64,
     /// The newest start that any head has had.
@@ -68,7 +67,7 @@ impl FailingStorage {
             mode_until: 0,
             in_flight: Vec::new(),
             late_names: BTreeSet::new(),
-            stored: Vec::new(),
+            has_stored: false,
             changed_at: 0,
             start_max: None,
         };
@@ -115,27 +114,13 @@ impl FailingStorage {
         self.state.lock().in_flight.is_empty()
     }
 
-    /// Whether the owner has outlived the other timelines since `from`, and none of them has
-    /// stored an object between that and `until`.
-    pub(crate) fn has_outlived_others(&self, from: u64, until: u64) -> bool {
-        let state = self.state.lock();
-        let stored = state
-            .stored
-            .iter()
-            .filter(|(at, _)| (from..=until).contains(at));
-        let mut owner = None;
-        for (_, name) in stored {
-            match name.split_once('/') {
-                Some((timeline, "outlived.json")) => owner = Some(timeline),
-                Some((timeline, _)) if Some(timeline) != owner => owner = None,
-                _ => {}
-            }
-        }
-        owner.is_some()
+    /// Whether an object was stored since the last call.
+    pub(crate) fn take_has_stored(&self) -> bool {
+        std::mem::take(&mut self.state.lock().has_stored)
     }
 
     fn store(&self, state: &mut State, name: &str, content: Bytes) {
-        state.stored.push((self.record.now(), name.to_owned()));
+        state.has_stored = true;
         let fields = [crc32c::crc32c(name.as_bytes()).into(), content.len() as u64];
         self.record.note("archive-object", &fields);
         self.record.tell(|| format!("stored {name}"));
