@@ -33,6 +33,10 @@ pub const SOURCE_ID_KEY: &str = "quoin-source-id";
 /// its source. Its value is `standby` or `promoted`.
 pub const UNCOMPARED_KEY: &str = "quoin-uncompared";
 
+/// The metadata key of a call of `Move.Act` that cuts from etcd. With the value `true`, the caller
+/// confirms that only Quoin can write to etcd, and Quoin lifts its fence to keep etcd current.
+pub const REVERSE_REPLICATION_KEY: &str = "quoin-reverse-replication";
+
 /// A member that does not serve yet answers only a connection that is marked as an inspection. In
 /// plain text, the mark is this value of SETTINGS_MAX_CONCURRENT_STREAMS in the client's first
 /// frame. Other servers lose nothing by it, because it limits only their pushes.

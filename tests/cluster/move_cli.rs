@@ -120,8 +120,13 @@ async fn a_move_goes_there_and_back_and_stops_at_obstacles() {
     says(&quoin, "move back", 1, &["following already"]);
 
     let _client = Watch::open(&etcd, 0, key("k")).await;
-    says(&quoin, "move cut --help", 0, &["lifts etcd's fence"]);
-    says(&quoin, "move rehearse", 1, &["lifts the fence"]);
+    says(&quoin, "move cut --help", 0, &["etcd stays fenced"]);
+    says(
+        &quoin,
+        "move rehearse --reverse-replication",
+        1,
+        &["without a fence"],
+    );
     let cut = "move cut --yes --max-pause=30s";
     says(
         &quoin,
@@ -145,7 +150,7 @@ async fn a_move_goes_there_and_back_and_stops_at_obstacles() {
     assert_eq!(get(&etcd, 0, "k").await.unwrap(), "second");
     let last = json(&quoin, &format!("{cut} --force --way-back=0"), 0);
     assert_eq!(last["status"]["way_back_until"], 0);
-    assert!(!last.to_string().contains("lifts the fence"), "{last}");
+    assert!(!last.to_string().contains("rollback"), "{last}");
     says(
         &quoin,
         "move finish --yes",

@@ -9,16 +9,20 @@
 //! | 7, 8 | log | changes with a second lease |
 //! | 9 | log | a cut, and a client's put |
 //! | 10 | log | the old source's cut, and its put |
+//!
+//! `v11-standby` was made alike. Its log has revision 43 in parts, which rewrites 41 values of
+//! 1 MiB with `ignore_value`. Then it has a put of `k`, and the notes and first records of a
+//! second seed, which change `k`.
 
 use quoin_proto::etcdserverpb::MemberRemoveRequest;
 use quoin_proto::etcdserverpb::{
     HashKvRequest, LeaseLeasesRequest, maintenance_client::MaintenanceClient,
 };
-use quoin_proto::quoinapipb::{MovePhase, MoveRequest, move_request::Verb};
+use quoin_proto::quoinapipb::{MovePhase, MoveRequest, MoveStatusResponse, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{golden::testdata, moving, upgrade::unpack};
 
-use crate::support::{put, put_request};
+use crate::support::{get, put, put_request};
 
 /// A voter without keys, whose learner last ran 0.5.0.
 const OUTDATED: &str = "v5-empty-with-learner";
@@ -103,4 +107,20 @@ async fn a_recorded_standby_keeps_its_phase_and_data_and_can_be_promoted() {
         .lease_leases(LeaseLeasesRequest {})
         .await;
     assert_eq!(leases.unwrap().into_inner().leases.len(), 2);
+}
+
+#[tokio::test]
+async fn a_recorded_standby_replays_a_revision_in_parts_and_returns_to_its_old_copy() {
+    let standby = start(Options::new(1), Some("v11-standby"));
+    let is_replayed = |it: &MoveStatusResponse| it.revision > 44 && it.next.contains("promote");
+    let replayed = moving::wait_status(&standby, "the log's end", is_replayed);
+    assert_eq!(replayed.await.unwrap().phase(), MovePhase::Seeding);
+    let promote = MoveRequest {
+        force: true,
+        ..moving::request(Verb::Promote)
+    };
+    let promoted = moving::complete(&standby, 0, promote).await.unwrap();
+    assert_eq!(promoted.status.unwrap().cut_revision, 44);
+    assert_eq!(get(&standby, 0, "k").await.unwrap(), "old");
+    assert_eq!(get(&standby, 0, "large/40").await.unwrap().len(), 1 << 20);
 }

@@ -9,6 +9,7 @@ use quoin_proto::quoinapipb::{
     MovePhase, MoveRequest, MoveResponse, MoveStatusRequest, MoveStatusResponse,
     move_client::MoveClient, move_request::Verb,
 };
+use tonic::{Request, metadata::MetadataValue};
 
 use crate::{
     Error, Result,
@@ -68,6 +69,16 @@ pub async fn act(cluster: &Cluster, position: usize, request: MoveRequest) -> Re
     let what = request.verb().as_str_name();
     let reply = client.act(request).await;
     Ok(reply.map_err(refused(what))?.into_inner())
+}
+
+/// Asks for reverse replication after the cut in `request`.
+#[must_use]
+pub fn replicating(mut request: Request<MoveRequest>) -> Request<MoveRequest> {
+    let value = MetadataValue::from_static("true");
+    request
+        .metadata_mut()
+        .insert(quoin_proto::REVERSE_REPLICATION_KEY, value);
+    request
 }
 
 /// Runs a verb that must do its work.

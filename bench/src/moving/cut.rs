@@ -1,5 +1,6 @@
 //! A whole move of a large etcd: the seed, the cut, the way back and the return.
 
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -68,11 +69,11 @@ pub(super) async fn measure(testbed: &Testbed<'_>, rows: &mut Vec<String>) -> Re
         row(title, &whole, gaps.longest_seconds(..), Target::None),
     ]);
 
-    note("writing back to etcd");
-    rows.push(way_back(&etcd, &quoin, testbed.scaled(BURST_PUTS_COUNT)).await?);
-
-    note("returning");
-    let (back, gaps) = Gaps::during(&quoin.cluster, Verb::Back, BACK_WRITER_PAUSE).await?;
+    note("writing a backlog, and returning");
+    let backlog = write_backlog(&quoin, testbed.scaled(BURST_PUTS_COUNT)).await?;
+    let back = Gaps::during(&quoin.cluster, Verb::Back, BACK_WRITER_PAUSE);
+    let ((back, gaps), replay) = tokio::try_join!(back, time_replay(&etcd, backlog))?;
+    rows.push(replay);
     let (title, measured) = (
         "pause of a writer at `back`, s",
         format!("reported {}", pause(&back)),
@@ -123,19 +124,21 @@ async fn fill(etcd: &Deployment, leases_count: u64) -> Result<()> {
     Ok(())
 }
 
-/// Times a burst of puts at Quoin from its first revision at etcd to its last.
-async fn way_back(etcd: &Deployment, quoin: &Deployment, count: u64) -> Result<String> {
+/// Makes a burst of puts at Quoin, and returns their revisions.
+async fn write_backlog(quoin: &Deployment, count: u64) -> Result<RangeInclusive<i64>> {
     let before = revision(quoin).await?;
-    wait_revision(etcd, before).await?;
     let puts = Puts::new(Keys::new(Prefix::Written, count), VALUE_BYTES, true).limited(count);
     let options = Options::to_the_end(quoin.endpoints.clone(), 100, 10, 1);
-    let mirrored = async {
-        wait_revision(etcd, before + 1).await?;
-        let started = Instant::now();
-        wait_revision(etcd, before + count.cast_signed()).await?;
-        Ok(started.elapsed().as_secs_f64())
-    };
-    let (_, seconds) = tokio::try_join!(run_checked(options, Workload::Put(puts)), mirrored)?;
+    run_checked(options, Workload::Put(puts)).await?;
+    Ok(before + 1..=revision(quoin).await?)
+}
+
+/// Times the backlog from its first revision at etcd to its last.
+async fn time_replay(etcd: &Deployment, backlog: RangeInclusive<i64>) -> Result<String> {
+    wait_revision(etcd, *backlog.start()).await?;
+    let started = Instant::now();
+    wait_revision(etcd, *backlog.end()).await?;
+    let (count, seconds) = (backlog.count(), started.elapsed().as_secs_f64());
     let measured = format!("{count} puts in {seconds:.1} s");
     Ok(row(
         "revisions a second on the way back",

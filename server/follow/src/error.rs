@@ -39,9 +39,30 @@ pub enum Error {
     Compacted(i64),
     #[error("the source has another history than this cluster: {0}")]
     Diverged(String),
-    #[error("revision {0} is too large for the log; compact the source beyond it")]
+    #[error("the two sides have no revision at which their hashes can be compared")]
+    NotCompared,
+    #[error(
+        "revision {0} has more than 256 MiB; write its keys again at the source, and compact \
+         beyond it"
+    )]
     TooLarge(i64),
-    #[error("etcd cannot take revision {revision}: {reason}")]
+    #[error("revision {revision} is too large for the release of member {member_id:x}; upgrade it")]
+    NeedsParts { revision: i64, member_id: u64 },
+    #[error("{0} stands still, while other members of etcd answer")]
+    Stalled(String),
+    #[error("the rollback has stopped: {0}")]
+    RollbackStopped(String),
+    #[error("the replay would fill etcd; restart its members with a larger --quota-backend-bytes")]
+    EtcdFull,
+    #[error(
+        "etcd has the alarm NOSPACE, so it refuses puts; raise its quota, or compact and \
+         defragment it, and then run `etcdctl alarm disarm`"
+    )]
+    NoSpace,
+    #[error(
+        "etcd cannot take revision {revision}: {reason}; raise its --max-request-bytes or \
+         --max-txn-ops, or stop and use `quoinctl export --to-etcd`"
+    )]
     NotReplayable { revision: i64, reason: String },
     #[error(
         "etcd has the alarm CORRUPT, so its data is damaged or was moved; see `etcdctl alarm list`"
@@ -49,7 +70,7 @@ pub enum Error {
     Corrupt,
     #[error("the fence did not hold: {0}")]
     Fence(&'static str),
-    #[error("etcd stays fenced and falls behind: {0}")]
+    #[error("etcd cannot take a replay now: {0}")]
     HeldBack(&'static str),
     #[error("lease {0:x} has a shorter TTL in etcd; revoke it, or wait until it has ended")]
     ShortLease(i64),
@@ -123,6 +144,10 @@ pub enum Refusal {
     Held,
     /// The source, or this cluster's quorum, did not answer.
     Unreachable,
+    /// The copy of etcd's users and roles is too old to decide who may make the call.
+    StaleUsers,
+    /// etcd's reply to the write could exceed [`crate::MESSAGE_BYTES_MAX`].
+    ReplyTooLarge,
     /// The write was sent, and its outcome is unknown.
     Unknown,
     /// The caller lacks a permission.

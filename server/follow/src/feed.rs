@@ -6,13 +6,15 @@ use futures_util::{Stream, StreamExt, stream};
 use prost::Message;
 use quoin_proto::etcdserverpb::ResponseHeader;
 use quoin_proto::quoinapipb::{AnnounceRequest, AnnounceResponse, FeedResponse, MovePhase};
+use quoin_state::cluster::ArchiveMark;
 use quoin_state::moving::{Announcement, MoveStep};
+use quoin_store::mvcc::change_set::Change;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Result, within};
 use crate::member::{Local, TICK};
 use crate::tail::Tail;
-use crate::users::FeedChanges;
+use crate::users::{FeedChanges, Users};
 
 const MESSAGE_BYTES: usize = 512 << 10;
 /// Entries that are applied within this time share a message.
@@ -47,7 +49,7 @@ pub(crate) async fn open(
         confirmed: Instant::now(),
         is_behind: true,
     };
-    let first = sender.message(&FeedChanges::default());
+    let first = sender.message(Vec::new(), None);
     let rest = stream::try_unfold(sender, |mut sender| async move {
         Ok(Some((sender.next().await?, sender)))
     });
@@ -77,10 +79,17 @@ impl Sender {
         }
         self.is_behind = self.tail.index == index && !changes.is_empty();
         let users = self.tail.users.take();
-        Ok(self.message(&FeedChanges { changes, users }))
+        Ok(self.message(changes, users))
     }
 
-    fn message(&self, changes: &FeedChanges) -> FeedResponse {
+    fn message(&self, changes: Vec<Change>, users: Option<Users>) -> FeedResponse {
+        let view = self.local.store.read();
+        let changes = FeedChanges {
+            changes,
+            users,
+            epoch: view.point().map(|point| point.epoch),
+            timeline: ArchiveMark::read(view.backend(), self.local.cluster_id).timeline,
+        };
         FeedResponse {
             header: Some(ResponseHeader {
                 revision: self.tail.revision(),

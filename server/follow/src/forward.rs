@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::error::{Error, Refusal};
 use crate::member::{Local, step};
 use crate::source::{Connection, path};
+use crate::vigil;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// A call that may be repeated goes to another member of etcd after this.
@@ -204,6 +205,7 @@ impl Forwarder {
                 let link = self.local.link.as_ref().ok_or(Refusal::Unreachable)?;
                 if let Ok(etcd) = timeout_at(deadline, link.shared()).await.map_err(late)?
                     && self.local.mark().epoch == mark.epoch
+                    && vigil::may_forward(&self.local)
                 {
                     return Ok(Some((mark, etcd)));
                 }
@@ -269,6 +271,8 @@ impl Forwarder {
         reach(local, sent_under, revision).await;
         let mark = local.mark();
         match mark.cuts_count - sent_under.cuts_count {
+            // A seed passes revisions that a promotion can still take back.
+            _ if mark.breaks_count != sent_under.breaks_count => return None,
             0 if !mark.is_halted => {}
             1 if revision <= mark.cut_revision => {}
             _ => return None,

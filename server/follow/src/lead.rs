@@ -4,22 +4,18 @@ use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
 use quoin_base::backoff::Backoff;
 use quoin_failpoint::failpoint;
-use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, SourceKind};
-use quoin_proto::reason::Reason;
+use quoin_proto::quoinapipb::{MovePhase, SourceKind};
 use quoin_state::{moving::MoveStep, replica::Phases};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::error::{Error, Result};
 use crate::member::{Local, TICK, step};
 use crate::outbound::{self, Guarding};
-use crate::{inbound, session::Session, source::path, verbs::Work};
+use crate::{inbound, release, session::Session, verbs::Work};
 
 /// The pause after a failed session doubles from this, up to a tick.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
-
-/// The pause between two looks at a source that has given the writes up.
-const WATCH_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Duty {
@@ -57,6 +53,7 @@ async fn lead(local: &Arc<Local>, term: u64, work: &watch::Sender<Work>) -> Infa
         let began = Instant::now();
         let ended = run_session(local, term, work, &mut needs_snapshot).await;
         work.send_replace(Work::None);
+        local.figures.send_modify(|it| it.concerns.clear());
         local.report(ended.as_ref().err());
         let Err(error) = ended else { continue };
         // A message over the limit is refused as OutOfRange, like a compacted revision.
@@ -104,19 +101,10 @@ async fn run_session(
                 work.send_replace(Work::Guarding(Arc::clone(&guarding)));
                 Ok(outbound::run(&guarding).await)
             }
-            Duty::Release => loop {
-                while let Err(error) = release(&session).await {
-                    session.report(Some(&error));
-                    sleep(TICK).await;
-                }
-                session.report(None);
-                work.send_replace(Work::Released(session.clone()));
-                // The source can return on an older or an empty volume.
-                sleep(WATCH_PAUSE).await;
-                while !is_source_open(&session).await.unwrap_or(false) {
-                    sleep(WATCH_PAUSE).await;
-                }
-            },
+            Duty::Release => {
+                let show = || drop(work.send_replace(Work::Released(session.clone())));
+                Ok(release::run(&session, show).await)
+            }
         }
     };
     let Err(error) = tokio::select! {
@@ -130,36 +118,6 @@ async fn run_session(
         session.commit(MoveStep::Halt(error.to_string())).await?;
     }
     Err(error)
-}
-
-async fn release(session: &Session) -> Result<()> {
-    let announced = async { session.announce(&*session.link()?.shared().await?).await };
-    let takes_writes = match announced.await {
-        Ok(reply) if session.mark().is_promoted => reply.phase() != MovePhase::Deposed,
-        Ok(reply) => is_open(reply.phase()),
-        Err(error) => match is_source_open(session).await {
-            Ok(true) => true,
-            // It was emptied to become a standby.
-            Ok(false) if error.status().and_then(Reason::of) == Some(Reason::Refounded) => false,
-            _ => return Err(Error::NotReleased(error.into())),
-        },
-    };
-    (!takes_writes).then_some(()).ok_or(Error::NotDeposed)
-}
-
-async fn is_source_open(session: &Session) -> Result<bool> {
-    let link = session.link()?;
-    let source = match link.shared().await {
-        Ok(source) => source,
-        // A source that has restored itself has a new cluster id, and its old clients.
-        Err(error) => link.connect_successor().await.ok_or(error)?.into(),
-    };
-    let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await?;
-    Ok(is_open(status.phase()))
-}
-
-fn is_open(phase: MovePhase) -> bool {
-    matches!(phase, MovePhase::None | MovePhase::Open)
 }
 
 fn duty(local: &Local) -> Duty {

@@ -15,7 +15,8 @@
 //! 2. Each member sends its clients' writes to etcd, and waits for their revisions in its own log
 //!    (`forward`).
 //! 3. `verbs/cut` commits the intent, fences and drains the source, and commits `Open`.
-//! 4. `outbound/guard` keeps etcd fenced, and `outbound/mirror` writes each later revision back.
+//! 4. `outbound/guard` keeps etcd fenced. For a rollback, `outbound/mirror` replays the later
+//!    revisions there.
 
 mod error;
 mod users;
@@ -23,11 +24,14 @@ mod users;
 mod source;
 mod tail;
 
+mod hashes;
 mod member;
+mod notes;
 mod session;
 
 mod inbound;
 mod outbound;
+mod release;
 mod verbs;
 
 mod feed;
@@ -35,10 +39,12 @@ mod forward;
 mod lead;
 mod mover;
 mod status;
+mod vigil;
 
 pub use error::{Error, Refusal};
 pub use forward::Forwarder;
 pub use mover::Mover;
 pub use source::{
-    CLIENT_VERSION, Call, Dial, MESSAGE_BYTES_MAX, Opaque, Replies, Source, Wire, WireError,
+    CLIENT_VERSION, Call, DELIVERY_TIMEOUT, Dial, MESSAGE_BYTES_MAX, Opaque, Replies, Source, Wire,
+    WireError,
 };

@@ -1,19 +1,24 @@
 //! A member with its source, and the figures that its leader publishes.
 
-use std::{collections::BTreeMap, ops::Deref, time::Duration};
+use std::collections::{BTreeMap, VecDeque};
+use std::{ops::Deref, time::Duration};
 
 use quoin_base::{budget::Client, error_chain::error_chain};
-use quoin_proto::reason::Reason;
+use quoin_proto::{quoinapipb::MovePhase, reason::Reason};
 use quoin_state::moving::{MoveCommand, MoveMark, MoveStep};
 use quoin_state::proposal::{Envelope, ProposalError};
 use quoin_state::{cluster::Feature, replica::Replica};
 use tokio::{sync::watch, time::Instant};
 
 use crate::error::{Error, Result};
-use crate::source::{Link, Source};
+use crate::notes::Note;
+use crate::source::{Connection, Link, Source, has_same_auth};
 
 /// The interval of the leader's polls.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
+
+/// The rate of writes is the mean over so many ticks.
+const RATE_SAMPLES: usize = 30;
 
 /// A member with its source.
 #[derive(Debug)]
@@ -27,6 +32,12 @@ pub(crate) struct Local {
     pub(crate) unconfigured: parking_lot::Mutex<Option<(u64, Instant)>>,
     /// The time spent on snapshots since one was last put to use.
     pub(crate) wasted_downloads: parking_lot::Mutex<Duration>,
+    /// The leader holds this while it has changes or a snapshot that the log still lacks.
+    pub(crate) intake: tokio::sync::Mutex<()>,
+    /// The copy of etcd's users is too old to decide who may read. Written by `vigil`.
+    pub(crate) are_users_stale: watch::Sender<bool>,
+    /// The revision at each of the last ticks, the newest first.
+    revisions: parking_lot::Mutex<VecDeque<(Instant, i64)>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -35,7 +46,28 @@ pub(crate) struct Figures {
     /// The receiving side has everything that the other had at this time.
     pub(crate) current_at: Option<Instant>,
     pub(crate) activity: String,
+    /// Why the leader's work does not advance.
     pub(crate) problem: String,
+    /// What else the operator must know. Other members have these in `problem`.
+    pub(crate) concerns: BTreeMap<Concern, String>,
+    /// This cluster's permissions were those of etcd at this time.
+    pub(crate) users_current_at: Option<Instant>,
+    /// How long a rollback would take, in words.
+    pub(crate) rollback_time: Option<String>,
+}
+
+/// The subject of a problem that does not stop the leader's work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Concern {
+    Users,
+    Alarm,
+    OpenPort,
+    Audit,
+    Clients,
+    Space,
+    LargeRevision,
+    EtcdQuota,
+    Pace,
 }
 
 /// Shows long work in the status until it is dropped.
@@ -59,6 +91,9 @@ impl Local {
             figures: watch::Sender::default(),
             unconfigured: None.into(),
             wasted_downloads: Duration::ZERO.into(),
+            are_users_stale: watch::Sender::default(),
+            intake: ().into(),
+            revisions: VecDeque::new().into(),
         }
     }
 
@@ -72,6 +107,13 @@ impl Local {
 
     pub(crate) fn revision(&self) -> i64 {
         self.store.revision()
+    }
+
+    /// The source's last revision in this cluster at the latest cut or promotion.
+    pub(crate) fn cut_revision(&self) -> i64 {
+        Note::KeptRevision
+            .number(self)
+            .unwrap_or(self.mark().cut_revision)
     }
 
     /// The granted TTL of each lease, by its id.
@@ -153,6 +195,62 @@ impl Local {
         }
         self.figures
             .send_modify(|figures| figures.problem = problem);
+    }
+
+    /// Publishes a concern, or its end. Logs each new one.
+    pub(crate) fn set_concern(&self, concern: Concern, text: Option<String>) {
+        if let Some(problem) = text.as_ref().filter(|_| !self.has_concern(concern)) {
+            tracing::warn!(
+                problem,
+                "the move has a problem; see `quoinctl move status`"
+            );
+        }
+        self.figures.send_modify(|figures| {
+            figures.concerns.remove(&concern);
+            figures.concerns.extend(text.map(|text| (concern, text)));
+        });
+    }
+
+    pub(crate) fn has_concern(&self, concern: Concern) -> bool {
+        self.figures.borrow().concerns.contains_key(&concern)
+    }
+
+    /// Says so if this member lets clients use the source that the source itself would refuse.
+    pub(crate) fn open_port(&self) -> Option<String> {
+        let text = "this cluster shows its source a certificate, but serves anybody without one; \
+                    give it https client URLs, --client-cert-auth and --trusted-ca-file";
+        (self.link.as_ref()?.source.admits_more && !self.auth.is_enforced()).then(|| text.into())
+    }
+
+    /// Whether this cluster has etcd's users and roles. If so, it may go on serving by them.
+    pub(crate) async fn has_users_of(&self, etcd: &Connection) -> Result<bool> {
+        let asked = Instant::now();
+        let is_same = has_same_auth(self.link()?, etcd, &self.auth).await?;
+        if is_same {
+            self.note_users_current(asked);
+        }
+        Ok(is_same)
+    }
+
+    pub(crate) fn note_users_current(&self, at: Instant) {
+        (self.figures).send_modify(|it| it.users_current_at = it.users_current_at.max(Some(at)));
+    }
+
+    /// To be called at each tick.
+    pub(crate) fn sample_revision(&self) {
+        let mut revisions = self.revisions.lock();
+        revisions.push_front((Instant::now(), self.revision()));
+        // A seed's revisions are no new writes.
+        let is_seeding = self.phase() == MovePhase::Seeding;
+        revisions.truncate(if is_seeding { 0 } else { RATE_SAMPLES });
+    }
+
+    /// Revisions a second, lately.
+    pub(crate) fn write_rate(&self) -> f64 {
+        let rate = |&(at, revision): &(Instant, i64)| {
+            (self.revision() - revision) as f64 / at.elapsed().max(TICK).as_secs_f64()
+        };
+        self.revisions.lock().back().map_or(0.0, rate)
     }
 
     pub(crate) fn note_current(&self, at: Instant) {

@@ -17,14 +17,18 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Refusal, within};
 use crate::member::{Figures, Local, TICK};
-use crate::verbs::{Jobs, Work};
-use crate::{feed, forward::Forwarder, lead, source::Source, status};
+use crate::source::{Prefer, Source};
+use crate::verbs::{Jobs, Verb, Work};
+use crate::{feed, forward::Forwarder, lead, status, vigil};
 
 /// The leader answers a question about a running verb after this, well within a peer's deadline.
 const POLL_TIMEOUT: Duration = Duration::from_millis(250);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A follower of etcd that lags by more counts as a member without a leader.
 const LAG_MAX: Duration = Duration::from_secs(10);
+
+/// A leader that has not reached the source for this long makes way for a member that does.
+const CUT_OFF_MAX: Duration = Duration::from_secs(3);
 
 /// Cheap to clone.
 #[derive(Clone, Debug)]
@@ -57,6 +61,12 @@ struct Question {
     member_id: u64,
     #[prost(bool, tag = "5")]
     has_source: bool,
+    /// That member has reached the source after the leader said that it could not.
+    #[prost(bool, tag = "6")]
+    reaches_source: bool,
+    /// The cut in `request` is to be followed by reverse replication.
+    #[prost(bool, tag = "7")]
+    replicates_back: bool,
 }
 
 #[derive(Message)]
@@ -73,6 +83,34 @@ struct Answer {
     /// The name of the refusal's [`Reason`], if it has one.
     #[prost(string, tag = "5")]
     reason: String,
+    /// Milliseconds since the users were those of etcd; the maximum if never. Absent before 0.11.0.
+    #[prost(uint64, optional, tag = "6")]
+    users_age_millis: Option<u64>,
+    /// The leader cannot reach the source.
+    #[prost(bool, tag = "7")]
+    is_cut_off: bool,
+}
+
+impl Answer {
+    /// Takes the leader's figures over. The question was sent at `asked`.
+    fn update(&self, figures: &mut Figures, asked: Instant) {
+        let status = &self.status;
+        let time = |millis: Option<u64>| {
+            let millis = millis.filter(|millis| *millis < u64::MAX)?;
+            asked.checked_sub(Duration::from_millis(millis))
+        };
+        // An older leader reports a problem when it cannot copy the users.
+        let older_age = status.lag_millis.filter(|_| status.problem.is_empty());
+        let users_at = time(self.users_age_millis.or(older_age));
+        *figures = Figures {
+            source_revision: status.source_revision,
+            current_at: time(status.lag_millis).max(figures.current_at),
+            users_current_at: users_at.max(figures.users_current_at),
+            activity: status.activity.clone(),
+            problem: status.problem.clone(),
+            ..Figures::default()
+        };
+    }
 }
 
 impl Mover {
@@ -98,7 +136,9 @@ impl Mover {
             tokio::join!(
                 lead::run(&self.local, &self.shared.work),
                 self.copy_figures(),
-                self.log_phases()
+                self.log_phases(),
+                vigil::watch_users(&self.local),
+                vigil::watch_connection(&self.local)
             );
         }
         .boxed()
@@ -128,6 +168,18 @@ impl Mover {
         self.closed_phase() == Some(MovePhase::Following)
             && self.local.mark().is_of_etcd()
             && lag() > LAG_MAX
+    }
+
+    /// Whether the copy of etcd's users is too old to decide who may read.
+    pub fn are_users_stale(&self) -> bool {
+        *self.local.are_users_stale.borrow()
+    }
+
+    /// Resolves when [`Self::are_users_stale`].
+    pub async fn users_stale(&self) {
+        let mut are_stale = self.local.are_users_stale.subscribe();
+        // The sender lives in `self`, so the channel cannot close.
+        let _ = are_stale.wait_for(|are_stale| *are_stale).await;
     }
 
     /// This member's view, with the leader's figures of up to a second ago.
@@ -160,14 +212,19 @@ impl Mover {
         }
     }
 
-    /// Has the leader run a verb.
+    /// Has the leader run a verb. `replicates_back`: after a cut from etcd, it keeps etcd current.
     ///
     /// # Errors
     /// Another verb runs, or the leader was lost.
-    pub async fn act(&self, request: MoveRequest) -> Result<MoveResponse, Refusal> {
+    pub async fn act(
+        &self,
+        request: MoveRequest,
+        replicates_back: bool,
+    ) -> Result<MoveResponse, Refusal> {
         let mut question = Question {
             job: rand::random_range(1..=u64::MAX),
             request: Some(request),
+            replicates_back,
             ..Question::default()
         };
         loop {
@@ -221,6 +278,10 @@ impl Mover {
                 answer.reason = error.reason().map_or("", Reason::name).to_owned();
             }
             answer.status = self.local_status();
+            let users_at = self.local.figures.borrow().users_current_at;
+            let age = users_at.and_then(|at| at.elapsed().as_millis().try_into().ok());
+            answer.users_age_millis = Some(age.unwrap_or(u64::MAX));
+            answer.is_cut_off = self.is_cut_off();
             Ok(answer.encode_to_vec().into())
         }
         .boxed()
@@ -234,8 +295,7 @@ impl Mover {
     ) -> Result<(), Error> {
         let Shared { jobs, work, .. } = &*self.shared;
         if question.member_id != 0 {
-            self.compare_flags(question.member_id, question.has_source)
-                .await;
+            self.compare_access(&question).await;
         }
         if let Some(standby) = question.standby {
             answer.announced = Some(feed::hear(&self.local, standby).await?);
@@ -247,9 +307,16 @@ impl Mover {
         if question.job != 0 {
             let mut outcome = match (jobs.find(question.job), question.request) {
                 (Some(outcome), _) => outcome,
-                (None, Some(request)) => jobs
-                    .start(&self.local, term, work.subscribe(), question.job, request)
-                    .ok_or(Error::Busy)?,
+                (None, Some(request)) => {
+                    let verb = Verb {
+                        local: Arc::clone(&self.local),
+                        work: work.subscribe(),
+                        request,
+                        replicates_back: question.replicates_back,
+                        response: MoveResponse::default(),
+                    };
+                    jobs.start(term, question.job, verb).ok_or(Error::Busy)?
+                }
                 (None, None) => return Err(Error::Superseded),
             };
             // A shutdown drops the verb's task, which then never has an outcome.
@@ -261,20 +328,42 @@ impl Mover {
         Ok(())
     }
 
-    /// Notes a member without `--follow`. A leader without it makes way for a member that has it.
-    async fn compare_flags(&self, member_id: u64, has_source: bool) {
-        let local = &self.local;
+    /// Notes a member without `--follow`. A leader that lacks the flag, or a way to the source,
+    /// makes way for a member that has it.
+    async fn compare_access(&self, question: &Question) {
+        let (local, member_id) = (&self.local, question.member_id);
         let awaits_seed = local.phase() == MovePhase::None && local.state.is_empty();
-        if !has_source {
+        let lacks_flag = local.link.is_none() && (local.needs_source() || awaits_seed);
+        if !question.has_source {
             *local.unconfigured.lock() = Some((member_id, Instant::now()));
-        } else if local.link.is_none()
-            && (local.needs_source() || awaits_seed)
+        } else if (lacks_flag || question.reaches_source && self.stays_cut_off().await)
             && local.node.voters().contains(&member_id)
         {
-            tracing::warn!("this member has no --follow, and hands leadership to one that has");
+            match lacks_flag {
+                true => tracing::warn!(
+                    "this member has no --follow, and hands leadership to one that has"
+                ),
+                false => tracing::warn!(
+                    "this member cannot reach the source, and hands leadership to one that can"
+                ),
+            }
             // That member asks again in a second.
             let _ = local.node.transfer_leadership(Some(member_id), TICK).await;
         }
+    }
+
+    /// Tries once more, because the source may have come back for all members.
+    async fn stays_cut_off(&self) -> bool {
+        if let Some(link) = &self.local.link {
+            let _ = timeout(TICK, link.connect(Prefer::Leader)).await;
+        }
+        self.is_cut_off()
+    }
+
+    fn is_cut_off(&self) -> bool {
+        let local = &self.local;
+        (local.needs_source() || local.phase() == MovePhase::Seeding)
+            && (local.link.as_ref()).is_some_and(|link| link.unreachable_time() > CUT_OFF_MAX)
     }
 
     async fn ask(&self, question: &Question) -> Result<Answer, Refusal> {
@@ -292,34 +381,31 @@ impl Mover {
 
     /// Keeps the metrics and the lag current on a member that does not lead.
     async fn copy_figures(&self) {
-        let local = &self.local;
+        let (local, mut reaches_source) = (&self.local, false);
         loop {
             local
                 .moving
                 .wait_for(|_| local.link.is_some() || local.needs_source())
                 .await;
-            let asked = Instant::now();
+            local.sample_revision();
+            let (asked, epoch) = (Instant::now(), local.mark().epoch);
             let question = Question {
                 member_id: local.member_id,
                 has_source: local.link.is_some(),
+                reaches_source: std::mem::take(&mut reaches_source),
                 ..Question::default()
             };
             if local.term().is_none()
-                && let Ok(Answer { status, .. }) = self.ask(&question).await
+                && let Ok(answer) = self.ask(&question).await
                 && local.term().is_none()
             {
-                let current_at = status
-                    .lag_millis
-                    .and_then(|lag| asked.checked_sub(Duration::from_millis(lag)));
-                let current_at = current_at.max(local.figures.borrow().current_at);
-                local.figures.send_replace(Figures {
-                    source_revision: status.source_revision,
-                    current_at,
-                    activity: status.activity,
-                    problem: status.problem,
-                });
+                local.figures.send_modify(|it| answer.update(it, asked));
+                if let Some(link) = local.link.as_ref().filter(|_| answer.is_cut_off) {
+                    reaches_source = link.connect(Prefer::Leader).await.is_ok();
+                }
             }
-            sleep(TICK).await;
+            // At the end of a seed, calls wait until this member knows the age of the users.
+            let _ = timeout(TICK, local.moving.wait_for(|mark| mark.epoch != epoch)).await;
         }
     }
 
@@ -330,6 +416,9 @@ impl Mover {
         }
         loop {
             let status = self.local_status();
+            if let (MovePhase::Following, Some(problem)) = (status.phase(), local.open_port()) {
+                tracing::warn!(problem, "the source's data is unprotected on this member");
+            }
             match status.phase() {
                 MovePhase::None if local.link.is_none() => {}
                 MovePhase::None => {

@@ -7,7 +7,7 @@
 use std::{ops::Deref, sync::Arc};
 
 use quoin_proto::quoinapipb::{AnnounceRequest, AnnounceResponse, MovePhase};
-use quoin_state::moving::{MoveCommand, MoveMark, MoveStep};
+use quoin_state::moving::{MoveCommand, MoveMark, MoveStep, Part};
 use quoin_state::proposal::ProposalError;
 use tokio_util::sync::CancellationToken;
 
@@ -46,6 +46,9 @@ impl Session {
         if mark.phase() != MovePhase::None {
             session.commit(MoveStep::Attach(())).await?;
             session.number += 1;
+        }
+        if Part::is_any_staged(&local.backend.read()) {
+            session.commit(MoveStep::Part(Part::default())).await?;
         }
         Ok(session)
     }
@@ -86,15 +89,18 @@ impl Session {
 
     /// Reports the committed phase to a Quoin source.
     pub(crate) async fn announce(&self, source: &Connection) -> Result<AnnounceResponse> {
+        source.call(path::ANNOUNCE, &self.announcement()).await
+    }
+
+    pub(crate) fn announcement(&self) -> AnnounceRequest {
         let mark = self.mark();
-        let request = AnnounceRequest {
+        AnnounceRequest {
             instance: mark.instance,
             cluster_id: self.cluster_id,
             source_instance: mark.source.instance,
             epoch: mark.epoch,
             phase: mark.phase,
             is_promoted: mark.is_promoted,
-        };
-        source.call(path::ANNOUNCE, &request).await
+        }
     }
 }

@@ -3,7 +3,11 @@
 use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, SourceKind};
 use quoin_state::moving::MoveMark;
 
-use crate::member::Local;
+use crate::member::{Figures, Local};
+use crate::{inbound::old_copy, notes::Note};
+
+const LOST_SOURCE: &str =
+    "correct the problem; if the source is lost for good, run `quoinctl move promote`";
 
 pub(crate) fn of(local: &Local) -> MoveStatusResponse {
     let (mark, mut figures) = (local.mark(), local.figures.borrow().clone());
@@ -21,7 +25,10 @@ pub(crate) fn of(local: &Local) -> MoveStatusResponse {
             .has_way_back()
             .then(|| revision - mark.mirrored_revision),
     };
+    // A fenced etcd is meant to stay behind, so an alert on the time must not fire.
+    let stays_behind = mark.has_way_back() && !Note::ReverseReplication.is_set(local);
     let lag = lag_revisions
+        .filter(|count| *count == 0 || !stays_behind)
         .and(figures.current_at)
         .map(|at| at.elapsed().as_millis());
     let endpoints = local
@@ -33,34 +40,61 @@ pub(crate) fn of(local: &Local) -> MoveStatusResponse {
         phase: phase.into(),
         source_kind: mark.source.kind,
         source_cluster_id: mark.source.cluster_id,
-        next: next(
-            &mark,
-            phase,
-            endpoints.is_some(),
-            !figures.problem.is_empty(),
-        )
-        .to_owned(),
+        next: match phase {
+            MovePhase::Open if mark.has_way_back() => next_with_way_back(local, &figures),
+            _ => next(local, &mark, phase, !figures.problem.is_empty()).to_owned(),
+        },
         source_endpoints: endpoints.unwrap_or_default(),
         revision,
         source_revision: figures.source_revision,
         lag_revisions: lag_revisions.unwrap_or(0).max(0),
         lag_millis: lag.and_then(|lag| lag.try_into().ok()),
-        cut_revision: mark.cut_revision,
+        cut_revision: local.cut_revision(),
         way_back_until: mark.way_back_until,
         stray_revisions: stray_revisions(local, &mark),
+        problem: problem(local, &mark, &figures),
         activity: figures.activity,
-        problem: match stray_revisions(local, &mark) {
-            0 if mark.problem.is_empty() || local.link.is_none() && mark.takes_writes() => {
-                figures.problem
-            }
-            0 => mark.problem.clone(),
-            _ => format!(
-                "etcd has taken writes that this cluster does not have; `etcdctl watch --prefix \
-                 '' --rev={}` there lists them",
-                mark.mirrored_revision + 1
-            ),
-        },
     }
+}
+
+fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
+    let lasting = if local.link.is_none() && mark.takes_writes() {
+        String::new()
+    } else if stray_revisions(local, mark) > 0 && mark.problem.is_empty() {
+        format!(
+            "etcd has taken writes that this cluster does not have; `etcdctl watch --prefix '' \
+             --rev={}` there lists them, among ended leases and this cluster's own writes, so \
+             check each before you repeat it",
+            mark.mirrored_revision + 1
+        )
+    } else {
+        mark.problem.clone()
+    };
+    let stale = "the copy of etcd's users is too old, so clients' calls are refused".to_owned();
+    let stale = local.are_users_stale.borrow().then_some(&stale);
+    // The leader's text, which other members copy, has the rest already.
+    let others = [&lasting]
+        .into_iter()
+        .chain(stale)
+        .chain(figures.concerns.values());
+    let others = others.filter(|it| !figures.problem.contains(it.as_str()));
+    let all = others.chain([&figures.problem]).filter(|it| !it.is_empty());
+    Vec::from_iter(all.map(String::as_str)).join(". Also: ")
+}
+
+/// The next step while the rollback window is open.
+fn next_with_way_back(local: &Local, figures: &Figures) -> String {
+    let time = figures.rollback_time.as_ref();
+    let time = time.map(|time| format!(", in {time} at the present rate of writes"));
+    let limit = match Note::RollbackBegun.is_set(local) {
+        true => "a rollback has begun, so the way back has no time limit; ",
+        false => "",
+    };
+    format!(
+        "{limit}`quoinctl move back` returns to etcd{}; to stay, run `quoinctl move finish`, then \
+         stop etcd",
+        time.unwrap_or_default()
+    )
 }
 
 /// Removing `--follow` acknowledges them.
@@ -71,8 +105,9 @@ fn stray_revisions(local: &Local, mark: &MoveMark) -> i64 {
     }
 }
 
-fn next(mark: &MoveMark, phase: MovePhase, has_source: bool, has_problem: bool) -> &'static str {
+fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> &'static str {
     use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning, Seeding};
+    let has_source = local.link.is_some();
     let is_unsettled = mark.unsettled() != MovePhase::None;
     match (phase, mark.source.kind()) {
         (MovePhase::None, _) if has_source => {
@@ -83,13 +118,16 @@ fn next(mark: &MoveMark, phase: MovePhase, has_source: bool, has_problem: bool) 
             "to move from etcd or to keep a standby, start a new cluster with --follow"
         }
         (Open, _) if has_source && mark.stray_revision != 0 => {
-            "save the writes that only etcd has; then stop etcd, and remove --follow"
+            "save any writes that only etcd has; then stop etcd, and remove --follow"
+        }
+        _ if mark.follows() && Note::KeptRevision.is_set(local) => {
+            "if no promotion is under way, `quoinctl move promote` finishes it"
         }
         _ if mark.is_halted && mark.follows() => {
             "point the clients at the source, and start this cluster again from empty data \
              directories; or keep this copy with `quoinctl move promote`"
         }
-        (Seeding, _) => {
+        (Seeding, _) if !has_problem || old_copy::whole_revision(local).is_none() => {
             "correct any problem shown; `quoinctl move status --wait` waits for the copy"
         }
         (Following, SourceKind::Etcd) if is_unsettled => {
@@ -100,9 +138,8 @@ fn next(mark: &MoveMark, phase: MovePhase, has_source: bool, has_problem: bool) 
             "the leader lifts its fence from the source; if it cannot reach it, run `quoinctl \
              move abort --force` there"
         }
-        (Following, _) if has_problem => {
-            "correct the problem; if the source is lost for good, run `quoinctl move promote`"
-        }
+        (Seeding, _) => LOST_SOURCE,
+        (Following, _) if has_problem => LOST_SOURCE,
         (Following, SourceKind::Etcd) if mark.cuts_count > 0 => {
             "point the clients at etcd and stop this cluster, or run `quoinctl move cut` again"
         }
@@ -117,10 +154,6 @@ fn next(mark: &MoveMark, phase: MovePhase, has_source: bool, has_problem: bool) 
         (Cutting | Returning, _) => {
             "writes are held until the leader finishes or falls back; if there is no leader, \
              start this cluster's members, and do not lift the fence by hand"
-        }
-        (Open, _) if mark.has_way_back() => {
-            "`quoinctl move back` returns to etcd; to stay, run `quoinctl move finish`, then \
-             stop etcd"
         }
         (Open, SourceKind::Etcd) if has_source => {
             "stop etcd, and remove --follow at the members' next restart"

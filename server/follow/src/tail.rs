@@ -1,4 +1,4 @@
-//! Reads this cluster's changes for another one: a standby, or the old etcd.
+//! Reads this cluster's changes for a standby.
 //!
 //! A history pin keeps the unread records through compactions, within the limit that holds for
 //! slow readers (`apply/pin_limit`). The first pass ends with whole tables of leases and users, so

@@ -90,7 +90,8 @@ pub enum OfflineError {
     /// The member had loaded only a part of its source's snapshot.
     #[error(
         "{} holds a partial copy, because its cluster was still seeding; take the data from the \
-         cluster that it follows, or start it with --follow and let it finish", path.display()
+         cluster that it follows, or start it with --follow and let it finish; if that cluster \
+         is lost, start this one, and try `quoinctl move promote`", path.display()
     )]
     Seeding {
         /// The data directory.

@@ -47,7 +47,7 @@ const FAMILIES: [Family; 6] = [
     ),
     (
         "quoin_move_way_back_open",
-        "1 while this cluster keeps the old etcd current, else 0.",
+        "1 while `quoinctl move back` can return to etcd, else 0.",
         |status| (status.way_back_until != 0).into(),
     ),
     (
@@ -75,7 +75,20 @@ pub(super) fn source(config: &ServerConfig) -> Result<Option<Source>, StartError
         spool_bytes: SPOOL_BYTES_MAX.min(config.memory.limit_bytes / SPOOL_DIVISOR) as u32,
         batch_bytes: BATCH_BYTES,
         backlog_revisions_max: BACKLOG_REVISIONS_MAX,
+        request_bytes_max: config.max_request_bytes,
+        admits_more: follow.identity.is_some() && admits_anybody(config),
     }))
+}
+
+/// Whether a client on another host is served without a certificate.
+fn admits_anybody(config: &ServerConfig) -> bool {
+    let verifies = config.tls.client.settings.verifies_clients();
+    let mut urls = (config.listen_client_urls.iter()).chain(&config.listen_client_http_urls);
+    urls.any(|url| {
+        let is_local = url.socket_path().is_some()
+            || url.socket_address().is_ok_and(|it| it.ip().is_loopback());
+        !(is_local || url.is_tls() && verifies)
+    })
 }
 
 /// Removes a download that a crash has left, if any. The caller has locked the data directory.

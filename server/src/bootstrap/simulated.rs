@@ -340,6 +340,12 @@ impl SimulatedMember {
         })
     }
 
+    /// Its handle on the move.
+    #[doc(hidden)]
+    pub fn mover(&self) -> quoin_follow::Mover {
+        self.core.context.mover.clone()
+    }
+
     /// Asks for a defragmentation, for nobody.
     pub fn defragment(&self) {
         drop(self.stores.backend.defragment());

@@ -30,9 +30,20 @@ impl tower_service::Service<Uri> for GrpcConnector {
     }
 
     fn call(&mut self, _uri: Uri) -> Self::Future {
+        self.dial(|_| Ok(()))
+    }
+}
+
+impl GrpcConnector {
+    /// Connects, and lets `configure` set the socket's options.
+    pub(super) fn dial(
+        &self,
+        configure: fn(&Socket) -> io::Result<()>,
+    ) -> <Self as tower_service::Service<Uri>>::Future {
         let (url, tls) = (self.url.clone(), self.tls.clone());
         Box::pin(async move {
             let socket = connect(&TcpDialer::default(), &url).await?;
+            configure(&socket)?;
             Ok(TokioIo::new(match url.is_tls() {
                 true => Either::Right(tls.connect(server_name(&url), socket).await?),
                 false => Either::Left(socket),

@@ -18,7 +18,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tonic_prost::ProstCodec;
 use tower_service::Service;
 
-use super::grpc::GrpcConnector;
+use super::{grpc::GrpcConnector, stream::Socket};
 
 /// etcd closes a connection that pings more often than every 5 s.
 const KEEPALIVE: Duration = Duration::from_secs(10);
@@ -70,17 +70,17 @@ impl SourceDialer {
         )
     }
 
-    async fn get_metrics(&self, endpoint: usize) -> Result<Bytes, tonic::codegen::StdError> {
+    async fn get(&self, endpoint: usize, path: &str) -> Result<Bytes, tonic::codegen::StdError> {
         let (mut connector, host) = self.connector(endpoint, &self.http);
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(connector.call(Uri::default()).await?).await?;
         let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        let request = http::Request::get("/metrics").header(http::header::HOST, host);
+        let request = http::Request::get(path).header(http::header::HOST, host);
         let response = sender
             .send_request(request.body(Empty::<Bytes>::new())?)
             .await?;
         if !response.status().is_success() {
-            return Err(format!("/metrics answers {}", response.status()).into());
+            return Err(format!("{path} answers {}", response.status()).into());
         }
         Ok(Limited::new(response.into_body(), METRICS_BYTES_MAX)
             .collect()
@@ -116,9 +116,13 @@ impl Dial for SourceDialer {
     }
 
     fn metrics(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Bytes>> {
-        self.get_metrics(endpoint)
-            .map(|body| body.map_err(io::Error::other))
-            .boxed()
+        let body = self.get(endpoint, "/metrics");
+        body.map(|body| body.map_err(io::Error::other)).boxed()
+    }
+
+    fn v2_keys(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Bytes>> {
+        let body = self.get(endpoint, "/v2/keys");
+        body.map(|body| body.map_err(io::Error::other)).boxed()
     }
 }
 
@@ -159,12 +163,24 @@ impl Service<Uri> for ConnectOnce {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, uri: Uri) -> Self::Future {
+    fn call(&mut self, _uri: Uri) -> Self::Future {
         match self.0.take() {
-            Some(mut connector) => connector.call(uri),
+            Some(connector) => connector.dial(limit_delivery),
             None => ready(Err(io::ErrorKind::NotConnected.into())).boxed(),
         }
     }
+}
+
+/// See [`quoin_follow::DELIVERY_TIMEOUT`]. Other systems can only drop the bytes at a close.
+fn limit_delivery(socket: &Socket) -> io::Result<()> {
+    let Socket::Left(tcp) = socket else {
+        return Ok(());
+    };
+    let tcp = socket2::SockRef::from(tcp);
+    #[cfg(target_os = "linux")]
+    return tcp.set_tcp_user_timeout(Some(quoin_follow::DELIVERY_TIMEOUT));
+    #[cfg(not(target_os = "linux"))]
+    tcp.set_linger(Some(Duration::ZERO))
 }
 
 fn causes<'a>(

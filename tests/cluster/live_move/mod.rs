@@ -1,7 +1,10 @@
 //! A live move and a standby. A Quoin stands in for etcd here; `interop` has the real ones.
 
 mod etcd;
+mod fail_closed;
 mod manual;
+mod promotion;
+mod rollback;
 mod snapshots;
 mod standby;
 mod support;

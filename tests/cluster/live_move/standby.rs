@@ -7,7 +7,7 @@ use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{moving, wait};
 
 use super::support::{assert_same, ctl, eventually, force, grant, pair, refusal};
-use crate::support::{Watch, get, key, put, put_once};
+use crate::support::{Watch, get, key, put, put_once, revision};
 
 #[tokio::test]
 async fn a_switch_and_its_reverse_lose_nothing() {
@@ -37,6 +37,13 @@ async fn a_switch_and_its_reverse_lose_nothing() {
         let lease = grant(source, 600);
         ctl(source, &format!("role add {round}")).unwrap();
         ctl(source, &format!("put k {round} --lease={lease}")).unwrap();
+        assert_same(source, standby).await;
+        // The hash that a member keeps of a compaction cannot be compared with a later one.
+        ctl(
+            source,
+            &format!("compaction {} --physical", revision(source, 0).await),
+        )
+        .unwrap();
         moving::complete(standby, 0, moving::request(Verb::Cut))
             .await
             .unwrap();

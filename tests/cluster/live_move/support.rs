@@ -2,12 +2,12 @@
 
 use std::process::Command;
 
-use quoin_proto::etcdserverpb::{HashKvRequest, maintenance_client::MaintenanceClient};
+use quoin_proto::etcdserverpb::{HashKvRequest, PutRequest, maintenance_client::MaintenanceClient};
 use quoin_proto::quoinapipb::{MoveRequest, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::{binaries, moving, wait};
 
-use crate::support::{CALM, put_request};
+use crate::support::{CALM, incompressible, put_request, revision};
 
 /// A source of one member, and its follower.
 pub(super) async fn pair(source: Options, followers_count: usize) -> (Cluster, Cluster) {
@@ -116,4 +116,30 @@ pub(super) async fn assert_same(one: &Cluster, other: &Cluster) {
             .ok_or(format!("{hashes:?}"))
     });
     same.await.unwrap();
+}
+
+/// Waits until the status has a problem with `text`, and returns the whole problem.
+pub(super) async fn problem(cluster: &Cluster, text: &str) -> String {
+    let named = moving::wait_status(cluster, text, |it| it.problem.contains(text));
+    named.await.unwrap().problem
+}
+
+/// Restarts the first member with other flags.
+pub(super) async fn restart(cluster: &mut Cluster, flags: &[&str]) {
+    cluster.terminate(0).await.unwrap();
+    cluster.set_flags(0, flags).unwrap();
+    cluster.start_all().unwrap();
+    cluster.wait_ready().await.unwrap();
+}
+
+/// Puts `count` keys with 100 KB each, and returns the last revision.
+pub(super) async fn fill(cluster: &Cluster, prefix: &str, count: u64) -> i64 {
+    for n in 0..count {
+        let request = PutRequest {
+            value: incompressible(n, 100_000).into(),
+            ..put_request(&format!("{prefix}{n}"), "")
+        };
+        cluster.kv(0).unwrap().put(request).await.unwrap();
+    }
+    revision(cluster, 0).await
 }

@@ -2,8 +2,10 @@
 //!
 //! `proto/definitions/quoin.proto` documents the messages.
 
+use quoin_proto::REVERSE_REPLICATION_KEY;
 use quoin_proto::quoinapipb::move_client::MoveClient;
 use quoin_proto::quoinapipb::{MoveRequest, MoveResponse, MoveStatusRequest, MoveStatusResponse};
+use tonic::{Request, metadata::MetadataValue};
 
 use super::call::{calls, send};
 use crate::retry::Repeat;
@@ -27,9 +29,31 @@ impl Client {
     /// # Cancel safety
     /// The verb goes on if the call is dropped. The verb `ABORT` ends it.
     pub async fn move_act(&self, request: MoveRequest) -> Result<MoveResponse, Error> {
+        self.act(request, false).await
+    }
+
+    /// Like [`Self::move_act`]. After a cut from etcd, the cluster lifts its fence and keeps etcd
+    /// current. The caller must have made sure that no other client can write to etcd.
+    ///
+    /// # Errors
+    /// As [`Self::move_act`].
+    pub async fn move_act_with_reverse_replication(
+        &self,
+        request: MoveRequest,
+    ) -> Result<MoveResponse, Error> {
+        self.act(request, true).await
+    }
+
+    async fn act(&self, request: MoveRequest, replicates: bool) -> Result<MoveResponse, Error> {
         self.move_status(MoveStatusRequest {}).await?;
         let receive_max = self.core.config.receive_bytes_max;
-        let act = move |channel, request| async move {
+        let act = move |channel, mut request: Request<MoveRequest>| async move {
+            if replicates {
+                let value = MetadataValue::from_static("true");
+                request
+                    .metadata_mut()
+                    .insert(REVERSE_REPLICATION_KEY, value);
+            }
             let mut client = MoveClient::new(channel).max_decoding_message_size(receive_max);
             client.act(request).await
         };

@@ -1,7 +1,9 @@
 //! revert: shows what it would change, asks, and sends exactly that.
 
-use quoin_client::KeyValue;
-use quoin_client::proto::quoinapipb::{Change, DiffRequest, RevertRequest, RevertResponse};
+use quoin_client::proto::quoinapipb::{
+    Change, DiffRequest, MoveStatusRequest, RevertRequest, RevertResponse,
+};
+use quoin_client::{Client, KeyValue};
 use quoin_kubernetes::Key;
 use serde_json::json;
 
@@ -66,6 +68,9 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         false => output::write(text.as_bytes())?,
     }
     warn_of_claims(&found.changes);
+    if has_work {
+        warn_of_rollback(&client).await;
+    }
     if found.changes.is_empty() && range_end.is_empty() {
         crate::complain("Only this one key was compared; --prefix takes all that start with it.");
     }
@@ -177,6 +182,18 @@ fn preview(
         text += &format!("Keys whose lease is gone: {count}. {fate}.\n");
     }
     (text, restored + changed + deleted > 0)
+}
+
+/// The preview may lack the values, so it cannot tell the size of the revision.
+async fn warn_of_rollback(client: &Client) {
+    let status = client.move_status(MoveStatusRequest {}).await;
+    if status.is_ok_and(|status| status.way_back_until != 0) {
+        crate::complain(
+            "Warning: the way back to etcd is open, and a revert is one revision. If it exceeds \
+             etcd's --max-request-bytes, you must raise that before a rollback; `quoinctl move \
+             status` will say so.",
+        );
+    }
 }
 
 /// A second revert cannot undo this loss, so each claim is named even if the preview is cut.

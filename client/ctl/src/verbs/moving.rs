@@ -18,9 +18,10 @@ pub(crate) fn command() -> Command {
         value(
             "way-back",
             "1h",
-            "how long etcd is kept current; 0 is not at all",
+            "how long a rollback to etcd is possible; 0 is never",
         )
     };
+    let replication = || switch("reverse-replication", "keep etcd current, without a fence");
     let verbs = [
         leaf("status", "The phase, the lag and the next step", "").args([
             switch("wait", "wait until the cluster has a current copy"),
@@ -35,17 +36,22 @@ pub(crate) fn command() -> Command {
             "Check for a cut, or after it for the way back",
             "",
         )
-        .args([way_back(), max_pause()]),
+        .args([way_back(), replication(), max_pause()]),
         leaf("cut", "Fence the source and take its writes over", "")
-            .args([yes(), force(), way_back(), max_pause()])
+            .args([yes(), force(), way_back(), replication(), max_pause()])
             .after_help(
-                "The way back lifts etcd's fence for this cluster's own writes, so a forgotten\n\
-                 client's write can succeed there and never reach this cluster. Close etcd's\n\
-                 client port to all others, or cut with --way-back=0.",
+                "etcd stays fenced until `move back`. With --reverse-replication it has no\n\
+                 fence, and another client's write there would be lost: first close its client\n\
+                 port to all but this cluster.",
             ),
         leaf("abort", "End the verb under way and unfence the source", "")
             .arg(switch("force", "reopen a fenced or deposed cluster")),
-        leaf("back", "Return the writes to etcd", "").args([yes(), force(), max_pause()]),
+        leaf("back", "Return the writes to etcd", "")
+            .args([yes(), force(), max_pause()])
+            .after_help(
+                "This lifts etcd's fence and replays the changes there. Your answer, or --yes,\n\
+                 confirms that no other client can write to etcd meanwhile.",
+            ),
         leaf("finish", "Close the way back to etcd", "").arg(yes()),
         leaf("promote", "Take writes without the lost source", "").args([
             yes(),

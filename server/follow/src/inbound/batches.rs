@@ -2,7 +2,8 @@
 
 use prost::Message;
 use quoin_failpoint::failpoint;
-use quoin_state::moving::{Batch, Deletion, MoveStep, Rows};
+use quoin_state::cluster::Feature;
+use quoin_state::moving::{Batch, Deletion, MoveStep, Part, Rows};
 use quoin_state::proposal::{ApplyError, CHANGES_MESSAGE_BYTES_MAX, ProposalError};
 use quoin_store::mvcc::change_set::{Change, Effect, Position, Row};
 
@@ -14,14 +15,14 @@ const BATCH_BYTES_MAX: usize = CHANGES_MESSAGE_BYTES_MAX - 1024;
 /// Rows in one command.
 const ROWS_MAX: usize = 20_000;
 
-/// Commits those of `changes` that the store lacks. Rows from before its revision are applied
-/// again, in their order, which leaves the newest.
+/// Commits those of `changes` that the store lacks. Rows from between its revision and the next are
+/// applied again, in their order, which leaves the newest.
 pub(super) async fn commit_changes(session: &Session, mut changes: Vec<Change>) -> Result<()> {
     let reached = Position::of_revision(session.revision());
-    changes.retain(|it| it.position > reached || !matches!(it.effect, Some(Effect::Record(_))));
-    changes
-        .iter_mut()
-        .for_each(|it| it.position = it.position.max(reached));
+    changes.retain(|it| match it.effect {
+        Some(Effect::Record(_)) => it.position > reached,
+        _ => it.position >= reached,
+    });
     for batch in split(&changes, session.link()?.source.batch_bytes, |it| {
         it.position
     }) {
@@ -97,38 +98,62 @@ async fn commit(session: &Session, kind: fn(Batch) -> MoveStep, changes: &[Chang
     let after = session.revision();
     let through = changes.last().map_or(after, |last| last.position.revision);
     let is_large = prost::encoding::message::encoded_len_repeated(3, changes) > BATCH_BYTES_MAX;
+    let mut range = is_large.then(|| deleted_range(changes)).flatten();
+    let batch = || {
+        kind(Batch {
+            after,
+            through,
+            changes: changes.to_vec(),
+        })
+    };
     loop {
-        let step = match is_large {
-            true => {
-                let (key, range_end) = deleted_range(changes).ok_or(Error::TooLarge(through))?;
-                MoveStep::Delete(Deletion {
-                    revision: through,
-                    key,
-                    range_end,
-                    count: changes.len() as i64,
-                })
-            }
-            false => kind(Batch {
-                after,
-                through,
-                changes: changes.to_vec(),
+        let step = match range.clone() {
+            Some((key, range_end)) => MoveStep::Delete(Deletion {
+                revision: through,
+                key,
+                range_end,
+                count: changes.len() as i64,
             }),
+            None if is_large => stage(session, &batch(), through).await?,
+            None => batch(),
         };
+        // A part names no revision, so only the end of the session voids it.
+        let may_repeat = through > after && !matches!(step, MoveStep::Part(_));
         return match session.try_commit(step).await {
             // A slow disk must not cost the stream or the snapshot.
-            Err(ProposalError::TimedOut { .. }) if through > after => continue,
+            Err(ProposalError::TimedOut { .. }) if may_repeat => continue,
             Err(ProposalError::Apply(ApplyError::ForeignGap { reached }))
                 if reached.revision == through =>
             {
                 Ok(())
             }
+            // The range has other keys too.
             Err(ProposalError::Apply(
                 ApplyError::ForeignGap { .. } | ApplyError::ForeignMismatch { .. },
-            )) if is_large => Err(Error::TooLarge(through)),
+            )) if range.take().is_some() => continue,
             Err(ProposalError::Apply(error @ ApplyError::ForeignMismatch { .. })) => {
                 Err(Error::Diverged(error.to_string()))
             }
             committed => Ok(committed?),
         };
     }
+}
+
+/// Commits a step that is too large for an entry in parts. Returns the part that applies it.
+async fn stage(session: &Session, step: &MoveStep, revision: i64) -> Result<MoveStep> {
+    if step.encoded_len() > Part::STEP_BYTES_MAX {
+        return Err(Error::TooLarge(revision));
+    }
+    if let Err(outdated) = session.require(Feature::MoveParts) {
+        return Err(Error::NeedsParts {
+            revision,
+            member_id: outdated[0].id,
+        });
+    }
+    let _activity = session.begin("committing a large revision");
+    let (parts, last) = Part::split(step);
+    for part in parts {
+        session.commit(MoveStep::Part(part)).await?;
+    }
+    Ok(MoveStep::Part(last))
 }

@@ -5,19 +5,18 @@
 
 use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
 
-use quoin_failpoint::failpoint;
 use quoin_proto::etcdserverpb::AlarmType;
 use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse};
-use quoin_state::moving::{MoveStep, SourceId};
+use quoin_state::moving::SourceId;
 use quoin_store::mvcc::change_set::{Change, Effect};
 use quoin_store::mvcc::record;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::polls::{Polls, lift_abandoned_fences};
-use super::{batches::commit_changes, seed};
+use super::{ancestry, batches::commit_changes, seed};
 use crate::error::{Error, Result, within};
-use crate::member::{TICK, step};
+use crate::member::TICK;
 use crate::session::Session;
 use crate::source::{Connection, Prefer, Spool, fence, path};
 
@@ -38,6 +37,8 @@ pub(crate) struct Following {
     pub(crate) source: Arc<Connection>,
     /// `None` for a Quoin, whose feed has everything.
     pub(crate) polls: Option<Mutex<Polls>>,
+    /// Held while etcd's users are copied, so that an older copy never follows a newer one.
+    pub(super) users_turn: Mutex<()>,
     /// The log index of a Quoin source whose state this cluster has committed.
     pub(crate) index: watch::Sender<u64>,
 }
@@ -61,6 +62,7 @@ pub(crate) async fn run(
         }
         sleep(TICK).await;
     }
+    let is_proven = !source.is_etcd() && Box::pin(ancestry::check(session, &source)).await?;
     if session.wasted_downloads.lock().is_zero() {
         session.report(None);
     }
@@ -72,15 +74,21 @@ pub(crate) async fn run(
         session: session.clone(),
         source,
         polls,
+        users_turn: ().into(),
         index: watch::Sender::new(0),
     });
     session.report(None);
     on_stream(Arc::clone(&following));
+    let checks = async {
+        let failed = Box::pin(following.check(is_proven)).await;
+        // The source may be lost, and a promotion keeps only what the log has.
+        drop(session.intake.lock().await);
+        failed
+    };
     tokio::select! {
         biased;
         failed = following.pump(spool) => failed,
-        failed = following.probe() => failed,
-        failed = following.poll() => failed,
+        failed = checks => failed,
     }
 }
 
@@ -120,12 +128,9 @@ async fn catch_up(
     if may_resume && !source.is_etcd() {
         return Spool::open(source, Some(own), settings.spool_bytes).await;
     }
-    let spool = Spool::open(source, None, settings.spool_bytes).await?;
+    let mut spool = Spool::open(source, None, settings.spool_bytes).await?;
     if !may_resume || spool.opened_at - own > settings.backlog_revisions_max {
-        seed::load(session, source, id).await?;
-        if !source.is_etcd() {
-            session.announce(source).await?;
-        }
+        seed::load(session, source, id, &mut spool).await?;
     } else if spool.opened_at > own {
         // From the last known revision: a watch that begins at the compact revision lacks that
         // revision's deletions before etcd 3.5.16.
@@ -166,31 +171,18 @@ fn check_overlap(session: &Session, revision: i64, changes: &[Change]) -> Result
 impl Following {
     async fn pump(&self, mut spool: Spool) -> Result<Infallible> {
         let session = &self.session;
-        // Clients are served once the spooled changes are in as well.
-        let mut seeded_at = match session.phase() {
-            MovePhase::Seeding => Some(self.source.revision().await?),
-            _ => None,
-        };
-        let batch_bytes = session.link()?.source.batch_bytes;
+        let (batch_bytes, mut intake) = (session.link()?.source.batch_bytes, None);
         loop {
-            // A feed begins before the snapshot, so its first rows are older than the keys here.
-            let has_rows =
-                self.source.is_etcd() || (spool.index > 0 && spool.revision >= session.revision());
-            if seeded_at
-                .take_if(|at| has_rows && session.revision() >= *at)
-                .is_some()
-            {
-                step(|| {
-                    failpoint!("move-before-seeded");
-                })
-                .await;
-                session.commit(MoveStep::Seeded(())).await?;
-            }
+            intake.take_if(|_| spool.is_empty());
             let is_due = session.figures.borrow().source_revision > session.revision()
                 || !self.source.is_etcd();
             match within(STALL_MAX, "the source's changes", spool.next(batch_bytes)).await {
                 Ok(changes) => {
                     let mut changes = changes?;
+                    if intake.is_none() {
+                        intake = Some(session.intake.lock().await);
+                    }
+                    ancestry::note(session, &spool).await?;
                     if let Some((place, users)) = spool.users.take() {
                         commit_changes(session, changes.drain(..place).collect()).await?;
                         let rows = users.changes_from(&session.backend.read());
@@ -202,6 +194,28 @@ impl Following {
                 Err(_) => {}
             }
             self.index.send_replace(spool.index);
+        }
+    }
+
+    /// Runs beside the stream, until the source or its member fails.
+    async fn check(&self, is_proven: bool) -> Result<Infallible> {
+        let (session, source) = (&self.session, &self.source);
+        let Some(polls) = &self.polls else {
+            // A first seed has given this cluster its instance since the greeting.
+            session.announce(source).await?;
+            return tokio::select! {
+                biased;
+                failed = self.probe() => failed,
+                failed = ancestry::audit(session, source, is_proven) => failed,
+            };
+        };
+        let link = session.link()?;
+        tokio::select! {
+            biased;
+            failed = self.probe() => failed,
+            never = self.poll(polls) => Ok(never),
+            never = self.poll_users() => Ok(never),
+            () = link.stalls(source) => Err(Error::Stalled(source.endpoint.clone())),
         }
     }
 
@@ -246,14 +260,11 @@ impl Following {
         ))
     }
 
-    async fn poll(&self) -> Result<Infallible> {
-        let Some(polls) = &self.polls else {
-            return std::future::pending().await;
-        };
+    async fn poll(&self, polls: &Mutex<Polls>) -> Infallible {
         let mut leases_due = Instant::now();
         loop {
             let mut polls = polls.lock().await;
-            let mut result = Box::pin(polls.sync_access()).await;
+            let mut result = Box::pin(polls.check_alarms()).await;
             let began = Instant::now();
             if began >= leases_due {
                 let synced = Box::pin(polls.sync_leases(false)).await;

@@ -1,11 +1,15 @@
 //! The leader copies the source into the log: a snapshot first, then every change.
 
+mod ancestry;
 mod batches;
 mod follow;
+pub(crate) mod old_copy;
 mod polls;
 mod seed;
 mod snapshot;
 mod superseded;
+mod user_polls;
 
+pub(crate) use ancestry::is_restored_source;
 pub(crate) use follow::{Following, run};
 pub(crate) use polls::Polls;

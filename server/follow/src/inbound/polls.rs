@@ -1,22 +1,21 @@
-//! Asks etcd for what its watch does not show: leases, users, compactions and abandoned fences.
+//! Asks etcd for what its watch does not show: leases, compactions and alarms.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use quoin_failpoint::failpoint;
-use quoin_proto::{etcdserverpb::AlarmType, quoinapipb::MovePhase};
+use quoin_proto::etcdserverpb::{AlarmMember, AlarmType};
+use quoin_proto::quoinapipb::MovePhase;
 use quoin_state::moving::Rows;
 use quoin_state::{apply::PLACEHOLDER_TTL, lease::LeaseRow};
 use quoin_store::mvcc::change_set::Row;
 
 use super::batches::commit_rows;
-use super::snapshot::Snapshot;
 use crate::error::{Error, Result};
+use crate::member::{Concern, step};
 use crate::source::fence::{self, Fence};
-use crate::source::{Connection, has_same_auth};
-use crate::users::AUTH_TABLES;
-use crate::{member::step, session::Session};
+use crate::{session::Session, source::Connection};
 
 /// Calls on leases in flight.
 const CONCURRENCY: usize = 16;
@@ -43,38 +42,19 @@ impl Polls {
     /// Commits what has changed. `asks_every_ttl` also finds a lease that a client of etcd has
     /// revoked and granted again, under the same id, between two polls.
     pub(crate) async fn sync(&mut self, asks_every_ttl: bool) -> Result<()> {
-        self.sync_access().await?;
+        self.check_alarms().await?;
         self.sync_leases(asks_every_ttl).await
     }
 
-    /// The cheap polls, which decide who may write: fences and users.
-    pub(super) async fn sync_access(&self) -> Result<()> {
-        let session = &self.session;
-        let is_corrupt = lift_abandoned_fences(session).await?;
-        self.sync_users().await?;
-        if is_corrupt {
-            Err(Error::Corrupt)
-        } else {
-            Ok(())
-        }
-    }
-
-    async fn sync_users(&self) -> Result<()> {
-        let (session, link) = (&self.session, self.session.link()?);
-        let is_current = || has_same_auth(link, &self.etcd, &session.auth);
-        if !is_current().await? {
-            // Only a snapshot has the password hashes.
-            let snapshot = Snapshot::download(session, &self.etcd).await?;
-            let changes = snapshot.differences(session, &AUTH_TABLES);
-            // A snapshot with changes ends the backoff even if etcd is ahead again, so that
-            // frequent changes of users do not delay a revocation.
-            if changes.rows.is_empty() && !is_current().await? {
-                return Err(Error::AuthMismatch(self.etcd.endpoint.clone()));
-            }
-            commit_rows(session, changes).await?;
-        }
-        Snapshot::reset_backoff(session);
-        Ok(())
+    pub(super) async fn check_alarms(&self) -> Result<()> {
+        let others = lift_abandoned_fences(&self.session).await?;
+        let (concern, result) = match fence::refuse_others(&others) {
+            // etcd still deletes and compacts, and this cluster follows that.
+            Err(full @ Error::NoSpace) => (Some(full.to_string()), Ok(())),
+            result => (None, result),
+        };
+        self.session.set_concern(Concern::Alarm, concern);
+        result
     }
 
     pub(super) async fn sync_leases(&mut self, asks_every_ttl: bool) -> Result<()> {
@@ -147,18 +127,19 @@ impl Polls {
 }
 
 /// Lifts the fences from before the committed `Following`. Their calls can reach etcd at any time.
-/// Returns whether etcd has an alarm CORRUPT that is not this cluster's.
-pub(super) async fn lift_abandoned_fences(session: &Session) -> Result<bool> {
+/// Returns etcd's other alarms.
+pub(super) async fn lift_abandoned_fences(session: &Session) -> Result<Vec<AlarmMember>> {
     let mark = session.mark();
     if !matches!(mark.phase(), MovePhase::Seeding | MovePhase::Following) {
         return Err(Error::Superseded);
     }
     let etcd = session.link()?.shared().await?;
-    let (abandoned, others): (Vec<_>, Vec<_>) = fence::alarms(&etcd)
-        .await?
-        .into_iter()
-        .partition(|alarm| Fence::of(&mark).covers(alarm));
+    let (abandoned, others) = Fence::of(&mark).sort_alarms(&etcd).await?;
     if !abandoned.is_empty() {
+        if etcd.has_fragile_alarms() && others.iter().any(|it| it.alarm() == AlarmType::Nospace) {
+            // Its members would take puts again, except for those that restart.
+            return Err(Error::NoSpace);
+        }
         step(|| {
             failpoint!("move-before-unfence");
         })
@@ -167,7 +148,5 @@ pub(super) async fn lift_abandoned_fences(session: &Session) -> Result<bool> {
         tracing::info!("lifted this cluster's fence from etcd");
     }
     session.settle(&mark).await?;
-    Ok(others
-        .iter()
-        .any(|alarm| alarm.alarm() == AlarmType::Corrupt))
+    Ok(others)
 }

@@ -4,6 +4,7 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use prost::Message;
 use quoin_base::blocking;
+use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::MovePhase;
 use quoin_state::moving::{Batch, MoveStep, Seeding, SourceId};
 use quoin_store::backend::Table;
@@ -12,20 +13,33 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 
 use super::batches::{commit_changes, commit_rows, commit_seed};
 use super::snapshot::Snapshot;
-use super::superseded;
+use super::{ancestry, superseded};
 use crate::error::{Error, Result};
-use crate::users::AUTH_TABLES;
-use crate::{session::Session, source::Connection};
+use crate::member::{Activity, step};
+use crate::source::{Connection, Spool};
+use crate::{notes::Note, session::Session};
 
 /// Records that the reading thread hands over at once.
 const CHUNK_BYTES: usize = 4 << 20;
 
-/// Leaves the cluster in `Seeding`, unless it follows and the snapshot has every missing revision.
-pub(super) async fn load(session: &Session, source: &Connection, id: SourceId) -> Result<()> {
+/// Passes through `Seeding`, unless the cluster follows and the snapshot has every missing
+/// revision. Once it has changed the store, it no longer needs the source.
+pub(super) async fn load(
+    session: &Session,
+    source: &Arc<Connection>,
+    id: SourceId,
+    spool: &mut Spool,
+) -> Result<()> {
     if session.mark().phase() == MovePhase::None {
         session.check_releases()?;
     }
     let snapshot = Snapshot::download(session, source).await?;
+    if !source.is_etcd() {
+        // The source may have had an election between the start of the feed and the snapshot.
+        let spool_bytes = session.link()?.source.spool_bytes;
+        spool.epoch = Spool::open(source, None, spool_bytes).await?.epoch;
+    }
+    let _intake = session.intake.lock().await;
     let (after, image) = (session.revision(), &snapshot.image);
     if image.revision < after {
         return Err(Error::Diverged(format!(
@@ -37,7 +51,10 @@ pub(super) async fn load(session: &Session, source: &Connection, id: SourceId) -
     let (view, shared) = (session.store.read(), Arc::clone(&snapshot));
     let tombstones = blocking::spawn(move || superseded::tombstones(&view, &shared)).await??;
     let is_seed = session.phase() == MovePhase::Seeding || image.compact_revision > Some(after);
-    if is_seed {
+    if is_seed && session.mark().phase() != MovePhase::Seeding {
+        if session.phase() == MovePhase::Following {
+            Note::WholeCopy.write(session, &after.to_string()).await?;
+        }
         let instance = rand::random_range(1..=u64::MAX);
         session
             .commit(MoveStep::Begin(Seeding {
@@ -46,9 +63,33 @@ pub(super) async fn load(session: &Session, source: &Connection, id: SourceId) -
             }))
             .await?;
     }
-    // Before the keys, which are then never here without their permissions.
-    commit_rows(session, snapshot.differences(session, &AUTH_TABLES)).await?;
-    let ((sender, mut chunks), shared) = (mpsc::channel(2), Arc::clone(&snapshot));
+    ancestry::note(session, spool).await?;
+    commit_rows(session, snapshot.ahead_of_keys(session)).await?;
+    commit_records(session, &snapshot, tombstones, &activity).await?;
+    let mut rows = snapshot.differences(session, &[Table::Lease]);
+    rows.compact_revision = image.compact_revision;
+    commit_rows(session, rows).await?;
+    session.note_users_current(snapshot.asked);
+    if is_seed {
+        step(|| {
+            failpoint!("move-before-seeded");
+        })
+        .await;
+        session.commit(MoveStep::Seeded(())).await?;
+    }
+    Snapshot::reset_backoff(session);
+    Ok(())
+}
+
+async fn commit_records(
+    session: &Session,
+    snapshot: &Arc<Snapshot>,
+    tombstones: Vec<Change>,
+    activity: &Activity<'_>,
+) -> Result<()> {
+    let (after, image) = (session.revision(), &snapshot.image);
+    let is_seed = session.phase() == MovePhase::Seeding;
+    let ((sender, mut chunks), shared) = (mpsc::channel(2), Arc::clone(snapshot));
     let reader = blocking::spawn(move || read(&shared, after, tombstones, &sender));
     while let Some(mut chunk) = chunks.recv().await {
         if is_seed {
@@ -76,11 +117,10 @@ pub(super) async fn load(session: &Session, source: &Connection, id: SourceId) -
                 changes: Vec::new(),
             }))
             .await?;
+        // Only from here on may the old copy lose its leases and its history.
+        let whole = image.revision.to_string();
+        Note::WholeCopy.write(session, &whole).await?;
     }
-    let mut rows = snapshot.differences(session, &[Table::Lease]);
-    rows.compact_revision = image.compact_revision;
-    commit_rows(session, rows).await?;
-    Snapshot::reset_backoff(session);
     Ok(())
 }
 

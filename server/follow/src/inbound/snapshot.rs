@@ -14,6 +14,7 @@ use quoin_store::backend::Table;
 use quoin_store::encryption::{BackupWriter, KeyFile};
 use quoin_store::etcd_file::{EtcdFile, Image};
 use tempfile::NamedTempFile;
+use tokio::time::Instant;
 
 use crate::error::{Error, Result, within};
 use crate::member::{Local, step};
@@ -32,6 +33,8 @@ const RESERVE_BYTES: u64 = 256 << 20;
 pub(super) struct Snapshot {
     pub(super) file: EtcdFile,
     pub(super) image: Image,
+    /// The source took it after this time.
+    pub(super) asked: Instant,
 }
 
 impl Snapshot {
@@ -44,7 +47,7 @@ impl Snapshot {
             failpoint!("move-before-snapshot");
         })
         .await;
-        let began = tokio::time::Instant::now();
+        let began = Instant::now();
         let snapshot = Box::pin(Self::receive(local, source)).await;
         *local.wasted_downloads.lock() = wasted + began.elapsed();
         snapshot
@@ -78,6 +81,7 @@ impl Snapshot {
             ))
         };
         let (mut out, path, key, room_bytes) = blocking::spawn(create).await??;
+        let asked = Instant::now();
         let replies = source
             .stream(path::SNAPSHOT, &(), FIRST_MESSAGE_TIMEOUT)
             .await?;
@@ -120,9 +124,18 @@ impl Snapshot {
             Ok(Arc::new(Self {
                 image: Image::read(&file)?,
                 file,
+                asked,
             }))
         })
         .await?
+    }
+
+    /// The rows to commit before the keys, which are then never here without their permissions.
+    pub(super) fn ahead_of_keys(&self, local: &Local) -> Rows {
+        Rows {
+            rows: users::ahead_of_keys(&local.backend.read(), &self.image.rows),
+            compact_revision: None,
+        }
     }
 
     /// The rows that make this cluster's `tables` equal to the snapshot's.

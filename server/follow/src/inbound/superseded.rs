@@ -41,12 +41,14 @@ pub(super) fn tombstones(view: &ReadTransaction, snapshot: &Snapshot) -> Result<
         ControlFlow::Continue(())
     })?;
     let mut unmatched_count = newest.values().filter(|revision| **revision <= own).count();
+    // A watch from the compact revision would get the tombstones in that revision.
+    let last = (compacted - 1).max(own + 1);
     let (mut tombstones, mut bytes) = (Vec::new(), 0);
     view.for_each_live_key(
         |key, own_revision| match newest.get(&xxh3_128(key).to_le_bytes()) {
             Some(revision) => unmatched_count -= usize::from(*revision == own_revision),
             None => {
-                let mod_revision = compacted.min(own + 1 + (bytes / REVISION_BYTES) as i64);
+                let mod_revision = last.min(own + 1 + (bytes / REVISION_BYTES) as i64);
                 let mut encoded = Vec::new();
                 record::Fields {
                     key,

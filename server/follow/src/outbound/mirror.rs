@@ -1,26 +1,33 @@
-//! Writes this cluster's changes to the old etcd: one transaction for each revision, in sequence.
+//! Replays this cluster's changes in the old etcd, with the same revisions.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, time::Duration};
 
+use bytes::Bytes;
+use futures_util::future::join_all;
 use prost::Message;
 use quoin_failpoint::failpoint;
 use quoin_proto::{etcdserverpb as pb, quoinpb::LeaseRecord, raw};
-use quoin_state::{apply::PLACEHOLDER_TTL, moving::MoveStep};
+use quoin_state::moving::MoveStep;
 use quoin_store::backend::Table;
-use quoin_store::mvcc::change_set::{Change, Effect, Row};
-use quoin_store::mvcc::record::Record;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use super::window::{Guarding, Window};
-use super::{renewals::Renewals, transaction};
+use super::backlog::{self, Revision};
+use super::transaction::{self, BATCH_REVISIONS_MAX};
+use super::{renewals::Renewals, window::Guarding};
 use crate::error::{Error, Result};
 use crate::member::{TICK, step};
-use crate::source::{Connection, path};
-use crate::tail::Tail;
+use crate::source::{Connection, DELIVERY_TIMEOUT, census, path};
+use crate::{notes::Note, session::Session};
 
-/// Changes between two looks at the age of the window.
-const BATCH_BYTES: usize = 2 << 10;
+/// A long replay compacts etcd after so many bytes, because each compaction walks all its keys.
+const COMPACTION_BYTES: usize = 64 << 20;
+/// etcd's pages are half empty, and it commits them late.
+const GROWTH_FACTOR: i64 = 4;
+/// Twice the interval at which etcd commits its backend, and updates its size.
+const SIZE_DELAY: Duration = Duration::from_millis(200);
+
+pub(super) const OUT_OF_TURN: Error = Error::Fence("etcd has made a revision out of turn");
 
 /// What the leader knows of the old etcd.
 #[derive(Debug)]
@@ -29,11 +36,22 @@ pub(super) struct Mirror<'a> {
     pub(super) renewals: &'a Renewals,
     /// etcd's history equals this cluster's up to here.
     pub(super) revision: i64,
-    /// At or before `revision`; `None` without a way back.
-    pub(super) tail: Option<Tail>,
-    pub(super) window: Window,
+    /// As of the beginning of this round, and of this round's own calls.
+    pub(super) is_fenced: bool,
     /// `renewals` has the leases that etcd had when this session began.
     pub(super) knows_leases: bool,
+    /// The leases that were left after the last sweep.
+    pub(super) swept_leases_count: usize,
+    /// Until this time, a write that had no answer may still take effect in etcd.
+    pub(super) unsettled_until: Instant,
+    /// Lowered if etcd has smaller limits than its defaults.
+    batch_revisions_max: usize,
+    /// etcd has compacted at least this far.
+    compact_revision: i64,
+    /// Written since that compaction.
+    uncompacted_bytes: usize,
+    /// etcd's quota, once its metrics have been read.
+    quota_bytes: Option<i64>,
 }
 
 /// Where a round has left etcd.
@@ -44,38 +62,63 @@ pub(super) enum Progress {
     Behind,
 }
 
-impl Mirror<'_> {
-    /// Brings etcd towards the state at the log `index`, for about a second.
-    pub(super) async fn write(&mut self, etcd: &Arc<Connection>, index: u64) -> Result<Progress> {
-        loop {
-            let tail = self.tail.as_ref().ok_or(Error::Compacted(self.revision))?;
-            if tail.index >= index {
-                return Ok(Progress::Current);
-            }
-            if self.window.opened.is_some_and(|at| at.elapsed() > TICK) {
-                return Ok(Progress::Behind);
-            }
-            let (changes, next) = tail.next(BATCH_BYTES).await?;
-            for group in changes.chunk_by(|one, next| one.position == next.position) {
-                let count = group
-                    .iter()
-                    .take_while(|it| matches!(it.effect, Some(Effect::Record(_))))
-                    .count();
-                let (revision, (records, rest)) =
-                    (group[0].position.revision, group.split_at(count));
-                // A round that failed has written a part of this batch.
-                if revision > self.revision {
-                    self.write_revision(etcd, revision, records).await?;
-                }
-                if revision == self.revision {
-                    self.write_rows(etcd, rest).await?;
-                }
-            }
-            self.tail = Some(next);
+impl<'a> Mirror<'a> {
+    pub(super) fn new(guarding: &'a Guarding, renewals: &'a Renewals) -> Self {
+        let session = &guarding.session;
+        let notes = [Note::RollbackBegun, Note::ReverseReplication];
+        let may_have_written = notes.iter().any(|note| note.is_set(session));
+        Self {
+            unsettled_until: match may_have_written {
+                true => settled_at(session),
+                false => Instant::now(),
+            },
+            guarding,
+            renewals,
+            revision: guarding.session.mark().mirrored_revision,
+            is_fenced: true,
+            knows_leases: false,
+            swept_leases_count: 0,
+            batch_revisions_max: BATCH_REVISIONS_MAX,
+            compact_revision: 1,
+            uncompacted_bytes: 0,
+            quota_bytes: None,
         }
     }
 
-    /// Commits how far etcd is, so that the next leader compares only the later revisions.
+    /// Brings etcd towards this cluster's present state, for about a second.
+    pub(super) async fn write(&mut self, etcd: &Connection) -> Result<Progress> {
+        let view = self.guarding.session.store.read();
+        let (target, rows) = (view.position().revision, view.backend().rows(Table::Lease));
+        drop(view);
+        if self.revision < target {
+            self.write_revisions(etcd, target).await?;
+        }
+        if self.revision == target || self.uncompacted_bytes > COMPACTION_BYTES {
+            self.compact(etcd).await?;
+        }
+        if self.revision < target {
+            self.sweep_leases(etcd).await?;
+            return Ok(Progress::Behind);
+        }
+        let mut leases = BTreeMap::new();
+        for (_, row) in rows {
+            let lease = LeaseRecord::decode(row)?;
+            leases.insert(lease.id, lease.ttl);
+        }
+        self.set_leases(etcd, &leases).await?;
+        Ok(Progress::Current)
+    }
+
+    /// Whether only the operator can remove the cause of `error`.
+    pub(super) fn is_lasting(&self, error: &Error) -> bool {
+        match error {
+            // etcd frees the space of a compaction in its own time.
+            Error::EtcdFull => self.compact_revision <= self.guarding.session.cut_revision(),
+            _ => matches!(error, Error::NotReplayable { .. }),
+        }
+    }
+
+    /// Commits how far etcd is, which moves the history hold too.
     pub(super) async fn commit_progress(&self) -> Result<()> {
         let session = &self.guarding.session;
         match session.mark().mirrored_revision < self.revision {
@@ -84,156 +127,151 @@ impl Mirror<'_> {
         }
     }
 
-    /// Gives etcd exactly the `wanted` leases, by id and TTL. They must be those at
-    /// `self.revision`.
-    pub(super) async fn set_leases(
-        &mut self,
-        etcd: &Connection,
-        wanted: &BTreeMap<i64, i64>,
-    ) -> Result<()> {
-        for id in self.renewals.ids() {
-            if !wanted.contains_key(&id) {
-                self.revoke(etcd, id).await?;
-            }
-        }
-        for (id, ttl) in wanted {
-            self.grant(etcd, *id, *ttl).await?;
+    pub(super) async fn unfence(&mut self, etcd: &Connection) -> Result<()> {
+        if self.is_fenced {
+            self.renewals.check_fresh()?;
+            Box::pin(self.guarding.lift_fence(etcd)).await?;
+            self.is_fenced = false;
         }
         Ok(())
     }
 
-    async fn write_revision(
-        &mut self,
-        etcd: &Connection,
-        revision: i64,
-        changes: &[Change],
-    ) -> Result<()> {
-        let mut records = Vec::new();
-        for change in changes {
-            if let Some(Effect::Record(encoded)) = &change.effect {
-                records.push(Record::decode(encoded.clone())?);
+    async fn write_revisions(&mut self, etcd: &Connection, target: i64) -> Result<()> {
+        let (store, first) = (&self.guarding.session.store, self.revision);
+        let (mut room_bytes, mut read) = (self.room_bytes(etcd).await?, Vec::new());
+        let began = Instant::now();
+        while self.revision < target && began.elapsed() < TICK && self.guarding.may_write() {
+            read.retain(|it: &Revision| it.number > self.revision);
+            if read.is_empty() {
+                read = backlog::read(store, self.revision, target).await?;
             }
+            let batch = self.next_batch(&read);
+            let bytes: usize = batch.iter().map(|it| it.bytes).sum();
+            room_bytes -= GROWTH_FACTOR * bytes as i64;
+            if room_bytes < 0 {
+                // The operator may have raised it.
+                self.quota_bytes = None;
+                if !self.compact(etcd).await? && self.revision == first {
+                    return Err(Error::EtcdFull);
+                }
+                sleep(SIZE_DELAY).await;
+                break;
+            }
+            self.grant_for(etcd, batch).await?;
+            self.write_batch(etcd, batch).await?;
+            self.uncompacted_bytes += bytes;
         }
-        for id in records.iter().map(Record::lease) {
-            let ttl = self.guarding.session.lessor.ttl(id);
-            self.grant(etcd, id, ttl.unwrap_or(PLACEHOLDER_TTL)).await?;
+        Ok(())
+    }
+
+    fn next_batch<'b>(&self, revisions: &'b [Revision]) -> &'b [Revision] {
+        // Such a lease can be replaced only between two batches, once its old keys are gone.
+        let is_plain = |it: &&Revision| !it.leases().any(|id| self.has_other_ttl(id));
+        let later = revisions.iter().take(self.batch_revisions_max).skip(1);
+        let allowed = &revisions[..=later.take_while(is_plain).count()];
+        &allowed[..transaction::batch_count(allowed)]
+    }
+
+    /// How far etcd may grow. Its NOSPACE would stop the replay, and can split its members.
+    async fn room_bytes(&mut self, etcd: &Connection) -> Result<i64> {
+        if self.quota_bytes.is_none() {
+            let link = self.guarding.session.link()?;
+            self.quota_bytes = census::quota_bytes(link, etcd.position).await;
         }
-        self.open(etcd).await?;
-        let request = transaction::of_revision(etcd, changes, &records).await?;
+        let Some(quota) = self.quota_bytes else {
+            return Ok(i64::MAX);
+        };
+        room_below(etcd, quota).await
+    }
+
+    async fn write_batch(&mut self, etcd: &Connection, batch: &[Revision]) -> Result<()> {
+        debug_assert_eq!(batch[0].number, self.revision + 1);
+        self.unfence(etcd).await?;
+        let request: Bytes = request_for(etcd, batch).await?.encode_to_vec().into();
         step(|| {
             failpoint!("move-back-before-revision");
         })
         .await;
-        let reply: raw::TxnResponse = match etcd.call(path::TXN, &request).await {
-            Err(error)
-                if error.code() == Some(Code::InvalidArgument)
-                    || error
-                        .status()
-                        .is_some_and(|it| it.message().contains("larger than max")) =>
-            {
-                return Err(Error::NotReplayable {
-                    revision,
-                    reason: error.to_string(),
-                });
-            }
-            reply => reply?,
-        };
-        if !reply.succeeded || reply.header.unwrap_or_default().revision != revision {
-            return Err(Error::Fence("etcd has made a revision out of turn"));
-        }
-        self.revision = revision;
-        Ok(())
-    }
-
-    async fn write_rows(&mut self, etcd: &Connection, changes: &[Change]) -> Result<()> {
-        let mut whole_table: Option<BTreeMap<i64, i64>> = None;
-        for change in changes {
-            match &change.effect {
-                Some(Effect::ClearRows(())) => whole_table = Some(BTreeMap::new()),
-                Some(Effect::Row(row)) => match (lease_of(row), &mut whole_table) {
-                    (Some((id, Some(ttl))), Some(table)) => drop(table.insert(id, ttl)),
-                    (Some((id, Some(ttl))), None) => self.grant(etcd, id, ttl).await?,
-                    (Some((id, None)), _) => self.revoke(etcd, id).await?,
-                    (None, _) => {}
-                },
-                Some(Effect::Compaction(revision)) => self.compact(etcd, *revision).await?,
-                _ => {}
+        let limit = self.guarding.session.proposer.timeout();
+        let send = |_| etcd.call_encoded(path::TXN, request.clone(), limit);
+        let mut reached = self.revision;
+        for reply in join_all((0..batch.len()).map(send)).await {
+            let reply = match reply {
+                Err(error) if is_over_limit(&error) && batch.len() > 1 => {
+                    self.batch_revisions_max = batch.len() / 2;
+                    return Ok(());
+                }
+                Err(error) if is_over_limit(&error) => {
+                    return Err(Error::NotReplayable {
+                        revision: batch[0].number,
+                        reason: error.to_string(),
+                    });
+                }
+                reply => raw::TxnResponse::decode(reply?)?,
+            };
+            let revision = reply.header.unwrap_or_default().revision;
+            match transaction::made_by(&reply).and_then(|at| batch.get(at)) {
+                Some(made) if made.number == revision => reached += 1,
+                _ => return Err(OUT_OF_TURN),
             }
         }
-        match whole_table {
-            Some(wanted) => self.set_leases(etcd, &wanted).await,
-            None => Ok(()),
-        }
-    }
-
-    async fn grant(&mut self, etcd: &Connection, id: i64, ttl: i64) -> Result<()> {
-        if id == 0 || self.renewals.ttl(id).is_some() {
-            return Ok(());
-        }
-        self.open(etcd).await?;
-        let sent = Instant::now();
-        match etcd
-            .call::<pb::LeaseGrantResponse>(path::GRANT, &pb::LeaseGrantRequest { id, ttl })
-            .await
-        {
-            Err(error) if error.says("lease already exists") => self.renewals.insert(id, ttl, None),
-            granted => self.renewals.insert(id, granted?.ttl, Some(sent)),
-        }
+        self.revision = reached;
         Ok(())
     }
 
-    /// The lease's keys are deleted already, so this makes no revision.
-    async fn revoke(&mut self, etcd: &Connection, id: i64) -> Result<()> {
-        if self.renewals.ttl(id).is_none() {
-            return Ok(());
+    /// Compacts as much of etcd's history as this cluster has. Returns whether that was needed.
+    async fn compact(&mut self, etcd: &Connection) -> Result<bool> {
+        let revision = (self.guarding.session.store.compact_revision()).min(self.revision);
+        let is_needed =
+            revision > self.compact_revision && !etcd.is_compacted_above(revision - 1).await?;
+        if is_needed {
+            // The next leader could not compare the revisions that etcd has compacted.
+            self.commit_progress().await?;
+            self.unfence(etcd).await?;
+            let physical = false;
+            let request = pb::CompactionRequest { revision, physical };
+            etcd.call::<()>(path::COMPACT, &request).await?;
+            self.uncompacted_bytes = 0;
         }
-        self.open(etcd).await?;
-        self.renewals.remove(id);
-        match etcd
-            .call(path::REVOKE, &pb::LeaseRevokeRequest { id })
-            .await
-        {
-            Err(error) if error.code() == Some(Code::NotFound) => Ok(()),
-            revoked => revoked.inspect_err(|_| self.renewals.insert(id, PLACEHOLDER_TTL, None)),
-        }
-    }
-
-    async fn compact(&mut self, etcd: &Connection, revision: i64) -> Result<()> {
-        if revision < 2 || etcd.is_compacted_above(revision - 1).await? {
-            return Ok(());
-        }
-        self.commit_progress().await?;
-        self.open(etcd).await?;
-        etcd.call(
-            path::COMPACT,
-            &pb::CompactionRequest {
-                revision,
-                physical: false,
-            },
-        )
-        .await
-    }
-
-    async fn open(&mut self, etcd: &Connection) -> Result<()> {
-        if self.window.opened.is_none() {
-            self.renewals.check_fresh()?;
-            Box::pin(self.window.open(self.guarding, etcd)).await?;
-        }
-        Ok(())
+        self.compact_revision = self.compact_revision.max(revision);
+        Ok(is_needed)
     }
 }
 
-/// The id of a lease's row, and its TTL unless it is removed.
-fn lease_of(row: &Row) -> Option<(i64, Option<i64>)> {
-    let id = row.key[..]
-        .try_into()
-        .ok()
-        .filter(|_| row.table() == Some(Table::Lease))?;
-    let record = row
-        .value
-        .clone()
-        .map(LeaseRecord::decode)
-        .transpose()
-        .ok()?;
-    Some((i64::from_be_bytes(id), record.map(|lease| lease.ttl)))
+/// When a call that was sent by now has been dropped, or applied by etcd.
+pub(super) fn settled_at(session: &Session) -> Instant {
+    Instant::now() + DELIVERY_TIMEOUT + session.proposer.timeout()
+}
+
+/// The bytes that etcd can add, with a margin below its `quota`.
+pub(super) async fn room_below(etcd: &Connection, quota: i64) -> Result<i64> {
+    let status: pb::StatusResponse = etcd.call(path::STATUS, &()).await?;
+    // etcd compares the size of its file, which grows once the free pages are used.
+    Ok(match status.db_size > quota / 20 * 19 {
+        true => 0,
+        false => quota / 10 * 9 - status.db_size_in_use,
+    })
+}
+
+async fn request_for(etcd: &Connection, batch: &[Revision]) -> Result<pb::TxnRequest> {
+    if let [revision] = batch
+        && let Some(range) = transaction::deleted_range(revision)
+    {
+        let request = pb::RangeRequest {
+            key: range.key.clone(),
+            range_end: range.range_end.clone(),
+            count_only: true,
+            ..Default::default()
+        };
+        let found: raw::RangeResponse = etcd.call(path::RANGE, &request).await?;
+        if found.count == revision.records.len() as i64 {
+            return Ok(transaction::of_range(revision, range));
+        }
+    }
+    Ok(transaction::of_batch(batch))
+}
+
+fn is_over_limit(error: &Error) -> bool {
+    error.code() == Some(Code::InvalidArgument)
+        || (error.status()).is_some_and(|it| it.message().contains("larger than max"))
 }

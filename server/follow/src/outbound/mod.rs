@@ -1,10 +1,17 @@
-//! After a cut from etcd, the leader keeps etcd fenced, and for a time current.
+//! After a cut from etcd, the leader keeps etcd fenced, and replays its changes for a rollback.
 
+mod backlog;
 mod guard;
+mod leases;
+mod lookout;
 mod mirror;
+mod outlook;
 mod renewals;
+mod strays;
 mod transaction;
 mod window;
 
 pub(crate) use guard::run;
+pub(crate) use outlook::Pace;
+pub(crate) use renewals::renew_before_fence;
 pub(crate) use window::{Guarding, Steering};

@@ -3,7 +3,8 @@
 //! The fence refuses expiries, but etcd renews no lease that has run out behind it. Only a new
 //! leader of etcd gives such a lease its TTL again.
 
-use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::{cmp::Reverse, collections::BTreeMap, convert::Infallible, time::Duration};
 
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
@@ -11,7 +12,7 @@ use quoin_proto::etcdserverpb::MoveLeaderRequest;
 use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, within};
 use crate::session::Session;
 use crate::source::{Connection, Prefer, path};
 
@@ -31,6 +32,8 @@ pub(super) struct Renewals {
     leases: Mutex<BTreeMap<i64, Lease>>,
     /// A lease that has run out. Each attempt to renew it would leave a goroutine waiting in etcd.
     expired: Mutex<Option<i64>>,
+    /// The passes of renewals that have begun, and that have ended.
+    passes_counts: [AtomicU64; 2],
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -75,9 +78,23 @@ impl Renewals {
         }
     }
 
-    /// Gives every lease its whole TTL from now.
+    /// Fails while a lease has run out behind the fence, which stops a rollback.
+    pub(super) fn check_alive(&self) -> Result<()> {
+        self.expired.lock().map_or(Ok(()), |_| Err(NOT_RENEWED))
+    }
+
+    /// `None` while etcd may count a stream of this cluster; else a number that each pass raises.
+    pub(super) fn idle_mark(&self) -> Option<u64> {
+        let counts = self.passes_counts.each_ref();
+        let [begun, ended] = counts.map(|it| it.load(Ordering::Relaxed));
+        (begun == ended && self.expired.lock().is_none()).then_some(ended)
+    }
+
+    /// Gives every lease its whole TTL, the shortest last.
     pub(super) async fn renew_all(&self, session: &Session) -> Result<()> {
-        self.renew(session, self.ids()).await
+        let mut ids = self.ids();
+        ids.sort_by_cached_key(|id| Reverse(self.ttl(*id)));
+        self.renew(session, ids).await
     }
 
     /// Runs until dropped.
@@ -111,10 +128,17 @@ impl Renewals {
         if ids.is_empty() {
             return Ok(());
         }
+        self.passes_counts[0].fetch_add(1, Ordering::Relaxed);
+        let renewed = self.renew_each(session, ids).await;
+        self.passes_counts[1].fetch_add(1, Ordering::Relaxed);
+        renewed
+    }
+
+    async fn renew_each(&self, session: &Session, ids: Vec<i64>) -> Result<()> {
         let etcd = &session.link()?.shared().await?;
         let expired = *self.expired.lock();
         if let Some(id) = expired {
-            // The other leases can wait: the fence stays up, and a revival restarts them all.
+            // The other leases can wait, because a revival restarts them all.
             revive(session, etcd, id).await?;
             *self.expired.lock() = None;
         }
@@ -153,13 +177,21 @@ impl Renewals {
     }
 }
 
+/// Renews every lease, so that none runs out between the fence and the guard's first renewals. etcd
+/// answers for one that has just run out when it has revoked it.
+pub(crate) async fn renew_before_fence(session: &Session) -> Result<()> {
+    let renewals = Renewals::default();
+    for (id, ttl) in session.lease_ttls() {
+        renewals.insert(id, ttl, None);
+    }
+    renewals.renew_all(session).await
+}
+
 /// Moves etcd's leadership if the lease has run out.
 async fn revive(session: &Session, etcd: &Connection, id: i64) -> Result<()> {
-    if etcd
-        .time_to_live(id)
-        .await?
-        .is_none_or(|lease| lease.ttl > 0)
-    {
+    // The renewal may as well have met a frozen member, and then the other leases cannot wait.
+    let asked = within(ANSWER_TIMEOUT / 2, "a lease's TTL", etcd.time_to_live(id));
+    if asked.await??.is_none_or(|lease| lease.ttl > 0) {
         return Ok(());
     }
     let leader = session.link()?.connect(Prefer::Leader).await?;

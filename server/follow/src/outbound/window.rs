@@ -1,9 +1,11 @@
-//! Lifts the fence for the mirror's writes, if etcd shows no other client.
+//! Lifts the fence for the replay, once the operator has confirmed that only Quoin writes to etcd.
 //!
-//! etcd has no fence that lets one client through. So the fence is down only while revisions are
-//! written, and it stays up while etcd has a watch stream or has lately refused a write.
+//! etcd has no fence that lets one client through. And etcd 3.4 and 3.5 diverge if CORRUPT is
+//! disarmed beside NOSPACE. So the fence comes down once for each confirmation, never beside
+//! another alarm, and it stays down for as long as that confirmation lasts.
 
-use futures_util::future::join_all;
+use std::collections::BTreeMap;
+
 use parking_lot::Mutex;
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::MovePhase;
@@ -12,7 +14,7 @@ use tokio::{sync::Notify, time::Instant};
 use crate::error::{Error, Result};
 use crate::source::fence::{self, Fence};
 use crate::source::{Connection, census::Census};
-use crate::{member::step, session::Session};
+use crate::{member::step, notes::Note, session::Session};
 
 /// A session after a cut, as `move back` steers it.
 #[derive(Debug)]
@@ -21,7 +23,11 @@ pub(crate) struct Guarding {
     /// Begins the next round now.
     pub(crate) wake: Notify,
     pub(crate) steering: Mutex<Steering>,
+    /// Why the last round of the replay failed, if only the operator can remove the cause.
+    pub(crate) obstacle: Mutex<Option<String>>,
     pub(super) fence: Fence,
+    /// For each endpoint: the writes that it has refused, and since when that number is unchanged.
+    refusals: Mutex<BTreeMap<usize, (i64, Instant)>>,
 }
 
 /// The step that `move back` has reached. If it `is_forced`, the operator has accepted the risk of
@@ -38,14 +44,6 @@ pub(crate) enum Steering {
     },
 }
 
-#[derive(Debug, Default)]
-pub(super) struct Window {
-    /// When the fence was lifted; `None` while it stands.
-    pub(super) opened: Option<Instant>,
-    /// The writes that etcd has refused, and since when that number is unchanged.
-    quiet: Option<(i64, Instant)>,
-}
-
 impl Guarding {
     pub(crate) fn new(session: Session) -> Self {
         Self {
@@ -53,68 +51,70 @@ impl Guarding {
             session,
             wake: Notify::new(),
             steering: Steering::Idle.into(),
+            obstacle: None.into(),
+            refusals: Mutex::default(),
         }
     }
-}
 
-impl Window {
-    pub(super) async fn open(&mut self, guarding: &Guarding, etcd: &Connection) -> Result<()> {
-        let session = &guarding.session;
-        let is_forced = match *guarding.steering.lock() {
+    /// Whether the operator allows the fence to be down now.
+    pub(crate) fn may_write(&self) -> bool {
+        let is_asked = !matches!(*self.steering.lock(), Steering::Idle);
+        self.session.mark().has_way_back()
+            && (is_asked || Note::ReverseReplication.is_set(&self.session))
+    }
+
+    pub(super) async fn lift_fence(&self, etcd: &Connection) -> Result<()> {
+        let is_forced = match *self.steering.lock() {
             Steering::Idle => false,
             Steering::CatchingUp { is_forced } | Steering::Rehearsing { is_forced } => is_forced,
         };
         // `move back` has looked for clients before it held the writes.
-        if !is_forced && session.phase() != MovePhase::Returning {
-            self.check_quiet(session).await?;
+        if !is_forced && self.session.phase() != MovePhase::Returning {
+            self.check_quiet().await?;
         }
         step(|| {
             failpoint!("move-back-before-lift");
         })
         .await;
         // In this order, so that a deposed leader does not lift its successor's fence.
-        let standing = guarding.fence.standing(etcd).await?;
-        session.confirm().await?;
-        self.opened = Some(Instant::now());
+        let (standing, others) = self.fence.sort_alarms(etcd).await?;
+        fence::refuse_others(&others)?;
+        self.session.confirm().await?;
+        if !self.may_write() {
+            return Err(Error::Superseded);
+        }
+        tracing::info!("lifting the fence from etcd, to write this cluster's changes there");
         fence::lift(etcd, &standing).await
     }
 
-    pub(super) async fn close(&mut self, guarding: &Guarding) -> Result<()> {
-        if self.opened.take().is_some() {
-            step(|| {
-                failpoint!("move-back-before-refence");
-            })
-            .await;
-            guarding
-                .fence
-                .raise(&*guarding.session.link()?.shared().await?)
-                .await?;
+    /// The figures of each endpoint; `None` where they cannot be read.
+    pub(super) async fn take_census(&self) -> Result<Vec<Option<Census>>> {
+        let all = Census::take_all(self.session.link()?).await;
+        let mut refusals = self.refusals.lock();
+        for (position, census) in all.iter().enumerate() {
+            if let Some(Census { fenced_writes, .. }) = *census
+                && (refusals.get(&position)).is_none_or(|known| known.0 != fenced_writes)
+            {
+                refusals.insert(position, (fenced_writes, Instant::now()));
+            }
         }
-        Ok(())
+        Ok(all)
     }
 
     /// The wait of one request timeout also outlasts the writes that members forwarded before the
     /// cut.
-    pub(super) async fn check_quiet(&mut self, session: &Session) -> Result<()> {
-        let link = session.link()?;
-        let all = join_all((0..link.source.endpoints.len()).map(|it| Census::take(link, it))).await;
-        let all: Vec<Census> = all.into_iter().collect::<Result<_>>().map_err(|_| {
-            Error::HeldBack("the /metrics of a member cannot be read, so it may have clients")
-        })?;
-        let refused = all
-            .iter()
-            .map(|it| it.fenced_writes)
-            .fold(0, i64::saturating_add);
-        self.quiet.take_if(|(before, _)| *before != refused);
-        let (_, since) = self.quiet.get_or_insert((refused, Instant::now()));
-        Err(Error::HeldBack(
-            if all.iter().any(|it| it.watch_streams > 0) {
-                "a client still watches it; point that client at this cluster"
-            } else if since.elapsed() < session.proposer.timeout() {
-                "the leader waits until no other client has tried to write there for some seconds"
-            } else {
-                return Ok(());
-            },
-        ))
+    async fn check_quiet(&self) -> Result<()> {
+        let all = self.take_census().await?;
+        let is_recent =
+            |(_, since): &(_, Instant)| since.elapsed() < self.session.proposer.timeout();
+        Err(Error::HeldBack(if all.contains(&None) {
+            "the /metrics of a member cannot be read, so it may have clients"
+        } else if all.iter().flatten().any(|it| it.watch_streams > 0) {
+            "a client still watches it; point that client at this cluster"
+        } else if self.refusals.lock().values().any(is_recent) {
+            "the leader waits until no other client has tried to write there for some seconds"
+        } else {
+            return Ok(());
+        }))
     }
 }

@@ -21,8 +21,8 @@ pub(crate) async fn has_same_auth(link: &Link, etcd: &Connection, own: &AuthStor
     Ok(theirs.max(1).unsigned_abs() == revision && (is_on || !is_auth_on(etcd).await?))
 }
 
-/// etcd 3.4 has no AuthStatus. It logs a failed login if the answer is yes.
-async fn is_auth_on(etcd: &Connection) -> Result<bool> {
+/// Works on etcd 3.4 too, which has no AuthStatus. etcd logs a failed login if the answer is yes.
+pub(crate) async fn is_auth_on(etcd: &Connection) -> Result<bool> {
     match etcd.call::<()>(AUTHENTICATE, &()).await {
         Err(error) if error.says(AUTH_IS_OFF) => Ok(false),
         Err(error) if error.code() != Some(tonic::Code::InvalidArgument) => Err(error),

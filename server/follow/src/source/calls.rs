@@ -33,6 +33,7 @@ pub(crate) mod path {
     pub(crate) const MOVE_LEADER: &str = "/etcdserverpb.Maintenance/MoveLeader";
     pub(crate) const AUTH_STATUS: &str = "/etcdserverpb.Auth/AuthStatus";
     pub(crate) const MOVE_STATUS: &str = "/quoinapipb.Move/Status";
+    pub(crate) const ANCESTRY: &str = "/quoinapipb.Ancestry/Check";
     pub(crate) const FEED: &str = "/quoinapipb.Move/Feed";
     pub(crate) const ANNOUNCE: &str = "/quoinapipb.Move/Announce";
 }
@@ -44,6 +45,14 @@ pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 impl Connection {
     pub(crate) fn is_etcd(&self) -> bool {
         self.source.kind() == SourceKind::Etcd
+    }
+
+    /// Whether it is an etcd 3.4 or 3.5, in which the last change of any alarm replaces the effect
+    /// of all others until a restart.
+    pub(crate) fn has_fragile_alarms(&self) -> bool {
+        ["3.4.", "3.5."]
+            .iter()
+            .any(|it| self.version.starts_with(it))
     }
 
     /// The source's revision. Of an etcd it is linearizable, and this member has applied it.
@@ -128,10 +137,15 @@ impl Connection {
         Ok(reply.ttl)
     }
 
-    /// The members that serve clients.
-    pub(crate) async fn voters(&self) -> Result<Vec<pb::Member>> {
-        let mut reply: pb::MemberListResponse = self.call(path::MEMBERS, &()).await?;
-        reply.members.retain(|member| !member.is_learner);
+    pub(crate) async fn members(&self) -> Result<Vec<pb::Member>> {
+        let reply: pb::MemberListResponse = self.call(path::MEMBERS, &()).await?;
         Ok(reply.members)
+    }
+
+    /// The members that serve every call.
+    pub(crate) async fn voters(&self) -> Result<Vec<pb::Member>> {
+        let mut members = self.members().await?;
+        members.retain(|member| !member.is_learner);
+        Ok(members)
     }
 }

@@ -1,5 +1,7 @@
 //! Finds etcd's other clients in its metrics. Source: etcd 3.4 to 3.7.
 
+use futures_util::future::join_all;
+
 use super::{link::Link, wire::CLIENT_VERSION};
 use crate::error::{Error, Result};
 
@@ -24,6 +26,12 @@ impl Census {
         })
     }
 
+    /// Of each endpoint; `None` where it cannot be taken.
+    pub(crate) async fn take_all(link: &Link) -> Vec<Option<Self>> {
+        let all = join_all((0..link.source.endpoints.len()).map(|it| Self::take(link, it)));
+        all.await.into_iter().map(Result::ok).collect()
+    }
+
     fn parse(text: &str) -> Option<Self> {
         let with = |name, label| sum(text, name, |labels| labels.contains(label)).unwrap_or(0);
         let renewals = |name| with(name, "\"LeaseKeepAlive\"");
@@ -37,6 +45,24 @@ impl Census {
             fenced_writes: with("grpc_server_handled_total", "\"DataLoss\""),
         })
     }
+}
+
+/// The counts that show other clients, in words; `None` if none does.
+pub(crate) fn signs(watches: i64, renewals: i64, calls: i64) -> Option<String> {
+    let signs = [
+        (watches, "watch streams"),
+        (renewals, "keepalive streams"),
+        (calls, "new calls"),
+    ];
+    let seen = signs.into_iter().filter(|(count, _)| *count > 0);
+    let seen = Vec::from_iter(seen.map(|(count, what)| format!("{what} {count}")));
+    (!seen.is_empty()).then(|| seen.join(", "))
+}
+
+/// `None` if the member has no quota, or does not tell.
+pub(crate) async fn quota_bytes(link: &Link, position: usize) -> Option<i64> {
+    let metrics = link.metrics(position).await.ok()?;
+    sum(&metrics, "etcd_server_quota_backend_bytes", |_| true).filter(|quota| *quota > 0)
 }
 
 /// Adds up the series of `name` whose labels are wanted; `None` if the text has no such metric.

@@ -96,7 +96,7 @@ impl Connection {
     }
 
     /// Whether new calls should go to another member.
-    pub(super) fn is_broken(&self) -> bool {
+    pub(crate) fn is_broken(&self) -> bool {
         self.is_broken.load(Ordering::Relaxed)
     }
 

@@ -5,13 +5,12 @@
 //! that is raised late is recognised as abandoned.
 
 use quoin_proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DeleteRangeRequest,
-    alarm_request::AlarmAction,
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, alarm_request::AlarmAction,
 };
 use quoin_state::moving::MoveMark;
 
 use super::{calls::path, connection::Connection};
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 const FIELD_BITS: u32 = 20;
 const FIELD_MAX: u64 = (1 << FIELD_BITS) - 1;
@@ -45,11 +44,22 @@ impl Fence {
         })
     }
 
-    /// The active alarms that [`Self::covers`].
-    pub(crate) async fn standing(self, etcd: &Connection) -> Result<Vec<AlarmMember>> {
-        let mut alarms = alarms(etcd).await?;
-        alarms.retain(|alarm| self.covers(alarm));
-        Ok(alarms)
+    /// The active alarms that [`Self::covers`], and the others.
+    pub(crate) async fn sort_alarms(
+        self,
+        etcd: &Connection,
+    ) -> Result<(Vec<AlarmMember>, Vec<AlarmMember>)> {
+        let alarms = alarms(etcd).await?.into_iter();
+        Ok(alarms.partition(|alarm| self.covers(alarm)))
+    }
+}
+
+/// Fails if there is an alarm that is no fence of this cluster.
+pub(crate) fn refuse_others(others: &[AlarmMember]) -> Result<()> {
+    match others.iter().map(AlarmMember::alarm).max() {
+        None => Ok(()),
+        Some(AlarmType::Corrupt) => Err(Error::Corrupt),
+        Some(_) => Err(Error::NoSpace),
     }
 }
 
@@ -58,19 +68,6 @@ pub(crate) async fn lift(etcd: &Connection, fences: &[AlarmMember]) -> Result<()
         change(etcd, AlarmAction::Deactivate, fence.member_id).await?;
     }
     Ok(())
-}
-
-/// Whether etcd refuses writes, as shown by the deletion of an empty range.
-pub(crate) async fn holds(etcd: &Connection) -> Result<bool> {
-    let nothing = DeleteRangeRequest {
-        key: "b".into(),
-        range_end: "a".into(),
-        prev_kv: false,
-    };
-    match etcd.call(path::DELETE, &nothing).await {
-        Err(error) if error.says("corrupt cluster") => Ok(true),
-        taken => taken.map(|()| false),
-    }
 }
 
 /// All active alarms, read through the source's log.

@@ -1,12 +1,12 @@
 //! Chooses a member of the source, and checks that it belongs to the expected cluster.
 
-use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use quoin_base::{config::FollowLogin, error_chain::error_chain};
 use quoin_proto::{etcdserverpb::StatusResponse, quoinapipb::SourceKind};
 use quoin_state::moving::Moving;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::connection::{Account, Connection};
 use super::{calls::path, wire::Dial};
@@ -17,6 +17,11 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 const PREFERENCE_TIMEOUT: Duration = Duration::from_millis(100);
 /// For this long after no member has answered, calls fail without dialling.
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause between two reads that show a member of etcd to be serving.
+const PROBE_PAUSE: Duration = Duration::from_millis(250);
+/// After this, the other members are asked too.
+const PROBE_PATIENCE: Duration = Duration::from_millis(500);
 
 /// The cluster that `--follow` names, and the limits of copying it.
 #[derive(Debug)]
@@ -37,6 +42,10 @@ pub struct Source {
     pub batch_bytes: usize,
     /// A follower that is more revisions behind an etcd catches up from a snapshot.
     pub backlog_revisions_max: i64,
+    /// This member's `--max-request-bytes`. etcd does not tell its own, which should be the same.
+    pub request_bytes_max: usize,
+    /// This member shows the source a certificate, but serves other hosts that have none.
+    pub admits_more: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +65,8 @@ pub(crate) struct Link {
     account: Arc<Account>,
     /// Locked while it is dialled, so that waiting calls share the result.
     shared: tokio::sync::Mutex<Shared>,
+    /// When the first of the dials began that have failed in a row.
+    unreachable_since: parking_lot::Mutex<Option<Instant>>,
 }
 
 #[derive(Debug, Default)]
@@ -74,6 +85,7 @@ impl Link {
             own_cluster_id,
             moving,
             shared: Shared::None.into(),
+            unreachable_since: None.into(),
         }
     }
 
@@ -100,39 +112,113 @@ impl Link {
 
     /// Dials all endpoints at once, so that a silent one costs no time.
     pub(crate) async fn connect(&self, prefer: Prefer) -> Result<Arc<Connection>> {
-        let (mut dials, mut failures) = (self.dial_all(), Vec::new());
+        let (mut dials, mut failures) = (self.dial_all(), BTreeMap::new());
+        let began = Instant::now();
         let mut chosen = loop {
-            match dials.next().await {
-                Some(Ok(connection)) => break connection,
-                Some(Err(error)) => failures.push(error_chain(&error)),
-                None => {
-                    failures.sort();
+            match timeout(PROBE_PATIENCE, dials.next()).await {
+                Ok(Some((_, Ok(connection)))) => break connection,
+                Ok(Some((position, Err(error)))) => {
+                    failures.insert(position, error_chain(&error));
+                }
+                Ok(None) => {
+                    self.unreachable_since.lock().get_or_insert(began);
+                    let failures = Vec::from_iter(failures.into_values());
                     return Err(Error::Unreachable(failures.join("; ")));
                 }
+                // The silent member may be a frozen leader, which the others are replacing.
+                Err(_) if began.elapsed() < DIAL_TIMEOUT => {
+                    let failed = std::mem::take(&mut failures).into_keys();
+                    dials.extend(failed.map(|position| self.dial_at(position)));
+                }
+                Err(_) => {}
             }
         };
+        *self.unreachable_since.lock() = None;
         let deadline = Instant::now() + PREFERENCE_TIMEOUT;
         let is_preferred = |it: &Connection| it.is_leader == (prefer == Prefer::Leader);
         while !is_preferred(&chosen)
-            && let Ok(Some(next)) = timeout_at(deadline, dials.next()).await
+            && let Ok(Some((_, next))) = timeout_at(deadline, dials.next()).await
         {
             chosen = next.ok().filter(is_preferred).unwrap_or(chosen);
         }
         Ok(Arc::new(chosen))
     }
 
+    /// For how long no member of the source has answered this one.
+    pub(crate) fn unreachable_time(&self) -> Duration {
+        (self.unreachable_since.lock()).map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Resolves when the member of etcd behind `used` stands still while another one serves. A
+    /// slow link or an election delays all members alike, and so does not count.
+    pub(crate) async fn stalls(&self, used: &Connection) {
+        if !used.is_etcd() || self.source.endpoints.len() == 1 {
+            return std::future::pending().await;
+        }
+        // On a connection of its own, a probe does not queue behind a snapshot or a large reply.
+        let mut probed = None;
+        loop {
+            sleep(PROBE_PAUSE).await;
+            let answers = async {
+                while self.probe(&mut probed, used.position).await.is_err() {
+                    sleep(PROBE_PAUSE).await;
+                }
+            };
+            let another_answers = async {
+                loop {
+                    sleep(PROBE_PATIENCE).await;
+                    let other = self.connect(Prefer::Leader).await;
+                    if other.is_ok_and(|it| it.member_id != used.member_id) {
+                        break;
+                    }
+                }
+            };
+            tokio::select! {
+                biased;
+                () = answers => {}
+                () = another_answers => return,
+            }
+        }
+    }
+
+    async fn probe(&self, probed: &mut Option<Connection>, position: usize) -> Result<()> {
+        *probed = Some(match probed.take() {
+            Some(open) => open.revision().await.map(|_| open)?,
+            None => self.dial_at(position).await.1?,
+        });
+        Ok(())
+    }
+
+    /// Whether the member serves keys by etcd's v2 API.
+    pub(crate) async fn has_v2_keys(&self, position: usize) -> bool {
+        let body = self.reach(position, self.source.dial.v2_keys(position));
+        (body.await).is_ok_and(|json| String::from_utf8_lossy(&json).contains("\"nodes\""))
+    }
+
+    /// A source that has restored itself has a new cluster id, and its old clients.
+    pub(crate) async fn source_or_successor(&self) -> Result<Arc<Connection>> {
+        match self.shared().await {
+            Err(error) => Ok(self.connect_successor().await.ok_or(error)?.into()),
+            source => source,
+        }
+    }
+
     /// A connection to each member that answers.
     pub(crate) async fn connect_all(&self) -> Vec<Connection> {
         self.dial_all()
-            .filter_map(|dialled| std::future::ready(dialled.ok()))
+            .filter_map(|(_, dialled)| std::future::ready(dialled.ok()))
             .collect()
             .await
     }
 
-    fn dial_all(&self) -> FuturesUnordered<BoxFuture<'_, Result<Connection>>> {
+    fn dial_all(&self) -> FuturesUnordered<BoxFuture<'_, (usize, Result<Connection>)>> {
         (0..self.source.endpoints.len())
-            .map(|position| self.dial(position).boxed())
+            .map(|position| self.dial_at(position))
             .collect()
+    }
+
+    fn dial_at(&self, position: usize) -> BoxFuture<'_, (usize, Result<Connection>)> {
+        async move { (position, self.dial(position).await) }.boxed()
     }
 
     pub(crate) async fn metrics(&self, position: usize) -> Result<String> {
@@ -145,13 +231,13 @@ impl Link {
     /// A connection to a third cluster that answers in the source's place.
     pub(crate) async fn connect_successor(&self) -> Option<Connection> {
         let greetings = (0..self.source.endpoints.len()).map(|position| self.greet(position));
-        let greeted = futures_util::future::join_all(greetings)
-            .await
-            .into_iter()
-            .flatten();
-        greeted
-            .map(|(connection, _)| connection)
-            .find(|it| !self.is_source(it))
+        let mut greetings = FuturesUnordered::from_iter(greetings);
+        loop {
+            match greetings.next().await? {
+                Ok((connection, _)) if !self.is_source(&connection) => return Some(connection),
+                _ => {}
+            }
+        }
     }
 
     /// Connects to any cluster but this one. The flag says that a voter with a leader answers.
@@ -202,6 +288,10 @@ impl Link {
             known => known,
         };
         connection.source.set_kind(kind);
+        if connection.is_etcd() {
+            // A member that defragments or hashes can report its status, and apply nothing.
+            connection.revision().await?;
+        }
         Ok(connection)
     }
 

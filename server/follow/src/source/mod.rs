@@ -10,10 +10,13 @@ pub(crate) mod census;
 pub(crate) mod fence;
 mod spool;
 
-pub(crate) use auth::has_same_auth;
+pub(crate) use auth::{has_same_auth, is_auth_on};
 pub(crate) use calls::path;
 pub(crate) use connection::Connection;
 pub use link::Source;
 pub(crate) use link::{Link, Prefer};
 pub(crate) use spool::Spool;
-pub use wire::{CLIENT_VERSION, Call, Dial, MESSAGE_BYTES_MAX, Opaque, Replies, Wire, WireError};
+pub use wire::{
+    CLIENT_VERSION, Call, DELIVERY_TIMEOUT, Dial, MESSAGE_BYTES_MAX, Opaque, Replies, Wire,
+    WireError,
+};

@@ -12,7 +12,7 @@ use prost::Message;
 use quoin_proto::quoinapipb::{FeedRequest, FeedResponse};
 use quoin_proto::raw::WatchResponse;
 use quoin_store::mvcc::change_set::{Change, Effect, Position};
-use quoin_store::mvcc::record::Record;
+use quoin_store::mvcc::{lineage::EpochId, record::Record};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
@@ -37,6 +37,12 @@ pub(crate) struct Spool {
     pub(crate) revision: i64,
     /// Of a feed: users that belong before this place among the changes returned last.
     pub(crate) users: Option<(usize, Users)>,
+    /// Of a feed: an epoch of the source that has reached all changes returned so far.
+    pub(crate) epoch: Option<EpochId>,
+    /// Of a feed: the timeline in the source's archive; may be empty.
+    pub(crate) timeline: String,
+    /// The end of the stream, while the caller commits the changes that came before it.
+    failure: Option<Error>,
     source: Arc<Connection>,
     queue: mpsc::Receiver<Queued>,
     _receiver: AbortOnDropHandle<()>,
@@ -77,6 +83,9 @@ impl Spool {
             index: 0,
             revision,
             users: None,
+            epoch: None,
+            timeline: String::new(),
+            failure: None,
             source: Arc::clone(source),
             queue,
             _receiver: AbortOnDropHandle::new(tokio::spawn(receive(replies, sender, bytes_max))),
@@ -88,10 +97,19 @@ impl Spool {
     /// Waits for a message, and adds those that are queued up to `bytes_max`. Each has whole
     /// revisions. Cancel safe.
     pub(crate) async fn next(&mut self, bytes_max: usize) -> Result<Vec<Change>> {
+        if let Some(failure) = self.failure.take() {
+            return Err(failure);
+        }
         let (mut changes, mut bytes) = (Vec::new(), 0);
         let mut next = Some(self.queue.recv().await.ok_or_else(|| self.source.ended())?);
         while let Some(queued) = next.take() {
-            let (message, _room) = queued.map_err(|status| self.source.failed(status))?;
+            let (message, _room) = match queued.map_err(|status| self.source.failed(status)) {
+                Err(failure) if !changes.is_empty() => {
+                    self.failure = Some(failure);
+                    break;
+                }
+                queued => queued?,
+            };
             bytes += message.len();
             self.decode(message, &mut changes)?;
             if bytes < bytes_max && self.users.is_none() {
@@ -102,6 +120,11 @@ impl Spool {
             .last()
             .map_or(self.revision, |last| last.position.revision);
         Ok(changes)
+    }
+
+    /// Whether [`Self::next`] has returned every message that has arrived.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queue.is_empty()
     }
 
     fn decode(&mut self, message: Bytes, changes: &mut Vec<Change>) -> Result<()> {
@@ -127,6 +150,7 @@ impl Spool {
             let sent = FeedChanges::decode(reply.changes)?;
             self.users = sent.users.map(|users| (changes.len(), users));
             changes.extend(sent.changes);
+            (self.epoch, self.timeline) = (self.epoch.max(sent.epoch), sent.timeline);
             self.index = self.index.max(reply.index);
             reply.header
         };

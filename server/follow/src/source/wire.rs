@@ -1,6 +1,6 @@
 //! The transport to the source: sockets in a real member, and function calls in a simulation.
 
-use std::{fmt::Debug, io, sync::Arc};
+use std::{fmt::Debug, io, sync::Arc, time::Duration};
 
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::{future::BoxFuture, stream::BoxStream};
@@ -13,6 +13,10 @@ pub const CLIENT_VERSION: &str = "quoin-follow";
 /// quadratic time to cut them.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
+/// The transport must drop a connection whose bytes the source has not taken for this long. The
+/// system would otherwise deliver a write minutes after its caller has given up, or has died.
+pub const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Reaches the endpoints of `--follow`, by their position in it. The caller sets the timeouts.
 pub trait Dial: Debug + Send + Sync {
     /// Opens a connection.
@@ -20,6 +24,11 @@ pub trait Dial: Debug + Send + Sync {
 
     /// The body of `/metrics`.
     fn metrics(&self, endpoint: usize) -> BoxFuture<'_, io::Result<Bytes>>;
+
+    /// The body of `/v2/keys`, which etcd serves up to 3.5 if it has `--enable-v2`.
+    fn v2_keys(&self, _endpoint: usize) -> BoxFuture<'_, io::Result<Bytes>> {
+        Box::pin(async { Err(io::ErrorKind::NotFound.into()) })
+    }
 }
 
 /// One connection, for any number of concurrent calls. It must never reconnect: another cluster

@@ -1,4 +1,4 @@
-//! The return to etcd: hold the writes, let the mirror finish, and follow again.
+//! The return to etcd: replay the changes, hold the writes for the last ones, and follow again.
 
 use std::time::Duration;
 
@@ -10,20 +10,26 @@ use tokio::time::{Instant, timeout};
 
 use super::verb::Verb;
 use crate::error::{Error, Result};
-use crate::member::{TICK, step};
-use crate::outbound::{Guarding, Steering};
+use crate::member::{Concern, TICK, step};
+use crate::outbound::{Guarding, Pace, Steering};
+use crate::{notes::Note, source::Connection};
 
 /// How long etcd's lag may fail to shrink, beyond the quiet time that precedes the first write.
-const STALL_TIMEOUT: Duration = Duration::from_secs(20);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Each round leaves a smaller backlog for the pause, if etcd keeps up.
 const ROUNDS_MAX: usize = 3;
 
-/// Resets the mirror's steering when the verb ends.
+/// The calls to etcd in the last round, and the renewals that share one more.
+const LAST_ROUND_CALLS: u32 = 10;
+const RENEWALS_PER_CALL: usize = 64;
+
+/// Ends the operator's confirmation with the verb, so that the guard fences etcd again.
 struct SteeringGuard<'a>(&'a Guarding);
 
 impl Drop for SteeringGuard<'_> {
     fn drop(&mut self) {
         *self.0.steering.lock() = Steering::Idle;
+        self.0.wake.notify_one();
     }
 }
 
@@ -32,8 +38,18 @@ impl Verb {
         let guarding = self.guarding().await?;
         let session = &guarding.session;
         let etcd = session.link()?.shared().await?;
+        if !is_rehearsal {
+            Note::RollbackBegun.write(session, "yes").await?;
+        }
         self.check_alarms(&etcd).await?;
         self.check_clients(&etcd, None).await?;
+        let is_fenced = !guarding.may_write();
+        if is_fenced {
+            self.check_fenced_hashes().await?;
+        }
+        if is_fenced && is_rehearsal {
+            return self.forecast(&etcd).await;
+        }
         if !self.may_go_on() {
             return Ok(());
         }
@@ -41,7 +57,10 @@ impl Verb {
         let is_forced = self.request.force && !is_rehearsal;
         *guarding.steering.lock() = Steering::CatchingUp { is_forced };
         catch_up(&guarding).await?;
-        self.check_hash(None).await?;
+        self.check_hashes().await?;
+        if !self.may_go_on() {
+            return Ok(());
+        }
         *guarding.steering.lock() = Steering::Rehearsing { is_forced };
         let mut pause = Duration::MAX;
         for _ in 0..ROUNDS_MAX {
@@ -55,6 +74,29 @@ impl Verb {
             true => Ok(()),
             false => self.hold_and_return(&guarding).await,
         }
+    }
+
+    /// Estimates a rollback without lifting the fence.
+    async fn forecast(&mut self, etcd: &Connection) -> Result<()> {
+        let local = self.local.clone();
+        let pace = Pace::estimate(&local, etcd).await?;
+        let mut figures = local.figures.borrow().clone();
+        figures.concerns.remove(&Concern::Pace);
+        let problems = figures.concerns.into_values().chain([figures.problem]);
+        for problem in problems.filter(|it| !it.is_empty()) {
+            self.note(Kind::Warning, problem);
+        }
+        let backlog = local.revision() - local.mark().mirrored_revision;
+        match pace.rollback_time(backlog as f64) {
+            Ok(time) => self.note(
+                Kind::Ok,
+                format!("etcd lacks {backlog} revisions, and their replay would take {time}"),
+            ),
+            Err(problem) => self.note(Kind::Warning, problem),
+        }
+        let renewals = local.lessor.leases_count() / RENEWALS_PER_CALL;
+        self.estimate_pause(pace.round_trip * (LAST_ROUND_CALLS + renewals as u32));
+        Ok(())
     }
 
     async fn hold_and_return(&mut self, guarding: &Guarding) -> Result<()> {
@@ -100,7 +142,8 @@ impl Verb {
 }
 
 /// Waits for a round of the mirror that begins now, and returns how long that took.
-async fn catch_up(Guarding { session, wake, .. }: &Guarding) -> Result<Duration> {
+async fn catch_up(guarding: &Guarding) -> Result<Duration> {
+    let (session, wake, obstacle) = (&guarding.session, &guarding.wake, &guarding.obstacle);
     let activity = session.begin("writing changes to etcd");
     let (began, mut figures) = (Instant::now(), session.figures.subscribe());
     let (mut least_lag, mut shrunk) = (i64::MAX, began);
@@ -117,11 +160,17 @@ async fn catch_up(Guarding { session, wake, .. }: &Guarding) -> Result<Duration>
         if !session.mark().has_way_back() || session.ended.is_cancelled() {
             return Err(Error::Superseded);
         }
+        if let Some(obstacle) = obstacle.lock().take() {
+            return Err(Error::RollbackStopped(obstacle));
+        }
         if shrunk.elapsed() > STALL_TIMEOUT + session.proposer.timeout() {
-            return Err(Error::TimedOut(
-                "etcd to catch up; if the status names no problem, write less",
-            ));
+            let problem = Some(figures.borrow().problem.clone()).filter(|it| !it.is_empty());
+            let slow = "etcd does not catch up; it needs fewer writes, or a stop and `quoinctl \
+                        export --to-etcd`";
+            return Err(Error::RollbackStopped(problem.unwrap_or(slow.to_owned())));
         }
     }
-    Ok(began.elapsed())
+    // A round without a way back ends at once.
+    let is_open = session.mark().has_way_back();
+    is_open.then(|| began.elapsed()).ok_or(Error::Superseded)
 }

@@ -3,16 +3,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
-use prost::Message;
-use quoin_base::blocking;
-use quoin_proto::etcdserverpb::{HashKvResponse, StatusResponse};
-use quoin_proto::quoinapipb::{MovePhase, finding::Kind};
+use quoin_proto::etcdserverpb::{Member, StatusResponse};
+use quoin_proto::quoinapipb::finding::Kind;
 use quoin_state::alarm::describe;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::verb::Verb;
-use crate::error::{Error, Result};
-use crate::inbound::Following;
+use crate::error::Result;
 use crate::source::fence::{self, Fence};
 use crate::source::{
     Connection, Link,
@@ -20,11 +17,6 @@ use crate::source::{
     path,
 };
 
-/// etcd reads all its records for a hash.
-const HASH_TIMEOUT: Duration = Duration::from_secs(600);
-/// Hashes are comparable only at one compact revision, and either side may compact meanwhile.
-const HASH_ATTEMPTS: usize = 4;
-const HASH_CATCH_UP: Duration = Duration::from_secs(2);
 /// The census looks at etcd this often, this far apart.
 const CENSUS_SAMPLES: u32 = 8;
 const CENSUS_PAUSE: Duration = Duration::from_millis(250);
@@ -81,25 +73,20 @@ impl Verb {
                 ),
             );
         }
-        if source.is_etcd() {
-            let bytes = source
-                .call::<StatusResponse>(path::STATUS, &())
-                .await?
-                .db_size
-                .unsigned_abs();
-            let metrics = self
-                .local
-                .link()?
-                .metrics(source.position)
-                .await
-                .unwrap_or_default();
-            let quota = census::sum(&metrics, "etcd_server_quota_backend_bytes", |_| true);
+        if !source.is_etcd() {
+            return Ok(());
+        }
+        let local = self.local.clone();
+        for member in local.link()?.connect_all().await {
+            let status: StatusResponse = member.call(path::STATUS, &()).await?;
+            let (bytes, endpoint) = (status.db_size.unsigned_abs(), &member.endpoint);
+            let quota = census::quota_bytes(local.link()?, member.position).await;
             if let Some(quota) = quota.filter(|quota| is_tight(bytes, quota.unsigned_abs())) {
                 self.note(
                     Kind::Obstacle,
                     format!(
-                        "etcd uses {bytes} bytes of its quota of {quota}, and its NOSPACE can \
-                     undo the fence; compact and defragment it"
+                        "etcd uses {bytes} bytes of its quota of {quota} at {endpoint}, and its \
+                         NOSPACE can undo the fence; compact and defragment it"
                     ),
                 );
             }
@@ -107,88 +94,29 @@ impl Verb {
         Ok(())
     }
 
-    /// etcd applies nothing while it hashes, so this asks a member on which no write waits.
-    async fn idle_member(&mut self, following: Option<&Following>) -> Result<Connection> {
-        let watched = following.map(|it| it.source.member_id);
-        let is_busy = |it: &Connection| it.is_leader || watched == Some(it.member_id);
-        let chosen = self
-            .local
-            .link()?
-            .connect_all()
-            .await
-            .into_iter()
-            .min_by_key(is_busy);
-        let chosen = chosen.ok_or(Error::TimedOut("a member of the source"))?;
-        if chosen.is_etcd() && watched.is_some() && is_busy(&chosen) {
+    /// Names what the cut would leave behind in etcd, or leave unprotected.
+    pub(super) async fn check_left_behind(&mut self, etcd: &Connection) -> Result<()> {
+        if let Some(problem) = self.local.open_port() {
+            self.note(Kind::Obstacle, problem);
+        }
+        if !etcd.has_fragile_alarms() {
+            return Ok(());
+        }
+        if self.local.link()?.has_v2_keys(etcd.position).await {
             self.note(
-                Kind::Warning,
-                "no spare member of etcd answers, so writes also wait while it hashes",
+                Kind::Obstacle,
+                "etcd has keys of the v2 API, which are neither copied nor fenced; move their \
+                 clients to the v3 API",
             );
         }
-        Ok(chosen)
-    }
-
-    pub(super) async fn check_hash(&mut self, following: Option<&Following>) -> Result<()> {
-        let local = self.local.clone();
-        let (store, _activity) = (&local.store, local.begin("comparing hashes"));
-        let source = self.idle_member(following).await?;
-        source.revision().await?;
-        for _ in 0..HASH_ATTEMPTS {
-            let theirs = HashKvResponse::decode(
-                source
-                    .call_encoded(path::HASH, Vec::new().into(), HASH_TIMEOUT)
-                    .await?,
-            )?;
-            // Older etcds name the hashed revision only in the header.
-            let revision = match theirs.hash_revision {
-                0 => theirs.header.unwrap_or_default().revision,
-                named => named,
-            };
-            let _ = timeout(HASH_CATCH_UP, local.reached(revision)).await;
-            if store.compact_revision() < theirs.compact_revision
-                && let Some(polls) = following.and_then(|it| it.polls.as_ref())
-            {
-                polls.lock().await.sync(false).await?;
-            }
-            // A compaction at revision 1 or below removes nothing, and no poll notices it.
-            let is_comparable = |own: i64, compacted: i64| {
-                own >= revision && compacted.max(1) == theirs.compact_revision.max(1)
-            };
-            let _ = timeout(
-                HASH_CATCH_UP,
-                local
-                    .applied
-                    .wait_until(|| is_comparable(store.revision(), store.compact_revision())),
-            )
-            .await;
-            let (before, view) = (local.mark(), store.read());
-            // A new seed sets the revisions first, and adds the keys afterwards.
-            let is_whole = before.phase() != MovePhase::Seeding
-                && before.breaks_count == local.mark().breaks_count;
-            if is_whole && is_comparable(view.revision(), view.compact_revision()) {
-                let own = blocking::spawn(move || view.hash_kv(revision)).await??.hash;
-                self.note_hashes(revision, own, theirs.hash, &source.endpoint);
-                return Ok(());
-            }
+        if self.local.auth.is_enforced() {
+            self.note(
+                Kind::Warning,
+                "once fenced, this release of etcd lets any client make itself root; close \
+                 its client port to all but this cluster",
+            );
         }
-        self.note(
-            Kind::Obstacle,
-            "the hashes could not be compared, because the two sides were never at the same \
-             compact revision; try again after the next compaction",
-        );
         Ok(())
-    }
-
-    fn note_hashes(&mut self, revision: i64, own: u32, theirs: u32, endpoint: &str) {
-        if own == theirs {
-            let text = format!("keys and history are equal at revision {revision} (HashKV {own})");
-            return self.note(Kind::Ok, text);
-        }
-        let text = format!(
-            "HashKV at revision {revision} is {own} here and {theirs} at {endpoint}; compare the \
-             members there with `endpoint hashkv --cluster`, and seed a new cluster"
-        );
-        self.note(Kind::Failure, text);
     }
 
     /// `watched` is the member on which this cluster has a watch stream.
@@ -213,14 +141,14 @@ impl Verb {
             )
         });
         for (found, member) in join_all(looks).await.into_iter().zip(&members) {
-            let name = format!("etcd's member {:?} ({:x})", member.name, member.id);
+            let name = name_of(member);
             match found {
                 Ok(Some(signs)) if signs.is_empty() => {}
                 Ok(Some(signs)) => self.note(
                     Kind::Obstacle,
                     format!(
-                        "{name} still has clients: {}; `ss -tn` on its host shows their addresses",
-                        signs.join(", ")
+                        "{name} still has clients: {signs}; `ss -tn` on its host shows their \
+                         addresses"
                     ),
                 ),
                 Ok(None) => self.note(
@@ -249,11 +177,7 @@ impl Verb {
 
 /// The signs of clients at one member, without this cluster's short streams. etcd reads the
 /// counters of begun and ended renewals at different moments, so one sample can err either way.
-async fn clients(
-    link: &Link,
-    position: Option<usize>,
-    is_watched: bool,
-) -> Result<Option<Vec<String>>> {
+async fn clients(link: &Link, position: Option<usize>, is_watched: bool) -> Result<Option<String>> {
     let Some(position) = position else {
         return Ok(None);
     };
@@ -268,14 +192,15 @@ async fn clients(
         calls = next.foreign_calls - first.foreign_calls;
     }
     renewals.sort_unstable();
-    let signs = [
-        (watches - i64::from(is_watched), "watch streams"),
-        (renewals[renewals.len() / 2], "keepalive streams"),
-        (calls, "new calls"),
-    ];
-    let seen = signs.into_iter().filter(|(count, _)| *count > 0);
+    let (watches, renewals) = (
+        watches - i64::from(is_watched),
+        renewals[renewals.len() / 2],
+    );
     Ok(Some(
-        seen.map(|(count, what)| format!("{what} {count}"))
-            .collect(),
+        census::signs(watches, renewals, calls).unwrap_or_default(),
     ))
+}
+
+pub(super) fn name_of(member: &Member) -> String {
+    format!("etcd's member {:?} ({:x})", member.name, member.id)
 }

@@ -16,9 +16,10 @@ use tokio::time::{Instant, sleep};
 use super::verb::{SESSION_TIMEOUT, Verb, Work};
 use crate::error::{Error, Result, within};
 use crate::inbound::{Following, Polls};
-use crate::member::step;
+use crate::outbound::{Pace, renew_before_fence};
 use crate::source::fence::{self, Fence};
-use crate::source::{has_same_auth, path};
+use crate::source::{Connection, path};
+use crate::{member::step, notes::Note};
 
 /// etcd's leader may apply a grant later than the member that lists it.
 const LEASE_RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -32,6 +33,7 @@ impl Verb {
         catch_up(&following).await?;
         if let Some(polls) = &following.polls {
             let _activity = session.begin("comparing leases and users");
+            following.sync_users().await?;
             polls.lock().await.sync(true).await?;
         }
         if let Err(error) = session.check_flags() {
@@ -39,30 +41,40 @@ impl Verb {
         }
         self.check_alarms(source).await?;
         self.check_quotas(source).await?;
-        self.check_hash(Some(&following)).await?;
-        if session.auth.is_enforced()
-            && ["3.4.", "3.5."]
-                .iter()
-                .any(|old| source.version.starts_with(old))
-        {
-            self.note(
-                Kind::Warning,
-                "once fenced, this release of etcd lets any client make itself root; close \
-                 its client port to all but this cluster",
-            );
-        }
-        if source.is_etcd() && self.request.way_back_seconds > 0 {
-            self.note(
-                Kind::Warning,
-                "the way back lifts the fence for this cluster's writes; keep other clients \
-                 off etcd, or cut with --way-back=0",
-            );
-        }
-        match source.is_etcd() {
-            true => self.check_clients(source, Some(source.member_id)).await?,
-            false => self.check_primary(&source.call(path::MOVE_STATUS, &()).await?),
+        if source.is_etcd() {
+            self.check_left_behind(source).await?;
+            self.check_clients(source, Some(source.member_id)).await?;
+            self.forecast_rollback(source).await?;
+        } else {
+            self.check_primary(&source.call(path::MOVE_STATUS, &()).await?);
         }
         self.estimate_pause(dry_run(&following).await?);
+        // Last, because the session ends if its member of etcd stands still for a hash.
+        self.check_hashes().await
+    }
+
+    async fn forecast_rollback(&mut self, etcd: &Connection) -> Result<()> {
+        let seconds = match (self.request.way_back_seconds, self.replicates_back) {
+            (0, _) => return Ok(()),
+            (seconds, false) => seconds,
+            (_, true) => {
+                let text = "reverse replication leaves etcd without a fence, so another client's \
+                            write there is lost; close its client port to all but this cluster";
+                self.note(Kind::Warning, text);
+                0
+            }
+        };
+        let pace = Pace::estimate(&self.local, etcd).await?;
+        match pace.rollback_time(pace.write_rate * f64::from(seconds)) {
+            Ok(time) => self.note(
+                Kind::Ok,
+                format!(
+                    "at the present rate of writes, a rollback at the end of --way-back would \
+                     take {time}"
+                ),
+            ),
+            Err(problem) => self.note(Kind::Warning, problem),
+        }
         Ok(())
     }
 
@@ -94,7 +106,11 @@ impl Verb {
             None => None,
         };
         if let Some(polls) = &mut polls {
+            following.sync_users().await?;
             polls.sync(false).await?;
+            if self.request.way_back_seconds > 0 {
+                renew_before_fence(session).await?;
+            }
         }
         catch_up(&following).await?;
         step(|| {
@@ -122,6 +138,13 @@ impl Verb {
             Kind::Ok,
             format!("fenced the source at revision {revision}; this cluster takes the writes"),
         );
+        if self.replicates_back
+            && session.mark().has_way_back()
+            && let Err(error) = Note::ReverseReplication.write(session, "on").await
+        {
+            let text = format!("etcd may stay fenced until `quoinctl move back`: {error}");
+            self.note(Kind::Warning, text);
+        }
         if !following.source.is_etcd() {
             match self
                 .wait_for("the source", |work| {
@@ -226,7 +249,7 @@ async fn dry_run(following: &Following) -> Result<Duration> {
     catch_up(following).await?;
     if let Some(polls) = &mut polls {
         polls.differences(false).await?;
-        has_same_auth(session.link()?, source, &session.auth).await?;
+        session.has_users_of(source).await?;
         fence::alarms(source).await?;
         source.revision().await?;
     }
@@ -255,7 +278,7 @@ async fn drain_etcd(
         failpoint!("move-before-check");
     })
     .await;
-    if !has_same_auth(session.link()?, source, &session.auth).await? {
+    if !session.has_users_of(source).await? {
         return Err(Error::Fence("etcd's users or roles have changed"));
     }
     let alarms = fence::alarms(source).await?;

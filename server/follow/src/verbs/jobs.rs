@@ -4,13 +4,13 @@ use std::{collections::VecDeque, sync::Arc};
 
 use parking_lot::Mutex;
 use quoin_base::error_chain::error_chain;
-use quoin_proto::quoinapipb::{MovePhase, MoveRequest, MoveResponse, finding::Kind, move_request};
+use quoin_proto::quoinapipb::{MovePhase, MoveResponse, finding::Kind, move_request};
 use quoin_state::replica::Phases;
 use tokio::sync::{SetOnce, watch};
 
-use super::verb::{Verb, Work};
+use super::verb::Verb;
 use crate::error::{Error, Result};
-use crate::member::Local;
+use crate::{inbound::old_copy, member::Local};
 
 /// Jobs whose outcomes wait for their callers.
 const JOBS_MAX: usize = 16;
@@ -24,6 +24,7 @@ pub(crate) struct Jobs(Mutex<VecDeque<Job>>);
 #[derive(Clone, Debug)]
 struct Job {
     id: u64,
+    verb: move_request::Verb,
     /// It changes nothing and is short, so it runs beside any other.
     is_preview: bool,
     /// The later verb that has ended this one.
@@ -47,25 +48,24 @@ impl Jobs {
     }
 
     /// `None` while another verb runs, unless this one may end it.
-    pub(crate) fn start(
-        &self,
-        local: &Arc<Local>,
-        term: u64,
-        work: watch::Receiver<Work>,
-        id: u64,
-        request: MoveRequest,
-    ) -> Option<Outcome> {
+    pub(crate) fn start(&self, term: u64, id: u64, mut verb: Verb) -> Option<Outcome> {
+        let (local, request) = (&Arc::clone(&verb.local), verb.request);
         let mut jobs = self.0.lock();
         // Without `force`, a promotion stops at the writes that it would lose.
         let is_preview = request.verb() == move_request::Verb::Promote && !request.force;
         let running = jobs.iter().find(|job| job.excludes_others());
         let running = match running.filter(|_| !is_preview) {
+            // A caller that repeats a promotion would otherwise keep it from ever finishing.
+            Some(job) if [job.verb, request.verb()] == [move_request::Verb::Promote; 2] => {
+                return None;
+            }
             Some(job) => Some((job.clone(), name_as_interrupter(local, request.verb())?)),
             None => None,
         };
         let ((done, outcome), ended_by) = (watch::channel(None), Arc::new(SetOnce::new()));
         jobs.push_front(Job {
             id,
+            verb: request.verb(),
             is_preview,
             ended_by: Arc::clone(&ended_by),
             outcome: outcome.clone(),
@@ -75,12 +75,6 @@ impl Jobs {
         {
             jobs.remove(oldest);
         }
-        let mut verb = Verb {
-            local: Arc::clone(local),
-            work,
-            request,
-            response: MoveResponse::default(),
-        };
         local.tasks.spawn_until_stopped("move verb", async move {
             if let Some((mut running, name)) = running {
                 let _ = running.ended_by.set(name);
@@ -118,7 +112,8 @@ fn name_as_interrupter(local: &Local, verb: move_request::Verb) -> Option<&'stat
         move_request::Verb::Abort => Some("abort"),
         // A rehearsal waits minutes for the hash of a source that is gone, and has changed nothing.
         move_request::Verb::Promote
-            if local.phase() == MovePhase::Following && !local.is_following_well() =>
+            if matches!(local.phase(), MovePhase::Seeding | MovePhase::Following)
+                && !local.is_following_well() =>
         {
             Some("promote")
         }
@@ -145,7 +140,9 @@ impl Verb {
             (Rehearse | Back, Open) if mark.has_way_back() => {
                 return self.back(verb == Rehearse).await;
             }
-            (Promote, Following) => return self.promote().await,
+            (Promote, Seeding | Following) if old_copy::whole_revision(&self.local).is_some() => {
+                return self.promote().await;
+            }
             (Finish, Open) if mark.is_of_etcd() => return self.finish().await,
             (Abort, Seeding | Following | Cutting) => return self.await_settled().await,
             (Abort, Fenced | Deposed) => return self.reopen().await,
@@ -173,7 +170,9 @@ impl Verb {
             (Cut | Promote, Open) => "this cluster takes the writes already",
             (Back, Following) => "the source takes the writes already",
             (Finish, _) => "there is no way back to close",
-            (_, Seeding) => "this cluster has no whole copy of its source yet",
+            (_, Seeding) | (Promote, Following) => {
+                "this cluster has no whole copy of its source yet"
+            }
             (_, Cutting | Returning | Fenced | Deposed) => "this phase does not allow that",
         };
         self.note(Kind::Failure, refusal);

@@ -1,17 +1,21 @@
 //! The verbs with which an operator decides what the cluster cannot know.
 
 use quoin_failpoint::failpoint;
-use quoin_proto::quoinapipb::finding::Kind;
+use quoin_proto::quoinapipb::{MovePhase, finding::Kind};
 use quoin_state::moving::MoveStep;
 use tokio::time::{Duration, Instant, timeout};
 
 use super::verb::Verb;
-use crate::error::Result;
-use crate::member::step;
-use crate::source::Prefer;
+use crate::error::{Error, Result};
+use crate::inbound::{is_restored_source, old_copy};
+use crate::member::{Figures, step};
+use crate::{notes::Note, source::Prefer};
 
 /// More revisions than a source makes in a day at 10,000 a second.
 const BUMP_REVISION: u32 = 1_000_000_000;
+
+/// A lost source must not delay the failover for longer.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A few rounds of the leader's guard.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,31 +37,15 @@ impl Verb {
             );
             return Ok(());
         }
+        // The leader first commits all that it has received.
+        let _intake = local.intake.lock().await;
         let (figures, revision) = (local.figures.borrow().clone(), local.revision());
-        let since = figures
-            .current_at
-            .map_or("at an unknown time".to_owned(), |at| {
-                format!("{} s ago", at.elapsed().as_secs())
-            });
-        let known = match figures.source_revision - revision {
-            ..=0 => String::new(),
-            count => format!(", at least up to revision {}", revision + count),
-        };
-        self.note(
-            Kind::Obstacle,
-            format!(
-                "all that the source did after revision {revision} is lost{known}; this cluster \
-             was last seen current {since}"
-            ),
-        );
-        self.note(
-            Kind::Warning,
-            "the source, or a cluster that it follows, may still take writes; stop it if you can",
-        );
+        self.note_loss(&figures)?;
         let bump = match self.request.bump_revision {
             0 => BUMP_REVISION,
             given => given,
         };
+        let bump = bump.saturating_add(self.note_restored_source(revision).await);
         if revision + i64::from(bump) <= figures.source_revision {
             self.note(
                 Kind::Failure,
@@ -72,6 +60,9 @@ impl Verb {
                 failpoint!("move-before-promote");
             })
             .await;
+            if local.phase() == MovePhase::Seeding {
+                old_copy::restore(&local, bump).await?;
+            }
             local.commit(MoveStep::Promote(bump)).await?;
             local.report(None);
             let revision = local.mark().cut_revision + i64::from(bump);
@@ -83,6 +74,61 @@ impl Verb {
                 ),
             );
         }
+        Ok(())
+    }
+
+    /// Names a source that has restored itself, and returns how far beyond `revision` it is.
+    async fn note_restored_source(&mut self, revision: i64) -> u32 {
+        let find = async {
+            let cluster = self.local.link.as_ref()?.connect_successor().await?;
+            let is_restored = is_restored_source(&self.local, &cluster).await.ok()?;
+            is_restored.then_some((cluster.revision().await.ok()?, cluster.endpoint))
+        };
+        let Ok(Some((reached, endpoint))) = timeout(SUCCESSOR_TIMEOUT, find).await else {
+            return 0;
+        };
+        let text = format!(
+            "the source was restored from its archive, and is at revision {reached} at \
+             {endpoint}; a promotion deposes it, and loses its writes since the restore"
+        );
+        self.note(Kind::Obstacle, text);
+        u32::try_from((reached - revision).max(0)).unwrap_or(u32::MAX)
+    }
+
+    fn note_loss(&mut self, figures: &Figures) -> Result<()> {
+        let kept = Note::KeptRevision.number(&self.local);
+        let revision = kept
+            .or(old_copy::whole_revision(&self.local))
+            .ok_or(Error::NoCopy)?;
+        let since = figures
+            .current_at
+            .map_or("at an unknown time".to_owned(), |at| {
+                format!("{} s ago", at.elapsed().as_secs())
+            });
+        let known = match figures.source_revision > revision {
+            true => format!(", at least up to revision {}", figures.source_revision),
+            false => String::new(),
+        };
+        self.note(
+            Kind::Obstacle,
+            format!(
+                "all that the source did after revision {revision} is lost{known}; this cluster \
+                 was last seen current {since}"
+            ),
+        );
+        if revision < self.local.revision() {
+            let text = "a newer copy is unfinished; the keys that it has changed get their \
+                        values of that revision back, with a new mod revision";
+            self.note(Kind::Warning, text);
+        }
+        if !known.is_empty() && self.local.auth.is_enforced() {
+            let text = "users and roles are copied first, so they may be from a later revision";
+            self.note(Kind::Warning, text);
+        }
+        self.note(
+            Kind::Warning,
+            "the source, or a cluster that it follows, may still take writes; stop it if you can",
+        );
         Ok(())
     }
 
@@ -100,7 +146,11 @@ impl Verb {
     }
 
     pub(super) async fn finish(&mut self) -> Result<()> {
-        self.local.commit(MoveStep::Close(String::new())).await?;
+        // The list of stray revisions stays until --follow is removed.
+        let mark = self.local.mark();
+        if mark.stray_revision == 0 {
+            self.local.commit(MoveStep::Close(String::new())).await?;
+        }
         let (closed, mut figures) = (Instant::now(), self.local.figures.subscribe());
         let confirmed = timeout(
             FENCE_TIMEOUT,

@@ -2,10 +2,11 @@
 
 mod back;
 mod checks;
+mod comparison;
 mod cut;
 mod jobs;
 mod manual;
 mod verb;
 
 pub(crate) use jobs::Jobs;
-pub(crate) use verb::Work;
+pub(crate) use verb::{Verb, Work};

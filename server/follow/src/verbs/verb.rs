@@ -24,11 +24,13 @@ pub(crate) enum Work {
     Released(Session),
 }
 
-pub(super) struct Verb {
-    pub(super) local: Arc<Local>,
-    pub(super) work: watch::Receiver<Work>,
-    pub(super) request: MoveRequest,
-    pub(super) response: MoveResponse,
+pub(crate) struct Verb {
+    pub(crate) local: Arc<Local>,
+    pub(crate) work: watch::Receiver<Work>,
+    pub(crate) request: MoveRequest,
+    /// The operator wants reverse replication after the cut, and so an etcd without a fence.
+    pub(crate) replicates_back: bool,
+    pub(crate) response: MoveResponse,
 }
 
 impl Work {
@@ -45,10 +47,13 @@ impl Work {
 
 impl Verb {
     pub(super) fn note(&mut self, kind: Kind, text: impl Into<String>) {
-        self.response.findings.push(Finding {
+        let finding = Finding {
             kind: kind.into(),
             text: text.into(),
-        });
+        };
+        if !self.response.findings.contains(&finding) {
+            self.response.findings.push(finding);
+        }
     }
 
     pub(super) fn may_go_on(&self) -> bool {

@@ -1,4 +1,4 @@
-//! A follower's way to its source's router, which can lose the reply to a fence.
+//! A follower's way to its source's router, which can lose replies and delay calls.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, future::BoxFuture, stream};
 use prost::Message;
-use quoin_follow::{Call, Dial, Opaque, Replies, Wire, WireError};
+use quoin_follow::{Call, DELIVERY_TIMEOUT, Dial, Opaque, Replies, Wire, WireError};
 use quoin_proto::etcdserverpb::{AlarmRequest, SnapshotResponse, alarm_request::AlarmAction};
 use quoin_proto::quoinapipb::{AnnounceRequest, MovePhase};
 use quoin_store::etcd_file::Export;
@@ -28,6 +28,10 @@ pub(super) struct Callee {
     /// It hides the Move service, and so passes for an etcd.
     pub(super) is_etcd: bool,
     pub(super) loses_next_fence_reply: Arc<AtomicBool>,
+    /// The next transaction arrives after its caller has given up.
+    pub(super) delays_next_txn: Arc<AtomicBool>,
+    /// Calls fail, and streams end at their next reply.
+    pub(super) is_cut_off: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Debug)]
@@ -56,7 +60,9 @@ impl Wire for Link {
 
 impl Link {
     async fn answer(&self, call: Call) -> Result<Replies, Status> {
-        let member = self.callee.member.get();
+        let is_cut_off = Arc::clone(&self.callee.is_cut_off);
+        let is_up = move || !is_cut_off.load(Ordering::Relaxed);
+        let member = self.callee.member.get().filter(|_| is_up());
         let member = member.ok_or_else(|| Status::unavailable("not started"))?;
         if self.callee.is_etcd && call.path.starts_with("/quoinapipb.") {
             return Err(Status::unimplemented("unknown service"));
@@ -69,12 +75,23 @@ impl Link {
             return Ok(snapshot(member));
         }
         let (client, request) = (member.client(None), Opaque(call.message));
+        let delays = &self.callee.delays_next_txn;
+        if call.path.ends_with("/Txn") && delays.swap(false, Ordering::Relaxed) {
+            let (trace, label) = (self.trace.clone(), self.label.clone());
+            tokio::spawn(async move {
+                tokio::time::sleep(3 * DELIVERY_TIMEOUT).await;
+                trace.note(format!("{label}: the delayed Txn arrives"));
+                client.unary::<_, Opaque>(call.path, request).await
+            });
+            return Ok(stream::pending().boxed());
+        }
         let replies = client.stream(call.path, stream::iter([request])).await?;
         let loses = &self.callee.loses_next_fence_reply;
         if is_fence == Some(true) && loses.swap(false, Ordering::Relaxed) {
             self.trace.note(format!("{}: no reply", self.label));
             return Ok(stream::pending().boxed());
         }
+        let replies = replies.take_while(move |_| std::future::ready(is_up()));
         Ok(replies.map_ok(|Opaque(reply)| reply).boxed())
     }
 }
@@ -91,7 +108,7 @@ fn describe(call: &Call) -> Option<(String, bool)> {
             let phase = AnnounceRequest::decode(&*call.message).unwrap().phase();
             Some((format!("Announce {phase:?}"), phase == MovePhase::Cutting))
         }
-        name @ ("Snapshot" | "HashKV" | "Put" | "Txn" | "DeleteRange") => {
+        name @ ("Snapshot" | "HashKV" | "Put" | "Txn" | "DeleteRange" | "Compact" | "Check") => {
             Some((name.to_owned(), false))
         }
         _ => None,

@@ -34,7 +34,9 @@ async fn replay(name: &str) {
         for command in head.lines().filter(|line| !line.starts_with('#')) {
             Box::pin(scene.run(command)).await;
         }
-        let lines = std::mem::take(&mut *trace.0.lock());
+        let mut lines = std::mem::take(&mut *trace.0.lock());
+        // The number of attempts during an outage depends on a random backoff.
+        lines.dedup_by(|one, next| one == next && one.contains("Attach"));
         let lines = lines.iter().map(|line| format!("{line}\n"));
         blocks.push(format!("{head}\n----\n{}", lines.collect::<String>()));
     }
@@ -54,4 +56,4 @@ macro_rules! scripts {
     )*};
 }
 
-scripts! { cutover fall_back rollback switchover archive_rounds }
+scripts! { cutover fall_back rollback reverse_replication switchover second_seed archive_rounds }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use prost::Message;
 use quoin_archive::storage::Memory;
 use quoin_proto::etcdserverpb::{CompactionRequest, PutRequest, PutResponse};
-use quoin_proto::quoinapipb::{MoveRequest, MoveResponse, finding::Kind, move_request::Verb};
+use quoin_proto::quoinapipb::{MoveRequest, finding::Kind, move_request::Verb};
 use tempfile::TempDir;
 
 use super::Trace;
@@ -65,6 +65,16 @@ impl Scene {
                 let loses = &self.clusters[name].loses_next_fence_reply;
                 loses.store(true, Ordering::Relaxed);
             }
+            ["delay-next-txn", name] => {
+                self.clusters[name]
+                    .delays_next_txn
+                    .store(true, Ordering::Relaxed);
+            }
+            ["link-to", name, state @ ("down" | "up")] => {
+                self.clusters[name]
+                    .is_cut_off
+                    .store(state == "down", Ordering::Relaxed);
+            }
             ["empty-the-archive"] => self.archive.objects.lock().clear(),
             ["wait", name, "archived"] => {
                 let store = self.member(name).store();
@@ -120,6 +130,8 @@ impl Scene {
             spool_bytes: 1 << 20,
             batch_bytes: 1 << 20,
             backlog_revisions_max: 1000,
+            request_bytes_max: 1 << 20,
+            admits_more: false,
         });
         let scribe = Scribe {
             name: name.to_owned(),
@@ -149,9 +161,11 @@ impl Scene {
         let request = MoveRequest {
             verb: Verb::from_str_name(&verb.to_uppercase()).unwrap().into(),
             way_back_seconds: 86_400 * u32::from(options.contains(&"way-back")),
+            force: options.contains(&"force"),
             ..MoveRequest::default()
         };
-        let reply = self.call::<MoveResponse>(name, "/quoinapipb.Move/Act", request);
+        let mover = self.member(name).mover();
+        let reply = mover.act(request, options.contains(&"reverse-replication"));
         let reply = reply.await.unwrap();
         // The leader's next session races with the answer.
         tokio::time::sleep(Duration::from_millis(100)).await;

@@ -30,10 +30,17 @@ impl Move for MoveService {
     }
 
     async fn act(&self, request: Request<MoveRequest>) -> Answer<MoveResponse> {
+        let option = request.metadata().get(quoin_proto::REVERSE_REPLICATION_KEY);
+        let replicates_back = option.is_some_and(|value| value == "true");
         let request = request.into_inner();
         Verb::try_from(request.verb)
             .map_err(|_| status::invalid("this release has no such verb"))?;
-        let mut response = self.0.mover.act(request).await.map_err(status::moving)?;
+        let mut response = self
+            .0
+            .mover
+            .act(request, replicates_back)
+            .await
+            .map_err(status::moving)?;
         response.status.get_or_insert_default().header = Some(self.0.current_header());
         Ok(Response::new(response))
     }

@@ -8,6 +8,7 @@ use quoin_proto::{
     etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, alarm_request::AlarmAction},
     quoinpb::command::Request as CommandRequest,
 };
+use quoin_state::moving::MoveMark;
 use quoin_state::{
     apply::Brief,
     cluster::Feature,
@@ -234,8 +235,11 @@ impl Context {
     /// # Errors
     /// The member stops.
     pub(crate) async fn compacted_physically(&self, revision: i64) -> Result<(), Status> {
+        // The removal waits for the end of a rollback window, which no client would outlast.
+        let is_held = |mark: &MoveMark| mark.has_way_back() && mark.mirrored_revision < revision;
         tokio::select! {
             () = self.compaction.finished(revision) => Ok(()),
+            () = self.moving.wait_for(is_held) => Ok(()),
             () = self.closing.cancelled() => Err(status::stopped()),
         }
     }

@@ -1,19 +1,22 @@
 //! Forwarding and refusal of calls while another cluster takes the writes.
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use quoin_follow::Refusal;
 use quoin_proto::{quoinapipb::MovePhase, quoinpb::command::Request};
 use quoin_state::proposal::{ApplyError, Outcome, ProposalError, Times};
 use tonic::Status;
 
 use super::context::{Context, flatten};
+use super::reply_room;
 use crate::service::{call::Call, leader::calls::LeaderCall, methods::Method, status};
 
 impl Context {
     /// Applies the method's row to the phase of a move.
     ///
     /// # Errors
-    /// The cluster is seeding, or is too far behind for a stream that requires a leader.
+    /// The cluster is seeding, has stale users, or is too far behind for a stream that requires a
+    /// leader.
     pub(in crate::service) fn admit_in(
         &self,
         phase: MovePhase,
@@ -29,6 +32,13 @@ impl Context {
                 Ok(())
             }
             MovePhase::Seeding => Err(status::moving(Refusal::Seeding)),
+            // Root can still repair the cluster. Without users here, anybody would pass for root.
+            _ if self.mover.are_users_stale()
+                && !method.while_seeding
+                && !(method.is_administration() && self.auth.is_enforced()) =>
+            {
+                Err(status::moving(Refusal::StaleUsers))
+            }
             _ if method.is_streaming && call.requires_leader && self.mover.is_stalled() => {
                 Err(status::no_leader())
             }
@@ -65,6 +75,9 @@ impl Context {
     /// As [`Self::linearize_keys`].
     pub(crate) async fn check_ready(&self) -> Result<(), Status> {
         self.check_seeded()?;
+        if self.mover.are_users_stale() {
+            return Err(status::moving(Refusal::StaleUsers));
+        }
         let mark = self.moving.mark();
         match mark.follows() && !mark.is_of_etcd() {
             true => self.linearize().await,
@@ -75,11 +88,18 @@ impl Context {
     /// Resolves when a watch stream that begins now must end.
     pub(crate) fn watch_break(&self) -> impl Future<Output = Status> + Send + use<> {
         let (moving, began) = (self.moving.clone(), self.moving.mark());
+        let mover = self.has_source.then(|| self.mover.clone());
         async move {
+            // Boxed, so that the streams of other clusters stay small.
+            let stale = mover.as_ref().map(|mover| Box::pin(mover.users_stale()));
             if !matches!(began.phase(), MovePhase::Seeding | MovePhase::Deposed) {
-                moving
-                    .wait_for(|mark| mark.breaks_count != began.breaks_count)
-                    .await;
+                tokio::select! {
+                    biased;
+                    () = moving.wait_for(|mark| mark.breaks_count != began.breaks_count) => {}
+                    Some(()) = OptionFuture::from(stale) => {
+                        return status::moving(Refusal::StaleUsers);
+                    }
+                }
             }
             status::moving(match moving.mark().phase() {
                 MovePhase::Deposed => Refusal::Deposed,
@@ -97,17 +117,12 @@ impl Context {
     ) -> (Result<Outcome, Status>, Times) {
         loop {
             if !self.moving.takes_writes()
-                && let Some(mut forwarded) = self
-                    .mover
-                    .forwarder()
-                    .write(call.identity(), &request)
-                    .await
-                    .transpose()
+                && let Some(mut forwarded) = self.forward(call, &request).await.transpose()
             {
                 if let Ok(Outcome::Keys(reply)) = &mut forwarded {
                     self.header.complete(reply.header());
                 }
-                return (forwarded.map_err(status::moving), None);
+                return (forwarded, None);
             }
             match flatten(
                 self.proposer
@@ -120,6 +135,13 @@ impl Context {
                 }
             }
         }
+    }
+
+    async fn forward(&self, call: &Call, request: &Request) -> Result<Option<Outcome>, Status> {
+        // The reply is charged again when it is encoded, which follows at once.
+        let _room = reply_room::reserve(self, call, request).await?;
+        let written = self.mover.forwarder().write(call.identity(), request);
+        written.await.map_err(status::moving)
     }
 
     /// The source's answer to a call on a lease; `None` if this cluster's leader answers.

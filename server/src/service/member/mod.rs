@@ -6,3 +6,4 @@ pub(crate) mod context;
 mod following;
 pub(crate) mod header;
 pub(crate) mod lease_id;
+mod reply_room;

@@ -19,6 +19,11 @@ pub(crate) fn moving(refusal: Refusal) -> Status {
         Refusal::Deposed => (Reason::Deposed, "this cluster's standby has taken over"),
         Refusal::Held => (Reason::Moving, "a move held the call for too long"),
         Refusal::Unreachable => (Reason::Moving, "the followed cluster took no call"),
+        Refusal::StaleUsers => (Reason::Moving, "the copy of etcd's users is too old"),
+        Refusal::ReplyTooLarge => {
+            let text = "quoin: until the cut, a write can return 256 MiB at most; ask for less";
+            return Status::resource_exhausted(text);
+        }
         Refusal::Unknown => return timed_out(),
         Refusal::Auth(error) => return auth(&error),
         Refusal::Source(status) => {

@@ -109,7 +109,7 @@ impl Alarms {
     }
 
     /// Some member has run out of space.
-    pub(crate) fn no_space(&self) -> bool {
+    pub fn no_space(&self) -> bool {
         self.is_active(AlarmType::Nospace)
     }
 

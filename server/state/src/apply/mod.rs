@@ -22,6 +22,7 @@ mod pin_limit;
 mod query;
 mod revert;
 mod snapshot;
+mod staged;
 mod state;
 mod tally;
 mod txn;

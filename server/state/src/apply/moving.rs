@@ -6,7 +6,7 @@ use quoin_proto::quoinapipb::MovePhase::{
 };
 use quoin_store::backend::{MOVE_ROW, Table};
 
-use super::{State, applier::EntryContext, followed, kv};
+use super::{State, applier::EntryContext, followed, kv, staged};
 use crate::moving::{MoveCommand, MoveMark, MoveStep};
 use crate::proposal::{ApplyError, Outcome, Reply};
 
@@ -19,7 +19,21 @@ pub(super) fn apply(state: &State, context: &mut EntryContext<'_>, command: &Mov
     {
         return Err(ApplyError::Superseded);
     }
-    match command.step.as_ref().ok_or(ApplyError::Unknown)? {
+    apply_step(
+        state,
+        context,
+        command.step.as_ref().ok_or(ApplyError::Unknown)?,
+    )
+}
+
+fn apply_step(state: &State, context: &mut EntryContext<'_>, step: &MoveStep) -> Reply {
+    let mark = state.moving.mark();
+    match step {
+        MoveStep::Part(part) => {
+            if let Some(whole) = staged::add(context.tx, part)? {
+                return apply_step(state, context, &whole);
+            }
+        }
         MoveStep::Seed(batch) if mark.phase() == Seeding => followed::seed(state, context, batch)?,
         MoveStep::Changes(batch) if mark.follows() => followed::changes(state, context, batch)?,
         MoveStep::Delete(deletion) if mark.follows() => followed::delete(state, context, deletion)?,

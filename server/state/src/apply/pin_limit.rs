@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quoin_base::blocking;
 use quoin_store::{backend::Backend, mvcc::Store};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{CompactionWatch, HoldPressure};
 use crate::alarm::Alarms;
@@ -30,6 +30,10 @@ pub struct PinLimit {
 impl PinLimit {
     /// Waits until no reader holds up the compaction, and revokes pins that exceed the limit.
     pub(super) async fn wait_for_readers(&self, store: &Store, watch: &CompactionWatch) {
+        // The leader of the move limits that hold, and no reader is to blame for its growth.
+        while store.is_compaction_held_for_rollback() {
+            sleep(CHECK_INTERVAL).await;
+        }
         let (began, before) = (Instant::now(), self.backend.sizes());
         let report = |is_over| {
             watch.set_hold_pressure(match (store.is_compaction_held(), is_over) {

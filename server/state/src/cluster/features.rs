@@ -25,6 +25,8 @@ pub enum Feature {
     Move,
     /// The command that finalizes an upgrade, up to level 1.
     Epochs,
+    /// A step of a move that comes in parts.
+    MoveParts,
 }
 
 impl Feature {
@@ -37,6 +39,7 @@ impl Feature {
             Self::Archive => "archive",
             Self::Move => "move",
             Self::Epochs => "epochs",
+            Self::MoveParts => "move-parts",
         }
     }
 
@@ -49,6 +52,7 @@ impl Feature {
             Self::Archive => "the archive",
             Self::Move => "moves and standbys",
             Self::Epochs => "epochs",
+            Self::MoveParts => "following very large revisions",
         }
     }
 }
@@ -62,6 +66,7 @@ pub fn announcement(member_id: u64) -> MemberAttributes {
         Feature::Archive,
         Feature::Move,
         Feature::Epochs,
+        Feature::MoveParts,
     ]
     .map(Feature::name);
     MemberAttributes {

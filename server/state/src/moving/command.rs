@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quoin_proto::{quoinapipb::AnnounceRequest, quoinpb::LeaseRecord};
 use quoin_store::mvcc::change_set::{Change, Row};
 
-use super::mark::SourceId;
+use super::{mark::SourceId, part::Part};
 
 /// One step, with the conditions under which it is void.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -18,7 +18,7 @@ pub struct MoveCommand {
     /// `None` is refused.
     #[prost(
         oneof = "MoveStep",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24"
     )]
     pub step: Option<MoveStep>,
 }
@@ -89,6 +89,9 @@ pub enum MoveStep {
     /// An operator opens a fenced or deposed cluster.
     #[prost(message, tag = "23")]
     Reopen(()),
+    /// A part of a `Seed` or of `Changes`. Every member must have `Feature::MoveParts`.
+    #[prost(message, tag = "24")]
+    Part(Part),
 }
 
 /// See [`MoveStep::Begin`].

@@ -38,7 +38,8 @@ pub struct MoveMark {
     /// When the leader closes the way back, in milliseconds since 1970; 0 if it is closed.
     #[prost(int64, tag = "10")]
     pub way_back_until: i64,
-    /// After a cut, etcd's history equals this cluster's up to this revision.
+    /// After a cut, etcd's history equals this cluster's up to this revision. While the way back
+    /// is open, the store holds the later ones through compactions (`mvcc/hold`).
     #[prost(int64, tag = "11")]
     pub mirrored_revision: i64,
     /// The last revision that etcd made by itself after the cut; 0 for none.
@@ -94,7 +95,7 @@ impl MoveMark {
         self.source.kind() == SourceKind::Etcd
     }
 
-    /// Whether the leader keeps the old etcd current.
+    /// Whether the rollback window is open.
     pub fn has_way_back(&self) -> bool {
         self.way_back_until != 0
     }

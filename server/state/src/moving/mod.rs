@@ -6,7 +6,9 @@
 mod command;
 mod handle;
 mod mark;
+mod part;
 
 pub use command::{Announcement, Batch, Deletion, MoveCommand, MoveStep, Opening, Rows, Seeding};
 pub use handle::Moving;
 pub use mark::{MoveMark, SourceId};
+pub use part::Part;

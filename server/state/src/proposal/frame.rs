@@ -13,6 +13,7 @@ use quoin_raft::{EntryBuffer, EntryPool};
 use quoin_store::backend::RELEASE_LEVEL;
 
 use super::{Envelope, nesting};
+use crate::moving::MoveStep;
 
 /// The version of a frame without auth commands.
 const VERSION: u8 = 1;
@@ -28,6 +29,8 @@ const VERSION_ARCHIVE: u8 = 4;
 const VERSION_MOVE: u8 = 5;
 /// The version of a frame that finalizes an upgrade, and perhaps has any other command.
 const VERSION_FINALIZE: u8 = 6;
+/// The version of a frame with a part of a move's step, and perhaps any other command.
+const VERSION_PART: u8 = 7;
 /// Version, origin, batch, count.
 const HEADER_BYTES: usize = 1 + 8 + 8 + 4;
 /// Length prefix of a command.
@@ -47,7 +50,7 @@ pub struct BatchId {
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// Written by a newer build, or damaged.
-    #[error("batch frame has version {found}, this build reads versions up to {VERSION_FINALIZE}")]
+    #[error("batch frame has version {found}, this build reads versions up to {VERSION_PART}")]
     Version {
         /// The version found.
         found: u8,
@@ -95,7 +98,10 @@ impl FrameBuilder {
     pub fn push(&mut self, command: &Envelope, encoded_bytes: usize) {
         let frame = self.buffer.bytes_mut();
         match frame.first_mut() {
-            Some(version) if command.level > 0 => *version = VERSION_FINALIZE,
+            Some(version) if matches!(command.move_step(), Some(MoveStep::Part(_))) => {
+                *version = VERSION_PART
+            }
+            Some(version) if command.level > 0 => *version = VERSION_FINALIZE.max(*version),
             Some(version) if command.moving.is_some() => *version = VERSION_MOVE.max(*version),
             Some(version) if command.archive.is_some() || command.changes.is_some() => {
                 *version = VERSION_ARCHIVE.max(*version)
@@ -137,7 +143,7 @@ impl FrameReader {
     pub fn open(mut frame: Bytes) -> Result<Self, FrameError> {
         need(&frame, HEADER_BYTES)?;
         let version = frame.get_u8();
-        if !(VERSION..=VERSION_FINALIZE).contains(&version) {
+        if !(VERSION..=VERSION_PART).contains(&version) {
             return Err(FrameError::Version { found: version });
         }
         let id = BatchId {

@@ -21,7 +21,7 @@ use quoin_failpoint::{failpoint, planted};
 
 use super::Error;
 use super::compaction_hash::{CompactionHasher, HASHES_KEPT};
-use super::hold::{HOLD_ROW, held_revision};
+use super::hold::{HOLD_ROW, held_for_rollback, held_revision};
 use super::live_checksums::LiveChecksums;
 use super::store::{NEVER_COMPACTED, Published, Shared};
 use crate::backend::Table;
@@ -89,7 +89,13 @@ enum Phase {
 
 impl Active {
     fn must_wait(&self, shared: &Shared) -> bool {
-        shared.epochs.has_view_below(self.compact_revision) || self.is_held(shared)
+        shared.epochs.has_view_below(self.compact_revision)
+            || self.is_held(shared)
+            || self.is_held_for_rollback(shared)
+    }
+
+    fn is_held_for_rollback(&self, shared: &Shared) -> bool {
+        held_for_rollback(&shared.backend.read()) < self.compact_revision
     }
 
     fn is_held(&self, shared: &Shared) -> bool {
@@ -212,6 +218,12 @@ pub(super) fn is_held(shared: &Shared) -> bool {
         .active
         .as_ref()
         .is_some_and(|active| active.is_held(shared))
+}
+
+/// Whether it waits for the end of a rollback window.
+pub(super) fn is_held_for_rollback(shared: &Shared) -> bool {
+    let compactor = shared.compactor.lock();
+    (compactor.active.as_ref()).is_some_and(|active| active.is_held_for_rollback(shared))
 }
 
 /// Resolves once no view holds up the compaction that is under way.

@@ -26,7 +26,15 @@ pub struct HashKv {
 
 /// Hashes the records up to `revision`, which was checked.
 pub(super) fn run(view: &ReadTransaction, revision: i64) -> Result<HashKv, Error> {
-    let compact_revision = view.compact_revision();
+    compacted(view, revision, view.compact_revision())
+}
+
+/// The hash after a compaction at `compact_revision`, which is not below the view's.
+pub(super) fn compacted(
+    view: &ReadTransaction,
+    revision: i64,
+    compact_revision: i64,
+) -> Result<HashKv, Error> {
     let mut kept = live_revisions(view, revision, compact_revision);
     if kept.is_empty() && !has_live_key(view, revision) {
         // etcd does not filter here; what it has on disk once compaction is

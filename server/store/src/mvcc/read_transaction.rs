@@ -199,6 +199,15 @@ impl ReadTransaction {
         hash::run(self, revision)
     }
 
+    /// The hash of a store with this history at `revision`, if it is compacted at `compacted`.
+    ///
+    /// # Errors
+    /// As [`Self::hash_kv`], for either revision.
+    #[doc(hidden)]
+    pub fn hash_kv_compacted(&self, revision: i64, compacted: i64) -> Result<HashKv, Error> {
+        hash::compacted(self, self.resolve(revision)?, self.resolve(compacted)?)
+    }
+
     /// The hash of the newest records and of all that is kept beside them.
     ///
     /// # Errors

@@ -196,6 +196,12 @@ impl Store {
         compaction::is_held(&self.shared)
     }
 
+    /// Whether it would remove revisions that a rollback to etcd needs.
+    #[doc(hidden)]
+    pub fn is_compaction_held_for_rollback(&self) -> bool {
+        compaction::is_held_for_rollback(&self.shared)
+    }
+
     /// Begins to journal the changes of rows, unless it has begun. Waits for an open writer.
     #[doc(hidden)]
     pub fn start_journal(&self, bytes_max: usize) {

@@ -26,7 +26,7 @@ pub enum Fault {
     Lift,
     /// The same, and a client then writes to etcd.
     LiftAndWrite,
-    /// Two of Quoin's three members are killed while etcd is fenced.
+    /// Two of Quoin's three members are killed.
     LoseQuorum,
     /// An operator aborts the cut.
     Abort,
@@ -39,8 +39,11 @@ pub(super) enum Stage {
     Follow,
     Cut,
     Promote,
-    Mirror,
+    /// An operator has disarmed the fence after the cut.
+    Guard,
     Back,
+    /// A call that raises the fence arrives after the return.
+    LateFence,
 }
 
 /// Every step in the catalogue, with each fault that applies to it.
@@ -68,11 +71,12 @@ fn step(point: &str) -> (Stage, &'static [Fault]) {
         }
         "before-retire" => (Stage::Cut, &[Lift, LiftAndWrite]),
         "before-promote" => (Stage::Promote, &[]),
-        "back-before-lift" => (Stage::Mirror, &[Lift, LiftAndWrite]),
-        // The leader itself has lifted the fence at these two.
-        "back-before-revision" | "back-before-refence" => (Stage::Mirror, &[LiftAndWrite]),
-        "back-before-hold" => (Stage::Back, &[Lift, LiftAndWrite]),
-        "back-before-return" | "before-unfence" => (Stage::Back, &[Lift, LiftAndWrite, LoseQuorum]),
+        "back-before-refence" => (Stage::Guard, &[LiftAndWrite]),
+        "back-before-lift" => (Stage::Back, &[Lift, LiftAndWrite]),
+        // The leader itself has lifted the fence at these three.
+        "back-before-revision" | "back-before-hold" => (Stage::Back, &[LiftAndWrite]),
+        "back-before-return" => (Stage::Back, &[LiftAndWrite, LoseQuorum]),
+        "before-unfence" => (Stage::LateFence, &[Lift, LiftAndWrite, LoseQuorum]),
         _ => (Stage::Follow, &[]),
     }
 }

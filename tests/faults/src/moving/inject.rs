@@ -6,7 +6,7 @@ use quoin_proto::quoinapipb::move_request::Verb;
 use quoin_tests::{cluster::refused, moving, wait, wires::Trouble};
 
 use super::{
-    case::Fault,
+    case::{Fault, Stage},
     pair::{MEMBERS_COUNT, Pair, ensure},
 };
 use crate::{
@@ -92,7 +92,9 @@ impl Pair {
             status.problem.contains("no leader") && status.next.contains(advice),
             format!("the status does not say {advice:?}: {status:?}"),
         )?;
-        self.check_etcd_refuses().await?;
+        if self.case.stage() != Stage::Back {
+            self.check_etcd_refuses().await?;
+        }
         self.quoin.start_all()
     }
 

@@ -41,6 +41,8 @@ pub(super) struct Pair {
     pub(super) intruder: Ledger,
     pub(super) etcd_writers: Clients,
     pub(super) quoin_writers: Clients,
+    /// The alarms that etcd had after the cut.
+    pub(super) fences: Vec<AlarmMember>,
     /// What became of the verb and of the intruder's put, for the report.
     pub(super) notes: Vec<String>,
 }
@@ -66,6 +68,7 @@ impl Pair {
             intruder: Ledger::default(),
             etcd_writers: Clients::default(),
             quoin_writers: Clients::default(),
+            fences: Vec::new(),
             notes: Vec::new(),
         })
     }
@@ -81,15 +84,24 @@ impl Pair {
     /// Does what `etcdctl alarm disarm` does, and returns whether there was an alarm.
     pub(super) async fn lift_fence(&self) -> Result<bool> {
         let alarms = self.alarm(AlarmRequest::default()).await?;
-        for alarm in &alarms {
+        self.set_alarms(AlarmAction::Deactivate, &alarms).await?;
+        Ok(!alarms.is_empty())
+    }
+
+    pub(super) async fn set_alarms(
+        &self,
+        action: AlarmAction,
+        alarms: &[AlarmMember],
+    ) -> Result<()> {
+        for alarm in alarms {
             let request = AlarmRequest {
-                action: AlarmAction::Deactivate.into(),
+                action: action.into(),
                 member_id: alarm.member_id,
                 alarm: alarm.alarm,
             };
             self.alarm(request).await?;
         }
-        Ok(!alarms.is_empty())
+        Ok(())
     }
 
     pub(super) async fn wait_fenced(&self) -> Result<()> {
@@ -100,7 +112,7 @@ impl Pair {
         .await
     }
 
-    async fn alarm(&self, request: AlarmRequest) -> Result<Vec<AlarmMember>> {
+    pub(super) async fn alarm(&self, request: AlarmRequest) -> Result<Vec<AlarmMember>> {
         let member = self.etcd.running().pop().unwrap_or(0);
         let mut client = MaintenanceClient::new(self.etcd.channel(member)?);
         let reply = client.alarm(request).await.map_err(refused("alarm"))?;

@@ -2,6 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
+use quoin_proto::etcdserverpb::{AlarmRequest, alarm_request::AlarmAction};
 use quoin_proto::quoinapipb::{
     MovePhase, MoveRequest, MoveResponse, MoveStatusResponse, move_client::MoveClient,
     move_request::Verb,
@@ -16,7 +17,7 @@ use super::{
 };
 use crate::{Error, Result};
 
-/// Well below the mirror's quiet period, which the refused puts must keep from passing.
+/// Short, so that etcd's writers keep meeting the fence.
 const ETCD_PUT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A verb may fail during an election, or on a connection to a member that was killed.
@@ -51,12 +52,15 @@ impl Pair {
         self.complete(Verb::Cut, MovePhase::Open).await?;
         self.ledger.put_on_all(&self.quoin, "Quoin").await?;
         self.etcd_writers.stop().await;
-        self.fault_in(Stage::Mirror, None).await?;
+        self.wait_fenced().await?;
+        self.fences = self.alarm(AlarmRequest::default()).await?;
+        self.fault_in(Stage::Guard, None).await?;
         self.fault_in(Stage::Back, Some(Verb::Back)).await?;
         if self.lacks_intruder().await? {
             return self.check_open().await;
         }
         self.complete(Verb::Back, MovePhase::Following).await?;
+        self.fault_in(Stage::LateFence, None).await?;
         self.check_returned().await
     }
 
@@ -101,6 +105,11 @@ impl Pair {
             return Ok(());
         }
         self.arm().await?;
+        match stage {
+            Stage::Guard => drop(self.lift_fence().await?),
+            Stage::LateFence => self.set_alarms(AlarmAction::Activate, &self.fences).await?,
+            _ => {}
+        }
         match verb {
             Some(verb) => self.inject_during(verb).await?,
             None => self.inject(self.wait_paused().await?).await?,

@@ -4,9 +4,13 @@
 //!
 //! - Only a cluster that takes writes makes a new revision, and at most one takes them.
 //! - A copied revision equals the original, and a seed ends with exactly the source's keys.
-//! - A cluster opens with all of the other's revisions, leases and users. It never halts.
+//! - A cluster opens with all of the other's revisions, leases and users. It halts only for a
+//!   promotion.
 //! - A promoted cluster has a prefix of the history, and goes on with a history of its own.
-//! - After a cut, etcd is unfenced only for a way back, and gets the writes back only if equal.
+//! - After a cut, etcd is unfenced only at the operator's word, and gets the writes back only if
+//!   equal.
+
+use std::sync::Arc;
 
 use quoin_proto::quoinapipb::MovePhase;
 use quoin_server::mvcc::Store;
@@ -51,8 +55,16 @@ pub(super) struct Ledger {
     pub(super) sides: [Side; 2],
     /// etcd's revisions since the latest cut. They can be its own, made while the fence was lifted.
     mirrored: Changes,
-    /// The latest cut opened a way back.
-    may_unfence: bool,
+    /// Since the latest cut, the operator has allowed that the fence is lifted.
+    pub(super) may_unfence: bool,
+    /// Every cut asks for reverse replication.
+    pub(super) replicates_back: bool,
+    /// Each `move back` that has not been answered holds a clone.
+    pub(super) backs: Arc<()>,
+    /// The last revision that a follower has had in the phase `Following`.
+    pub(super) followed: i64,
+    /// The cluster that a promotion takes out of `Seeding`. `pair/promotion` checks its keys.
+    pub(super) rewound: Option<usize>,
     /// Cuts and returns so far.
     pub(super) switches_count: u64,
     /// When either cluster last changed its phase or settled it, in milliseconds.
@@ -102,6 +114,17 @@ impl Ledger {
         }
         let took_writes = self.takes_writes(side);
         let old = std::mem::replace(&mut self.sides[side], Side::read(store));
+        let mark = &self.sides[side].mark;
+        if self.rewound.is_none() && mark.problem.starts_with("a promotion has begun") {
+            self.record.count("move-promotion-in-seed");
+            (self.rewound, self.promoted) = (Some(side), Some((side, self.shared.clone())));
+        }
+        if self.rewound == Some(side) {
+            return Ok(());
+        }
+        if mark.phase() == MovePhase::Following {
+            self.followed = revision;
+        }
         self.check_transition(side, &old, store)?;
         self.check_one_writer()?;
         if side == SOURCE && self.is_etcd_retired() {
@@ -127,7 +150,7 @@ impl Ledger {
     /// Compares the keys of a store, and its uncompacted past, with the history.
     pub(super) fn compare(&mut self, side: usize, store: &Store) -> Result<(), String> {
         let is_seeding = self.is_pair && mark_of(&store.read()).phase() == MovePhase::Seeding;
-        if is_seeding || side == SOURCE && self.has_strays() {
+        if is_seeding || self.rewound == Some(side) || side == SOURCE && self.has_strays() {
             return Ok(());
         }
         let (history, revision) = (self.history(side), store.revision());
@@ -185,7 +208,6 @@ impl Ledger {
         let (kind, checked) = match (old.mark.phase(), mark.phase()) {
             _ if mark.epoch == old.mark.epoch => return Ok(()),
             (MovePhase::None, Seeding) => ("move-seed", Ok(())),
-            (Seeding, Seeding) => ("move-seed-resumed", Ok(())),
             (_, Seeding) => ("move-reseed", Ok(())),
             (Seeding, _) => return self.shared.changes.compare_index(store),
             (Cutting, Following) | (Returning, Open) => ("move-fallback", Ok(())),
@@ -207,7 +229,8 @@ impl Ledger {
     fn check_opening(&mut self, side: usize, old: &Side) -> Result<(), String> {
         let (own, other) = (&self.sides[side], &self.sides[1 - side]);
         self.switches_count += 1;
-        self.may_unfence = own.mark.has_way_back();
+        let is_asked = self.replicates_back || Arc::strong_count(&self.backs) > 1;
+        self.may_unfence = own.mark.has_way_back() && is_asked;
         if own.mark.is_of_etcd() && !other.has_alarm {
             return Err("the cluster opens, and etcd has no fence".into());
         }

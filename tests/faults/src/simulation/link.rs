@@ -128,6 +128,8 @@ impl Dialer {
             spool_bytes: random.pick(&[300, 4000, 1 << 20]).unwrap_or(300),
             batch_bytes: random.pick(&[1, 300, 64 << 10]).unwrap_or(1),
             backlog_revisions_max: random.pick(&[2, 20, 20_000]).unwrap_or(2),
+            request_bytes_max: 1 << 20,
+            admits_more: false,
         }
     }
 

@@ -271,6 +271,19 @@ fn a_pair_moves_from_etcd_and_back_and_a_stale_read_is_seen() {
 }
 
 #[test]
+fn a_standby_is_promoted_in_the_middle_of_a_second_seed() {
+    assert_occur(&["move-promotion-in-seed"], &calm(Situation::Promotion));
+}
+
+/// In this seed the link stays at 30 ms, while clients make 48 revisions a second.
+#[test]
+fn a_rollback_catches_up_over_a_slow_link() {
+    let outcome = run(381_000_501, &Settings::default());
+    assert_eq!(outcome.violation, None);
+    assert!(outcome.by_kind.contains_key("move-back"), "{outcome:?}");
+}
+
+#[test]
 fn a_pair_whose_second_seed_keeps_deleted_keys_is_seen() {
     let settings = Settings {
         situation: Some(Situation::Standby),

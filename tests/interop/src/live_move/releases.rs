@@ -1,9 +1,9 @@
 //! Three members of each release of etcd, with mutual TLS and users, move to Quoin under load.
 //!
 //! The first cut is forced while clients still use etcd. Quoin then returns to etcd, clients work
-//! on both sides again, and a second cut needs no force. Each phase has a compaction and outlasts
-//! the TTL of the locks. Quoin logs in to 3.4 and 3.6 with a password, and to the others with the
-//! name in its certificate.
+//! on both sides again, and a second cut needs no force and asks for reverse replication. Each
+//! phase has a compaction and outlasts the TTL of the locks. Quoin logs in to 3.4 and 3.6 with a
+//! password, and to the others with the name in its certificate.
 
 use std::path::Path;
 
@@ -116,7 +116,6 @@ impl<'a> Case<'a> {
         self.follow().await?;
         let forced_revision = self.complete(Verb::Cut, true).await?.cut_revision;
         self.work(Route::Fenced).await?;
-        self.wait_mirror().await?;
 
         self.complete(Verb::Back, false).await?;
         self.load.change_over(Route::Etcd).await?;
@@ -259,6 +258,11 @@ impl<'a> Case<'a> {
             force,
             ..moving::request(verb)
         });
+        let request = if force {
+            request
+        } else {
+            moving::replicating(request)
+        };
         let reply = MoveClient::new(root.channel).act(request).await;
         Ok(reply.map_err(refused(verb.as_str_name()))?.into_inner())
     }

@@ -491,10 +491,10 @@ pub const POINTS: &[Listed] = &[
         "move-back-before-lift",
         "the fence is lifted to write revisions back to etcd",
     ),
-    point("move-back-before-revision", "one revision is written back"),
+    point("move-back-before-revision", "a batch is replayed in etcd"),
     point(
         "move-back-before-refence",
-        "etcd is fenced again after such writes",
+        "an etcd without its fence is fenced again",
     ),
     point("move-back-before-hold", "the phase Returning is committed"),
     point(

@@ -20,7 +20,14 @@ const INTERRUPTED: &str = "interrupted, but the leader goes on with the verb\nNe
 
 pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     let (is_json, request) = (connect::printer(flags)?.is_json()?, request(verb, flags)?);
-    let question = match question(verb) {
+    let replicates =
+        matches!(verb, Verb::Cut | Verb::Rehearse) && flags.switch("reverse-replication")?;
+    if replicates && request.way_back_seconds == 0 {
+        return Err(Failure::arguments(
+            "--reverse-replication needs a --way-back above 0",
+        ));
+    }
+    let question = match question(verb, replicates) {
         Some(question) if !flags.switch("yes")? => Some(question),
         _ => None,
     };
@@ -52,7 +59,7 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     };
     let mut shown = Vec::new();
     if let Some(preview) = preview {
-        let reply = send(&client, preview).await?;
+        let reply = send(&client, preview, replicates).await?;
         let stops = |kind| kind == Kind::Failure || kind == Kind::Obstacle && !request.force;
         if reply.findings.iter().any(|finding| stops(finding.kind())) {
             return conclude(is_json, preview.verb(), &reply);
@@ -69,7 +76,7 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
     }
     let mut stop = Stop::new()?;
     let mut reply = tokio::select! {
-        reply = send(&client, request) => reply?,
+        reply = send(&client, request, replicates) => reply?,
         () = stop.asked() => return Err(Failure::new(STATUS_ERROR, INTERRUPTED)),
     };
     if reply.is_done && !is_json {
@@ -116,17 +123,26 @@ fn count(flags: Flags<'_>, name: &str, unit: Duration) -> Result<u32, Failure> {
     })
 }
 
-fn question(verb: Verb) -> Option<&'static str> {
+fn question(verb: Verb, replicates: bool) -> Option<&'static str> {
     match verb {
         Verb::Rehearse | Verb::Abort => None,
+        Verb::Cut if replicates => {
+            Some("Only this cluster may write to etcd from now on. Take its writes over?")
+        }
         Verb::Cut => Some("Fence the source and take its writes over?"),
-        Verb::Back => Some("Return the writes to etcd?"),
+        Verb::Back => {
+            Some("Only this cluster may write to etcd meanwhile. Return the writes to etcd?")
+        }
         Verb::Finish => Some("Close the way back to etcd for good?"),
         Verb::Promote => Some("Accept that loss and take writes here?"),
     }
 }
 
-async fn send(client: &Client, request: MoveRequest) -> Result<MoveResponse, Failure> {
+async fn send(
+    client: &Client,
+    request: MoveRequest,
+    replicates: bool,
+) -> Result<MoveResponse, Failure> {
     let mut monitor = Monitor::start();
     let polls = async {
         loop {
@@ -136,8 +152,14 @@ async fn send(client: &Client, request: MoveRequest) -> Result<MoveResponse, Fai
             }
         }
     };
+    let act = async {
+        match replicates {
+            true => client.move_act_with_reverse_replication(request).await,
+            false => client.move_act(request).await,
+        }
+    };
     tokio::select! {
-        reply = client.move_act(request) => reply.map_err(|error| failure(request.verb(), error)),
+        reply = act => reply.map_err(|error| failure(request.verb(), error)),
         never = polls => never,
     }
 }

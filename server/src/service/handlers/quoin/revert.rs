@@ -16,10 +16,7 @@ use super::QuoinService;
 use crate::service::{
     Call,
     grpc::unary,
-    handlers::{
-        quota::PUT_OVERHEAD_BYTES,
-        stored_values::is_only_voter,
-    },
+    handlers::{quota::PUT_OVERHEAD_BYTES, stored_values::is_only_voter},
     notes::Effect,
     offload::beside::{self, Lane},
     status,

@@ -39,6 +39,7 @@ impl Pair {
         let oracle = Oracle::new(record.clone());
         let second = oracle.for_follower();
         oracle.ledger().is_of_etcd = is_to_etcd;
+        oracle.ledger().replicates_back = is_to_etcd && Random::new(seed).chance(300);
         let source = World::observed_by(seed, settings, record.clone(), oracle.clone())?;
         let mut follower = World::observed_by(random.number(), settings, record.clone(), second)?;
         follower.step = source.step;

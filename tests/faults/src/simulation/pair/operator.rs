@@ -1,11 +1,14 @@
 //! The operator's verbs, and the faults that only a pair has.
 
-use quoin_proto::quoinapipb::{MoveRequest, MoveResponse, finding::Kind, move_request::Verb};
+use std::sync::Arc;
+
+use quoin_proto::quoinapipb::{MoveRequest, finding::Kind, move_request::Verb};
 use quoin_raft::storage::Loss;
 
 use super::clusters::Pair;
 use crate::simulation::ledger::{BUMP, FOLLOWER, SOURCE};
 use crate::simulation::nemesis::{Fault, Victim};
+use crate::simulation::world::World;
 
 /// Milliseconds after a cut by which every client has given up its last call to etcd.
 const CLIENTS_GONE: u64 = 3100;
@@ -50,6 +53,25 @@ impl Pair {
             ..MoveRequest::default()
         };
         self.act(self.standby(), request);
+    }
+
+    /// Follows the status's advice. Only a new term revives a lease that has run out behind the
+    /// fence, and a lone member has nobody to pass its leadership to.
+    pub(super) fn restart_lone_etcd(&mut self) {
+        let [etcd, follower] = self.worlds.each_ref().map(World::leader);
+        let is_lone = etcd
+            .and_then(|it| it.node())
+            .is_some_and(|it| it.voters().len() == 1);
+        let status = follower
+            .and_then(|it| it.running())
+            .map(|it| it.mover().weak_status()());
+        let is_advised = status.is_some_and(|it| it.problem.contains("restart its leader"));
+        if is_lone && is_advised && self.random.chance(300) {
+            self.worlds[SOURCE].strike(Fault::Restart {
+                victim: Victim::Leader,
+                back_after: 1,
+            });
+        }
     }
 
     pub(super) fn promote(&mut self, side: usize) {
@@ -99,11 +121,15 @@ impl Pair {
         let Some(host) = self.worlds[side].around.hosts.pick(&mut self.random) else {
             return;
         };
-        let (client, record) = (host.root(), self.record.clone());
+        let (mover, record) = (host.member.mover(), self.record.clone());
         record.note("verb", &[host.id, request.verb() as u64]);
+        let mut ledger = self.ledger();
+        let back = (request.verb() == Verb::Back).then(|| Arc::clone(&ledger.backs));
+        ledger.may_unfence |= back.is_some() && ledger.sides[side].mark.has_way_back();
+        let replicates_back = ledger.replicates_back;
         host.runtime.spawn(async move {
-            let answer: Result<MoveResponse, _> =
-                client.unary("/quoinapipb.Move/Act", request).await;
+            let answer = mover.act(request, replicates_back).await;
+            drop(back);
             record.tell(|| format!("{request:?}: {answer:?}"));
             for finding in answer.unwrap_or_default().findings {
                 let differs = finding.kind() == Kind::Failure && finding.text.starts_with("HashKV");

@@ -1,7 +1,5 @@
 //! The course of a pair's run: switches under faults, one more after healing, and the verdict.
 
-use std::time::Duration;
-
 use quoin_proto::quoinapipb::MovePhase;
 use quoin_raft::storage::Loss;
 
@@ -19,15 +17,13 @@ impl Pair {
         self.start(settings);
         self.operate(settings.trouble_seconds * 1000, !settings.is_calm);
         self.heal();
-        if self.link.is_to_etcd {
-            // The link's timers run in etcd's members, so their slack delays every call. The way
-            // back makes one call for each revision, and would fall behind the clients for good.
-            self.worlds[SOURCE].slack = Duration::ZERO;
-        }
         let (calm, switches_count) = (self.record.now(), self.ledger().switches_count);
         self.repeat(
             "no switch succeeds after healing",
-            |pair| pair.switch(0),
+            |pair| {
+                pair.restart_lone_etcd();
+                pair.switch(0);
+            },
             |pair| {
                 let (mark, ledger) = (pair.mark(FOLLOWER), pair.ledger());
                 match ledger.is_etcd_retired() {
@@ -142,16 +138,17 @@ impl Pair {
         };
         let is_copy =
             || own.rows == other.rows && hash(&self.worlds[SOURCE]) == hash(&self.worlds[FOLLOWER]);
+        let is_replicated = ledger.replicates_back && own.mark.has_way_back() && !other.has_alarm;
         if !ledger.takes_writes(writer)
             || own.has_alarm
-            || other.has_alarm != ledger.is_etcd_retired()
+            || other.has_alarm != ledger.is_etcd_retired() && !is_replicated
         {
             false
         } else if !ledger.is_etcd_retired() {
             other.mark.phase() == MovePhase::Following
                 && other.mark.unsettled() == MovePhase::None
                 && is_copy()
-        } else if own.mark.has_way_back() {
+        } else if is_replicated {
             is_copy()
         } else {
             !ledger.has_strays() || own.mark.stray_revision == other.revision

@@ -1,0 +1,132 @@
+//! Makes sure that a Quoin source continues the history which its standby has copied.
+//!
+//! `--force-new-cluster` and an old volume keep the source's ids, and reuse its revisions. So the
+//! standby notes the source's epoch before it commits changes, and names that epoch when it
+//! connects. Where the source cannot confirm it, the hashes decide.
+
+use std::{convert::Infallible, time::Duration};
+
+use quoin_proto::etcdserverpb::AuthStatusResponse;
+use quoin_proto::quoinapipb::{
+    AncestryRequest, AncestryResponse, HistoryPoint, MovePhase, Relation,
+};
+use quoin_state::cluster::ArchiveMark;
+use quoin_store::mvcc::lineage::EpochId;
+use tokio::time::{Instant, sleep};
+
+use crate::error::{Error, Result};
+use crate::hashes::{self, Hashes};
+use crate::member::{Concern, Local};
+use crate::notes::Note;
+use crate::source::{Connection, Spool, path};
+
+/// Comparisons are at least this far apart, and take at most a hundredth of the time.
+const AUDIT_PAUSE_MIN: Duration = Duration::from_secs(300);
+const AUDIT_PAUSE_FACTOR: u32 = 100;
+
+/// Commits what `spool` knows of the source. This must precede the changes that it has returned.
+pub(super) async fn note(local: &Local, spool: &Spool) -> Result<()> {
+    let text = |EpochId { term, nonce }| format!("{term}.{nonce}");
+    let epoch = spool.epoch.map(text).unwrap_or_default();
+    Note::SourceEpoch.write(local, &epoch).await?;
+    Note::SourceTimeline.write(local, &spool.timeline).await
+}
+
+/// Fails with `Diverged` if `source` lacks a revision that this cluster has. Returns whether it
+/// is proven to have them all.
+pub(super) async fn check(local: &Local, source: &Connection) -> Result<bool> {
+    let revision = local.revision();
+    if revision == 1 {
+        return Ok(true);
+    }
+    let relation = ask(source, noted_point(local, revision)).await?.relation();
+    // A change of users makes no revision.
+    let users: AuthStatusResponse = source.call(path::AUTH_STATUS, &()).await?;
+    if users.auth_revision.max(1) < local.auth.revision() {
+        return Err(Error::Diverged(
+            "it has lost changes of users or roles".to_owned(),
+        ));
+    }
+    if relation == Relation::Ancestor {
+        return Ok(true);
+    }
+    let compared = match local.phase() {
+        MovePhase::Seeding => Err(Error::Compacted(revision)),
+        _ => hashes::compare(local, source, revision).await,
+    };
+    match compared {
+        Ok(Some(hashes)) => require_equal(hashes, source).map(|()| true),
+        Err(error) if !error.is_compacted() => Err(error),
+        _ if relation == Relation::Foreign => Err(Error::Diverged(format!(
+            "it has lost writes up to revision {revision}, as after --force-new-cluster or on an \
+             old volume"
+        ))),
+        // The source has compacted at this revision, or beyond it. In the second case a snapshot
+        // follows, and `superseded` compares the keys that it still has.
+        Ok(None) | Err(_) => Ok(false),
+    }
+}
+
+/// Compares hashes at intervals, until they differ. Unless [`check`] has `proven` the ancestry, the
+/// first comparison comes as soon as this cluster has caught up.
+pub(super) async fn audit(local: &Local, source: &Connection, proven: bool) -> Result<Infallible> {
+    let mut pause = if proven {
+        AUDIT_PAUSE_MIN
+    } else {
+        Duration::ZERO
+    };
+    loop {
+        sleep(pause).await;
+        local.reached(source.revision().await?).await;
+        let began = Instant::now();
+        let failure = match hashes::compare(local, source, 0).await {
+            Ok(Some(hashes)) => require_equal(hashes, source).map(|()| None)?,
+            Ok(None) => Some(Error::NotCompared),
+            Err(error) => Some(error),
+        };
+        let text = |error| format!("the last comparison of hashes did not finish: {error}");
+        local.set_concern(Concern::Audit, failure.map(text));
+        pause = AUDIT_PAUSE_MIN.max(began.elapsed() * AUDIT_PAUSE_FACTOR);
+    }
+}
+
+/// Whether `cluster` was restored from the archive of this cluster's source. After a take-over,
+/// that restores this cluster's own timeline.
+pub(crate) async fn is_restored_source(local: &Local, cluster: &Connection) -> Result<bool> {
+    let own = ArchiveMark::read(&local.backend.read(), local.cluster_id).timeline;
+    let known = [Note::SourceTimeline.read(local), own];
+    let theirs = ask(cluster, None).await?.source_timelines;
+    Ok(known.iter().any(|it| !it.is_empty() && theirs.contains(it)))
+}
+
+/// The member answers after a read barrier.
+async fn ask(source: &Connection, point: Option<HistoryPoint>) -> Result<AncestryResponse> {
+    match source
+        .call(path::ANCESTRY, &AncestryRequest { point })
+        .await
+    {
+        Err(error) if error.code() == Some(tonic::Code::Unimplemented) => Ok(Default::default()),
+        answer => answer,
+    }
+}
+
+fn noted_point(local: &Local, revision: i64) -> Option<HistoryPoint> {
+    let noted = Note::SourceEpoch.read(local);
+    let (term, nonce) = noted.split_once('.')?;
+    Some(HistoryPoint {
+        term: term.parse().ok()?,
+        nonce: nonce.parse().ok()?,
+        revision,
+        index: 0,
+    })
+}
+
+fn require_equal(hashes: Hashes, source: &Connection) -> Result<()> {
+    match hashes.own == hashes.theirs {
+        true => Ok(()),
+        false => Err(Error::Diverged(format!(
+            "HashKV at revision {} is {} here and {} at {}",
+            hashes.revision, hashes.own, hashes.theirs, source.endpoint
+        ))),
+    }
+}

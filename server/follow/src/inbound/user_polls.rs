@@ -1,0 +1,65 @@
+//! Keeps the copy of etcd's users and roles current. Members refuse calls once it is too old.
+
+use std::convert::Infallible;
+
+use quoin_base::error_chain::error_chain;
+use tokio::time::{Instant, sleep};
+
+use super::{batches::commit_rows, follow::Following, snapshot::Snapshot};
+use crate::error::{Error, Result};
+use crate::member::{Concern, TICK};
+use crate::{source::is_auth_on, users::AUTH_TABLES};
+
+impl Following {
+    /// Runs until dropped, and beside the other polls, which many leases can make slow.
+    pub(super) async fn poll_users(&self) -> Infallible {
+        let session = &self.session;
+        let copies = async {
+            loop {
+                let failure = Box::pin(self.sync_users()).await.err();
+                let text = |it| format!("cannot copy etcd's users and roles: {}", error_chain(&it));
+                session.set_concern(Concern::Users, failure.map(text));
+                session.set_concern(Concern::OpenPort, session.open_port());
+                sleep(TICK).await;
+            }
+        };
+        // Users that differ decide nothing while neither side enforces them.
+        let switches = async {
+            loop {
+                sleep(3 * TICK).await;
+                let (asked, current_at) =
+                    (Instant::now(), session.figures.borrow().users_current_at);
+                if current_at.is_none_or(|at| at.elapsed() > 2 * TICK)
+                    && !session.auth.is_enforced()
+                    && matches!(is_auth_on(&self.source).await, Ok(false))
+                {
+                    session.note_users_current(asked);
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            never = copies => never,
+            never = switches => never,
+        }
+    }
+
+    pub(crate) async fn sync_users(&self) -> Result<()> {
+        let (session, etcd) = (&self.session, &self.source);
+        let _alone = self.users_turn.lock().await;
+        if !session.has_users_of(etcd).await? {
+            // Only a snapshot has the password hashes.
+            let snapshot = Snapshot::download(session, etcd).await?;
+            let changes = snapshot.differences(session, &AUTH_TABLES);
+            // A snapshot with changes ends the backoff even if etcd is ahead again, so that
+            // frequent changes of users do not delay a revocation.
+            if changes.rows.is_empty() && !session.has_users_of(etcd).await? {
+                return Err(Error::AuthMismatch(etcd.endpoint.clone()));
+            }
+            commit_rows(session, changes).await?;
+            session.note_users_current(snapshot.asked);
+        }
+        Snapshot::reset_backoff(session);
+        Ok(())
+    }
+}

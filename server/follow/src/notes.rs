@@ -1,0 +1,79 @@
+//! What a leader leaves for its successors, beside the mark.
+//!
+//! Notes travel like the archive's, as attributes under ids that no member has. Every release
+//! stores those alike, so they protect a cluster whose upgrade is not finalized too. Each names its
+//! subject, and counts as absent once the mark has another. Bytes: docs/formats/move.md.
+
+use quoin_proto::quoinapipb::MovePhase;
+use quoin_proto::quoinpb::{MemberAttributes, command::Request};
+use quoin_state::moving::MoveMark;
+
+use crate::error::Result;
+use crate::member::Local;
+
+const FIRST_ID: u64 = u64::from_be_bytes(*b"follow\0\0");
+
+/// The number of each kind is stored.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Note {
+    /// A revision at which the store had all of the source's keys.
+    WholeCopy = 0,
+    /// An epoch of the source that had reached every revision in the store, as `TERM.NONCE`.
+    SourceEpoch = 1,
+    /// The timeline in the source's archive.
+    SourceTimeline = 2,
+    /// Not empty if the operator has asked for reverse replication.
+    ReverseReplication = 3,
+    /// Not empty once `move back` has run. The rollback window then has no time limit.
+    RollbackBegun = 4,
+    /// The source's revision to which a promotion has gone back from an unfinished seed.
+    KeptRevision = 5,
+}
+
+impl Note {
+    fn subject(self, mark: &MoveMark) -> String {
+        match self {
+            // The seed under way, or else the next one.
+            Self::WholeCopy => {
+                let is_before = mark.phase() != MovePhase::Seeding;
+                format!("{} ", mark.breaks_count + u64::from(is_before))
+            }
+            Self::SourceEpoch => {
+                format!("{}.{} ", mark.source.instance, mark.cuts_count)
+            }
+            Self::KeptRevision => format!("{} ", mark.cuts_count + u64::from(mark.follows())),
+            Self::SourceTimeline => format!("{} ", mark.source.instance),
+            Self::ReverseReplication | Self::RollbackBegun => format!("{} ", mark.way_back_until),
+        }
+    }
+
+    /// Empty if there is no such note.
+    pub(crate) fn read(self, local: &Local) -> String {
+        let stored = local.cluster.published_name(FIRST_ID + self as u64);
+        let subject = self.subject(&local.mark());
+        let text = stored.as_deref().and_then(|it| it.strip_prefix(&subject));
+        text.unwrap_or_default().to_owned()
+    }
+
+    pub(crate) fn number(self, local: &Local) -> Option<i64> {
+        self.read(local).parse().ok()
+    }
+
+    pub(crate) fn is_set(self, local: &Local) -> bool {
+        !self.read(local).is_empty()
+    }
+
+    /// Commits `text`, unless the note has it already.
+    pub(crate) async fn write(self, local: &Local, text: &str) -> Result<()> {
+        if self.read(local) != text {
+            let attributes = MemberAttributes {
+                member_id: FIRST_ID + self as u64,
+                name: self.subject(&local.mark()) + text,
+                client_urls: Vec::new(),
+            };
+            let request = Request::MemberAttributes(attributes);
+            Box::pin(local.proposer.propose(request)).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,236 @@
+//! Tells beforehand how long a rollback would take, and what would stop it or close its window.
+
+use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+
+use quoin_base::blocking;
+use quoin_state::{cluster::unix_milliseconds, moving::MoveStep};
+use tokio::time::{Instant, sleep};
+
+use super::{backlog, guard::close, mirror::room_below, transaction};
+use crate::error::{Error, Result};
+use crate::member::{Concern, Local, TICK};
+use crate::source::{Connection, census, fence};
+use crate::{notes::Note, session::Session};
+
+/// The newest revisions, from which the pace of all is estimated.
+const SAMPLE_REVISIONS: i64 = 256;
+/// What a copy of a batch costs etcd, beside the round trip that it shares with the others.
+const REVISION_SECONDS: f64 = 0.0005;
+/// The shares of the room for data at which held history is reported, and given up.
+const WARNING_PERCENT: u64 = 70;
+const CLOSING_PERCENT: u64 = 90;
+/// A backlog of this size is not worth reading etcd's quota.
+const BACKLOG_BYTES_SMALL: i64 = 1 << 20;
+/// The log announces the end of the window so many milliseconds before.
+const NOTICE_MILLIS: i64 = 600_000;
+
+/// Revisions a second on both sides.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Pace {
+    /// Of a call that etcd commits.
+    pub(crate) round_trip: Duration,
+    pub(crate) write_rate: f64,
+    replay_rate: f64,
+    /// The mean size of a revision.
+    revision_bytes: usize,
+}
+
+impl Pace {
+    /// Plans the replay of the newest revisions, without writing to etcd.
+    pub(crate) async fn estimate(local: &Local, etcd: &Connection) -> Result<Self> {
+        let mut round_trip = Duration::MAX;
+        // One call alone may have met a stall.
+        for _ in 0..2 {
+            let began = Instant::now();
+            fence::alarms(etcd).await?;
+            round_trip = round_trip.min(began.elapsed());
+        }
+        let (floor, newest) = (local.store.read().rollback_floor()?, local.revision());
+        let after = (newest - SAMPLE_REVISIONS).max(floor).max(1);
+        // A compaction may come in between, and leaves nothing to plan.
+        let sample = backlog::read(&local.store, after, newest).await;
+        let sample = sample.unwrap_or_default();
+        let (mut rest, mut trips_count, mut leases) = (&sample[..], 0, BTreeSet::new());
+        while !rest.is_empty() {
+            let (batch, known_count);
+            (batch, rest) = rest.split_at(transaction::batch_count(rest));
+            known_count = leases.len();
+            leases.extend(batch.iter().flat_map(backlog::Revision::leases));
+            trips_count += 1 + usize::from(leases.len() > known_count);
+        }
+        let trips = trips_count.max(1) as f64 / sample.len().max(1) as f64;
+        Ok(Self {
+            round_trip,
+            revision_bytes: sample.iter().map(|it| it.bytes).sum::<usize>() / sample.len().max(1),
+            write_rate: local.write_rate(),
+            replay_rate: 1.0 / (trips * round_trip.as_secs_f64() + REVISION_SECONDS),
+        })
+    }
+
+    /// The time to replay `backlog` revisions beside the clients' writes, in words.
+    ///
+    /// # Errors
+    /// The replay would never end; the text says what to do.
+    pub(crate) fn rollback_time(&self, backlog: f64) -> Result<String, String> {
+        let (write_rate, replay_rate) = (self.write_rate, self.replay_rate);
+        if write_rate >= replay_rate {
+            return Err(format!(
+                "a rollback would not catch up, because clients make {write_rate:.0} revisions a \
+                 second and etcd would take about {replay_rate:.0}; it needs fewer writes, or a \
+                 stop and `quoinctl export --to-etcd`"
+            ));
+        }
+        Ok(match backlog / (replay_rate - write_rate) {
+            ..10.0 => "some seconds".to_owned(),
+            seconds @ ..120.0 => format!("about {seconds:.0} s"),
+            seconds => format!("about {:.0} minutes", seconds / 60.0),
+        })
+    }
+}
+
+/// Runs until dropped.
+pub(super) async fn run(session: &Session) -> Infallible {
+    // The limits hold also while etcd does not answer. A failed commit ends the session.
+    let limits = async {
+        let mut has_given_notice = false;
+        loop {
+            let _ = check_time(session, &mut has_given_notice).await;
+            let _ = check_space(session).await;
+            sleep(TICK).await;
+        }
+    };
+    // The guard's rounds report an etcd that does not answer.
+    let forecasts = async {
+        let mut surveyed = 0;
+        loop {
+            let _ = survey(session, &mut surveyed).await;
+            let _ = forecast(session).await;
+            sleep(2 * TICK).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = session.moving.wait_for(|mark| !mark.has_way_back()) => {}
+        () = limits => {}
+        () = forecasts => {}
+    }
+    for concern in [
+        Concern::Pace,
+        Concern::LargeRevision,
+        Concern::EtcdQuota,
+        Concern::Space,
+    ] {
+        session.set_concern(concern, None);
+    }
+    std::future::pending().await
+}
+
+async fn check_time(session: &Session, has_given_notice: &mut bool) -> Result<()> {
+    match session.mark().way_back_until - unix_milliseconds() {
+        _ if Note::RollbackBegun.is_set(session) || !session.mark().has_way_back() => {}
+        ..=0 => session.commit(MoveStep::Close(String::new())).await?,
+        left @ ..NOTICE_MILLIS if !std::mem::replace(has_given_notice, true) => {
+            tracing::warn!(seconds = left / 1000, "the way back to etcd closes soon");
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Gives the rollback up rather than let its history stop this cluster's writes.
+async fn check_space(session: &Session) -> Result<()> {
+    let backend = session.backend.clone();
+    let free_bytes = blocking::spawn(move || backend.available_bytes()).await?;
+    let used_bytes = session.backend.charged_bytes();
+    let volume_bytes = used_bytes.saturating_add(free_bytes.unwrap_or(u64::MAX));
+    let room_bytes = volume_bytes.min(session.quota_bytes.unwrap_or(u64::MAX));
+    let percent = used_bytes * 100 / room_bytes.max(1);
+    let text = format!(
+        "this cluster uses {percent} % of its quota or volume, and compactions free nothing that \
+         etcd lacks; from {CLOSING_PERCENT} % on they close the way back, so raise \
+         --quota-backend-bytes, or run `quoinctl move back` or `quoinctl move finish`"
+    );
+    session.set_concern(Concern::Space, (percent >= WARNING_PERCENT).then_some(text));
+    let holds_history = session.store.compact_revision() > session.mark().mirrored_revision;
+    match holds_history && (percent >= CLOSING_PERCENT || session.alarms.no_space()) {
+        true => close(session, "a compaction needed the space of its history").await,
+        false => Ok(()),
+    }
+}
+
+/// Reads the backlog after `surveyed`, up to the first revision that etcd would refuse.
+async fn survey(session: &Session, surveyed: &mut i64) -> Result<()> {
+    let (bytes_max, newest) = (session.link()?.source.request_bytes_max, session.revision());
+    if session.mark().mirrored_revision > *surveyed {
+        *surveyed = session.mark().mirrored_revision;
+        session.set_concern(Concern::LargeRevision, None);
+    }
+    while *surveyed < newest && !session.has_concern(Concern::LargeRevision) {
+        let revisions = match backlog::read(&session.store, *surveyed, newest).await {
+            // The replay has passed the survey.
+            Err(_) if session.mark().mirrored_revision > *surveyed => break,
+            Err(error @ (Error::Compacted(_) | Error::TooLarge(_))) => {
+                return close(session, &error.to_string()).await;
+            }
+            read => read?,
+        };
+        for revision in revisions {
+            let (number, bytes) = (revision.number, revision.bytes);
+            if bytes > bytes_max && transaction::deleted_range(&revision).is_none() {
+                let text = format!(
+                    "revision {number} needs a request of {bytes} bytes; before a rollback, \
+                     restart etcd's members with a --max-request-bytes of {}",
+                    2 * bytes
+                );
+                session.set_concern(Concern::LargeRevision, Some(text));
+                break;
+            }
+            *surveyed = number;
+        }
+    }
+    Ok(())
+}
+
+async fn forecast(session: &Session) -> Result<()> {
+    let etcd = session.link()?.shared().await?;
+    let pace = Pace::estimate(session, &etcd).await?;
+    let backlog = session.revision() - session.mark().mirrored_revision;
+    let time = pace.rollback_time(backlog as f64);
+    session.set_concern(Concern::Pace, time.clone().err());
+    (session.figures).send_modify(|figures| figures.rollback_time = time.ok());
+    // The replay compacts etcd too, so at least these revisions must fit.
+    let kept = backlog.min(session.revision() - session.store.compact_revision());
+    let (bytes, mut problem) = (kept * pace.revision_bytes as i64, None);
+    if bytes > BACKLOG_BYTES_SMALL
+        && let Some(quota) = census::quota_bytes(session.link()?, etcd.position).await
+        && bytes * 3 / 2 > room_below(&etcd, quota).await?
+    {
+        problem = Some(format!(
+            "etcd may have no room for the {bytes} bytes that it lacks; before a rollback, \
+             restart its members with a larger --quota-backend-bytes"
+        ));
+    }
+    session.set_concern(Concern::EtcdQuota, problem);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_clients_writes_prolong_a_rollback_or_prevent_it() {
+        let time = |write_rate| {
+            let pace = Pace {
+                round_trip: Duration::ZERO,
+                write_rate,
+                replay_rate: 500.0,
+                revision_bytes: 0,
+            };
+            pace.rollback_time(30_000.0)
+        };
+        assert_eq!(time(0.0).unwrap(), "about 60 s");
+        assert_eq!(time(400.0).unwrap(), "about 5 minutes");
+        assert!(time(500.0).unwrap_err().contains("quoinctl export"));
+    }
+}

@@ -1,0 +1,77 @@
+//! The leader's session after a cut from a Quoin, or a promotion: the old source takes no writes.
+
+use std::{convert::Infallible, time::Duration};
+
+use quoin_proto::quoinapipb::{AnnounceRequest, AnnounceResponse, MovePhase, MoveStatusResponse};
+use quoin_proto::reason::Reason;
+use tokio::time::sleep;
+
+use crate::error::{Error, Result};
+use crate::{inbound::is_restored_source, member::TICK, session::Session, source::path};
+
+/// The pause between two looks at a source that has given the writes up.
+const WATCH_PAUSE: Duration = Duration::from_secs(2);
+
+/// Runs until dropped. `on_release` is called whenever the source has given the writes up.
+pub(crate) async fn run(session: &Session, on_release: impl Fn()) -> Infallible {
+    loop {
+        while let Err(error) = release(session).await {
+            session.report(Some(&error));
+            sleep(TICK).await;
+        }
+        session.report(None);
+        on_release();
+        // The source can return on an older or an empty volume.
+        sleep(WATCH_PAUSE).await;
+        while !is_source_open(session).await.unwrap_or(false) {
+            sleep(WATCH_PAUSE).await;
+        }
+    }
+}
+
+async fn release(session: &Session) -> Result<()> {
+    let announced = async { session.announce(&*session.link()?.shared().await?).await };
+    let takes_writes = match announced.await {
+        Ok(reply) if session.mark().is_promoted => reply.phase() != MovePhase::Deposed,
+        Ok(reply) => is_open(reply.phase()),
+        Err(error) => {
+            let is_refounded = error.status().and_then(Reason::of) == Some(Reason::Refounded);
+            let is_replaced = is_refounded || session.link()?.connect_successor().await.is_some();
+            match is_source_open(session).await {
+                Ok(true) => !(is_replaced && depose_restored(session).await?),
+                // It is deposed, or was emptied to become a standby.
+                Ok(false) if is_replaced => false,
+                _ => return Err(Error::NotReleased(error.into())),
+            }
+        }
+    };
+    (!takes_writes).then_some(()).ok_or(Error::NotDeposed)
+}
+
+/// Deposes the cluster in the source's place, if it comes from the source's archive. Any other may
+/// be unrelated, and is only reported.
+async fn depose_restored(session: &Session) -> Result<bool> {
+    let cluster = session.link()?.source_or_successor().await?;
+    if !is_restored_source(session, &cluster).await? {
+        return Ok(false);
+    }
+    let greeted: AnnounceResponse = cluster.call(path::ANNOUNCE, &()).await?;
+    let request = AnnounceRequest {
+        source_instance: greeted.instance,
+        // Even after a cut, this cluster has not drained the restored one.
+        is_promoted: true,
+        ..session.announcement()
+    };
+    let reply: AnnounceResponse = cluster.call(path::ANNOUNCE, &request).await?;
+    Ok(reply.phase() == MovePhase::Deposed)
+}
+
+async fn is_source_open(session: &Session) -> Result<bool> {
+    let source = session.link()?.source_or_successor().await?;
+    let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await?;
+    Ok(is_open(status.phase()))
+}
+
+fn is_open(phase: MovePhase) -> bool {
+    matches!(phase, MovePhase::None | MovePhase::Open)
+}

@@ -1,0 +1,112 @@
+//! A follower refuses what it cannot check, and says what is wrong.
+
+use quoin_proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, request_op::Request};
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::moving::{self, as_etcd};
+
+use super::support::{ctl, eventually, fill, pair, problem, refusal, restart};
+use crate::support::{CALM, Watch, get, key, put, put_request};
+
+#[tokio::test]
+async fn calls_are_refused_while_etcds_users_cannot_be_copied() {
+    let (etcd, mut quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    quoin.terminate(0).await.unwrap();
+    let stalls = [("QUOIN_FAILPOINTS", "move-before-snapshot=pause".to_owned())];
+    quoin.start_member_with(0, &stalls).unwrap();
+    quoin.wait_ready().await.unwrap();
+    let mut watch = Watch::open(&quoin, 0, key("k")).await;
+    ctl(&etcd, "user add root:secret").unwrap();
+    ctl(&etcd, "auth enable").unwrap();
+    problem(&quoin, "users is too old").await;
+    let ended = watch.next().await.unwrap_err();
+    assert!(ended.message().contains("users is too old"), "{ended}");
+    assert!(refusal(&quoin).await.contains("too old"));
+    let read = RangeRequest {
+        key: "kept".into(),
+        serializable: true,
+        ..Default::default()
+    };
+    quoin.kv(0).unwrap().range(read).await.unwrap_err();
+    quoin.kill_all().unwrap();
+    quoin.start_all().unwrap();
+    eventually(&quoin, "--user=root:secret put k v", "OK").await;
+}
+
+#[tokio::test]
+async fn a_leader_that_cannot_reach_the_source_hands_over() {
+    let (etcd, mut quoin) = pair(as_etcd(Options::new(1)), 3).await;
+    let absent = Cluster::prepare(Options::new(1)).unwrap();
+    quoin.terminate(0).await.unwrap();
+    let astray = format!("--follow={}", absent.url(0));
+    quoin.set_flags(0, &[&astray]).unwrap();
+    quoin.start_all().unwrap();
+    let (id, urls) = (quoin.member_id(1, 0).await.unwrap(), quoin.urls().join(","));
+    let transfer = format!("--endpoints={urls} move-leader {id:x}");
+    eventually(&quoin, &transfer, "Leadership transferred").await;
+    put(&etcd, 0, "k", "later").await;
+    assert_eq!(get(&quoin, 1, "k").await.unwrap(), "later");
+    assert!(
+        quoin.logs()[0]
+            .1
+            .contains("cannot reach the source, and hands")
+    );
+}
+
+#[tokio::test]
+async fn a_member_of_etcd_that_stands_still_is_left_before_any_timeout() {
+    let (mut etcd, quoin) = pair(as_etcd(Options::new(3).flags(CALM)), 1).await;
+    // In this order, the watched member is paused at least once.
+    let leader = etcd.wait_leader().await.unwrap();
+    for member in [1, 2, 0].map(|after| (leader + after) % 3) {
+        etcd.process(member).unwrap().pause().unwrap();
+        put(&quoin, 0, "k", "v").await;
+        etcd.process(member).unwrap().resume().unwrap();
+        if quoin.logs()[0].1.contains("stands still") {
+            return;
+        }
+    }
+    panic!("the follower waited for a timeout");
+}
+
+#[tokio::test]
+async fn an_open_follower_of_a_closed_etcd_says_so() {
+    let etcd = Cluster::start(as_etcd(Options::new(1).tls()))
+        .await
+        .unwrap();
+    let flags = etcd.tls().unwrap().client_flags();
+    let flags = flags.iter().map(|it| it.replacen("--", "--follow-", 1));
+    let options = Options::new(1).flags(flags);
+    let mut quoin = moving::start_follower(options, &etcd.urls()).await.unwrap();
+    ctl(&quoin, "move rehearse --max-pause=20s").unwrap();
+    let open = quoin.url(0).replace("127.0.0.1", "0.0.0.0");
+    restart(&mut quoin, &[&format!("--listen-client-urls={open}")]).await;
+    problem(&quoin, "serves anybody").await;
+    let stopped = ctl(&quoin, "move rehearse").unwrap_err();
+    assert!(
+        stopped.contains("Obstacle: this cluster shows"),
+        "{stopped}"
+    );
+}
+
+#[tokio::test]
+async fn a_write_whose_reply_would_not_fit_is_not_forwarded() {
+    let (etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    fill(&quoin, "large/", 30).await;
+    let read = Request::RequestRange(RangeRequest {
+        key: "large/".into(),
+        range_end: "large0".into(),
+        ..Default::default()
+    });
+    let mut requests = vec![read; 100];
+    requests.push(Request::RequestPut(put_request("k", "v")));
+    let success = requests
+        .into_iter()
+        .map(|it| RequestOp { request: Some(it) });
+    let txn = TxnRequest {
+        success: success.collect(),
+        ..Default::default()
+    };
+    let refused = quoin.kv(0).unwrap().txn(txn).await.unwrap_err();
+    assert!(refused.message().contains("256 MiB"), "{refused}");
+    assert_eq!(get(&etcd, 0, "k").await, None);
+}

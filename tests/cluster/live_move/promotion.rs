@@ -1,0 +1,184 @@
+//! A standby keeps a copy that can be promoted, whatever becomes of its source.
+
+use std::{fs, process::Command};
+
+use quoin_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request};
+use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::moving;
+
+use super::support::{
+    assert_same, ctl, eventually, fill, force, grant, pair, problem, refusal, restart,
+};
+use crate::support::{get, put, put_request};
+
+/// Starts the standby with a failpoint, and kills its source once the standby has reached that.
+async fn lose_source_at(source: &mut Cluster, standby: &mut Cluster, point: &str, action: &str) {
+    let armed = [("QUOIN_FAILPOINTS", format!("{point}={action}"))];
+    standby.start_member_with(0, &armed).unwrap();
+    let (line, process) = (format!("failpoint {point}: "), standby.process(0).unwrap());
+    process.wait_output(&line, moving::DEADLINE).await.unwrap();
+    source.kill_all().unwrap();
+}
+
+/// The standby is stopped at revision 7, behind a compaction that changes each of its keys.
+async fn behind_a_compaction() -> (Cluster, Cluster, String) {
+    let (source, mut standby) = pair(Options::new(1), 1).await;
+    let lease = grant(&source, 600);
+    ctl(&source, &format!("put lock held --lease={lease}")).unwrap();
+    assert_same(&source, &standby).await;
+    standby.terminate(0).await.unwrap();
+    for line in ["put kept 3", "del old", &format!("lease revoke {lease}")] {
+        ctl(&source, line).unwrap();
+    }
+    let last = fill(&source, "new/", 20).await;
+    ctl(&source, &format!("compaction {last} --physical")).unwrap();
+    (source, standby, lease)
+}
+
+#[tokio::test]
+async fn a_downloaded_snapshot_is_loaded_without_the_source() {
+    let (mut source, mut standby, _) = behind_a_compaction().await;
+    let point = "move-before-seed-batch";
+    lose_source_at(&mut source, &mut standby, point, "sleep(500)").await;
+    force(&standby, Verb::Promote).await;
+    assert_eq!(moving::status(&standby, 0).await.unwrap().cut_revision, 30);
+    assert_eq!(get(&standby, 0, "kept").await.unwrap(), "3");
+}
+
+#[tokio::test]
+async fn the_old_copy_is_promoted_if_the_new_one_is_lost_half_way() {
+    let (mut source, mut standby, lease) = behind_a_compaction().await;
+    let point = "move-before-seed-batch";
+    lose_source_at(&mut source, &mut standby, point, "2*off->pause").await;
+    standby.kill_all().unwrap();
+    standby.start_all().unwrap();
+    eventually(&standby, "move status", "quoinctl move promote").await;
+    let told = ctl(&standby, "move promote --yes").unwrap();
+    assert!(told.contains("after revision 7 is lost"), "{told}");
+    assert!(told.contains("a newer copy is unfinished"), "{told}");
+    for _ in 0..2 {
+        let keys = ctl(&standby, "get --from-key a").unwrap();
+        assert_eq!(keys, "kept\n2\nlock\nheld\nold\n1");
+        let kept = ctl(&standby, "get kept -w fields").unwrap();
+        assert!(kept.contains("\"CreateRevision\" : 2\n") && kept.contains("\"Version\" : 2\n"));
+        let held = ctl(&standby, &format!("lease timetolive {lease} --keys")).unwrap();
+        assert!(
+            held.contains("TTL(600s)") && held.contains("[lock]"),
+            "{held}"
+        );
+        restart(&mut standby, &[]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_promotion_during_a_catch_up_keeps_the_ttl_of_a_new_lease() {
+    let (mut source, mut standby) = pair(Options::new(1), 1).await;
+    standby.terminate(0).await.unwrap();
+    let lease = grant(&source, 86_400);
+    ctl(&source, &format!("put k v --lease={lease}")).unwrap();
+    fill(&source, "later/", 20).await;
+    let point = "move-before-changes";
+    lose_source_at(&mut source, &mut standby, point, "2*off->pause").await;
+    standby.kill_all().unwrap();
+    standby.start_all().unwrap();
+    eventually(&standby, "move status", "quoinctl move promote").await;
+    force(&standby, Verb::Promote).await;
+    assert_eq!(get(&standby, 0, "later/19").await, None);
+    let held = ctl(&standby, &format!("lease timetolive {lease} --keys")).unwrap();
+    assert!(
+        held.contains("TTL(86400s)") && held.contains("[k]"),
+        "{held}"
+    );
+}
+
+#[tokio::test]
+async fn a_revision_larger_than_an_entry_is_followed_and_seeded() {
+    let (source, standby) = pair(Options::new(1), 1).await;
+    let mut txn = TxnRequest::default();
+    for key in (0..41).map(|n| format!("large/{n}")) {
+        put(&source, 0, &key, &"v".repeat(1 << 20)).await;
+        let request = Some(Request::RequestPut(PutRequest {
+            ignore_value: true,
+            ..put_request(&key, "")
+        }));
+        txn.success.push(RequestOp { request });
+    }
+    source.kv(0).unwrap().txn(txn).await.unwrap();
+    let last = put(&source, 0, "after", "").await;
+    let followed = moving::wait_status(&standby, "the revision", |it| it.revision == last);
+    followed.await.unwrap();
+    ctl(&source, &format!("compaction {last} --physical")).unwrap();
+    assert_same(&source, &standby).await;
+    let seeded = moving::start_follower(Options::new(1), &source.urls()).await;
+    assert_same(&source, &seeded.unwrap()).await;
+}
+
+#[tokio::test]
+async fn a_standby_keeps_the_writes_that_its_source_has_lost() {
+    for (lost, is_compacted, sign) in [
+        ("put a 1", false, "HashKV at revision 8"),
+        ("put a 1", true, "has lost writes"),
+        ("role add r", false, "has lost changes of users"),
+    ] {
+        let (mut source, mut standby) = pair(Options::new(1), 1).await;
+        source.terminate(0).await.unwrap();
+        let data = source.member(0).unwrap().data.clone();
+        let old = data.with_extension("old");
+        let copied = Command::new("cp").arg("-a").args([&data, &old]).status();
+        assert!(copied.unwrap().success());
+        source.start_all().unwrap();
+        ctl(&source, lost).unwrap();
+        put(&source, 0, "tail", "lost").await;
+        assert_same(&source, &standby).await;
+        standby.kill_all().unwrap();
+        source.kill_all().unwrap();
+        fs::remove_dir_all(&data).unwrap();
+        fs::rename(old, &data).unwrap();
+        source.start_all().unwrap();
+        put(&source, 0, "other", "0").await;
+        put(&source, 0, "other", "1").await;
+        let last = put(&source, 0, "other", "2").await;
+        if is_compacted {
+            ctl(&source, &format!("compaction {last}")).unwrap();
+        }
+        standby.start_all().unwrap();
+        problem(&standby, sign).await;
+        eventually(&standby, "move status", "keep this copy").await;
+        force(&standby, Verb::Promote).await;
+        assert_eq!(get(&standby, 0, "tail").await.unwrap(), "lost");
+    }
+}
+
+#[tokio::test]
+async fn a_source_that_restores_itself_is_deposed() {
+    tokio::join!(restore_and_promote(false), restore_and_promote(true));
+}
+
+async fn restore_and_promote(is_restored_first: bool) {
+    let archive = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", archive.path().display());
+    let flag = format!("--archive={url}");
+    let options = Options::new(1).flags(["--manage-membership", &flag, "--archive-interval=200ms"]);
+    let (mut source, standby) = pair(options, 1).await;
+    eventually(&source, &format!("archive list {url}"), "Bases: 1").await;
+    put(&source, 0, "k", "v").await;
+    assert_same(&source, &standby).await;
+    source.kill_all().unwrap();
+    fs::remove_dir_all(&source.member(0).unwrap().data).unwrap();
+    if is_restored_first {
+        source.start_all().unwrap();
+        let restored = put(&source, 0, "k", "restored").await;
+        eventually(&standby, "move promote", "a promotion deposes it").await;
+        force(&standby, Verb::Promote).await;
+        assert!(put(&standby, 0, "k", "promoted").await > restored + 1_000_000);
+    } else {
+        force(&standby, Verb::Promote).await;
+        source.start_all().unwrap();
+    }
+    let deposed = moving::wait_phase(&source, MovePhase::Deposed);
+    deposed.await.unwrap();
+    assert!(refusal(&source).await.contains("taken over"));
+    let calm = moving::wait_status(&standby, "no problem", |it| it.problem.is_empty());
+    calm.await.unwrap();
+}

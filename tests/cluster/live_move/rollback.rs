@@ -1,0 +1,191 @@
+//! The rollback window: etcd stays fenced, and gets the changes when the operator asks.
+
+use quoin_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quoin_proto::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
+use quoin_proto::etcdserverpb::{
+    DeleteRangeRequest, LeaseGrantRequest, RequestOp, TxnRequest, request_op::Request,
+};
+use quoin_proto::quoinapipb::move_request::Verb;
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::moving::{self, as_etcd};
+use quoin_tests::wait;
+
+use super::support::{
+    assert_same, ctl, eventually, fill, force, grant, pair, problem, refusal, restart,
+};
+use crate::support::{get, put, put_request, revision};
+
+const REPLICATING_CUT: &str = "move cut --yes --force --max-pause=20s --reverse-replication";
+
+async fn cut(etcd_flags: &[&str]) -> (Cluster, Cluster) {
+    let (etcd, quoin) = pair(as_etcd(Options::new(1).flags(etcd_flags)), 1).await;
+    force(&quoin, Verb::Cut).await;
+    (etcd, quoin)
+}
+
+#[tokio::test]
+async fn the_backlog_outlasts_compactions_and_restarts_behind_one_fence() {
+    let (mut etcd, mut quoin) = cut(&[]).await;
+    let fence = ctl(&etcd, "alarm list").unwrap();
+    for value in 0..70 {
+        put(&quoin, 0, "k", &value.to_string()).await;
+    }
+    ctl(&quoin, "compaction 70 --physical").unwrap();
+    ctl(&quoin, "defrag").unwrap();
+    restart(&mut quoin, &[]).await;
+    restart(&mut etcd, &[]).await;
+    eventually(&quoin, "move status", "at the present rate of writes").await;
+    eventually(&quoin, "move rehearse", "etcd lacks 70 revisions").await;
+    assert_eq!(refusal(&etcd).await, "etcdserver: corrupt cluster");
+    assert_eq!(ctl(&etcd, "alarm list").unwrap(), fence);
+    assert_eq!(revision(&etcd, 0).await, 6);
+    force(&quoin, Verb::Back).await;
+    assert_same(&etcd, &quoin).await;
+}
+
+#[tokio::test]
+async fn a_reader_that_was_left_on_etcd_is_reported() {
+    let (etcd, quoin) = cut(&[]).await;
+    force(&quoin, Verb::Finish).await;
+    let reported = wait::until("the reader", moving::DEADLINE, async || {
+        get(&etcd, 0, "kept").await;
+        let status = ctl(&quoin, "move status")?;
+        let is_named = status.contains(&format!("{}: new calls", etcd.url(0)));
+        is_named.then_some(()).ok_or(status)
+    });
+    reported.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_large_revert_warns_and_leaves_the_window_open() {
+    let (mut etcd, quoin) = cut(&["--max-txn-ops=40"]).await;
+    let filled = fill(&quoin, "app/", 24).await;
+    ctl(&quoin, "del --prefix app/").unwrap();
+    let revert = format!("revert --prefix app/ --to={filled}");
+    let asked = ctl(&quoin, &revert).unwrap_err();
+    assert!(asked.contains("the way back to etcd is open"), "{asked}");
+    ctl(&quoin, &format!("{revert} --yes")).unwrap();
+    // These need smaller batches than etcd's defaults allow.
+    for value in 0..40 {
+        put(&quoin, 0, "k", &value.to_string()).await;
+    }
+    problem(&quoin, &format!("revision {} needs", filled + 2)).await;
+    let stopped = ctl(&quoin, "move back --yes --force").unwrap_err();
+    assert!(stopped.contains("etcd cannot take revision"), "{stopped}");
+    eventually(&etcd, "alarm list", "CORRUPT").await;
+    restart(&mut etcd, &["--max-request-bytes=5000000"]).await;
+    eventually(&quoin, "move rehearse", "etcd lacks 41 revisions").await;
+    force(&quoin, Verb::Back).await;
+    assert_same(&etcd, &quoin).await;
+}
+
+#[tokio::test]
+async fn the_fence_stays_beside_nospace_and_the_replay_does_not_fill_etcd() {
+    let options = Options::new(1).flags(["--quota-backend-bytes=8000000"]);
+    let (etcd, quoin) = pair(as_etcd(options), 1).await;
+    ctl(&quoin, REPLICATING_CUT).unwrap();
+    let alarm = async |action: AlarmAction| {
+        let request = AlarmRequest {
+            action: action.into(),
+            member_id: 1,
+            alarm: AlarmType::Nospace.into(),
+        };
+        let mut client = MaintenanceClient::new(etcd.channel(0).unwrap());
+        client.alarm(request).await.unwrap();
+    };
+    alarm(AlarmAction::Activate).await;
+    fill(&quoin, "large/", 100).await;
+    problem(&quoin, "may have no room").await;
+    let held = |log: &str| {
+        let is_refusal = |it: &str| it.contains("does not advance") && it.contains("NOSPACE");
+        log.lines().any(is_refusal)
+    };
+    let refused = wait::until_true("the refusal", moving::DEADLINE, || held(&quoin.logs()[0].1));
+    refused.await.unwrap();
+    assert!(ctl(&etcd, "alarm list").unwrap().contains("CORRUPT"));
+    alarm(AlarmAction::Deactivate).await;
+    problem(&quoin, "would fill etcd").await;
+    assert_eq!(ctl(&etcd, "alarm list").unwrap(), "");
+}
+
+#[tokio::test]
+async fn held_history_is_reported_and_then_given_up_before_the_quota() {
+    let (_etcd, mut quoin) = cut(&[]).await;
+    restart(&mut quoin, &["--quota-backend-bytes=10000000"]).await;
+    fill(&quoin, "k", 40).await;
+    let last = fill(&quoin, "k", 38).await;
+    ctl(&quoin, &format!("compaction {last}")).unwrap();
+    problem(&quoin, "of its quota or volume").await;
+    assert_ne!(moving::status(&quoin, 0).await.unwrap().way_back_until, 0);
+    fill(&quoin, "k", 15).await;
+    problem(&quoin, "a compaction needed the space").await;
+    ctl(&quoin, &format!("compaction {} --physical", last + 1)).unwrap();
+    fill(&quoin, "k", 15).await;
+}
+
+#[tokio::test]
+async fn only_other_clients_writes_are_listed_for_repeating() {
+    let (etcd, mut quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    let lease = grant(&quoin, 600);
+    ctl(&quoin, &format!("put lock held --lease={lease}")).unwrap();
+    force(&quoin, Verb::Cut).await;
+    put(&quoin, 0, "own", "1").await;
+    quoin.kill_all().unwrap();
+    let revoke = format!("lease revoke {lease}");
+    for line in ["alarm disarm", &revoke, "put job 1", "put own 1", "del old"] {
+        ctl(&etcd, line).unwrap();
+    }
+    quoin.start_all().unwrap();
+    problem(&quoin, "at its revisions 9, 11;").await;
+    assert_eq!(refusal(&etcd).await, "etcdserver: corrupt cluster");
+}
+
+#[tokio::test]
+async fn etcds_own_compaction_does_not_stop_a_rollback() {
+    let (etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    ctl(&quoin, REPLICATING_CUT).unwrap();
+    put(&quoin, 0, "kept", "3").await;
+    let last = put(&quoin, 0, "kept", "4").await;
+    let replicated = moving::wait_status(&quoin, "the replay", |it| it.lag_revisions == 0);
+    replicated.await.unwrap();
+    ctl(&etcd, &format!("compaction {last}")).unwrap();
+    ctl(&quoin, "move back --yes --max-pause=20s").unwrap();
+    assert_same(&etcd, &quoin).await;
+}
+
+#[tokio::test]
+async fn a_comparison_covers_every_member_of_etcd() {
+    let (mut etcd, quoin) = pair(as_etcd(Options::new(3)), 1).await;
+    ctl(&quoin, "move rehearse --max-pause=20s").unwrap();
+    etcd.kill(2).unwrap();
+    eventually(&quoin, "move rehearse", "so its hash is unknown").await;
+}
+
+#[tokio::test]
+async fn a_reused_lease_id_and_a_key_that_is_deleted_and_put_at_once_go_back() {
+    let (etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    let lock = async |ttl| {
+        let request = LeaseGrantRequest { id: 7, ttl };
+        quoin.lease(0).unwrap().lease_grant(request).await.unwrap();
+        ctl(&quoin, "put a held --lease=7").unwrap();
+    };
+    lock(3600).await;
+    force(&quoin, Verb::Cut).await;
+    ctl(&quoin, "lease revoke 7").unwrap();
+    lock(300).await;
+    let from_key = Request::RequestDeleteRange(DeleteRangeRequest {
+        key: "b".into(),
+        range_end: "\0".into(),
+        prev_kv: false,
+    });
+    let requests = [from_key, Request::RequestPut(put_request("kept", "again"))];
+    let txn = TxnRequest {
+        success: requests.map(|it| RequestOp { request: Some(it) }).into(),
+        ..TxnRequest::default()
+    };
+    quoin.kv(0).unwrap().txn(txn).await.unwrap();
+    force(&quoin, Verb::Back).await;
+    assert_same(&etcd, &quoin).await;
+    let lease = ctl(&etcd, "lease timetolive 7").unwrap();
+    assert!(lease.contains("TTL(300s)"), "{lease}");
+}
