@@ -23,7 +23,7 @@ impl Gaps {
     ) -> Result<(MoveResponse, Self)> {
         let (mut client, has_ended) = (quoin.kv(0)?, Cell::new(false));
         let act = async {
-            let response = moving::complete(quoin, 0, moving::request(verb)).await;
+            let response = moving::complete(quoin, 0, request(verb)).await;
             has_ended.set(true);
             response
         };
@@ -56,4 +56,11 @@ impl Gaps {
             .map(|(_, gap)| gap.as_secs_f64())
             .fold(f64::NAN, f64::max)
     }
+}
+
+/// `back` is forced, because the benchmark is a client of etcd while it times the replay.
+fn request(verb: Verb) -> quoin_proto::quoinapipb::MoveRequest {
+    let mut request = moving::request(verb);
+    request.force = verb == Verb::Back;
+    request
 }
