@@ -5,7 +5,7 @@ use std::ops::RangeBounds;
 use std::time::{Duration, Instant};
 
 use quoin_proto::etcdserverpb::PutRequest;
-use quoin_proto::quoinapipb::{MoveResponse, move_request::Verb};
+use quoin_proto::quoinapipb::{MoveRequest, MoveResponse, move_request::Verb};
 use quoin_tests::cluster::{Cluster, refused};
 use quoin_tests::moving;
 
@@ -59,7 +59,7 @@ impl Gaps {
 }
 
 /// `back` is forced, because the benchmark is a client of etcd while it times the replay.
-fn request(verb: Verb) -> quoin_proto::quoinapipb::MoveRequest {
+fn request(verb: Verb) -> MoveRequest {
     let mut request = moving::request(verb);
     request.force = verb == Verb::Back;
     request

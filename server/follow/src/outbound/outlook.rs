@@ -15,7 +15,8 @@ use crate::{notes::Note, session::Session};
 /// The newest revisions, from which the pace of all is estimated.
 const SAMPLE_REVISIONS: i64 = 256;
 /// What a copy of a batch costs etcd, beside the round trip that it shares with the others.
-const REVISION_SECONDS: f64 = 0.0005;
+/// Source: docs/benchmarks/move.md, where three members share two processors.
+const REVISION_SECONDS: f64 = 0.0015;
 /// The shares of the room for data at which held history is reported, and given up.
 const WARNING_PERCENT: u64 = 70;
 const CLOSING_PERCENT: u64 = 90;
