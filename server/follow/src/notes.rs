@@ -1,4 +1,4 @@
-//! What a leader leaves for its successors, beside the mark.
+//! Stores the leader's notes about a move in the replicated state, for later leaders.
 //!
 //! Notes travel like the archive's, as attributes under ids that no member has. Every release
 //! stores those alike, so they protect a cluster whose upgrade is not finalized too. Each names its

@@ -1,4 +1,4 @@
-//! What every member keeps an eye on while its cluster depends on etcd.
+//! Each member checks the age of its copy of etcd's users, and leaves a member of etcd that stalls.
 
 use std::time::Duration;
 
