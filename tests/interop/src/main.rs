@@ -42,7 +42,7 @@ struct Arguments {
     /// `live-move`. Give it once for each of 3.4 to 3.7 that is not in PATH.
     #[arg(long)]
     etcd_release: Vec<PathBuf>,
-    /// Limits `etcd-releases` and `live-move` to this release. May be repeated.
+    /// Limits `etcd-releases`, `live-move` and `move-accidents` to this release. May be repeated.
     #[arg(long, value_parser = RELEASES, default_values = RELEASES)]
     only_release: Vec<String>,
     /// Prints the names of all cases.
@@ -88,6 +88,7 @@ fn case_names() -> Vec<&'static str> {
         &[
             "etcd-releases",
             "live-move",
+            "move-accidents",
             "patroni",
             "kubeadm",
             objects::case::CASE,
@@ -298,6 +299,10 @@ async fn moves(arguments: &Arguments, wanted: impl Fn(&str) -> bool) -> Vec<Row>
     if wanted("live-move") {
         let case = live_move::releases::run(releases, &tell);
         rows.push(Row::of("live-move", case).await);
+    }
+    if wanted("move-accidents") {
+        let case = live_move::accidents::run(releases, &tell);
+        rows.push(Row::of("move-accidents", case).await);
     }
     if wanted("kubeadm-live") {
         rows.push(Row::of("kubeadm-live", live_move::kubernetes::run(etcd, &tell)).await);

@@ -19,7 +19,7 @@ use quoin_tests::{
     Error, Result,
     cluster::{Cluster, Options, refused},
     nested,
-    upgrade::{self, users},
+    upgrade::{self, moves, users},
     wait,
     workload::{self, Load},
 };
@@ -55,6 +55,15 @@ enum Verb {
         #[arg(long)]
         to: PathBuf,
     },
+    /// Upgrades a migration and a standby in each phase, to the build of `QUOIN_BIN_DIR`.
+    Moves {
+        /// The older server, with failpoints.
+        #[arg(long)]
+        from: PathBuf,
+        /// The source of the migrations.
+        #[arg(long, default_value = "etcd")]
+        etcd: PathBuf,
+    },
 }
 
 /// Acknowledged writes between two restarts.
@@ -65,6 +74,13 @@ async fn main() -> Result<()> {
     match Arguments::parse().verb {
         Verb::Record { name, folder } => record(&name, &folder).await,
         Verb::RecordUsers { archive } => users::record(&archive).await,
+        Verb::Moves { from, etcd } => {
+            for stop in moves::stops() {
+                println!("{stop:?}");
+                moves::upgrade_at(stop, &from, &etcd).await?;
+            }
+            moves::roll_standby_back(&from).await
+        }
         Verb::Rolling { from, to } => {
             for engine in ["sled", "redb"] {
                 rolling(&from, &to, engine).await?;

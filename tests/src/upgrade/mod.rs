@@ -7,6 +7,7 @@
 
 mod archive;
 mod facts;
+pub mod moves;
 mod recording;
 pub mod users;
 

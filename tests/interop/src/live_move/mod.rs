@@ -3,6 +3,7 @@
 //! [`releases`] moves each release of etcd under clients that record their histories.
 //! [`kubernetes`] and [`postgres`] move the stores of kube-apiserver and Patroni with `quoinctl`.
 
+pub mod accidents;
 mod client;
 mod history;
 pub mod kubernetes;

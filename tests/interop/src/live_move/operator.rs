@@ -21,6 +21,7 @@ pub(super) const SLOW_ELECTIONS: [&str; 2] =
     ["--heartbeat-interval=500", "--election-timeout=5000"];
 
 /// `quoinctl` with the endpoints and credentials of one cluster.
+#[derive(Clone)]
 pub(crate) struct Operator {
     pub(crate) quoinctl: PathBuf,
     pub(crate) flags: Vec<String>,
