@@ -82,6 +82,9 @@ impl Reason {
 /// A new field in that message would break its literals.
 pub const FELL_BACK: &str = "fell back";
 
+/// The words in a finding that show that the leader knows of a request for reverse replication.
+pub const UNFENCED: &str = "reverse replication leaves etcd without a fence";
+
 #[cfg(test)]
 mod tests {
     use super::*;

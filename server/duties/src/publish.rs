@@ -49,7 +49,8 @@ impl Publisher {
         }
     }
 
-    async fn catch_up(&self) {
+    /// Waits until this member has applied all that was committed before.
+    pub async fn catch_up(&self) {
         loop {
             let mut passed = std::pin::pin!(self.0.gate.pass());
             loop {
@@ -67,7 +68,7 @@ impl Publisher {
     }
 
     /// Proposes `attributes` until they are applied here.
-    async fn publish(&self, attributes: &MemberAttributes) {
+    pub async fn publish(&self, attributes: &MemberAttributes) {
         while !self.0.cluster.has(attributes) {
             let request = Request::MemberAttributes(attributes.clone());
             if let Err(error) = self.0.proposer.propose(request).await {

@@ -187,6 +187,14 @@ impl Error {
         self.status().map(Status::code)
     }
 
+    /// Whether one of the calls that were sent together with the failed one may still arrive.
+    pub(crate) fn may_leave_calls(&self) -> bool {
+        matches!(
+            self,
+            Self::Call { .. } | Self::NotSent { .. } | Self::Denied { .. } | Self::Fence(_)
+        )
+    }
+
     pub(crate) fn is_compacted(&self) -> bool {
         matches!(self, Self::Compacted(_)) || self.says("has been compacted")
     }

@@ -45,6 +45,8 @@ async fn lead(local: &Arc<Local>, term: u64, work: &watch::Sender<Work>) -> Infa
         .figures
         .send_modify(|figures| figures.activity.clear());
     local.report(None);
+    // The last leader may have been comparing hashes.
+    local.link.iter().for_each(|link| link.avoid(0));
     loop {
         local
             .moving

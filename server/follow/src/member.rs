@@ -34,8 +34,8 @@ pub(crate) struct Local {
     pub(crate) wasted_downloads: parking_lot::Mutex<Duration>,
     /// The leader holds this while it has changes or a snapshot that the log still lacks.
     pub(crate) intake: tokio::sync::Mutex<()>,
-    /// The copy of etcd's users is too old to decide who may read. Written by `vigil`.
-    pub(crate) are_users_stale: watch::Sender<bool>,
+    /// Written by `vigil`.
+    pub(crate) users: watch::Sender<Freshness>,
     /// The revision at each of the last ticks, the newest first.
     revisions: parking_lot::Mutex<VecDeque<(Instant, i64)>>,
 }
@@ -54,6 +54,15 @@ pub(crate) struct Figures {
     pub(crate) users_current_at: Option<Instant>,
     /// How long a rollback would take, in words.
     pub(crate) rollback_time: Option<String>,
+}
+
+/// Whether the copy of etcd's users may decide who reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    Fresh,
+    /// Its age is not stored, so calls wait after a start.
+    Unchecked,
+    Stale,
 }
 
 /// The subject of a problem that does not stop the leader's work.
@@ -91,7 +100,7 @@ impl Local {
             figures: watch::Sender::default(),
             unconfigured: None.into(),
             wasted_downloads: Duration::ZERO.into(),
-            are_users_stale: watch::Sender::default(),
+            users: watch::Sender::new(Freshness::Fresh),
             intake: ().into(),
             revisions: VecDeque::new().into(),
         }

@@ -10,16 +10,17 @@ use quoin_proto::quoinapipb::{
     AnnounceRequest, AnnounceResponse, FeedResponse, MovePhase, MoveRequest, MoveResponse,
     MoveStatusResponse,
 };
-use quoin_proto::reason::Reason;
+use quoin_proto::{quoinpb::MemberAttributes, reason::Reason};
+use quoin_state::cluster::Feature;
 use quoin_state::replica::{Replica, Tag};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Refusal, within};
-use crate::member::{Figures, Local, TICK};
-use crate::source::{Prefer, Source};
+use crate::member::{Figures, Freshness, Local, TICK};
+use crate::source::{Link, Prefer, Source};
 use crate::verbs::{Jobs, Verb, Work};
-use crate::{feed, forward::Forwarder, lead, status, vigil};
+use crate::{feed, forward::Forwarder, lead, notes::Note, status, vigil};
 
 /// The leader answers a question about a running verb after this, well within a peer's deadline.
 const POLL_TIMEOUT: Duration = Duration::from_millis(250);
@@ -89,6 +90,9 @@ struct Answer {
     /// The leader cannot reach the source.
     #[prost(bool, tag = "7")]
     is_cut_off: bool,
+    /// The member of etcd that is to get no calls; else 0.
+    #[prost(uint64, tag = "8")]
+    avoided_id: u64,
 }
 
 impl Answer {
@@ -172,14 +176,32 @@ impl Mover {
 
     /// Whether the copy of etcd's users is too old to decide who may read.
     pub fn are_users_stale(&self) -> bool {
-        *self.local.are_users_stale.borrow()
+        *self.local.users.borrow() == Freshness::Stale
     }
 
     /// Resolves when [`Self::are_users_stale`].
     pub async fn users_stale(&self) {
-        let mut are_stale = self.local.are_users_stale.subscribe();
+        self.users_become(|it| *it == Freshness::Stale).await;
+    }
+
+    /// Waits after a start until [`Self::are_users_stale`] is known.
+    pub async fn users_checked(&self) {
+        self.users_become(|it| *it != Freshness::Unchecked).await;
+    }
+
+    async fn users_become(&self, condition: fn(&Freshness) -> bool) {
         // The sender lives in `self`, so the channel cannot close.
-        let _ = are_stale.wait_for(|are_stale| *are_stale).await;
+        let _ = self.local.users.subscribe().wait_for(condition).await;
+    }
+
+    /// Voids the note of the source's epoch, which an older release on this member may have left
+    /// behind its revisions. To be committed before the member announces its new release.
+    pub fn upgrade_note(&self) -> Option<MemberAttributes> {
+        let local = &self.local;
+        let is_upgraded = !(local.cluster).has_announced(local.member_id, Feature::MoveParts)
+            && local.cluster.published_name(local.member_id).is_some();
+        (is_upgraded && Note::SourceEpoch.is_set(local))
+            .then(|| Note::SourceEpoch.encode(local, ""))
     }
 
     /// This member's view, with the leader's figures of up to a second ago.
@@ -282,6 +304,7 @@ impl Mover {
             let age = users_at.and_then(|at| at.elapsed().as_millis().try_into().ok());
             answer.users_age_millis = Some(age.unwrap_or(u64::MAX));
             answer.is_cut_off = self.is_cut_off();
+            answer.avoided_id = self.local.link.as_ref().map_or(0, Link::avoided_id);
             Ok(answer.encode_to_vec().into())
         }
         .boxed()
@@ -400,8 +423,10 @@ impl Mover {
                 && local.term().is_none()
             {
                 local.figures.send_modify(|it| answer.update(it, asked));
-                if let Some(link) = local.link.as_ref().filter(|_| answer.is_cut_off) {
-                    reaches_source = link.connect(Prefer::Leader).await.is_ok();
+                if let Some(link) = &local.link {
+                    link.avoid(answer.avoided_id);
+                    reaches_source =
+                        answer.is_cut_off && link.connect(Prefer::Leader).await.is_ok();
                 }
             }
             // At the end of a seed, calls wait until this member knows the age of the users.

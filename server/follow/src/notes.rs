@@ -63,15 +63,18 @@ impl Note {
         !self.read(local).is_empty()
     }
 
+    pub(crate) fn encode(self, local: &Local, text: &str) -> MemberAttributes {
+        MemberAttributes {
+            member_id: FIRST_ID + self as u64,
+            name: self.subject(&local.mark()) + text,
+            client_urls: Vec::new(),
+        }
+    }
+
     /// Commits `text`, unless the note has it already.
     pub(crate) async fn write(self, local: &Local, text: &str) -> Result<()> {
         if self.read(local) != text {
-            let attributes = MemberAttributes {
-                member_id: FIRST_ID + self as u64,
-                name: self.subject(&local.mark()) + text,
-                client_urls: Vec::new(),
-            };
-            let request = Request::MemberAttributes(attributes);
+            let request = Request::MemberAttributes(self.encode(local, text));
             Box::pin(local.proposer.propose(request)).await?;
         }
         Ok(())

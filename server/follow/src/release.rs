@@ -7,7 +7,8 @@ use quoin_proto::reason::Reason;
 use tokio::time::sleep;
 
 use crate::error::{Error, Result};
-use crate::{inbound::is_restored_source, member::TICK, session::Session, source::path};
+use crate::source::{Connection, path};
+use crate::{inbound::is_restored_source, member::TICK, session::Session};
 
 /// The pause between two looks at a source that has given the writes up.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
@@ -31,28 +32,30 @@ pub(crate) async fn run(session: &Session, on_release: impl Fn()) -> Infallible 
 
 async fn release(session: &Session) -> Result<()> {
     let announced = async { session.announce(&*session.link()?.shared().await?).await };
-    let takes_writes = match announced.await {
+    let is_split = match announced.await {
         Ok(reply) if session.mark().is_promoted => reply.phase() != MovePhase::Deposed,
         Ok(reply) => is_open(reply.phase()),
         Err(error) => {
-            let is_refounded = error.status().and_then(Reason::of) == Some(Reason::Refounded);
-            let is_replaced = is_refounded || session.link()?.connect_successor().await.is_some();
-            match is_source_open(session).await {
-                Ok(true) => !(is_replaced && depose_restored(session).await?),
+            let Ok(cluster) = session.link()?.source_or_successor().await else {
+                return Err(Error::NotReleased(error.into()));
+            };
+            let is_replaced = error.status().and_then(Reason::of) == Some(Reason::Refounded)
+                || cluster.source.cluster_id != session.mark().source.cluster_id;
+            match takes_writes(&cluster).await {
+                Ok(true) => !(is_replaced && depose_restored(session, &cluster).await?),
                 // It is deposed, or was emptied to become a standby.
                 Ok(false) if is_replaced => false,
                 _ => return Err(Error::NotReleased(error.into())),
             }
         }
     };
-    (!takes_writes).then_some(()).ok_or(Error::NotDeposed)
+    (!is_split).then_some(()).ok_or(Error::NotDeposed)
 }
 
 /// Deposes the cluster in the source's place, if it comes from the source's archive. Any other may
 /// be unrelated, and is only reported.
-async fn depose_restored(session: &Session) -> Result<bool> {
-    let cluster = session.link()?.source_or_successor().await?;
-    if !is_restored_source(session, &cluster).await? {
+async fn depose_restored(session: &Session, cluster: &Connection) -> Result<bool> {
+    if !is_restored_source(session, cluster).await? {
         return Ok(false);
     }
     let greeted: AnnounceResponse = cluster.call(path::ANNOUNCE, &()).await?;
@@ -67,8 +70,11 @@ async fn depose_restored(session: &Session) -> Result<bool> {
 }
 
 async fn is_source_open(session: &Session) -> Result<bool> {
-    let source = session.link()?.source_or_successor().await?;
-    let status: MoveStatusResponse = source.call(path::MOVE_STATUS, &()).await?;
+    takes_writes(&*session.link()?.source_or_successor().await?).await
+}
+
+async fn takes_writes(cluster: &Connection) -> Result<bool> {
+    let status: MoveStatusResponse = cluster.call(path::MOVE_STATUS, &()).await?;
     Ok(is_open(status.phase()))
 }
 

@@ -3,7 +3,7 @@
 use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, SourceKind};
 use quoin_state::moving::MoveMark;
 
-use crate::member::{Figures, Local};
+use crate::member::{Figures, Freshness, Local};
 use crate::{inbound::old_copy, notes::Note};
 
 const LOST_SOURCE: &str =
@@ -71,7 +71,7 @@ fn problem(local: &Local, mark: &MoveMark, figures: &Figures) -> String {
         mark.problem.clone()
     };
     let stale = "the copy of etcd's users is too old, so clients' calls are refused".to_owned();
-    let stale = local.are_users_stale.borrow().then_some(&stale);
+    let stale = (*local.users.borrow() == Freshness::Stale).then_some(&stale);
     // The leader's text, which other members copy, has the rest already.
     let others = [&lasting]
         .into_iter()

@@ -9,8 +9,8 @@ use std::{ops::ControlFlow, sync::Arc};
 use bytes::Bytes;
 use prost::Message;
 use quoin_base::blocking;
-use quoin_store::mvcc::change_set::{Change, Effect, Position};
-use quoin_store::mvcc::{Feed, HistoryPin, Store, record};
+use quoin_store::mvcc::change_set::{Change, Position};
+use quoin_store::mvcc::{Feed, HistoryPin, Store};
 
 use crate::error::{Error, Result};
 use crate::source::MESSAGE_BYTES_MAX;
@@ -110,15 +110,11 @@ impl Tail {
     }
 }
 
-/// The smallest range around the keys of `changes`, if all are tombstones in the order of keys.
-pub(crate) fn deleted_range(changes: &[Change]) -> Option<(Bytes, Bytes)> {
-    let keys = changes.iter().map(|change| match &change.effect {
-        Some(Effect::Record(encoded)) if record::is_tombstone(encoded) => {
-            Some(record::key_of(encoded))
-        }
-        _ => None,
-    });
-    let (first, last) = (keys.clone().next()??, keys.clone().next_back()??);
-    keys.is_sorted_by(|one, next| one < next)
+/// The smallest range around the `deleted` keys, if they are in order and none is `None`.
+pub(crate) fn range_around<'a>(
+    deleted: impl DoubleEndedIterator<Item = Option<&'a [u8]>> + Clone,
+) -> Option<(Bytes, Bytes)> {
+    let (first, last) = (deleted.clone().next()??, deleted.clone().next_back()??);
+    (deleted.is_sorted_by(|one, next| one < next))
         .then(|| (Bytes::copy_from_slice(first), [last, &[0]].concat().into()))
 }

@@ -5,33 +5,34 @@ use std::time::Duration;
 use quoin_proto::quoinapipb::MovePhase;
 use tokio::time::{Instant, sleep};
 
-use crate::member::{Local, TICK};
+use crate::member::{Freshness, Local, TICK};
 
 /// A change of etcd's users takes effect here after this at the latest, or the calls are refused.
 const USERS_AGE_MAX: Duration = Duration::from_secs(15);
 /// Without authentication, the polls of keys and of users may end so far apart when etcd is lost.
 const POLLS_SKEW_MAX: Duration = Duration::from_secs(8);
 
-/// Keeps `Local::are_users_stale` current, until dropped.
+/// Keeps `Local::users` current, until dropped.
 pub(crate) async fn watch_users(local: &Local) {
-    let are_stale = &local.are_users_stale;
     loop {
-        are_stale.send_replace(false);
+        local.users.send_replace(Freshness::Fresh);
         local.moving.wait_for(|_| follows_etcd(local)).await;
         let (began, mut figures) = (Instant::now(), local.figures.subscribe());
         while follows_etcd(local) {
-            let (users_at, keys_at) = {
+            let (checked_at, keys_at) = {
                 let figures = figures.borrow_and_update();
-                (
-                    figures.users_current_at.unwrap_or(began),
-                    figures.current_at,
-                )
+                (figures.users_current_at, figures.current_at)
             };
+            let users_at = checked_at.unwrap_or(began);
             // Anybody could read the keys that came while etcd had no authentication.
             let may_be_secret =
                 local.auth.is_enforced() || keys_at > Some(users_at + POLLS_SKEW_MAX);
-            let now = users_at.elapsed() > USERS_AGE_MAX && may_be_secret;
-            are_stale.send_if_modified(|before| std::mem::replace(before, now) != now);
+            let now = match users_at.elapsed() > USERS_AGE_MAX {
+                true if may_be_secret => Freshness::Stale,
+                false if checked_at.is_none() => Freshness::Unchecked,
+                _ => Freshness::Fresh,
+            };
+            (local.users).send_if_modified(|before| std::mem::replace(before, now) != now);
             tokio::select! {
                 biased;
                 () = local.moving.wait_for(|_| !follows_etcd(local)) => {}
@@ -51,8 +52,9 @@ pub(crate) fn may_forward(local: &Local) -> bool {
 pub(crate) async fn watch_connection(local: &Local) {
     let Some(link) = &local.link else { return };
     // During a rollback, etcd deletes the keys of a lease whose renewals wait.
-    let is_needed = || follows_etcd(local) || local.mark().has_way_back();
+    let is_needed = || follows_etcd(local) || local.mark().has_way_back() && local.term().is_some();
     loop {
+        // A new leader's first session changes the mark.
         local.moving.wait_for(|_| is_needed()).await;
         let Ok(etcd) = link.shared().await else {
             sleep(TICK).await;

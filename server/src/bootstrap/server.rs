@@ -460,9 +460,14 @@ impl Server {
                 .push(held.map_err(|source| StartError::Serve { url, source })?);
         }
         let (context, attributes) = (&self.context, self.attributes.clone());
-        Publisher(Replica::clone(&self.context))
-            .publish_member(attributes)
-            .await;
+        let publisher = Publisher(Replica::clone(context));
+        if context.has_source {
+            publisher.catch_up().await;
+            if let Some(note) = context.mover.upgrade_note() {
+                publisher.publish(&note).await;
+            }
+        }
+        publisher.publish_member(attributes).await;
         catch_up(context).await;
         voters::wait_for_vote(context).await;
         if let Some((config, examined)) = self.cleanup.take() {

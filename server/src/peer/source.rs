@@ -188,3 +188,24 @@ fn causes<'a>(
 ) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> {
     std::iter::successors(Some(error), |error| error.source())
 }
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn bytes_that_the_source_does_not_take_are_dropped_with_their_connection() {
+        let source = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let tcp = tokio::net::TcpStream::connect(source.local_addr().unwrap());
+        let mut socket = Socket::Left(tcp.await.unwrap());
+        limit_delivery(&socket).unwrap();
+        let bytes = vec![0; 64 << 20];
+        let sent = tokio::time::timeout(Duration::from_secs(60), socket.write_all(&bytes));
+        assert_eq!(
+            sent.await.unwrap().unwrap_err().kind(),
+            io::ErrorKind::TimedOut
+        );
+    }
+}

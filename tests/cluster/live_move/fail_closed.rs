@@ -1,10 +1,12 @@
 //! A follower refuses what it cannot check, and says what is wrong.
 
 use quoin_proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, request_op::Request};
+use quoin_proto::quoinapipb::move_request::Verb;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving::{self, as_etcd};
+use quoin_tests::{http, wait};
 
-use super::support::{ctl, eventually, fill, pair, problem, refusal, restart};
+use super::support::{ctl, eventually, fill, force, pair, problem, refusal, restart};
 use crate::support::{CALM, Watch, get, key, put, put_request};
 
 #[tokio::test]
@@ -26,7 +28,19 @@ async fn calls_are_refused_while_etcds_users_cannot_be_copied() {
         serializable: true,
         ..Default::default()
     };
-    quoin.kv(0).unwrap().range(read).await.unwrap_err();
+    quoin.kv(0).unwrap().range(read.clone()).await.unwrap_err();
+    // A restart does not make the copy young again.
+    quoin.kill_all().unwrap();
+    quoin.start_member_with(0, &stalls).unwrap();
+    let refused = wait::until("the refusal", moving::DEADLINE, async || {
+        let status = quoin.kv(0).unwrap().range(read.clone()).await.unwrap_err();
+        status
+            .message()
+            .contains("too old")
+            .then_some(())
+            .ok_or(status)
+    });
+    refused.await.unwrap();
     quoin.kill_all().unwrap();
     quoin.start_all().unwrap();
     eventually(&quoin, "--user=root:secret put k v", "OK").await;
@@ -109,4 +123,32 @@ async fn a_write_whose_reply_would_not_fit_is_not_forwarded() {
     let refused = quoin.kv(0).unwrap().txn(txn).await.unwrap_err();
     assert!(refused.message().contains("256 MiB"), "{refused}");
     assert_eq!(get(&etcd, 0, "k").await, None);
+}
+
+#[tokio::test]
+async fn writes_are_forwarded_to_another_member_while_etcds_leader_hashes() {
+    let (etcd, quoin) = pair(as_etcd(Options::new(3).flags(CALM)), 3).await;
+    let forwarder = (quoin.wait_leader().await.unwrap() + 1) % 3;
+    let detour = wait::until("puts at two members", moving::DEADLINE, async || {
+        tokio::select! {
+            () = force(&quoin, Verb::Rehearse) => {}
+            () = async { loop { put(&quoin, forwarder, "k", "v").await; } } => {}
+        }
+        let mut counts = Vec::new();
+        for member in etcd.running() {
+            let (_, text) = http::get(etcd.member(member).unwrap().client_port, "/metrics")
+                .await
+                .unwrap();
+            let line = text
+                .lines()
+                .find(|it| it.starts_with("grpc_server_started_total") && it.contains("\"Put\""));
+            counts.extend(line.map(|it| it.rsplit(' ').next().unwrap().parse::<u64>().unwrap()));
+        }
+        // `pair` has made four puts itself.
+        counts.retain(|count| *count > 4);
+        (counts.len() > 1)
+            .then_some(())
+            .ok_or(format!("{counts:?}"))
+    });
+    detour.await.unwrap();
 }

@@ -152,15 +152,19 @@ async fn a_standby_keeps_the_writes_that_its_source_has_lost() {
 
 #[tokio::test]
 async fn a_source_that_restores_itself_is_deposed() {
-    tokio::join!(restore_and_promote(false), restore_and_promote(true));
+    tokio::join!(
+        restore_and_promote(false, false),
+        restore_and_promote(true, false),
+        restore_and_promote(false, true)
+    );
 }
 
-async fn restore_and_promote(is_restored_first: bool) {
+async fn restore_and_promote(is_restored_first: bool, takes_archive: bool) {
     let archive = tempfile::tempdir().unwrap();
     let url = format!("file://{}", archive.path().display());
     let flag = format!("--archive={url}");
     let options = Options::new(1).flags(["--manage-membership", &flag, "--archive-interval=200ms"]);
-    let (mut source, standby) = pair(options, 1).await;
+    let (mut source, mut standby) = pair(options, 1).await;
     eventually(&source, &format!("archive list {url}"), "Bases: 1").await;
     put(&source, 0, "k", "v").await;
     assert_same(&source, &standby).await;
@@ -174,6 +178,11 @@ async fn restore_and_promote(is_restored_first: bool) {
         assert!(put(&standby, 0, "k", "promoted").await > restored + 1_000_000);
     } else {
         force(&standby, Verb::Promote).await;
+        if takes_archive {
+            restart(&mut standby, &[&flag, "--archive-interval=200ms"]).await;
+            ctl(&standby, "archive take-over --yes").unwrap();
+            eventually(&standby, &format!("archive list {url}"), "1000000007").await;
+        }
         source.start_all().unwrap();
     }
     let deposed = moving::wait_phase(&source, MovePhase::Deposed);

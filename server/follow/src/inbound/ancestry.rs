@@ -10,7 +10,7 @@ use quoin_proto::etcdserverpb::AuthStatusResponse;
 use quoin_proto::quoinapipb::{
     AncestryRequest, AncestryResponse, HistoryPoint, MovePhase, Relation,
 };
-use quoin_state::cluster::ArchiveMark;
+use quoin_state::cluster::{ArchiveMark, Feature};
 use quoin_store::mvcc::lineage::EpochId;
 use tokio::time::{Instant, sleep};
 
@@ -26,6 +26,9 @@ const AUDIT_PAUSE_FACTOR: u32 = 100;
 
 /// Commits what `spool` knows of the source. This must precede the changes that it has returned.
 pub(super) async fn note(local: &Local, spool: &Spool) -> Result<()> {
+    if local.mark().is_of_etcd() {
+        return Ok(());
+    }
     let text = |EpochId { term, nonce }| format!("{term}.{nonce}");
     let epoch = spool.epoch.map(text).unwrap_or_default();
     Note::SourceEpoch.write(local, &epoch).await?;
@@ -111,6 +114,8 @@ async fn ask(source: &Connection, point: Option<HistoryPoint>) -> Result<Ancestr
 }
 
 fn noted_point(local: &Local, revision: i64) -> Option<HistoryPoint> {
+    // An older release copies revisions of later epochs without noting those.
+    local.require(Feature::MoveParts).ok()?;
     let noted = Note::SourceEpoch.read(local);
     let (term, nonce) = noted.split_once('.')?;
     Some(HistoryPoint {

@@ -6,9 +6,10 @@ use quoin_state::cluster::Feature;
 use quoin_state::moving::{Batch, Deletion, MoveStep, Part, Rows};
 use quoin_state::proposal::{ApplyError, CHANGES_MESSAGE_BYTES_MAX, ProposalError};
 use quoin_store::mvcc::change_set::{Change, Effect, Position, Row};
+use quoin_store::mvcc::record;
 
 use crate::error::{Error, Result};
-use crate::{member::step, session::Session, tail::deleted_range};
+use crate::{member::step, session::Session, tail::range_around};
 
 /// Leaves room for the fields around a batch.
 const BATCH_BYTES_MAX: usize = CHANGES_MESSAGE_BYTES_MAX - 1024;
@@ -98,7 +99,11 @@ async fn commit(session: &Session, kind: fn(Batch) -> MoveStep, changes: &[Chang
     let after = session.revision();
     let through = changes.last().map_or(after, |last| last.position.revision);
     let is_large = prost::encoding::message::encoded_len_repeated(3, changes) > BATCH_BYTES_MAX;
-    let mut range = is_large.then(|| deleted_range(changes)).flatten();
+    let deleted = changes.iter().map(|change| match &change.effect {
+        Some(Effect::Record(it)) if record::is_tombstone(it) => Some(record::key_of(it)),
+        _ => None,
+    });
+    let mut range = is_large.then(|| range_around(deleted)).flatten();
     let batch = || {
         kind(Batch {
             after,

@@ -80,7 +80,8 @@ pub(crate) async fn run(
     session.report(None);
     on_stream(Arc::clone(&following));
     let checks = async {
-        let failed = Box::pin(following.check(is_proven)).await;
+        let has_seeded = session.mark().epoch != mark.epoch;
+        let failed = Box::pin(following.check(is_proven, has_seeded)).await;
         // The source may be lost, and a promotion keeps only what the log has.
         drop(session.intake.lock().await);
         failed
@@ -198,11 +199,13 @@ impl Following {
     }
 
     /// Runs beside the stream, until the source or its member fails.
-    async fn check(&self, is_proven: bool) -> Result<Infallible> {
+    async fn check(&self, is_proven: bool, has_seeded: bool) -> Result<Infallible> {
         let (session, source) = (&self.session, &self.source);
         let Some(polls) = &self.polls else {
-            // A first seed has given this cluster its instance since the greeting.
-            session.announce(source).await?;
+            if has_seeded {
+                // The greeting had an earlier phase, and before a first seed no instance.
+                session.announce(source).await?;
+            }
             return tokio::select! {
                 biased;
                 failed = self.probe() => failed,

@@ -82,10 +82,7 @@ impl Mirror<'_> {
         // Apply publishes the phase before the writes of the same entry.
         session.confirm().await?;
         let written = self.write(&etcd).await;
-        if let Err(
-            Error::Call { .. } | Error::NotSent { .. } | Error::Denied { .. } | Error::Fence(_),
-        ) = written
-        {
+        if written.as_ref().is_err_and(Error::may_leave_calls) {
             self.unsettled_until = settled_at(session);
         }
         self.commit_progress().await?;

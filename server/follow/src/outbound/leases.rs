@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::{StreamExt, stream};
+use futures_util::future::join_all;
 use quoin_proto::etcdserverpb as pb;
 use quoin_state::apply::PLACEHOLDER_TTL;
 use tokio::time::Instant;
@@ -113,8 +113,7 @@ impl Mirror<'_> {
     ) -> Result<()> {
         for some in ids.chunks(CONCURRENCY) {
             self.unfence(etcd).await?;
-            let calls: stream::FuturesUnordered<F> = some.iter().copied().map(&write).collect();
-            let results: Vec<_> = calls.collect().await;
+            let results = join_all(some.iter().copied().map(&write)).await;
             results.into_iter().collect::<Result<()>>()?;
         }
         Ok(())

@@ -44,6 +44,8 @@ pub(super) struct Mirror<'a> {
     pub(super) swept_leases_count: usize,
     /// Until this time, a write that had no answer may still take effect in etcd.
     pub(super) unsettled_until: Instant,
+    /// Read from the store, and kept between rounds. etcd may have the first ones.
+    backlog: Vec<Revision>,
     /// Lowered if etcd has smaller limits than its defaults.
     batch_revisions_max: usize,
     /// etcd has compacted at least this far.
@@ -66,7 +68,9 @@ impl<'a> Mirror<'a> {
     pub(super) fn new(guarding: &'a Guarding, renewals: &'a Renewals) -> Self {
         let session = &guarding.session;
         let notes = [Note::RollbackBegun, Note::ReverseReplication];
-        let may_have_written = notes.iter().any(|note| note.is_set(session));
+        // An older release replays without a note.
+        let may_have_written = notes.iter().any(|note| note.is_set(session))
+            || session.mark().mirrored_revision > session.cut_revision();
         Self {
             unsettled_until: match may_have_written {
                 true => settled_at(session),
@@ -78,6 +82,7 @@ impl<'a> Mirror<'a> {
             is_fenced: true,
             knows_leases: false,
             swept_leases_count: 0,
+            backlog: Vec::new(),
             batch_revisions_max: BATCH_REVISIONS_MAX,
             compact_revision: 1,
             uncompacted_bytes: 0,
@@ -138,10 +143,10 @@ impl<'a> Mirror<'a> {
 
     async fn write_revisions(&mut self, etcd: &Connection, target: i64) -> Result<()> {
         let (store, first) = (&self.guarding.session.store, self.revision);
-        let (mut room_bytes, mut read) = (self.room_bytes(etcd).await?, Vec::new());
-        let began = Instant::now();
+        let mut room_bytes = self.room_bytes(etcd).await?;
+        let (mut read, began) = (std::mem::take(&mut self.backlog), Instant::now());
         while self.revision < target && began.elapsed() < TICK && self.guarding.may_write() {
-            read.retain(|it: &Revision| it.number > self.revision);
+            read.retain(|it| it.number > self.revision);
             if read.is_empty() {
                 read = backlog::read(store, self.revision, target).await?;
             }
@@ -160,6 +165,9 @@ impl<'a> Mirror<'a> {
             self.grant_for(etcd, batch).await?;
             self.write_batch(etcd, batch).await?;
             self.uncompacted_bytes += bytes;
+        }
+        if self.revision < target {
+            self.backlog = read;
         }
         Ok(())
     }

@@ -13,5 +13,5 @@ mod window;
 
 pub(crate) use guard::run;
 pub(crate) use outlook::Pace;
-pub(crate) use renewals::renew_before_fence;
+pub(crate) use renewals::{RENEWALS_IN_FLIGHT, renew_before_fence};
 pub(crate) use window::{Guarding, Steering};

@@ -17,9 +17,9 @@ use crate::session::Session;
 use crate::source::{Connection, Prefer, path};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// Renewals between two looks for the most urgent ones, and how many of them are in flight.
+/// Renewals between two looks for the most urgent ones.
 const STEP_COUNT: usize = 512;
-const CONCURRENCY: usize = 64;
+pub(crate) const RENEWALS_IN_FLIGHT: usize = 64;
 /// etcd does not answer the renewal of a lease that has run out.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -149,7 +149,7 @@ impl Renewals {
                 timeout(ANSWER_TIMEOUT, etcd.renew(id)).await,
             )
         });
-        let mut answers = answers.buffer_unordered(CONCURRENCY);
+        let mut answers = answers.buffer_unordered(RENEWALS_IN_FLIGHT);
         while let Some((id, sent, answer)) = answers.next().await {
             let Ok(ttl) = answer else {
                 *self.expired.lock() = Some(id);

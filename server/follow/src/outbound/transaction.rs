@@ -19,6 +19,7 @@ use quoin_proto::raw::{self, response_op::Response};
 use quoin_store::mvcc::record::Record;
 
 use super::backlog::Revision;
+use crate::tail::range_around;
 
 pub(super) const BATCH_REVISIONS_MAX: usize = 32;
 /// Each copy has the whole batch, and etcd keeps up to 100,000 entries of its log in memory.
@@ -61,15 +62,14 @@ pub(super) fn of_batch(batch: &[Revision]) -> pb::TxnRequest {
 
 /// The range around the keys of a large revision that only deletes, in the order of keys.
 pub(super) fn deleted_range(revision: &Revision) -> Option<pb::DeleteRangeRequest> {
-    let records = &revision.records;
-    let (first, last) = (records.first()?, records.last()?);
-    let is_sorted = || records.is_sorted_by(|one, next| one.key_bytes() < next.key_bytes());
-    (records.len() > FAN_OUT && revision.only_deletes() && is_sorted()).then(|| {
-        pb::DeleteRangeRequest {
-            key: first.key(),
-            range_end: [last.key_bytes(), &[0]].concat().into(),
-            prev_kv: false,
-        }
+    let records = Some(&revision.records).filter(|records| records.len() > FAN_OUT)?;
+    let deleted = records
+        .iter()
+        .map(|it| it.is_tombstone().then(|| it.key_bytes()));
+    range_around(deleted).map(|(key, range_end)| pb::DeleteRangeRequest {
+        key,
+        range_end,
+        prev_kv: false,
     })
 }
 

@@ -1,5 +1,6 @@
 //! Chooses a member of the source, and checks that it belongs to the expected cluster.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::{collections::BTreeMap, fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
@@ -67,13 +68,16 @@ pub(crate) struct Link {
     shared: tokio::sync::Mutex<Shared>,
     /// When the first of the dials began that have failed in a row.
     unreachable_since: parking_lot::Mutex<Option<Instant>>,
+    /// The member of etcd that hashes, or is about to; else 0.
+    avoided_id: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 enum Shared {
     #[default]
     None,
-    Open(Arc<Connection>),
+    /// With the member that was avoided when it was chosen.
+    Open(Arc<Connection>, u64),
     Failed(Instant, String),
 }
 
@@ -86,14 +90,30 @@ impl Link {
             moving,
             shared: Shared::None.into(),
             unreachable_since: None.into(),
+            avoided_id: 0.into(),
         }
+    }
+
+    /// Sends new calls and connections to other members than this one, if any answers. 0 ends that.
+    pub(crate) fn avoid(&self, member_id: u64) {
+        self.avoided_id.store(member_id, Ordering::Relaxed);
+    }
+
+    pub(crate) fn avoided_id(&self) -> u64 {
+        self.avoided_id.load(Ordering::Relaxed)
     }
 
     /// The connection for short calls.
     pub(crate) async fn shared(&self) -> Result<Arc<Connection>> {
         let mut shared = self.shared.lock().await;
+        let avoided_id = self.avoided_id();
         match &*shared {
-            Shared::Open(open) if !open.is_broken() && self.is_source(open) => {
+            Shared::Open(open, before)
+                if *before != avoided_id && (open.member_id == avoided_id || !open.is_leader) =>
+            {
+                open.give_up();
+            }
+            Shared::Open(open, _) if !open.is_broken() && self.is_source(open) => {
                 return Ok(Arc::clone(open));
             }
             Shared::Failed(at, reason) if at.elapsed() < REDIAL_PAUSE => {
@@ -103,7 +123,7 @@ impl Link {
         }
         let opened = self.connect(Prefer::Leader).await;
         *shared = match &opened {
-            Ok(connection) => Shared::Open(Arc::clone(connection)),
+            Ok(connection) => Shared::Open(Arc::clone(connection), avoided_id),
             Err(Error::Unreachable(reason)) => Shared::Failed(Instant::now(), reason.clone()),
             Err(_) => Shared::None,
         };
@@ -134,12 +154,19 @@ impl Link {
             }
         };
         *self.unreachable_since.lock() = None;
-        let deadline = Instant::now() + PREFERENCE_TIMEOUT;
-        let is_preferred = |it: &Connection| it.is_leader == (prefer == Prefer::Leader);
-        while !is_preferred(&chosen)
-            && let Ok(Some((_, next))) = timeout_at(deadline, dials.next()).await
+        let (answered, avoided_id) = (Instant::now(), self.avoided_id());
+        // How long a better member is worth waiting for.
+        let patience = |it: &Connection| match it.is_leader == (prefer == Prefer::Leader) {
+            _ if it.member_id == avoided_id => PROBE_PATIENCE,
+            false => PREFERENCE_TIMEOUT,
+            true => Duration::ZERO,
+        };
+        while !patience(&chosen).is_zero()
+            && let Ok(Some((_, next))) =
+                timeout_at(answered + patience(&chosen), dials.next()).await
         {
-            chosen = next.ok().filter(is_preferred).unwrap_or(chosen);
+            let better = next.ok().filter(|it| patience(it) < patience(&chosen));
+            chosen = better.unwrap_or(chosen);
         }
         Ok(Arc::new(chosen))
     }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 use super::verb::Verb;
 use crate::error::{Error, Result};
 use crate::member::{Concern, TICK, step};
-use crate::outbound::{Guarding, Pace, Steering};
+use crate::outbound::{Guarding, Pace, RENEWALS_IN_FLIGHT, Steering};
 use crate::{notes::Note, source::Connection};
 
 /// How long etcd's lag may fail to shrink, beyond the quiet time that precedes the first write.
@@ -19,9 +19,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Each round leaves a smaller backlog for the pause, if etcd keeps up.
 const ROUNDS_MAX: usize = 3;
 
-/// The calls to etcd in the last round, and the renewals that share one more.
+/// The calls to etcd in the last round, apart from renewals.
 const LAST_ROUND_CALLS: u32 = 10;
-const RENEWALS_PER_CALL: usize = 64;
 
 /// Ends the operator's confirmation with the verb, so that the guard fences etcd again.
 struct SteeringGuard<'a>(&'a Guarding);
@@ -96,7 +95,7 @@ impl Verb {
             ),
             Err(problem) => self.note(Kind::Warning, problem),
         }
-        let renewals = local.lessor.leases_count() / RENEWALS_PER_CALL;
+        let renewals = local.lessor.leases_count() / RENEWALS_IN_FLIGHT;
         self.estimate_pause(pace.round_trip * (LAST_ROUND_CALLS + renewals as u32));
         Ok(())
     }

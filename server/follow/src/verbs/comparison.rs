@@ -3,11 +3,23 @@
 use std::sync::Arc;
 
 use quoin_proto::quoinapipb::finding::Kind;
+use tokio::time::sleep;
 
-use super::{checks::name_of, verb::Verb};
+use super::checks::name_of;
+use super::verb::{Verb, Work};
 use crate::error::Result;
 use crate::hashes::{self, Hashes};
-use crate::source::{Connection, Prefer};
+use crate::member::{Local, TICK};
+use crate::source::{Connection, Link, Prefer};
+
+/// Keeps this cluster's calls away from a member of etcd, until it is dropped.
+struct Detour<'a>(&'a Link);
+
+impl Drop for Detour<'_> {
+    fn drop(&mut self) {
+        self.0.avoid(0);
+    }
+}
 
 impl Verb {
     /// Compares this cluster with the source. Members take turns, because etcd applies nothing
@@ -23,6 +35,10 @@ impl Verb {
             false => mark.mirrored_revision,
         };
         for member in &members {
+            let _detour = match members.len() {
+                1 => None,
+                _ => Some(self.leave(&local, member.member_id).await?),
+            };
             let (endpoint, reached) = (&member.endpoint, member.revision().await?);
             let difference = match hashes::compare(&local, member, 0).await? {
                 _ if member.is_etcd() && reached < known => {
@@ -56,6 +72,23 @@ impl Verb {
             self.note(Kind::Ok, text);
         }
         Ok(())
+    }
+
+    /// Moves the stream of changes and the clients' calls to etcd's other members.
+    async fn leave<'a>(&mut self, local: &'a Local, member_id: u64) -> Result<Detour<'a>> {
+        let detour = Detour(local.link()?);
+        detour.0.avoid(member_id);
+        if let Work::Following(following) = &*self.work.borrow()
+            && following.source.member_id == member_id
+        {
+            following.session.ended.cancel();
+        }
+        if local.mark().follows() {
+            self.following().await?;
+            // Calls under way end meanwhile. Other members ask the leader each tick.
+            sleep(TICK / 4 + TICK * u32::from(local.members().len() > 1)).await;
+        }
+        Ok(detour)
     }
 
     /// Compares the members of a fenced etcd with each other.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quoin_base::error_chain::error_chain;
 use quoin_failpoint::failpoint;
 use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, finding::Kind};
-use quoin_proto::reason::FELL_BACK;
+use quoin_proto::reason::{FELL_BACK, UNFENCED};
 use quoin_state::cluster::unix_milliseconds;
 use quoin_state::moving::{MoveStep, Opening};
 use tokio::time::{Instant, sleep};
@@ -49,7 +49,7 @@ impl Verb {
             self.check_primary(&source.call(path::MOVE_STATUS, &()).await?);
         }
         self.estimate_pause(dry_run(&following).await?);
-        // Last, because the session ends if its member of etcd stands still for a hash.
+        // Last, because it ends the session.
         self.check_hashes().await
     }
 
@@ -58,8 +58,10 @@ impl Verb {
             (0, _) => return Ok(()),
             (seconds, false) => seconds,
             (_, true) => {
-                let text = "reverse replication leaves etcd without a fence, so another client's \
-                            write there is lost; close its client port to all but this cluster";
+                let text = format!(
+                    "{UNFENCED}, so another client's write there is lost; close its client port \
+                     to all but this cluster"
+                );
                 self.note(Kind::Warning, text);
                 0
             }

@@ -35,7 +35,7 @@ impl Context {
             return Err(status::no_leader());
         }
         if let Some(phase) = self.mover.closed_phase() {
-            self.admit_in(phase, method, call)?;
+            Box::pin(self.admit_in(phase, method, call)).await?;
         }
         if method.permission == Permission::Public || !self.auth.is_enforced() {
             return Ok(());

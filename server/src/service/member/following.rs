@@ -17,7 +17,7 @@ impl Context {
     /// # Errors
     /// The cluster is seeding, has stale users, or is too far behind for a stream that requires a
     /// leader.
-    pub(in crate::service) fn admit_in(
+    pub(in crate::service) async fn admit_in(
         &self,
         phase: MovePhase,
         method: &Method,
@@ -25,6 +25,12 @@ impl Context {
     ) -> Result<(), Status> {
         // Before the source's users are here, any caller could add a member and so get the keys.
         let has_users = self.store.revision() > 1;
+        // Root can still repair the cluster. Without users here, anybody would pass for root.
+        let needs_users =
+            !method.while_seeding && !(method.is_administration() && self.auth.is_enforced());
+        if needs_users {
+            self.mover.users_checked().await;
+        }
         match phase {
             MovePhase::Seeding
                 if method.while_seeding || has_users && method.is_administration() =>
@@ -32,11 +38,7 @@ impl Context {
                 Ok(())
             }
             MovePhase::Seeding => Err(status::moving(Refusal::Seeding)),
-            // Root can still repair the cluster. Without users here, anybody would pass for root.
-            _ if self.mover.are_users_stale()
-                && !method.while_seeding
-                && !(method.is_administration() && self.auth.is_enforced()) =>
-            {
+            _ if needs_users && self.mover.are_users_stale() => {
                 Err(status::moving(Refusal::StaleUsers))
             }
             _ if method.is_streaming && call.requires_leader && self.mover.is_stalled() => {
@@ -75,6 +77,7 @@ impl Context {
     /// As [`Self::linearize_keys`].
     pub(crate) async fn check_ready(&self) -> Result<(), Status> {
         self.check_seeded()?;
+        self.mover.users_checked().await;
         if self.mover.are_users_stale() {
             return Err(status::moving(Refusal::StaleUsers));
         }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quoin_client::proto::quoinapipb::finding::Kind;
 use quoin_client::proto::quoinapipb::move_request::Verb;
-use quoin_client::proto::quoinapipb::{MovePhase, MoveRequest, MoveResponse};
+use quoin_client::proto::quoinapipb::{MovePhase, MoveRequest, MoveResponse, SourceKind};
+use quoin_client::proto::reason::UNFENCED;
 use quoin_client::{Client, Error, ServerErrorKind};
 
 use super::report;
@@ -38,7 +39,7 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
             force: false,
             ..request
         }),
-        Verb::Cut | Verb::Back if question.is_some() => {
+        Verb::Cut | Verb::Back if question.is_some() || replicates => {
             // The phase decides whether a rehearsal checks the cut or the way back.
             if let (Verb::Cut, MovePhase::Open) | (Verb::Back, MovePhase::Following) =
                 (verb, status.phase())
@@ -63,6 +64,12 @@ pub(super) async fn run(verb: Verb, flags: Flags<'_>) -> Result<(), Failure> {
         let stops = |kind| kind == Kind::Failure || kind == Kind::Obstacle && !request.force;
         if reply.findings.iter().any(|finding| stops(finding.kind())) {
             return conclude(is_json, preview.verb(), &reply);
+        }
+        // An older member drops the request's metadata.
+        let is_heard = reply.findings.iter().any(|it| it.text.contains(UNFENCED));
+        if replicates && !is_heard && status.source_kind() == SourceKind::Etcd {
+            let text = "nothing was changed; --reverse-replication needs 0.11.0 on all members";
+            return Err(Failure::new(STATUS_ERROR, text));
         }
         let text = report::findings(preview.verb(), &reply);
         match is_json {
