@@ -25,6 +25,18 @@ pub const UPGRADE_PENDING_KEY: &str = "quoin-upgrade-pending";
 /// `TERM.NONCE.REVISION` in decimal. It is absent while an upgrade is not finalized.
 pub const POINT_KEY: &str = "quoin-point";
 
+/// Reads the value of [`POINT_KEY`].
+#[must_use]
+pub fn parse_point(text: &str) -> Option<quoinapipb::HistoryPoint> {
+    let mut numbers = text.split('.');
+    Some(quoinapipb::HistoryPoint {
+        term: numbers.next()?.parse().ok()?,
+        nonce: numbers.next()?.parse().ok()?,
+        revision: numbers.next()?.parse().ok()?,
+        index: 0,
+    })
+}
+
 /// The metadata key under which a reply to `Ancestry.Check` names the other side of a move, by its
 /// cluster id in decimal.
 pub const SOURCE_ID_KEY: &str = "quoin-source-id";

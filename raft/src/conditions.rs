@@ -61,6 +61,14 @@ impl Samples {
 pub(crate) struct Conditions {
     peers: Mutex<BTreeMap<u64, Peer>>,
     delay_micros: AtomicU64,
+    pub(crate) own: Mutex<OwnDelays>,
+}
+
+/// How long committed entries and requests wait in this member (`leadership/delays`).
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct OwnDelays {
+    pub(crate) present: Duration,
+    pub(crate) recent_max: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -70,6 +78,8 @@ pub(crate) struct Peer {
     pub(crate) report: Option<Report>,
     /// Large probes fail, and small ones do not.
     pub(crate) loses_large: bool,
+    /// The connection for proposals could not be opened, while the probes may have an older one.
+    pub(crate) refuses_proposals: bool,
 }
 
 impl Conditions {
@@ -93,6 +103,12 @@ impl Conditions {
     /// Every peer has answered its last probe.
     pub(crate) fn all_peers_answer(&self) -> bool {
         self.peers.lock().values().all(|it| it.report.is_some())
+    }
+
+    /// Whether the last probe or proposal could not be sent to the peer.
+    pub(crate) fn is_unreachable(&self, id: u64) -> bool {
+        let fails = |it: &Peer| it.link.error.is_some() || it.refuses_proposals;
+        self.peers.lock().get(&id).is_some_and(fails)
     }
 
     pub(crate) fn loses_large(&self, id: u64) -> bool {

@@ -1,7 +1,18 @@
 //! The trait through which the server answers requests of other members, outside the log.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+
+/// For how long the server's slowest step has been under way.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Delays {
+    /// Of the steps for which requests wait.
+    pub requests: Duration,
+    /// Of those for which they would wait under more load.
+    pub background: Duration,
+}
 
 /// Answers requests that only the leader may answer, and what a roster needs to
 /// know beyond the membership.
@@ -24,6 +35,11 @@ pub trait LeaderHandler: Send + Sync + 'static {
     /// run. Called on the raft thread of any member.
     fn published_name(&self, _member: u64) -> Option<String> {
         None
+    }
+
+    /// Called on the raft thread of any member, a few times in each election timeout.
+    fn delays(&self) -> Delays {
+        Delays::default()
     }
 
     /// Whether leadership must not be handed to a member, because it would not

@@ -47,7 +47,7 @@ pub use error::{
     Error, ForwardError, MembershipError, ProposeError, ReadIndexError, ReplaceError,
     StateMachineError, StopReason, TransferError,
 };
-pub use leader_handler::LeaderHandler;
+pub use leader_handler::{Delays, LeaderHandler};
 pub use log_store::{Durable, Entries, LogExamination, LogStore, Quorums};
 pub use member::{Member, MembershipChange, is_quorum};
 pub use metrics::{Counter, Metrics, PeerMetrics};
@@ -60,7 +60,7 @@ pub use quoin_wal::FORMAT_VERSION as LOG_FORMAT_VERSION;
 /// Durations by bucket, and the upper bounds of the buckets in microseconds.
 pub use quoin_wal::{DURATION_BUCKET_BOUNDS, Histogram};
 /// Works a log without threads, see [`LogStore::open_pumped`], and what it may lie on.
-pub use quoin_wal::{Pump, storage};
+pub use quoin_wal::{Error as WalError, Pump, storage};
 pub use shared::Leadership;
 pub use stages::Stages;
 pub use state_machine::{

@@ -266,6 +266,31 @@ impl Node {
         result.await.unwrap_or(Err(ReplaceError::Stopped))
     }
 
+    /// Makes a round trip to the raft thread. False if this member has stopped, or leads a quorum
+    /// that cannot send it requests.
+    pub async fn takes_requests(&self) -> bool {
+        let (reply, answer) = oneshot::channel();
+        self.inner
+            .commands
+            .send(Command::Ping { reply })
+            .await
+            .is_ok()
+            && answer.await == Ok(true)
+    }
+
+    /// Withdraws the last word of a raft thread that stands still, until it runs again.
+    pub fn forget_leader(&self) {
+        self.inner.shared.leadership.send_if_modified(|known| {
+            known.is_leader = false;
+            known.leader.take().is_some()
+        });
+    }
+
+    /// For how long the log's present write has been under way.
+    pub fn writing_for(&self) -> Duration {
+        self.inner.store.writing_for()
+    }
+
     /// The state of the member; cheap.
     pub fn status(&self) -> Status {
         let shared = &self.inner.shared;

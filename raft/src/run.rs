@@ -29,9 +29,7 @@ use crate::error::{Error, StopReason};
 use crate::history::History;
 use crate::leader_handler::LeaderHandler;
 use crate::leader_view::ReadRequest;
-use crate::leadership::{
-    announce, disk_watch, election, heartbeats, priority, probes, rivals, stall,
-};
+use crate::leadership::{announce, election, heartbeats, priority, probes, progress, rivals};
 use crate::log_store::LogStore;
 use crate::protocol::conversions::is_learner;
 use crate::protocol::quorum::reached_by_quorum;
@@ -204,9 +202,8 @@ impl<S: StateMachine> Core<S> {
         tokio::spawn(Arc::clone(self).command_loop(queues.commands));
         tokio::spawn(checkpoint_loop(Arc::clone(self), control));
         tokio::spawn(purge_loop(Arc::clone(self)));
-        tokio::spawn(disk_watch::watch(Arc::clone(self)));
+        tokio::spawn(progress::run(Arc::clone(self)));
         tokio::spawn(heartbeats::send(Arc::clone(self)));
-        tokio::spawn(stall::watch(Arc::clone(self)));
         tokio::spawn(probes::run(Arc::clone(self)));
         tokio::spawn(announce::leaders(Arc::clone(&self.shared)));
         tokio::spawn(expire_loop(Arc::clone(self)));

@@ -142,6 +142,7 @@ fn run(config: ServerConfig, environment: &[(String, String)]) -> Result<End, St
         quoin_server::encryption::KeyFile::read(path)
             .map_err(failed("failed to set up encryption"))?;
     }
+    quoin_base::volume::check_access(&config).map_err(failed("failed to open data directory"))?;
     let _anchors = quoin_base::volume::anchor(&config);
     quoin_server::offline::adopt_etcd_data(&config)
         .map_err(failed("failed to adopt etcd's data"))?;

@@ -84,5 +84,7 @@ mod time_machine;
 mod tls_flags;
 mod tls_listeners;
 mod transfers;
+#[cfg(debug_assertions)]
+mod unattended;
 mod upgrade;
 mod wrong_data;

@@ -4,7 +4,13 @@ use crate::flags::{PREFIX, variable_of};
 use crate::output::quote;
 
 /// Variables that stand for no global flag. Scripts set `API` for etcdctl before 3.4.
-const OTHERS: [&str; 4] = ["API", "ENCRYPTION_KEY_FILE", "WATCH_KEY", "WATCH_RANGE_END"];
+const OTHERS: [&str; 5] = [
+    "API",
+    "ENCRYPTION_KEY_FILE",
+    "SERIES_FILE",
+    "WATCH_KEY",
+    "WATCH_RANGE_END",
+];
 
 /// Prints one line with the names of the ignored variables. Their values may be secrets.
 pub(crate) fn warn_of_ignored() {

@@ -56,6 +56,10 @@ impl Failure {
     pub(crate) fn because(mut self, error: &Error) -> Self {
         self.suspects = is_outage(error).then(Vec::new);
         self.kind = error.server_kind();
+        if self.kind == Some(ServerErrorKind::NoSpace) {
+            "Next: `quoinctl status` names the largest prefixes, and the commands that make room"
+                .clone_into(&mut self.diagnosis);
+        }
         self
     }
 

@@ -82,6 +82,21 @@ impl<S: StateMachine> Core<S> {
         false
     }
 
+    /// Whether `peer` has answered this leader within an election timeout.
+    pub(crate) fn is_heard(&self, peer: u64) -> bool {
+        let answered = self.followers.answered(peer, self.log_store.latest_term());
+        answered.is_some_and(|at| at.elapsed() < self.config.election_timeout)
+    }
+
+    /// False if a quorum of followers cannot send requests to this leader, but could to each other.
+    pub(crate) fn is_reachable(&self) -> bool {
+        let complains = |id| {
+            let report = self.shared.conditions.report(id);
+            self.is_heard(id) && report.is_some_and(|it| it.misses_leader && it.has_other_quorum)
+        };
+        !is_quorum(self.membership().membership(), complains)
+    }
+
     /// The round trip to the farthest voter that answers.
     pub(crate) fn round_trip(&self) -> Duration {
         let stored = self.membership();

@@ -89,11 +89,13 @@ async fn probe<S: StateMachine>(core: Arc<Core<S>>, peer: u64, urls: Arc<[String
         health.note(peer, &result, core.metrics());
         let pause = core.config.election_timeout;
         if result.is_ok() {
-            if trips.min() >= Some(FAR) {
+            let conditions = &core.shared.conditions;
+            if trips.min() >= Some(FAR) || conditions.is_unreachable(peer) {
                 let bulk = core.peers.link(peer, Class::Bulk, &urls);
                 if !bulk.is_connected() {
                     let _ = TypeConfig::timeout(pause, bulk.ping()).await;
                 }
+                conditions.update(peer, |it| it.refuses_proposals &= !bulk.is_connected());
             }
             TypeConfig::sleep(PAUSE_MIN).await;
             let _ = TypeConfig::timeout(pause, link.disconnected()).await;

@@ -22,6 +22,10 @@ pub(crate) struct Report {
     pub(crate) loses_large: bool,
     /// The latest sync time of its log.
     pub(crate) sync: Duration,
+    /// It hears its leader, but cannot send it requests.
+    pub(crate) misses_leader: bool,
+    /// The longest that its apply or its server has stood still lately.
+    pub(crate) delay_max: Duration,
 }
 
 impl Report {
@@ -33,13 +37,17 @@ impl Report {
         has_other_quorum: false,
         loses_large: false,
         sync: Duration::ZERO,
+        misses_leader: false,
+        delay_max: Duration::ZERO,
     };
 
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(9);
+        let mut out = BytesMut::with_capacity(14);
         out.put_slice(&[self.priority, self.is_leading.into(), self.is_ready.into()]);
         out.put_slice(&[self.has_other_quorum.into(), self.loses_large.into()]);
         out.put_u32_le(u32::try_from(self.sync.as_micros()).unwrap_or(u32::MAX));
+        out.put_u8(self.misses_leader.into());
+        out.put_u32_le(u32::try_from(self.delay_max.as_millis()).unwrap_or(u32::MAX));
         out.freeze()
     }
 
@@ -53,6 +61,9 @@ impl Report {
             has_other_quorum: reader.flag("other quorum")?,
             loses_large: reader.flag("loss")?,
             sync: Duration::from_micros(reader.word()?.into()),
+            // Releases before 0.12.0 end here.
+            misses_leader: reader.byte().is_ok_and(|it| it != 0),
+            delay_max: Duration::from_millis(reader.word().unwrap_or(0).into()),
         })
     }
 }

@@ -133,7 +133,10 @@ impl<S: StateMachine> Core<S> {
                 }
             }
             Ok(frame) => unknown(format!("the leader answered {:?}", frame.kind)),
-            Err(LinkError::NotSent(reason)) => Attempt::Retry(reason),
+            Err(LinkError::NotSent(reason)) => {
+                (self.shared.conditions).update(leader, |it| it.refuses_proposals = true);
+                Attempt::Retry(reason)
+            }
             Err(LinkError::Lost(reason)) if planted!("raft-forward-repeated") => {
                 Attempt::Retry(reason)
             }
@@ -228,6 +231,9 @@ impl<S: StateMachine> Core<S> {
                         // Detached from the caller: a change must not be left
                         // half done because nobody waits any more.
                         let _ = reply.send(membership::change(&core, change).await);
+                    }
+                    Command::Ping { reply } => {
+                        let _ = reply.send(core.is_reachable());
                     }
                     Command::Replace { reply } => {
                         // Detached for the same reason.
@@ -348,6 +354,9 @@ pub(crate) enum Command {
         target: Option<u64>,
         timeout: Duration,
         reply: oneshot::Sender<Result<(), crate::error::TransferError>>,
+    },
+    Ping {
+        reply: oneshot::Sender<bool>,
     },
     Replace {
         reply: oneshot::Sender<Result<u64, crate::error::ReplaceError>>,

@@ -266,7 +266,9 @@ fn report<S: StateMachine>(core: &Core<S>) -> Report {
     let is_reached = |id| core.sync_time(id).is_some() && !loses_large(id);
     let works = |id| is_reached(id) && core.sync_time(id) < Some(core.config.election_timeout);
     let committed = core.log_store.committed().map_or(0, |id| id.index);
+    let delays = *shared.conditions.own.lock();
     let is_applying = !shared.is_apply_paused.load(Ordering::Relaxed)
+        && delays.present < core.config.election_timeout
         && committed < shared.applied.load(Ordering::Acquire) + CAUGHT_UP_ENTRIES;
     Report {
         priority: core.config.leader_priority,
@@ -276,6 +278,8 @@ fn report<S: StateMachine>(core: &Core<S>) -> Report {
             && is_quorum(stored.membership(), |id| Some(id) != leader && works(id)),
         loses_large: stored.nodes().any(|(id, _)| loses_large(*id)),
         sync: core.log_store.sync_time(),
+        misses_leader: leader.is_some_and(|id| shared.conditions.is_unreachable(id)),
+        delay_max: delays.recent_max,
     }
 }
 

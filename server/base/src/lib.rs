@@ -16,6 +16,7 @@ pub mod markers;
 pub mod revision;
 pub mod sharded_map;
 pub mod signals;
+pub mod stalls;
 pub mod task_set;
 pub mod telemetry;
 pub mod version;

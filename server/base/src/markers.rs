@@ -16,3 +16,9 @@ pub const REMOVED_MEMBER: &str = "member.removed";
 pub const HALTED: &str = "HALTED";
 /// File in the directory of a member that a peer has told of its removal (the same page).
 pub const TOLD_REMOVED: &str = "REMOVED";
+
+/// The files of a member that has replaced itself, in the data directory and beside a separate log.
+pub const DAMAGED_MEMBER: &str = "member.damaged";
+
+/// In the data directory: the self-repair under way, or the last one.
+pub const REPAIR_RECORD: &str = "repair.json";

@@ -55,6 +55,33 @@ pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
+/// Refuses a volume to which this process may not write, before a later step blames one file.
+///
+/// # Errors
+/// The text names the directory, its owner and the remedy.
+pub fn check_access(config: &ServerConfig) -> io::Result<()> {
+    use rustix::fs::{Access, AtFlags, CWD, accessat, stat};
+    for wanted in [config.member_directory(), config.wal_directory.clone()] {
+        let nearest = wanted.ancestors().find_map(|it| Some((it, stat(it).ok()?)));
+        let rights = Access::WRITE_OK | Access::EXEC_OK;
+        if let Some((path, found)) = nearest
+            && accessat(CWD, path, rights, AtFlags::EACCESS) == Err(rustix::io::Errno::ACCESS)
+        {
+            let user = rustix::process::geteuid().as_raw();
+            return Err(io::Error::other(format!(
+                "permission denied: {} belongs to user {} and group {} with mode {:o}, and this \
+                 member runs as user {user}; give that user the volume with chown, or in \
+                 Kubernetes use a volume that honours fsGroup",
+                path.display(),
+                found.st_uid,
+                found.st_gid,
+                found.st_mode & 0o777
+            )));
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

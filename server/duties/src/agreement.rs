@@ -231,6 +231,7 @@ impl AgreementDuty {
                     // Of what is stored nobody knows since when it differs.
                     is_located: subject == Subject::Hash,
                     is_of_hash: subject == Subject::Hash,
+                    is_unreadable: false,
                 })
                 .await;
                 if subject == Subject::Hash {
@@ -293,6 +294,7 @@ impl AgreementDuty {
             differed_index: index,
             is_located: true,
             is_of_hash: true,
+            is_unreadable: true,
         })
         .await;
         tracing::error!(

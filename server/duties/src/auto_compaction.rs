@@ -90,7 +90,7 @@ pub(super) async fn run(replica: Replica, mode: AutoCompaction) {
 }
 
 /// Returns whether `revision` is compacted.
-async fn compact(replica: &Replica, revision: i64) -> bool {
+pub(super) async fn compact(replica: &Replica, revision: i64) -> bool {
     tracing::info!(revision, "starting auto compaction");
     let request = CompactionRequest {
         revision,

@@ -26,6 +26,8 @@ use tokio::sync::{Notify, watch};
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// Shortest pause, so that leases which end close together share an entry.
 const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(25);
+/// This much of a stall counts against a lease. The shortest lease, renewed in time, has more left.
+const STALL_MIN: Duration = Duration::from_millis(600);
 /// Leases revoked in one step: one entry.
 const REVOKE_COUNT_MAX: usize = 512;
 /// Steps under way, which leaves one of the entries in flight to clients.
@@ -49,8 +51,19 @@ pub(super) async fn run(replica: Replica, election_timeout: Duration, metrics: A
         checkpoints_due: Notify::new(),
     };
     let terms = replica.terms(Phases::Writable);
-    duty.run(terms, replica.leader.clone(), election_timeout)
-        .await;
+    let keep_time = |_term| async {
+        loop {
+            // A renewal passes the same two threads as this question.
+            if replica.node.takes_requests().await {
+                replica.lessor.note_serving(Instant::now(), STALL_MIN);
+            }
+            tokio::time::sleep(STALL_MIN / 3).await;
+        }
+    };
+    tokio::join!(
+        terms.while_leading("lease clock", keep_time),
+        duty.run(terms.clone(), replica.leader.clone(), election_timeout)
+    );
 }
 
 struct Duty {

@@ -13,9 +13,9 @@ mod auto_compaction;
 mod finalization;
 mod hashing;
 mod initial_check;
-mod lagging_leader;
 mod lease_expiry;
 mod publish;
+mod space;
 mod time_marks;
 
 use std::sync::Arc;
@@ -34,10 +34,13 @@ pub fn spawn(
     archive: Option<Arc<archive::Archive>>,
 ) {
     let (tasks, own, timeout) = (&replica.tasks, || replica.clone(), config.election_timeout);
+    if config.extended().manages_space {
+        let space = space::run(own(), archive.clone(), Arc::clone(metrics));
+        tasks.spawn_until_stopped("space", space);
+    }
     let (metrics, mode) = (Arc::clone(metrics), config.auto_compaction);
     tasks.spawn_until_stopped("lease expiry", lease_expiry::run(own(), timeout, metrics));
     tasks.spawn_until_stopped("auth warning", auth_warning::run(replica.auth.clone()));
-    tasks.spawn_until_stopped("lagging leader", lagging_leader::run(own(), timeout));
     tasks.spawn_until_stopped("auto compaction", auto_compaction::run(own(), mode));
     tasks.spawn_until_stopped("time marks", time_marks::run(own()));
     tasks.spawn_until_stopped("finalization", Publisher(own()).await_finalization());

@@ -44,7 +44,7 @@ pub(crate) fn number(message: &[u8], wanted: u32) -> Result<i64, Error> {
     }
 }
 
-fn next_field<'a>(rest: &mut &'a [u8]) -> Option<(u32, Wire<'a>)> {
+pub(crate) fn next_field<'a>(rest: &mut &'a [u8]) -> Option<(u32, Wire<'a>)> {
     let (number, wire_type) = decode_key(rest).ok()?;
     let wire = match wire_type {
         WireType::Varint => Wire::Number(decode_varint(rest).ok()?.cast_signed()),

@@ -33,15 +33,18 @@ pub fn check(member: &Path, log: &Path) -> io::Result<()> {
     if !has_log(log) || last_start(member)?.is_none_or(belongs) {
         return Ok(());
     }
-    Err(io::Error::other(format!(
-        "the state in {} has last run with another log than that in {}, and both are left as they \
+    Err(io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!(
+            "the state in {} has last run with another log than that in {}, and both are left as they \
          are. A volume is not mounted or is an older copy, or --wal-dir is wrong: put the right \
          one in place, with its file {STARTS}. If the log is lost, replace the member, or read the \
          state alone with `quoinctl recover --plan DATA_DIR=EMPTY_DIR`{}",
-        member.display(),
-        log.display(),
-        hint(member, &known)?
-    )))
+            member.display(),
+            log.display(),
+            hint(member, &known)?
+        ),
+    ))
 }
 
 /// Refuses an empty `member` beside a log that has run with a state. A start would rebuild that

@@ -2,7 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use quoin_base::{markers::REMOVED_MEMBER, volume::names_in};
+use quoin_base::{
+    markers::{DAMAGED_MEMBER, REMOVED_MEMBER},
+    volume::names_in,
+};
 
 use crate::identity::{FILE_NAME, Ids};
 
@@ -33,8 +36,8 @@ pub fn set_aside_log_of(member: &Path, wal: &Path) -> Option<PathBuf> {
 }
 
 pub(crate) fn is_set_aside(path: &Path) -> bool {
-    path.file_name()
-        .is_some_and(|name| name.to_string_lossy().starts_with(REMOVED_MEMBER))
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name.starts_with(REMOVED_MEMBER) || name.starts_with(DAMAGED_MEMBER)
 }
 
 /// The member directory that a path means: its `member`, or itself, or else the data of its last

@@ -101,6 +101,8 @@ impl Plan {
             peer_calls: PeerCalls {
                 cluster: stores.cluster.clone(),
                 alarms: stores.alarms.clone(),
+                backend: stores.backend.clone(),
+                stalls: Default::default(),
                 handlers: Arc::default(),
                 runtime: tokio::runtime::Handle::current(),
             },
@@ -174,6 +176,7 @@ impl Plan {
         tasks.spawn_until_stopped("watch hub", async move { hub.run().await });
         let top = Top::new(context.clone(), self.parts.hub.clone());
         tasks.spawn_until_stopped("load statistics", top.clone().close_windows());
+        tasks.spawn_until_stopped("full store", top.clone().explain_full_store());
         self.peer_calls.handlers.get_or_init(|| PeerHandlers {
             leader: LeaderCalls::new(&context, reconfigurer, Arc::clone(&context.metrics)),
             top: top.clone(),
@@ -259,6 +262,7 @@ impl Plan {
             },
             meter: Meter::new(&config.memory, self.budgets.clone()),
             mover,
+            stalls: self.peer_calls.stalls.clone(),
             replica: Arc::new(replica),
             serves_clients: Arc::new(true.into()),
             closing: self.parts.hub.closed(),

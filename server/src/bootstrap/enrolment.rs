@@ -1,6 +1,6 @@
 //! Runs an applicant on the member's real ports and disk, and retires a removed member.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 use std::time::Duration;
 
 use quoin_base::{backoff::Backoff, blocking, config::ServerConfig, hosts::Hosts};
@@ -169,5 +169,6 @@ pub fn retire(config: &ServerConfig) -> Result<Serving, StartError> {
          good, or restart it to join as a new member"
             .into(),
     );
+    waiting.is_retired.store(true, Ordering::Relaxed);
     Ok(serving)
 }

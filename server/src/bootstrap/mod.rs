@@ -13,6 +13,7 @@ mod archive;
 mod backend_upkeep;
 mod budget_metrics;
 mod core;
+mod data;
 mod discovery;
 mod encryption;
 mod enrolment;
@@ -30,7 +31,9 @@ mod metrics;
 mod mixed_up;
 mod probe;
 mod registry;
+mod root_user;
 mod running_quorum;
+mod self_repair;
 mod server;
 mod simulated;
 mod start_error;
@@ -40,6 +43,7 @@ mod tls;
 mod trace_tests;
 mod volumes;
 mod voters;
+mod watchdog;
 mod witness;
 
 #[doc(hidden)]

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use quoin_base::{task_set::TaskSet, version};
+use quoin_base::{stalls::Part, task_set::TaskSet, version};
 use quoin_proto::etcdserverpb::AlarmType;
 use quoin_state::{proposal::Registry, watch::Hub};
 
@@ -46,6 +46,7 @@ impl Probe for ServerProbe {
 
     fn linearizable_read(&self) -> ProbeFuture<'_> {
         Box::pin(async {
+            self.context.stalls.check(&Part::ALL)?;
             let read = self.context.check_ready().await;
             read.map_err(|status| status.message().to_owned())?;
             if super::voters::lacks_vote(&self.context) {
@@ -61,6 +62,8 @@ impl Probe for ServerProbe {
     fn serializable_read(&self) -> ProbeFuture<'_> {
         let read = self.context.store.read();
         Box::pin(async move {
+            // A restart would not cure a disk, and would take the log away from the quorum.
+            self.context.stalls.check(&[Part::Rpc, Part::Raft])?;
             read.key_value(b"\0", 0)
                 .map(|_pair| ())
                 .map_err(|error| error.to_string())

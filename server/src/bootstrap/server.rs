@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, future::BoxFuture};
 use quoin_base::{
     blocking,
     config::ServerConfig,
@@ -20,20 +20,23 @@ use quoin_duties::archive::Archive;
 use quoin_proto::quoinpb::MemberAttributes;
 use quoin_raft::storage::{Anchor, create_directory};
 use quoin_raft::transport::Transport;
-use quoin_raft::{Leadership, LogStore, Node, Placement};
+use quoin_raft::{Leadership, LogStore, Node};
 use quoin_state::{replica::Replica, watch::Hub};
 use tokio::{sync::watch, time::timeout};
 
 use super::{
     core::{Core, Plan},
+    data::{open_data, raft_config},
     encryption::Encryption,
     file_check, forced,
     halt::Halt,
     identity::{Identity, open_origin},
-    log_mark::{adopt_log, check_finished},
+    log_mark::check_finished,
     managed::{Directory, cleanup},
     mixed_up,
     probe::ServerProbe,
+    root_user,
+    self_repair::{in_place, replacement},
     start_error::StartError,
     stores,
     tls::Tls,
@@ -73,7 +76,10 @@ pub struct Server {
     /// Unused bytes from which the backend is defragmented before serving; 0 for never.
     defrag_bytes_min: u64,
     /// Taken once the member has caught up, to delete or report the data that was set aside.
-    cleanup: Option<(Arc<ServerConfig>, Option<cleanup::Examined>)>,
+    cleanup: Option<Option<cleanup::Examined>>,
+    /// Taken then too.
+    root_password: Option<String>,
+    config: Arc<ServerConfig>,
     halt: Halt,
     /// A background duty failed in a way that must stop the process.
     failure: watch::Receiver<Option<String>>,
@@ -125,9 +131,9 @@ pub fn start(config: Arc<ServerConfig>, metrics: Arc<Metrics>) -> Starting {
 pub fn start_embedded(
     config: Arc<ServerConfig>,
     metrics: Arc<Metrics>,
-    embedding: Option<Embedding>,
+    mut embedding: Option<Embedding>,
 ) -> Starting {
-    Box::pin(async {
+    Box::pin(async move {
         let is_managed = config.extended().manages_membership;
         if is_managed {
             // An enrolment may take long, and a mount on a later directory would go unnoticed. It
@@ -135,14 +141,45 @@ pub fn start_embedded(
             let _ = create_directory(&config.data_directory, 0o700);
         }
         let anchors = quoin_base::volume::anchor(&config);
-        let examined = match is_managed {
-            true => super::enrolment::enrol(&config).await?,
-            false => None,
+        let root_password = (config.extended().root_password_file.as_deref())
+            .map(|path| {
+                root_user::read_password(path).map_err(|source| StartError::RootPassword {
+                    path: path.display().to_string(),
+                    source,
+                })
+            })
+            .transpose()?;
+        if is_managed {
+            replacement::resume(&config).await?;
+        }
+        let (mut server, examined) = loop {
+            let attempt = async {
+                let examined = match is_managed {
+                    true => super::enrolment::enrol(&config).await?,
+                    false => None,
+                };
+                let started =
+                    open_and_start(Arc::clone(&config), Arc::clone(&metrics), &mut embedding);
+                Ok((started.await?, examined))
+            };
+            match attempt.await {
+                Ok(started) => break started,
+                Err(error) => replacement::cure(&config, error).await?,
+            }
         };
-        let mut server = open_and_start(Arc::clone(&config), metrics, embedding).await?;
+        if config.extended().repairs_itself {
+            replacement::withdraw(&config);
+            in_place::spawn(
+                Arc::clone(&config),
+                server.context.clone(),
+                server.router.repair(),
+            );
+        }
+        super::watchdog::spawn(&config, &server.context).map_err(StartError::Thread)?;
+        server.root_password = root_password;
         voters::spawn_list_check(&config, &server.context, &server.context.tasks);
         server.anchors.extend(anchors);
-        server.cleanup = Some((config, examined));
+        server.cleanup = Some(examined);
         Ok(server)
     })
 }
@@ -150,7 +187,7 @@ pub fn start_embedded(
 async fn open_and_start(
     config: Arc<ServerConfig>,
     metrics: Arc<Metrics>,
-    embedding: Option<Embedding>,
+    embedding: &mut Option<Embedding>,
 ) -> Result<Server, StartError> {
     let BoundListeners {
         peer,
@@ -235,7 +272,7 @@ async fn open_and_start(
     let handler = Arc::new(plan.peer_calls.clone());
     let applier = plan.applier(&stores);
     let mut transport: Arc<dyn Transport> = Arc::new(peer::EtcdDetector::new(network.transport()));
-    if let Some(Embedding { wrap, barrier }) = embedding {
+    if let Some(Embedding { wrap, barrier }) = embedding.take() {
         let (cluster_id, member_id) = (identity.cluster_id, identity.member_id);
         quoin_raft::answer_during(&*transport, cluster_id, member_id, barrier).await;
         transport = wrap(transport);
@@ -263,65 +300,9 @@ async fn open_and_start(
     Ok(server)
 }
 
-/// Opens the log, then the state. Both are encrypted first where that was just turned on.
-async fn open_data(
-    config: &ServerConfig,
-    identity: &Identity,
-    encryption: Option<&Encryption>,
-    metrics: &Metrics,
-) -> Result<(LogStore, stores::Stores), StartError> {
-    let mut raft = raft_config(config, identity);
-    raft.wal.cipher = encryption.map(Encryption::cipher);
-    let mut log = LogStore::open(&raft)?;
-    adopt_log(&config.wal_directory)?;
-    if log.is_new() {
-        stores::check_no_orphan(config)?;
-    }
-    if let Some(encryption) = encryption {
-        log = encryption.convert(config, identity, &raft, log).await?;
-    }
-    let stores = stores::open(
-        config,
-        identity,
-        &log,
-        metrics.disk.clone(),
-        raft.wal.cipher,
-    )?;
-    if let Some(encryption) = encryption {
-        encryption.confirm(&stores.backend)?;
-    }
-    Ok((log, stores))
-}
-
-fn raft_config(config: &ServerConfig, identity: &Identity) -> quoin_raft::Config {
-    let mut wal = quoin_raft::WalConfig::new(config.wal_directory.clone());
-    wal.unsafe_no_fsync = !config.fsync;
-    wal.segment_bytes = config.wal_segment_bytes;
-    // What goes into the log must be the same on all founders, and each has names for
-    // the others from its own flags, which need not agree. Names are published later.
-    let unnamed = |member: quoin_raft::Member| quoin_raft::Member {
-        name: String::new(),
-        ..member
-    };
-    let members = identity.members.iter().cloned().map(unnamed).collect();
-    let mut raft = quoin_raft::Config::new(identity.member_id, identity.cluster_id, members, wal);
-    raft.contacts = identity.contacts.clone();
-    raft.heartbeat_interval = config.heartbeat_interval;
-    raft.election_timeout = config.election_timeout;
-    raft.leader_priority = config.extended().leader_priority;
-    raft.snapshot_count = config.snapshot_count;
-    raft.kept_entries_count = config.snapshot_catchup_entries_count;
-    raft.kept_bytes_max = config.wal_kept_bytes_max;
-    raft.placement = match config.rpc_threads_count {
-        0 => Placement::CallersRuntime,
-        _ => Placement::OwnThread,
-    };
-    raft
-}
-
 /// Puts what faces the world around a member.
 fn assemble(
-    config: &ServerConfig,
+    config: &Arc<ServerConfig>,
     identity: &Identity,
     core: Core,
     metrics: &Arc<Metrics>,
@@ -384,6 +365,8 @@ fn assemble(
         heartbeat_interval: config.heartbeat_interval,
         defrag_bytes_min: config.backend.bootstrap_defrag_bytes_min,
         cleanup: None,
+        root_password: None,
+        config: Arc::clone(config),
         failure: failure.subscribe(),
         anchors: Vec::new(),
     }
@@ -470,12 +453,15 @@ impl Server {
         publisher.publish_member(attributes).await;
         catch_up(context).await;
         voters::wait_for_vote(context).await;
-        if let Some((config, examined)) = self.cleanup.take() {
-            cleanup::run(&config, examined, context, &self.context.tasks).await;
+        if let Some(examined) = self.cleanup.take() {
+            cleanup::run(&self.config, examined, context, &self.context.tasks).await;
         }
         super::backend_upkeep::defragment_above(&context.backend, self.defrag_bytes_min).await?;
         if std::mem::take(&mut self.checks_state) {
             quoin_duties::check_initial_state(context).await;
+        }
+        if let Some(password) = self.root_password.take() {
+            root_user::enable(context, &password).await;
         }
         context.serves_clients.store(true, Ordering::Release);
         self.held_ports.drain(..).for_each(|open| open());
@@ -535,6 +521,15 @@ impl Server {
 
     async fn stop_in_order(self, patience: Duration) {
         self.hub.close();
+        let has_failed = self.failure.borrow().is_some()
+            || matches!(
+                self.node.stopped().now_or_never(),
+                Some(quoin_raft::StopReason::Fatal(_))
+            );
+        if has_failed {
+            let (config, backend) = (Arc::clone(&self.config), self.context.backend.clone());
+            let _ = blocking::spawn(move || replacement::note_failure(&config, &backend)).await;
+        }
         let cut = self.serving.shutdown(patience).await;
         if cut > 0 {
             tracing::info!(

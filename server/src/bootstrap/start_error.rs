@@ -150,6 +150,17 @@ pub enum StartError {
         /// Why.
         source: io::Error,
     },
+    /// The password of `--root-password-file` cannot be used.
+    #[error("--root-password-file {path}")]
+    RootPassword {
+        /// The file.
+        path: String,
+        /// Why.
+        source: io::Error,
+    },
+    /// The system has refused a thread.
+    #[error("cannot start a thread")]
+    Thread(#[source] io::Error),
     /// A listener cannot be served.
     #[error("cannot serve {url}")]
     Serve {
@@ -198,6 +209,8 @@ impl StartError {
             Self::Archive(_) => "failed to set up the archive",
             Self::Follow(_) => "failed to set up --follow",
             Self::Observers(_) => "failed to set up the audit log or tracing",
+            Self::RootPassword { .. } => "failed to set up authentication",
+            Self::Thread(_) => "failed to start threads",
             Self::AuthToken(_) => "failed to load the keys of --auth-token",
         }
     }

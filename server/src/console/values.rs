@@ -4,7 +4,7 @@
 //! permissions and the audit log apply to those reads alone.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use quoin_kubernetes::{Object, Secrets};
+use quoin_kubernetes::{Difference, Object, Secrets, Verdict};
 use serde::{
     Deserialize, Deserializer,
     de::{Error as _, IgnoredAny},
@@ -18,12 +18,16 @@ const YAML_BYTES_MAX: usize = 256 * 1024;
 /// For each token, libyaml's scanner visits every open bracket.
 const YAML_BRACKETS_MAX: usize = 2000;
 
+/// Those of one reply of Diff.
+const CHANGES_MAX: usize = 10_000;
+
 /// The function at `route` below the console's API.
 pub(super) fn find(route: &str) -> Option<Function> {
     Some(match route {
         "value/decode" => |request| from_slice(request).map(decode),
         "value/diff" => |request| from_slice(request).map(diff),
         "value/check-yaml" => |request| from_slice(request).map(check_yaml),
+        "value/review-revert" => |request| from_slice(request).map(review_revert),
         _ => return None,
     })
 }
@@ -47,7 +51,28 @@ struct YamlRequest {
     text: String,
 }
 
-/// A key's value; base64 in a request.
+/// Changes as the call Diff has returned them.
+#[derive(Deserialize)]
+struct ReviewRequest {
+    changes: Vec<Change>,
+    is_named: bool,
+}
+
+#[derive(Deserialize)]
+struct Change {
+    before: Option<Pair>,
+    after: Option<Pair>,
+}
+
+#[derive(Deserialize)]
+struct Pair {
+    key: Stored,
+    #[serde(default)]
+    value: Stored,
+}
+
+/// A key or its value; base64 in a request.
+#[derive(Default)]
 struct Stored(Vec<u8>);
 
 impl<'de> Deserialize<'de> for Stored {
@@ -94,6 +119,25 @@ fn diff(request: DiffRequest) -> Value {
         "changed_by": managers.map(|it| it.to_string()).collect::<Vec<_>>(),
         "redacted": before.into_iter().chain(after).any(Object::is_redacted),
     }})
+}
+
+fn review_revert(ReviewRequest { changes, is_named }: ReviewRequest) -> Value {
+    let review = |change: &Change| {
+        let (past, present) = (change.before.as_ref(), change.after.as_ref());
+        let difference = Difference {
+            key: past.or(present).map_or(&[], |pair| &pair.key.0),
+            past: past.map(|pair| &*pair.value.0),
+            present: present.map(|pair| &*pair.value.0),
+        };
+        let (left, value) = match difference.verdict(is_named) {
+            Verdict::Revert => (None, None),
+            Verdict::Leave(reason) => (Some(reason), None),
+            Verdict::Rewrite(value) => (None, Some(STANDARD.encode(value))),
+        };
+        let (rank, warning) = (difference.rank(), difference.warning());
+        json!({"left": left, "value": value, "rank": rank, "warning": warning})
+    };
+    json!({"reviews": Vec::from_iter(changes.iter().take(CHANGES_MAX).map(review))})
 }
 
 fn check_yaml(YamlRequest { text }: YamlRequest) -> Value {

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use quoin_base::config::{ServerConfig, Url, start_line};
-use quoin_base::markers::{REMOVED_MEMBER, RESTORING};
+use quoin_base::markers::{DAMAGED_MEMBER, REMOVED_MEMBER, REPAIR_RECORD, RESTORING};
 use quoin_base::telemetry::logs::json;
 use quoin_base::volume::names_in;
 use quoin_store::etcd_file::is_left_by_adoption;
@@ -72,9 +72,10 @@ fn inspect(directory: &Path) -> io::Result<bool> {
             let member = directory.join(name);
             names_in(&member).map_err(naming(&member))?;
             initialized = true;
-        } else if !["fixtures", REMOVED_MEMBER, RESTORING]
+        } else if !["fixtures", REPAIR_RECORD, REMOVED_MEMBER, RESTORING]
             .iter()
             .any(|known| name == *known)
+            && !name.to_string_lossy().starts_with(DAMAGED_MEMBER)
             && !is_left_by_adoption(&name)
         {
             tracing::warn!(

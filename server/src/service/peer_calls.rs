@@ -6,8 +6,10 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use prost::Message;
-use quoin_raft::LeaderHandler;
+use quoin_base::stalls::{Part, Stalls};
+use quoin_raft::{Delays, LeaderHandler};
 use quoin_state::{alarm::Alarms, cluster::Cluster, replica::Tag};
+use quoin_store::backend::Backend;
 use tokio::runtime::Handle;
 
 use super::handlers::{enrolment::EnrolmentService, quoin::Top, upgrade::own_release};
@@ -19,6 +21,8 @@ use super::leader::enrolment_call::{Reply, encode};
 pub(crate) struct PeerCalls {
     pub(crate) cluster: Cluster,
     pub(crate) alarms: Alarms,
+    pub(crate) backend: Backend,
+    pub(crate) stalls: Stalls,
     /// Set once Raft runs, because they stand on it.
     pub(crate) handlers: Arc<OnceLock<PeerHandlers>>,
     /// Runs the handlers, so that they do not hold up Raft's thread.
@@ -82,6 +86,18 @@ impl LeaderHandler for PeerCalls {
 
     fn published_name(&self, member: u64) -> Option<String> {
         self.cluster.published_name(member)
+    }
+
+    fn delays(&self) -> Delays {
+        let (rpc, background) = (self.stalls.of(Part::Rpc), self.backend.step_timer()());
+        let requests = match self.backend.over_hot_limit() {
+            true => rpc.max(background),
+            false => rpc,
+        };
+        Delays {
+            requests,
+            background,
+        }
     }
 
     fn is_unfit(&self, member: u64) -> bool {

@@ -153,6 +153,10 @@ impl Router {
         }
     }
 
+    pub(crate) fn repair(&self) -> Arc<RepairService> {
+        Arc::clone(&self.services.repair)
+    }
+
     /// Answers one request that arrived on `connection`.
     pub(crate) async fn answer<B>(
         self,

@@ -519,7 +519,7 @@ pub(crate) fn revert_too_large() -> Status {
     let (keys, mebibytes) = (REVERT_KEYS_MAX, REVERT_BYTES_MAX >> 20);
     invalid(&format!(
         "a revert covers at most {keys} keys that were written since, and {mebibytes} MiB; \
-         revert longer prefixes one by one"
+         revert longer prefixes one by one, or use `quoinctl revert --in-parts`"
     ))
 }
 

@@ -16,6 +16,7 @@ mod one_member;
 mod outages;
 mod set_aside;
 mod snapshots;
+mod unattended;
 mod upgrade;
 
 use std::collections::BTreeSet;
@@ -43,6 +44,7 @@ async fn every_exported_metric_moves_or_is_a_checked_constant() {
         Box::pin(outages::a_state_differs(&observer)),
         Box::pin(set_aside::the_operator_deletes_it(&observer)),
         Box::pin(snapshots::learners_catch_up(&observer)),
+        Box::pin(unattended::it_helps_itself(&observer)),
         Box::pin(upgrade::it_is_finalized(&observer)),
     );
     let mut families = observer.families();

@@ -123,6 +123,7 @@ async fn without_a_quorum(member: Target<'_>, cluster: &Cluster, position: usize
     member.is("etcd_server_has_leader", 0.0).await;
     member.rises("quoin_raft_disk_stalls_total").await;
     member.rises("quoin_backend_step_seconds").await;
+    member.rises("quoin_stall_seconds").await;
     member.constant("quoin_volume_available_bytes", 1e6..).await;
 }
 

@@ -8,13 +8,13 @@ use quoin_proto::quoinapipb::topology_client::TopologyClient;
 use quoin_proto::quoinapipb::upgrade_client::UpgradeClient;
 use quoin_proto::quoinapipb::{
     AncestryRequest, AncestryResponse, DiffRequest, DiffResponse, FinalizeRequest,
-    FinalizeResponse, HistoryRequest, HistoryResponse, LinksRequest, LinksResponse, ListRequest,
-    ListResponse, RevertRequest, RevertResponse, RevisionAtRequest, RevisionAtResponse, TopRequest,
-    TopResponse, UpgradeStatusRequest, UpgradeStatusResponse,
+    FinalizeResponse, HistoryPoint, HistoryRequest, HistoryResponse, LinksRequest, LinksResponse,
+    ListRequest, ListResponse, Relation, RevertRequest, RevertResponse, RevisionAtRequest,
+    RevisionAtResponse, TopRequest, TopResponse, UpgradeStatusRequest, UpgradeStatusResponse,
 };
 
 use super::call::{calls, send};
-use crate::{Client, Error};
+use crate::{Client, Error, retry::Repeat};
 
 calls! { QuoinClient:
     /// The revision that the store had at a time, to about a second.
@@ -42,6 +42,27 @@ calls! { AncestryClient:
 }
 
 impl Client {
+    /// How `point` relates to the cluster's history, and the cluster's present point if it has one.
+    ///
+    /// # Errors
+    /// As [`Self::check_ancestry`].
+    pub async fn locate(
+        &self,
+        point: Option<HistoryPoint>,
+    ) -> Result<(Relation, Option<HistoryPoint>), Error> {
+        let check = |channel, request: tonic::Request<AncestryRequest>| async move {
+            let reply = AncestryClient::new(channel).check(request).await?;
+            let text = reply.metadata().get(quoin_proto::POINT_KEY);
+            let present = text.and_then(|it| quoin_proto::parse_point(it.to_str().ok()?));
+            Ok(reply.map(|it| (it.relation(), present)))
+        };
+        let request = AncestryRequest { point };
+        (self
+            .core
+            .unary(Repeat::Always, self.timeout, request, check))
+        .await
+    }
+
     /// One page of the changes of a key, newest first.
     ///
     /// # Errors

@@ -37,7 +37,7 @@ async fn from_member(flags: Flags<'_>, path: PathBuf) -> Result<(), Failure> {
         crate::complain("the export is plain text, although ETCDCTL_ENCRYPTION_KEY_FILE is set");
     }
     let part = part_of(&path);
-    download::save(flags, &part, None).await?;
+    download::save(flags, &part, None, None).await?;
     aside(move || {
         // The open snapshot needs no name, so the system frees it however this process ends.
         let saved = EtcdFile::open(part.as_ref());

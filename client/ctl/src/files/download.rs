@@ -5,7 +5,8 @@ use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join_all};
+use quoin_base::atomic_file;
 use quoin_client::proto::etcdserverpb::StatusRequest;
 use quoin_client::proto::quoinapipb::{MovePhase, MoveStatusRequest, MoveStatusResponse};
 use quoin_client::{Client, Error};
@@ -16,7 +17,7 @@ use sha2::{Digest, Sha256};
 use crate::connect::{self, Patience};
 use crate::failure::{Failure, STATUS_CONNECTION, STATUS_INTERRUPTED, describe, is_outage};
 use crate::files::part::{create, file, rename};
-use crate::files::uncached::Uncached;
+use crate::files::{series::Series, uncached::Uncached};
 use crate::flags::Flags;
 use crate::output::{duration, size};
 use crate::progress::{Progress, Unit};
@@ -32,6 +33,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 pub(crate) async fn save(
     flags: Flags<'_>,
     path: &str,
+    series_file: Option<&str>,
     key: Option<KeyFile>,
 ) -> Result<String, Failure> {
     connect::printer(flags)?;
@@ -63,8 +65,26 @@ pub(crate) async fn save(
     let unfinished = Unfinished::new(&part);
     let name = json!(part.display().to_string());
     log::json("created temporary db file", &[("path", name)]);
+    let series = series_file.map(|earlier| Series::begin(&client, Path::new(earlier)));
+    let series = OptionFuture::from(series).await;
     let version = download(&client, endpoint, &part, &out, key).await?;
+    let label = Path::new(".").join(path).with_added_extension("series");
+    if series.is_some() {
+        // It describes the file that is about to be replaced.
+        atomic_file::remove(&label).map_err(|error| file(&label, &error))?;
+    }
     rename(unfinished, path).map_err(|error| file(path, &error))?;
+    if let Some(series) = series {
+        match OptionFuture::from(series.map(|it| it.confirm(&client)))
+            .await
+            .flatten()
+        {
+            Some(series) => series.write(&label).map_err(|error| file(&label, &error))?,
+            None => crate::complain(
+                "Warning: the cluster does not confirm its history, so the snapshot has no series",
+            ),
+        }
+    }
     log::json("saved", &[("path", json!(path.display().to_string()))]);
     Ok(version)
 }

@@ -5,6 +5,7 @@ pub(crate) mod download;
 pub(crate) mod new_member;
 mod offline;
 pub(crate) mod part;
+mod series;
 mod uncached;
 
 pub(crate) use offline::{aside, failure, key, reporter};

@@ -13,7 +13,15 @@ pub(crate) fn snapshot() -> Command {
         .alias("s")
         .subcommands([
             leaf("save", "Save the state of a member to a file", "file")
-                .arg(key_file("seal the file with this key")),
+                .arg(key_file("seal the file with this key"))
+                .arg(
+                    value(
+                        "series-file",
+                        "",
+                        "the last snapshot's FILE.series; writes this one's",
+                    )
+                    .env("ETCDCTL_SERIES_FILE"),
+                ),
             leaf("status", "What a file holds", "file").args([lock_timeout(), key_file(OPENS)]),
             leaf(
                 "restore",

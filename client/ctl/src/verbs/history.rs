@@ -45,6 +45,14 @@ pub(crate) fn commands() -> [Command; 4] {
                  its deletion",
             ),
             switch("yes", "do not ask").short('y'),
+            switch(
+                "in-parts",
+                "make a revert above the limits in several revisions",
+            ),
+            switch(
+                "exact",
+                "also revert what Kubernetes' controllers own, and generations",
+            ),
             switch("dry-run", "show what would change, and change nothing"),
             switch(
                 "without-lost-leases",

@@ -18,7 +18,7 @@
 //! - Queued watch events are evicted from stalled streams (`watch/eviction`). A large response
 //!   leaves in pieces (`watch/transfer`), which equal watchers share (`watch/loader`).
 //! - Apply waits while the backend is a quarter above its hot limit (`StateMachine::backpressure`),
-//!   and entries stay in the log meanwhile. `duties/lagging_leader` hands over if such a member is
+//!   and entries stay in the log meanwhile. `leadership/progress` hands over if such a member is
 //!   elected.
 
 mod lane;

@@ -104,8 +104,13 @@ pub fn start_line(config: &ServerConfig, initialized: bool, threads_count: usize
             follow.endpoints.iter().map(|url| url.as_str()).collect(),
         );
     }
-    if config.extended().manages_membership {
-        add("manage-membership", json!(true));
+    let switches = [
+        ("manage-membership", config.extended().manages_membership),
+        ("manage-space", config.extended().manages_space),
+        ("self-repair", config.extended().repairs_itself),
+    ];
+    for (name, _) in switches.into_iter().filter(|it| it.1) {
+        add(name, json!(true));
     }
     if let Some(archive) = &config.extended().archive {
         add("archive", json!(archive.url.to_string()));

@@ -25,6 +25,12 @@ pub struct ExtendedConfig {
     pub manages_membership: bool,
     /// The archive to found the cluster from if `archive` has no history.
     pub restore_from: Option<ArchiveUrl>,
+    /// History is compacted before it fills the quota, and NOSPACE ends with its cause.
+    pub manages_space: bool,
+    /// A member with damaged files gets its data from the others again.
+    pub repairs_itself: bool,
+    /// The member enables authentication before it serves, with this password for a new root.
+    pub root_password_file: Option<PathBuf>,
 }
 
 /// The settings of the continuous backup.

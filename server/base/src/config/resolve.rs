@@ -169,6 +169,11 @@ fn extended(values: &Values) -> Result<ExtendedConfig, String> {
         follow: super::follow::resolve(values)?,
         manages_membership: super::managed::resolve(values)?,
         restore_from: super::managed::restore_from(values)?,
+        manages_space: values.bool("manage-space"),
+        repairs_itself: values.bool("self-repair"),
+        root_password_file: Some(values.text("root-password-file"))
+            .filter(|path| !path.is_empty())
+            .map(Into::into),
     })
 }
 

@@ -49,7 +49,7 @@ pub struct Archive {
     pub figures: Mutex<Figures>,
     pub(super) backlog: Mutex<Backlog>,
     /// Makes the leader begin its next round early.
-    pub(super) wake: Notify,
+    pub(crate) wake: Notify,
     /// Set until this process has begun a timeline, if its history may have forked.
     pub(super) must_branch: AtomicBool,
     /// The peer URLs of this process's flags.

@@ -49,6 +49,8 @@ pub struct Applicant {
     listed: Vec<InitialMember>,
     settings: u64,
     veto: Option<String>,
+    /// The only cluster that it may join.
+    own_cluster_id: Option<u64>,
     /// See [`Reply::Empty`].
     pub(super) view: Mutex<Option<ArchiveView>>,
     /// The same of the other founders of the last decision, with their names.
@@ -78,8 +80,6 @@ impl Applicant {
     /// has the data of a removed member.
     #[must_use]
     pub fn new(config: &ServerConfig, id: u64, was_removed: bool) -> Arc<Self> {
-        let mut listed = config.initial_cluster.clone();
-        listed.sort_by_cached_key(InitialMember::peer_url_texts);
         let veto = match config.initial_cluster_state {
             ClusterState::Existing => {
                 Some("--initial-cluster-state=existing forbids a new cluster")
@@ -89,7 +89,26 @@ impl Applicant {
                  away and restart that member",
             ),
         };
+        Self::with(config, id, veto, None)
+    }
+
+    /// For a member with damaged files, which joins only its own cluster and lets none be founded.
+    #[must_use]
+    pub fn damaged(config: &ServerConfig, id: u64, cluster_id: u64) -> Arc<Self> {
+        let veto = "it has damaged data of an earlier cluster; run `quoinctl recover --plan`";
+        Self::with(config, id, Some(veto), Some(cluster_id))
+    }
+
+    fn with(
+        config: &ServerConfig,
+        id: u64,
+        veto: Option<&str>,
+        own_cluster_id: Option<u64>,
+    ) -> Arc<Self> {
+        let mut listed = config.initial_cluster.clone();
+        listed.sort_by_cached_key(InitialMember::peer_url_texts);
         Arc::new(Self {
+            own_cluster_id,
             id,
             name: config.name.clone(),
             token: config.initial_cluster_token.clone(),
@@ -199,8 +218,19 @@ impl Applicant {
                 .lock()
                 .handle_all_empty(ids, call, Instant::now());
         }
-        if let Some(cluster_id) = only_cluster(&survey)? {
-            return self.join(transport, cluster_id, &survey).await;
+        match (only_cluster(&survey)?, self.own_cluster_id) {
+            (Some(found), Some(own)) if found != own => {
+                return Err(format!(
+                    "it belongs to cluster {own:x}, and the others to {found:x}; check the volumes"
+                ));
+            }
+            (Some(found), _) => return self.join(transport, found, &survey).await,
+            (None, Some(_)) => {
+                let text =
+                    "the others have no leader; start them, or run `quoinctl recover --plan`";
+                return Err(text.to_owned());
+            }
+            (None, None) => {}
         }
         let founders = self.founders(&survey)?;
         if self.founder_name() != self.name {

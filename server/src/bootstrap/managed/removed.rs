@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quoin_base::atomic_file;
-use quoin_base::markers::REMOVED_MEMBER;
+use quoin_base::markers::{DAMAGED_MEMBER, REMOVED_MEMBER};
 use quoin_base::volume::{if_present, names_in};
 use quoin_offline::{Source, identity, set_aside_in};
 use quoin_raft::{
@@ -73,6 +73,39 @@ impl Directory {
         }
         rename_durably(&self.member, &self.data.join(REMOVED_MEMBER))?;
         self.set_aside_log()
+    }
+
+    /// Renames the files of a member that has replaced itself, unless an earlier start has done so.
+    pub(crate) fn set_aside_damaged(&self) -> io::Result<Option<PathBuf>> {
+        check_anchors(&self.data)?;
+        check_anchors(&self.wal)?;
+        let has_data = ["backend", "wal"]
+            .iter()
+            .any(|it| self.member.join(it).exists());
+        let log = match self.wal.starts_with(&self.member) {
+            true => Vec::new(),
+            false => files_in(&self.wal)?,
+        };
+        if !has_data && log.is_empty() {
+            return Ok(None);
+        }
+        let target = |name: &str, file: &Path| {
+            self.wal
+                .join(name)
+                .join(file.file_name().unwrap_or_default())
+        };
+        let (mut name, mut number) = (DAMAGED_MEMBER.to_owned(), 1);
+        while self.data.join(&name).exists() || log.iter().any(|it| target(&name, it).exists()) {
+            number += 1;
+            name = format!("{DAMAGED_MEMBER}.{number}");
+        }
+        // The log goes first, so that a start after a crash arrives at the same name.
+        for file in &log {
+            create_directory(&self.wal.join(&name), 0o700)?;
+            rename_durably(file, &target(&name, file))?;
+        }
+        let kept = self.data.join(name);
+        rename_durably(&self.member, &kept).map(|()| Some(kept))
     }
 
     /// Moves a separate log, if it is the removed member's.

@@ -1,6 +1,7 @@
 //! The reason why a process is no member, for its log and its probes.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
@@ -15,9 +16,13 @@ use crate::ops::{HttpHandler, HttpRequest, HttpResponse, text_as_is};
 /// An unchanged reason is logged again after this time.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The current reason, and when it was logged.
 #[derive(Debug)]
-pub(crate) struct Waiting(Mutex<(String, Instant)>);
+pub(crate) struct Waiting {
+    /// The current reason, and when it was logged.
+    reason: Mutex<(String, Instant)>,
+    /// The member was removed, and joins again only at its next start.
+    pub(crate) is_retired: AtomicBool,
+}
 
 impl Waiting {
     /// Answers probes on the metrics `ports` until the caller shuts the result down.
@@ -26,10 +31,10 @@ impl Waiting {
         credentials: Option<Credentials>,
         ports: Vec<Bound>,
     ) -> std::io::Result<(Arc<Self>, Serving)> {
-        let waiting = Arc::new(Self(Mutex::new((
-            "asking the peers".into(),
-            Instant::now(),
-        ))));
+        let waiting = Arc::new(Self {
+            reason: Mutex::new(("asking the peers".into(), Instant::now())),
+            is_retired: false.into(),
+        });
         let serving = Serving::new(Options::from_config(config)).with_tls(credentials);
         for port in ports {
             serving.serve_http(port, Arc::clone(&waiting) as _)?;
@@ -38,7 +43,7 @@ impl Waiting {
     }
 
     pub(crate) fn report(&self, reason: String) {
-        let mut last = self.0.lock();
+        let mut last = self.reason.lock();
         if last.0 != reason || last.1.elapsed() >= REMINDER_INTERVAL {
             tracing::warn!(reason, "not a member; waiting");
             *last = (reason, Instant::now());
@@ -49,11 +54,14 @@ impl Waiting {
 impl HttpHandler for Waiting {
     /// A restart would not help, so the process is live. `/metrics` fails, so it counts as down.
     fn handle(&self, request: HttpRequest) -> BoxFuture<'_, HttpResponse> {
+        // A supervisor that wants this member in the cluster asks so, and then restarts it.
+        let is_due =
+            request.uri().query() == Some("rejoin") && self.is_retired.load(Ordering::Relaxed);
         let response = match request.uri().path() {
-            "/livez" => text_as_is(StatusCode::OK, "ok\n"),
+            "/livez" if !is_due => text_as_is(StatusCode::OK, "ok\n"),
             _ => text_as_is(
                 StatusCode::SERVICE_UNAVAILABLE,
-                format!("{}\n", self.0.lock().0),
+                format!("{}\n", self.reason.lock().0),
             ),
         };
         Box::pin(async { response })

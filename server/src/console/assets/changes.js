@@ -3,7 +3,6 @@
 import { mayRevert } from "./access.js";
 import { call } from "./api.js";
 import { decode, encodeRange } from "./bytes.js";
-import { ask, toast } from "./dialog.js";
 import { showDiff } from "./diff.js";
 import {
   address,
@@ -14,18 +13,18 @@ import {
   empty,
   field,
   fill,
-  go,
   h,
   input,
   load,
   note,
   pager,
+  problem,
 } from "./dom.js";
 import { count, plural } from "./format.js";
 import { changeBadge } from "./history.js";
-import { bypassNote } from "./kubernetes.js";
 import { rangeForm, rangeIn } from "./range.js";
-import { showKey, showRange } from "./show.js";
+import { revert } from "./revert.js";
+import { showKey } from "./show.js";
 
 /**
  * @import {KeyRange} from "./bytes.js"
@@ -96,13 +95,22 @@ function view(diff) {
   };
   show(0);
   if (changes.length > REVERT_KEYS_MAX) {
-    const advice = note("That is more than one revert can change. Choose a longer prefix.");
+    const advice = note("That is more than one revert can change. Use quoinctl revert --in-parts.");
     return card(`More than ${count(REVERT_KEYS_MAX)} keys differ ${span}`, [], advice, list);
   }
-  const action = button(`Revert to revision ${from}\u2026`, () => revert(diff), "primary");
+  const progress = h("div");
+  const begin = () => {
+    fill(progress, note("Reading the values\u2026"));
+    revert(diff).then(
+      () => fill(progress),
+      (error) => fill(progress, problem(error)),
+    );
+  };
+  const action = button(`Revert to revision ${from}\u2026`, begin, "primary");
   return card(
     `${plural(changes.length, "key")} changed ${span}`,
     [mayRevert(diff.range) && action],
+    progress,
     list,
   );
 }
@@ -119,42 +127,4 @@ function entry({ from, to, changes }, { before, after, lease_gone }) {
     return [...showDiff(whole?.before, whole?.after), h("a.button", { href }, "Open key")];
   };
   return disclosure(summary, body, changes.length <= 3);
-}
-
-/** @param {Diff} diff */
-function revert({ range, from, to, changes }) {
-  const restorable = changes.filter((change) => change.before && !change.lease_gone);
-  const lost = changes.filter((change) => change.lease_gone).length;
-  const recreated = restorable.filter((change) => !change.after).length;
-  /** @type {[number, string][]} */
-  const effects = [
-    [recreated, "Brings back # deleted since."],
-    [restorable.length - recreated, "Restores the earlier value of #."],
-    [changes.length - restorable.length - lost, "Deletes # created since."],
-    [lost, "Skips # whose lease is gone, unless you tick the box."],
-  ];
-  const items = effects.map(
-    ([n, text]) => n > 0 && h("li", {}, text.replace("#", plural(n, "key"))),
-  );
-  const detach = input({ type: "checkbox" });
-  const body = [
-    h("p", {}, showRange(range)),
-    h("ul", {}, items),
-    lost > 0 && field("Restore them without a lease", detach),
-    note(
-      `This is one new revision. It is refused if one of the keys changed after revision ${to}.`,
-    ),
-    bypassNote(range.key),
-  ];
-  const submit = async () => {
-    const { header, put, deleted } = await call("quoin/revert", {
-      ...encodeRange(range),
-      seen_revision: to,
-      to_revision: from,
-      without_lost_leases: detach.checked,
-    });
-    toast(`Reverted at revision ${header.revision}: ${count(put)} put, ${count(deleted)} deleted.`);
-    go(address("keys", range));
-  };
-  ask({ title: `Revert to revision ${from}?`, action: "Revert", kind: "danger", body, submit });
 }

@@ -7,6 +7,7 @@
  * @typedef {{kvs?: KeyValue[], more?: boolean, count?: string}} RangeReply
  * @typedef {{kv: KeyValue, deleted?: boolean, time?: string, unmarked?: boolean}} Version
  * @typedef {{before?: KeyValue, after?: KeyValue, lease_gone?: boolean}} Change
+ * @typedef {{rank: number, left?: string, value?: string, warning?: string}} Review
  * @typedef {{type?: string, kv: KeyValue}} KeyEvent
  * @typedef {{permType?: string, key?: string, range_end?: string}} Permission
  * @typedef {{revision: string, member_id: string, raft_term?: string}} Header
@@ -51,6 +52,7 @@
  *   "quoin/revert": {put?: string, deleted?: string},
  *   "quoin/revision-at": {revision: string},
  *   "quoin/top": Top,
+ *   "value/review-revert": {reviews: Review[]},
  *   "value/check-yaml": {error: string | null},
  *   "value/decode": {error?: string, object?: {api_version: string, kind: string,
  *     encoding: string, yaml: string, redacted: boolean}},

@@ -42,6 +42,43 @@ impl RepairService {
         Self { context, turn }
     }
 
+    /// Repairs this member. If it `is_unattended`, it replaces no state that only differs.
+    pub(crate) async fn run(&self, is_unattended: bool) -> Result<RepairResponse, Status> {
+        let context = &self.context;
+        let turn = self.turn.try_lock();
+        let _turn = turn.map_err(|_| status::not_replaced(&ReplaceError::InProgress))?;
+        let Some(divergence) = context.quarantine.divergence() else {
+            return self.finish_earlier().await;
+        };
+        if is_unattended && !divergence.is_unreadable {
+            return Err(status::quarantined(Some(divergence)));
+        }
+        self.check_history().await?;
+        tracing::info!(
+            "differed-index" = divergence.differed_index,
+            "replacing the state of this member by the leader's"
+        );
+        let replaced = context.node.replace_state().await;
+        let installed_index = replaced.map_err(|error| status::not_replaced(&error))?;
+        let verified_index = self.verify(installed_index).await?;
+        if divergence.is_of_hash {
+            self.verify_stored(installed_index).await?;
+        }
+        self.release().await?;
+        context.metrics.digest.repairs_total.inc();
+        tracing::info!(
+            "installed-index" = installed_index,
+            "verified-index" = verified_index,
+            "state of this member is repaired; it serves again"
+        );
+        Ok(RepairResponse {
+            header: Some(context.current_header()),
+            differed_index: divergence.differed_index,
+            installed_index,
+            verified_index,
+        })
+    }
+
     /// Waits until the digest is equal to the leader's behind an entry after
     /// `installed`, the digest of which came with the state; answers at which.
     async fn verify(&self, installed: u64) -> Result<u64, Status> {
@@ -177,34 +214,6 @@ impl Repair for RepairService {
         if request.get_ref().member_id != member_id {
             return Err(status::other_member(member_id));
         }
-        let turn = self.turn.try_lock();
-        let _turn = turn.map_err(|_| status::not_replaced(&ReplaceError::InProgress))?;
-        let Some(divergence) = context.quarantine.divergence() else {
-            return self.finish_earlier().await.map(Response::new);
-        };
-        self.check_history().await?;
-        tracing::info!(
-            "differed-index" = divergence.differed_index,
-            "replacing the state of this member by the leader's"
-        );
-        let replaced = context.node.replace_state().await;
-        let installed_index = replaced.map_err(|error| status::not_replaced(&error))?;
-        let verified_index = self.verify(installed_index).await?;
-        if divergence.is_of_hash {
-            self.verify_stored(installed_index).await?;
-        }
-        self.release().await?;
-        context.metrics.digest.repairs_total.inc();
-        tracing::info!(
-            "installed-index" = installed_index,
-            "verified-index" = verified_index,
-            "state of this member is repaired; it serves again"
-        );
-        Ok(Response::new(RepairResponse {
-            header: Some(context.current_header()),
-            differed_index: divergence.differed_index,
-            installed_index,
-            verified_index,
-        }))
+        self.run(false).await.map(Response::new)
     }
 }

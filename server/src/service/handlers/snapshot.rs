@@ -350,6 +350,7 @@ mod tests {
             differed_index: 7,
             is_located: true,
             is_of_hash: false,
+            is_unreadable: false,
         }));
         let status = stream.next().await.unwrap().unwrap_err();
         assert_eq!(status.code(), tonic::Code::Unavailable);

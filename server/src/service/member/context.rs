@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use quoin_base::stalls::{Part, Stalls};
 use quoin_base::telemetry::metrics::{Metrics, OutcomeDurations};
 use quoin_proto::{
     etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, alarm_request::AlarmAction},
@@ -47,6 +48,8 @@ pub(crate) struct Context {
     pub(crate) limits: RequestLimits,
     pub(crate) meter: Meter,
     pub(crate) mover: quoin_follow::Mover,
+    /// What stands still in this member.
+    pub(crate) stalls: Stalls,
     pub(crate) lease_ids: Arc<LeaseIds>,
     pub(crate) metrics: Arc<Metrics>,
     /// Says which requests took too long.
@@ -246,7 +249,8 @@ impl Context {
 
     /// This member knows a leader.
     pub(crate) fn has_leader(&self) -> bool {
-        self.leader.borrow().leader.is_some()
+        // A watcher that requires a leader would otherwise wait for ever.
+        self.leader.borrow().leader.is_some() && !self.stalls.is_hung(Part::Apply)
     }
 
     /// A header with the current revision.

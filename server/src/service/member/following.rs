@@ -1,7 +1,7 @@
 //! Forwarding and refusal of calls while another cluster takes the writes.
 
 use bytes::Bytes;
-use futures_util::future::OptionFuture;
+use futures_util::{FutureExt, future::OptionFuture};
 use quoin_follow::Refusal;
 use quoin_proto::{quoinapipb::MovePhase, quoinpb::command::Request};
 use quoin_state::proposal::{ApplyError, Outcome, ProposalError, Times};
@@ -77,8 +77,7 @@ impl Context {
     /// As [`Self::linearize_keys`].
     pub(crate) async fn check_ready(&self) -> Result<(), Status> {
         self.check_seeded()?;
-        self.mover.users_checked().await;
-        if self.mover.are_users_stale() {
+        if self.mover.users_checked().now_or_never().is_none() || self.mover.are_users_stale() {
             return Err(status::moving(Refusal::StaleUsers));
         }
         let mark = self.moving.mark();

@@ -32,6 +32,8 @@ pub struct Divergence {
     pub is_located: bool,
     /// What is stored differs, which the digest does not tell.
     pub is_of_hash: bool,
+    /// The member cannot read its own data, which proves that its copy is the wrong one.
+    pub is_unreadable: bool,
 }
 
 /// Whether this member is in quarantine. Cheap to clone.
@@ -90,6 +92,8 @@ struct Stored {
     is_of_hash: bool,
     #[serde(default)]
     had_epochs: bool,
+    #[serde(default)]
+    is_unreadable: bool,
 }
 
 impl Quarantine {
@@ -200,6 +204,7 @@ impl Quarantine {
             differed_index: divergence.differed_index,
             is_located: divergence.is_located,
             is_of_hash: divergence.is_of_hash,
+            is_unreadable: divergence.is_unreadable,
             had_epochs: self.had_epochs(),
         };
         atomic_file::write(&self.inner.path, &serde_json::to_vec_pretty(&stored)?)
@@ -245,6 +250,7 @@ fn read(path: &Path) -> Result<Option<(Divergence, bool)>, QuarantineError> {
         differed_index: stored.differed_index,
         is_located: stored.is_located,
         is_of_hash: stored.is_of_hash,
+        is_unreadable: stored.is_unreadable,
     };
     Ok(Some((divergence, stored.had_epochs)))
 }
@@ -263,6 +269,7 @@ mod tests {
             differed_index: 15,
             is_located: true,
             is_of_hash: true,
+            is_unreadable: true,
         };
         let found = Divergence {
             is_located: false,

@@ -19,7 +19,7 @@ use parking_lot::{Mutex, MutexGuard};
 use quoin_store::mvcc::Event;
 use tokio::sync::RwLock;
 
-use super::clock::LedClock;
+use super::clock::{LedClock, ServingClock};
 use super::state::Lease;
 use super::timers::{Leases, Promotion, Timers, after};
 use super::{
@@ -308,7 +308,7 @@ impl Lessor {
         let mut inner = self.inner.lock();
         let promotion = Promotion {
             term,
-            at: now,
+            at: inner.serving.read(now),
             extend,
             led: inner.clock.read(now),
             previous_run: inner.clock.last_run,
@@ -331,6 +331,11 @@ impl Lessor {
         self.inner.lock().clock.stop(now);
     }
 
+    /// Renewals get through `now`. Leases age for `span` more, and then wait for the next call.
+    pub fn note_serving(&self, now: Instant, span: Duration) {
+        self.inner.lock().serving.wind(now, span);
+    }
+
     /// Whether this member keeps time in `term`.
     pub fn leads_in(&self, term: u64) -> bool {
         self.inner.lock().timers.term() == Some(term)
@@ -342,7 +347,7 @@ impl Lessor {
     /// The lease is unknown or ran out, or this member does not lead.
     pub fn renew(&self, id: i64, now: Instant) -> Result<Renewal, RenewError> {
         let mut inner = self.inner.lock();
-        let term = inner.timers.term();
+        let (term, now) = (inner.timers.term(), inner.serving.read(now));
         let lease = inner.timed(id, now, &self.config)?;
         // Somebody may have looked later than `now` already.
         if lease.has_expired(now) || lease.ran_out_in == term {
@@ -386,6 +391,7 @@ impl Lessor {
     /// The lease is unknown, or this member does not lead.
     pub fn remaining(&self, id: i64, now: Instant) -> Result<Remaining, RenewError> {
         let mut inner = self.inner.lock();
+        let now = inner.serving.read(now);
         let lease = inner.timed(id, now, &self.config)?;
         let left = lease
             .deadline
@@ -407,7 +413,7 @@ impl Lessor {
         let is_renewing = |id| inner.clearings.contains_key(&id);
         (inner.timers).expired(
             &mut inner.leases,
-            now,
+            inner.serving.read(now),
             leases_max,
             is_renewing,
             &self.config,
@@ -416,13 +422,15 @@ impl Lessor {
 
     /// Whether [`Lessor::expired`] has more to do, and is to be called again at once.
     pub fn is_behind(&self, now: Instant) -> bool {
-        self.inner.lock().timers.is_behind(now)
+        let inner = self.inner.lock();
+        inner.timers.is_behind(inner.serving.read(now))
     }
 
     /// The time until the next lease may have run out; `None` if no lease has a deadline here.
     pub fn until_next_look(&self, now: Instant) -> Option<Duration> {
-        let next = self.inner.lock().timers.next_look()?;
-        Some(next.saturating_duration_since(now))
+        let inner = self.inner.lock();
+        let next = inner.timers.next_look()?;
+        Some(next.saturating_duration_since(inner.serving.read(now)))
     }
 
     /// Whether the lease was named as one to revoke and still is: one that was revoked and
@@ -447,14 +455,15 @@ impl Lessor {
     /// [`Lessor::has_due_checkpoints`].
     pub fn due_checkpoints(&self, now: Instant, leases_max: usize) -> Vec<DueCheckpoint> {
         let inner = &mut *self.inner.lock();
-        let times = (now, inner.clock.read(now));
+        let times = (inner.serving.read(now), inner.clock.read(now));
         let Inner { leases, timers, .. } = inner;
         timers.due_checkpoints(leases, times, leases_max, &self.config)
     }
 
     /// Whether [`Lessor::due_checkpoints`] has something to do.
     pub fn has_due_checkpoints(&self, now: Instant) -> bool {
-        self.inner.lock().timers.has_due_checkpoints(now)
+        let inner = self.inner.lock();
+        inner.timers.has_due_checkpoints(inner.serving.read(now))
     }
 }
 
@@ -466,6 +475,7 @@ struct Inner {
     orphans: BTreeMap<i64, BTreeSet<Box<[u8]>>>,
     timers: Timers,
     clock: LedClock,
+    serving: ServingClock,
     /// The number of renewals that wait in [`Lessor::clear_checkpoint`], by lease.
     clearings: BTreeMap<i64, usize>,
 }

@@ -220,6 +220,18 @@ impl Error {
         }
     }
 
+    /// Like [`Self::is_damage`], but only if the engine says so: a newer format is none.
+    #[doc(hidden)]
+    pub fn is_proven_damage(&self) -> bool {
+        match self {
+            Self::Damaged { source, .. } => source.is_proven_damage(),
+            Self::Engine { source, .. } if !source.is::<std::io::Error>() => {
+                matches!(source.downcast_ref(), Some(redb::Error::Corrupted(_)))
+            }
+            _ => self.is_damage(),
+        }
+    }
+
     /// For a failure that ends the member: damage gets the directory and the way to repair it.
     pub fn with_advice(self, directory: &Path) -> Self {
         if !self.is_damage() {

@@ -41,6 +41,13 @@ pub(super) fn held_for_rollback(view: &backend::ReadTransaction) -> i64 {
 }
 
 impl ReadTransaction {
+    /// The revision after which the archive or a rollback needs the records; else the maximum.
+    #[doc(hidden)]
+    pub fn held_revision(&self) -> i64 {
+        let view = self.backend();
+        held_revision(view.row(Table::Meta, HOLD_ROW)).min(held_for_rollback(view))
+    }
+
     /// The revision after which the view has every record, with those held for a rollback.
     ///
     /// # Errors

@@ -4,11 +4,12 @@
 //! same troubles later, mixed with the others, where only safety can be demanded.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quoin_proto::etcdserverpb::{
-    DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RangeResponse,
+    AlarmRequest, AlarmResponse, AlarmType, DeleteRangeRequest, DeleteRangeResponse, RangeRequest,
+    RangeResponse, alarm_request::AlarmAction,
 };
 use quoin_raft::storage::Loss;
 use quoin_server::service::Loopback;
@@ -41,6 +42,22 @@ impl World {
                 self.expect_service(&what, Some(leader));
                 self.strike(Fault::Heal);
             }
+            Situation::LeaderNameAstray => {
+                for (_, other) in self.pairs().filter(|pair| pair.0 == leader) {
+                    self.network.lead_astray(leader, other);
+                    self.network.reset(leader, other);
+                }
+                self.expect_service(&what, Some(leader));
+                self.strike(Fault::Heal);
+            }
+            Situation::DataDiskHangs => {
+                let until = self.record.now() + DATA_DISK_HANG;
+                *self.around.hung_data_disk.lock() = (leader, until);
+                if !self.run_until(until, |world| world.term() != term) {
+                    self.record.violated(|| format!("{what} the leader stayed"));
+                }
+            }
+            Situation::SmallQuota => self.expect_alarm_to_end(leader),
             Situation::Priorities => self.expect_highest_priority_to_lead(),
             _ => {}
         }
@@ -83,6 +100,38 @@ impl World {
         self.strike(Fault::Heal);
         let pause = self.random.between(500, 700);
         self.run_until(self.record.now() + pause, |_| false);
+    }
+
+    /// Raises NOSPACE as `member_id` does when it is full.
+    fn expect_alarm_to_end(&mut self, member_id: u64) {
+        let (member, has_ended) = (&self.members[&member_id], Arc::new(AtomicBool::new(false)));
+        let Some(client) = member.running().map(|it| it.client(Some("root"))) else {
+            return;
+        };
+        let ends = Arc::clone(&has_ended);
+        member.spawn(async move {
+            let ask = async |action: AlarmAction| {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                let request = AlarmRequest {
+                    action: action.into(),
+                    member_id,
+                    alarm: AlarmType::Nospace.into(),
+                };
+                let reply = client
+                    .unary("/etcdserverpb.Maintenance/Alarm", request)
+                    .await;
+                reply.ok().map(|it: AlarmResponse| it.alarms.len())
+            };
+            while ask(AlarmAction::Activate).await.is_none() {}
+            while ask(AlarmAction::Get).await != Some(0) {}
+            ends.store(true, Ordering::Relaxed);
+        });
+        if !self.run_until(self.record.now() + PROGRESS_MAX, |_| {
+            has_ended.load(Ordering::Relaxed)
+        }) {
+            self.record
+                .violated(|| "NOSPACE has outlived its cause".into());
+        }
     }
 
     fn expect_highest_priority_to_lead(&mut self) {
@@ -147,5 +196,7 @@ pub(super) async fn read(client: &Loopback) -> bool {
 pub(super) const SLOW_SYNC: u64 = 600;
 /// Milliseconds one way on a long link.
 pub(super) const FAR: u64 = 175;
+/// Milliseconds in which the clients fill the hot tier, and the leader must make way.
+const DATA_DISK_HANG: u64 = 20_000;
 /// Milliseconds within which members must serve. A follower may need a snapshot on a slow disk.
 const PROGRESS_MAX: u64 = 40_000;

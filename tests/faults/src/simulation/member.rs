@@ -310,6 +310,14 @@ impl SimulatedMember {
 
     fn backend(&self, log: &LogStore, pump: Pump, delay: Delay) -> backend::Ground {
         let durable = log.durable();
+        let (id, record) = (self.id, self.around.record.clone());
+        let hung = Arc::clone(&self.around.hung_data_disk);
+        let delay = Arc::new(move || {
+            let until = Some(*hung.lock())
+                .filter(|it| it.0 == id)
+                .map_or(0, |it| it.1);
+            delay() + Duration::from_millis(until.saturating_sub(record.now()))
+        });
         backend::Ground {
             disk: self.state.clone(),
             durable: Arc::new(move || durable.index()),

@@ -57,6 +57,8 @@ struct Inner {
     cut: BTreeSet<(u64, u64)>,
     /// Dials that are refused although their target runs, by dialler and target.
     refused: BTreeSet<(u64, u64)>,
+    /// Dials to the first member reach the second.
+    astray: Option<(u64, u64)>,
     /// Milliseconds that are added to every latency.
     distance: u64,
     /// The member whose chunks above [`PACKET_BYTES`] are held back, in both directions.
@@ -143,6 +145,7 @@ impl Network {
             occupants: BTreeMap::new(),
             cut: BTreeSet::new(),
             refused: BTreeSet::new(),
+            astray: None,
             distance: 0,
             loses_large: None,
         })))
@@ -248,11 +251,17 @@ impl Network {
         self.0.lock().refused.insert((from, to));
     }
 
+    /// Lets dials to `member` reach `other`, until the next `set_cut`.
+    pub(super) fn lead_astray(&self, member: u64, other: u64) {
+        self.0.lock().astray = Some((member, other));
+    }
+
     /// Cuts exactly these directions, and refuses no dial.
     pub(super) fn set_cut(&self, cut: BTreeSet<(u64, u64)>) {
         let mut inner = self.0.lock();
         inner.cut = cut;
         inner.refused.clear();
+        inner.astray = None;
         inner.loses_large = None;
     }
 
@@ -352,7 +361,11 @@ impl Inner {
         let due: Vec<Dial> = due;
         for dial in due {
             let is_refused = self.refused.contains(&(dial.from, dial.to));
-            match self.hosts.get(&dial.to).filter(|_| !is_refused).cloned() {
+            let to = self
+                .astray
+                .filter(|it| it.0 == dial.to)
+                .map_or(dial.to, |it| it.1);
+            match self.hosts.get(&to).filter(|_| !is_refused).cloned() {
                 Some(host) => self.open(dial, host, later),
                 None => later.refused.push(dial),
             }

@@ -21,6 +21,12 @@ pub enum Situation {
     LostFrames,
     /// Connections with one member can be opened in one direction only.
     OneWayDialling,
+    /// The leader's name leads to another member.
+    LeaderNameAstray,
+    /// The disk of the leader's state hangs, and that of its log works.
+    DataDiskHangs,
+    /// The clients' history fills the quota, and the members have `--manage-space`.
+    SmallQuota,
     /// Every sync takes 0.6 s.
     SlowDisks,
     /// All connections are reset, and refused for 0.2 s.
@@ -63,13 +69,16 @@ pub enum Situation {
 
 impl Situation {
     /// Those that a run begins with (`field`). Some seeds have one without the setting.
-    pub const OF_THE_FIELD: [Self; 6] = [
+    pub const OF_THE_FIELD: [Self; 9] = [
         Self::OneWayDialling,
         Self::SlowDisks,
         Self::Blips,
         Self::LongLinks,
         Self::LargePacketsLost,
         Self::Priorities,
+        Self::LeaderNameAstray,
+        Self::DataDiskHangs,
+        Self::SmallQuota,
     ];
 
     /// Those with two clusters (`pair`).

@@ -38,8 +38,10 @@ pub(super) struct Surroundings {
     pub(super) cluster_id: u64,
     /// Once it is set, members start with `--follow`.
     pub(super) dialer: Arc<OnceLock<Arc<Dialer>>>,
-    /// The members differ in their leader priority.
-    pub(super) has_priorities: bool,
+    /// The trouble with which the run begins. Some need other settings.
+    field: Option<Situation>,
+    /// A member whose state's disk hangs, and until when.
+    pub(super) hung_data_disk: Arc<parking_lot::Mutex<(u64, u64)>>,
     sizes: Sizes,
 }
 
@@ -136,9 +138,19 @@ impl Surroundings {
             cipher: None,
             archive: None,
             dialer: Arc::default(),
-            has_priorities: false,
+            field: None,
+            hung_data_disk: Arc::default(),
             sizes,
         })
+    }
+
+    pub(super) fn begin_with(&mut self, field: Option<Situation>) {
+        self.field = field;
+        match field {
+            Some(Situation::DataDiskHangs) => self.sizes.hot_bytes_max = 4 << 10,
+            Some(Situation::SmallQuota) => self.oracle.asks_to_compact(i64::MAX),
+            _ => {}
+        }
     }
 
     /// Whether logs are bounded by bytes, so that receivers of snapshots need more than that.
@@ -177,7 +189,7 @@ impl Surroundings {
             config.kept_bytes_max = 2 << 10;
         }
         config.cache_bytes_max = self.sizes.cache_bytes_max;
-        if self.has_priorities {
+        if self.field == Some(Situation::Priorities) {
             config.leader_priority = ((id + 2) % 3) as u8;
         }
         config.placement = Placement::CallersRuntime;
@@ -202,6 +214,10 @@ impl Surroundings {
         }
         flags.extend(self.archive.iter().flat_map(|it| it.flags.clone()));
         flags.extend(self.site.iter().flat_map(Site::flags));
+        if self.field == Some(Situation::SmallQuota) {
+            // An empty store has 16 KiB.
+            flags.extend(["--manage-space", "--quota-backend-bytes=28000"].map(String::from));
+        }
         flags.extend(more);
         match config::load(&flags, &[]) {
             Ok(mut loaded) => {

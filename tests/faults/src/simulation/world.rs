@@ -86,7 +86,7 @@ impl World {
         let drawn = Situation::OF_THE_FIELD.get((seed % FIELD_SEEDS) as usize);
         let field = settings.situation.or(drawn.copied().filter(|_| has_faults));
         let field = field.filter(|field| Situation::OF_THE_FIELD.contains(field));
-        around.has_priorities = field == Some(Situation::Priorities);
+        around.begin_with(field);
         let count = if settings.is_calm { 3 } else { count };
         let is_managed = settings.situation == Some(Situation::Managed);
         let count = if field.is_some() || is_managed {

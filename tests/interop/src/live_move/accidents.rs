@@ -210,13 +210,13 @@ async fn write(cluster: &Cluster, count: usize, lease: i64) -> Result<()> {
     Ok(())
 }
 
-async fn revision(cluster: &Cluster, member: usize) -> Result<i64> {
-    Ok(cluster
-        .status(member)
-        .await?
-        .header
-        .unwrap_or_default()
-        .revision)
+/// From the metrics, because a call would count as another client's.
+async fn revision(etcd: &Cluster, member: usize) -> Result<f64> {
+    http::metric(
+        etcd.member(member)?.client_port,
+        "etcd_debugging_mvcc_current_revision",
+    )
+    .await
 }
 
 /// Waits until all members have one revision and one hash.

@@ -54,7 +54,13 @@ tests:
       - {series: 'quoin_upgrade_finalized{job="waits"}', values: 0+0x2600}
       - {series: 'quoin_backend_step_seconds{job="hung"}', values: 0+240x2600}
       - {series: 'quoin_volume_available_bytes{job="full"}', values: 100000000+0x2600}
+      - {series: 'quoin_stall_seconds{job="stuck", part="raft"}', values: 40+0x2600}
+      - {series: 'quoin_self_repair_timestamp_seconds{job="today"}', values: 600000+0x2600}
+      - {series: 'quoin_space_compactions_total{job="tight"}', values: 0+1x2600}
       # None of these may fire.
+      - {series: 'quoin_stall_seconds{job="hung", part="backend"}', values: 40+0x2600}
+      - {series: 'quoin_self_repair_timestamp_seconds{job="old"}', values: 500000+0x2600}
+      - {series: 'quoin_space_compactions_total{job="eased"}', values: 7+0x2600}
       - {series: 'quoin_backend_step_seconds{job="busy"}', values: 2+0x2600}
       - {series: 'quoin_volume_available_bytes{job="roomy"}', values: 200000000+0x2600}
       - {series: 'quoin_forked_peers{job="healed"}', values: 1+0x10 0+0x2600}
@@ -66,6 +72,9 @@ tests:
         exp_samples:
           - {labels: '{alertname="quoinBackendDamaged", job="rotten"}', value: 1}
           - {labels: '{alertname="quoinBackendStalls", job="hung"}', value: 1}
+          - {labels: '{alertname="quoinMemberStalls", job="stuck"}', value: 1}
+          - {labels: '{alertname="quoinSelfRepaired", job="today"}', value: 1}
+          - {labels: '{alertname="quoinHistoryCutShort", job="tight"}', value: 1}
           - {labels: '{alertname="quoinVolumeFull", job="full"}', value: 1}
           - {labels: '{alertname="quoinDataSetAside", job="kept"}', value: 1}
           - {labels: '{alertname="quoinHistoryForked", job="split"}', value: 1}

@@ -125,6 +125,10 @@ pub const PLANTS: &[Listed] = &[
         "a member that has joined again deletes old data that the cluster lacks",
     ),
     plant(
+        "repair-renames-first",
+        "a damaged member sets its files aside before the cluster has replaced it",
+    ),
+    plant(
         "enrol-ignores-callers",
         "an empty member founds a cluster while a live one dials it",
     ),

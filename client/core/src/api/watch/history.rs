@@ -303,7 +303,7 @@ async fn ask(
     let check = |connection, request| async move {
         let reply = AncestryClient::new(connection).check(request).await?;
         let text = |key| reply.metadata().get(key)?.to_str().ok();
-        let point = text(quoin_proto::POINT_KEY).and_then(parse_point);
+        let point = text(quoin_proto::POINT_KEY).and_then(quoin_proto::parse_point);
         let mark = Mark {
             header: reply.get_ref().header.unwrap_or_default(),
             point,
@@ -324,16 +324,6 @@ async fn ask(
             .unary(Repeat::Always, client.timeout, request, check)
             .await,
     )
-}
-
-fn parse_point(text: &str) -> Option<HistoryPoint> {
-    let mut numbers = text.split('.');
-    Some(HistoryPoint {
-        term: numbers.next()?.parse().ok()?,
-        nonce: numbers.next()?.parse().ok()?,
-        revision: numbers.next()?.parse().ok()?,
-        index: 0,
-    })
 }
 
 /// `None` for a refusal that a later attempt would meet too. A failed login is none, because the

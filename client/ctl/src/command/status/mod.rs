@@ -5,6 +5,7 @@ mod inquiry;
 mod pages;
 mod problems;
 mod report;
+mod space;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -67,6 +68,7 @@ async fn take_survey(flags: Flags<'_>) -> Result<Survey, Failure> {
     pages::add(&mut survey, &sources).await;
     inquiry::confirm_quorum(&mut survey).await;
     disks::try_out(&mut survey).await;
+    space::add_prefixes(&mut survey, &user).await;
     Ok(survey)
 }
 

@@ -3,13 +3,14 @@
 use quoin_client::proto::quoinapipb::MovePhase;
 use quoin_client::{Error, ServerError, ServerErrorKind};
 
+use super::space::{self, QUOTA_PERCENT_MAX, quota_percent};
 use super::survey::{Answer, Member, Survey};
 use crate::failure::describe;
 use crate::link_findings::{self, Finding};
 use crate::metrics::Metrics;
 use crate::output::plain;
 
-const QUOTA_PERCENT_MAX: f64 = 80.0;
+const STALL_SECONDS_MAX: f64 = 10.0;
 const CERTIFICATE_DAYS_MIN: f64 = 30.0;
 const ARCHIVE_LAG_SECONDS_MAX: f64 = 60.0;
 const MOVE_LAG_SECONDS_MAX: f64 = 30.0;
@@ -26,9 +27,6 @@ const NOTES: [&str; 7] = [
 ];
 
 const LOG_IN: &str = "give --user, or --cert and --key";
-const RECLAIM: &str = "run 'quoinctl compaction REVISION' and 'quoinctl defrag --cluster', which \
-    learners refuse, or raise --quota-backend-bytes; on Quoin, 'quoinctl top' shows what takes \
-    the room";
 
 pub(super) fn is_problem(finding: &Finding) -> bool {
     !NOTES.contains(&finding.kind)
@@ -48,7 +46,7 @@ pub(super) fn of(survey: &Survey) -> Vec<Finding> {
     for member in &survey.members {
         found.of_service(survey, member);
         if let Some(answer) = &member.answer {
-            found.of_member(&member.name(), answer);
+            found.of_member(survey, &member.name(), answer);
         }
     }
     found.of_links(survey);
@@ -59,16 +57,6 @@ pub(super) fn of(survey: &Survey) -> Vec<Finding> {
     }
     found.0.sort_by_key(|it| !is_problem(it));
     found.0
-}
-
-/// `None` without a quota, and for an etcd that does not report it.
-pub(super) fn quota_percent(answer: &Answer) -> Option<f64> {
-    let status = answer.status.as_ref()?;
-    let used = answer
-        .metrics
-        .value("quoin_quota_used_bytes")
-        .unwrap_or(status.db_size as f64);
-    (status.db_size_quota > 0).then(|| 100.0 * used / status.db_size_quota as f64)
 }
 
 pub(super) fn move_phase(metrics: &Metrics) -> Option<MovePhase> {
@@ -223,7 +211,7 @@ impl Findings {
         }
     }
 
-    fn of_member(&mut self, name: &str, answer: &Answer) {
+    fn of_member(&mut self, survey: &Survey, name: &str, answer: &Answer) {
         let metrics = &answer.metrics;
         if metrics.is_set("quoin_backend_damaged") && !answer.is_quarantined() {
             self.add(
@@ -252,13 +240,13 @@ impl Findings {
             );
         }
         for text in answer.status.iter().flat_map(|it| &it.errors) {
-            self.of_error(name, answer, text);
+            self.of_error(survey, name, answer, text);
         }
         if let Some(percent @ QUOTA_PERCENT_MAX..) = quota_percent(answer) {
             self.add(
                 "quota",
                 format!("{name} uses {percent:.0} % of its quota"),
-                RECLAIM,
+                &space::advice(survey),
             );
         }
         if answer
@@ -294,6 +282,20 @@ impl Findings {
                 "replace the file; the member needs no restart",
             );
         }
+        for (labels, seconds) in metrics.samples("quoin_stall_seconds") {
+            // The backend has a finding of its own.
+            if seconds >= STALL_SECONDS_MAX && !labels.contains("backend") {
+                let problem = format!(
+                    "{name} has stood still for {seconds:.0} s ({})",
+                    shown(labels)
+                );
+                self.add(
+                    "stall",
+                    problem,
+                    "check its disks, and restart it if this lasts",
+                );
+            }
+        }
         for (labels, _) in metrics
             .samples("quoin_set_aside_bytes")
             .filter(|it| it.1 > 0.0)
@@ -306,9 +308,12 @@ impl Findings {
     }
 
     /// etcd's `Status` has its alarms only as texts, and the call that lists them needs a quorum.
-    fn of_error(&mut self, name: &str, answer: &Answer, text: &str) {
+    fn of_error(&mut self, survey: &Survey, name: &str, answer: &Answer, text: &str) {
         if text.contains("alarm:NOSPACE") {
-            let next = format!("{RECLAIM}. Then run 'quoinctl alarm disarm'");
+            let next = format!(
+                "{}. Then run 'quoinctl alarm disarm'",
+                space::advice(survey)
+            );
             self.add(
                 "alarm",
                 "the alarm NOSPACE is raised, so writes are refused",

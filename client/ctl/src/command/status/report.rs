@@ -3,7 +3,8 @@
 use quoin_client::proto::quoinapipb::MovePhase;
 use serde_json::{Value, json};
 
-use super::problems::{is_problem, move_phase, quota_percent};
+use super::problems::{is_problem, move_phase};
+use super::space::quota_percent;
 use super::survey::{Answer, Member, Survey};
 use crate::link_findings::{Finding, time};
 use crate::output::{Printer, plain, size};

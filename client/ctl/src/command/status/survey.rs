@@ -21,6 +21,8 @@ pub(super) struct Survey {
     pub(super) are_disks_untried: bool,
     /// Each of `--metrics-endpoints` that has failed, with the reason.
     pub(super) unread_pages: Vec<String>,
+    /// If a store is nearly full: the prefixes with the most bytes, in words.
+    pub(super) largest_prefixes: Vec<String>,
     /// Seconds since 1970.
     pub(super) time: f64,
 }

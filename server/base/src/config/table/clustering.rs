@@ -41,6 +41,12 @@ pub(super) const CLUSTERING: &[Flag] = &[
         "With an empty data-dir, ask the peers whether to found, join or replace a former self.",
     ),
     quoin_only(
+        "self-repair",
+        Bool,
+        "false",
+        "Replace damaged data by the other members', at most once a day.",
+    ),
+    quoin_only(
         "restore-from",
         Text,
         "",

@@ -98,6 +98,12 @@ pub(super) const MEMBER: &[Flag] = &[
 ];
 
 pub(super) const STORAGE: &[Flag] = &[
+    quoin_only(
+        "manage-space",
+        Bool,
+        "false",
+        "Compact early when the store nears its quota, and clear NOSPACE once it has room.",
+    ),
     honoured(
         "quota-backend-bytes",
         Signed,

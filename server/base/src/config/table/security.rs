@@ -176,6 +176,12 @@ pub(super) const AUTH: &[Flag] = &[
         "simple",
         "simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE][,ttl=5m].",
     ),
+    quoin_only(
+        "root-password-file",
+        Text,
+        "",
+        "Enable authentication before serving; a missing root gets this file's password.",
+    ),
     honoured(
         "bcrypt-cost",
         Unsigned,

@@ -34,6 +34,12 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 const SAMPLE_BYTES_MAX: u64 = 32 << 20;
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(10);
 
+const FULL_LOOK_INTERVAL: Duration = Duration::from_secs(2);
+const FULL_REMINDER_INTERVAL: Duration = Duration::from_secs(60);
+const FULL_ROWS_COUNT: usize = 5;
+/// A position in `DEPTHS`.
+const TWO_SEGMENTS: usize = 1;
+
 /// The largest prefixes, in the order of `DEPTHS`.
 type Stored = [Vec<StoredPrefix>; DEPTHS.len()];
 
@@ -188,6 +194,30 @@ impl Top {
             revisions_behind,
         });
         rows.collect()
+    }
+
+    /// Logs the largest prefixes while the store is full. Runs until dropped.
+    pub(crate) async fn explain_full_store(self) {
+        let mut due = Instant::now();
+        loop {
+            tokio::time::sleep(FULL_LOOK_INTERVAL).await;
+            if !self.context.alarms.no_space() {
+                due = Instant::now();
+            } else if due <= Instant::now()
+                && let Ok(mut stored) = self.stored_prefixes(TWO_SEGMENTS).await
+            {
+                due = Instant::now() + FULL_REMINDER_INTERVAL;
+                stored.sort_by_key(|row| -row.bytes);
+                let name = |it: &StoredPrefix| {
+                    format!("{} ({} bytes)", it.prefix.escape_ascii(), it.bytes)
+                };
+                tracing::error!(
+                    largest_prefixes =
+                        Vec::from_iter(stored.iter().take(FULL_ROWS_COUNT).map(name)).join(", "),
+                    "the store is full, and refuses writes; `quoinctl status` says what to do"
+                );
+            }
+        }
     }
 
     async fn stored_prefixes(&self, grouping: usize) -> Result<Vec<StoredPrefix>, Status> {

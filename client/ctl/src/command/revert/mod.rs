@@ -1,26 +1,25 @@
 //! revert: shows what it would change, asks, and sends exactly that.
 
+mod plan;
+
+use quoin_client::Client;
 use quoin_client::proto::quoinapipb::{
     Change, DiffRequest, MoveStatusRequest, RevertRequest, RevertResponse,
 };
-use quoin_client::{Client, KeyValue};
-use quoin_kubernetes::Key;
 use serde_json::json;
 
 use crate::arguments::range;
 use crate::connect::{self, Patience};
-use crate::failure::{Failure, STATUS_ERROR};
+use crate::failure::Failure;
 use crate::flags::Flags;
 use crate::output::{self, plain};
-use crate::past::comparison::{Comparison, compare, key_of};
+use crate::past::comparison::{compare, key_of};
 use crate::past::decode::Decoder;
 use crate::past::moment::Moment;
 use crate::past::namespace::Namespace;
 use crate::progress::Progress;
+use plan::{BYTES_MAX, Plan, difference};
 
-/// The server's limits. It enforces them; here they spare a question and an upload.
-const KEYS_MAX: usize = 100_000;
-const BYTES_MAX: usize = 32 << 20;
 /// Keys that the preview names.
 const SHOWN_COUNT: usize = 20;
 
@@ -51,106 +50,109 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         Goal::Past(past) => past,
         Goal::Undelete(namespace) => namespace.before_deletion(flags, &client).await?,
     };
+    let in_parts = flags.switch("in-parts")?;
+    // Kubernetes' keys begin with a slash, and the empty prefix is one zero.
+    let spares = !flags.switch("exact")? && matches!(key.first(), None | Some(b'/' | 0));
     let look = DiffRequest {
         key: key.clone(),
         range_end: range_end.clone(),
-        keys_only: decoder.is_none() && namespace.is_none(),
+        keys_only: decoder.is_none() && namespace.is_none() && !spares && !in_parts,
         ..DiffRequest::default()
     };
     let found = compare(flags, &client, &past, None, look).await?;
-    check_size(&found.changes)?;
-    if let Some(namespace) = &namespace {
-        namespace.check(&client, &found.changes).await?;
+    let mut plan = Plan::new(found, namespace.is_some());
+    if spares {
+        plan.spare_controllers(!is_prefix);
     }
-    let (text, has_work) = preview(&found.changes, without_lost_leases, decoder);
+    let base = RevertRequest {
+        key,
+        range_end,
+        without_lost_leases,
+        ..RevertRequest::default()
+    };
+    let requests = plan.requests(base, in_parts)?;
+    if let Some(namespace) = &namespace {
+        namespace.check(&client, &plan.changes).await?;
+    }
+    let (mut text, has_work) = preview(&plan, without_lost_leases, decoder);
+    if let count @ 2.. = requests.len() {
+        text += &format!("This takes {count} revisions, and clients see the states in between.\n");
+    }
     match is_json {
         true => crate::complain(text.trim_end()),
         false => output::write(text.as_bytes())?,
     }
-    warn_of_claims(&found.changes);
+    for warning in plan
+        .changes
+        .iter()
+        .filter_map(|it| difference(it).warning())
+    {
+        crate::complain(&warning);
+    }
     if has_work {
         warn_of_rollback(&client).await;
     }
-    if found.changes.is_empty() && range_end.is_empty() {
+    if plan.changes.is_empty() && !is_prefix {
         crate::complain("Only this one key was compared; --prefix takes all that start with it.");
     }
     if is_dry_run {
-        return report_dry_run(is_json, &found.changes, without_lost_leases);
+        return report_dry_run(is_json, &plan.changes, without_lost_leases);
     }
     if !has_work {
-        let lease_gone = found.changes.len() as i64;
+        let lease_gone = plan.changes.len() as i64;
         return report(
             is_json,
             &RevertResponse {
                 lease_gone,
                 ..RevertResponse::default()
             },
+            0,
         );
     }
     if !is_sure {
         crate::question::confirm("Revert?")?;
     }
-    let request = RevertRequest {
-        key,
-        range_end,
-        without_lost_leases,
-        ..request_for(found, namespace.is_some())
-    };
-    let progress = Progress::start("reverting");
-    let reply = client.revert(request).await?;
-    drop(progress);
-    report(is_json, &reply)?;
+    let (reply, before) = send(&client, requests).await?;
+    report(is_json, &reply, before)?;
     if flags.is_given("archive") && !is_json {
         crate::complain("That revision is the cluster's: undo without --archive and --timeline.");
     }
     Ok(())
 }
 
-fn request_for(found: Comparison, is_filtered: bool) -> RevertRequest {
-    let mut request = RevertRequest {
-        seen_revision: found.to_revision,
-        ..RevertRequest::default()
-    };
-    // Members have the values of their own revisions, but not those of a backup or an archive.
-    // Given a revision, they revert the whole range.
-    if !found.is_saved && !is_filtered {
-        request.to_revision = found.from_revision;
-        return request;
-    }
-    for change in found.changes {
-        match change.before {
-            Some(KeyValue {
-                key, value, lease, ..
-            }) => {
-                request.pairs.push(KeyValue {
-                    key,
-                    value,
-                    lease,
-                    ..KeyValue::default()
-                });
-            }
-            None => request.deletions.push(key_of(&change)),
+/// Returns the sums with the last header, and the revision before the first change.
+async fn send(
+    client: &Client,
+    requests: Vec<RevertRequest>,
+) -> Result<(RevertResponse, i64), Failure> {
+    let (parts_count, mut sum, mut before) = (requests.len(), RevertResponse::default(), None);
+    for (done_count, request) in requests.into_iter().enumerate() {
+        if parts_count > 1 {
+            crate::complain(&format!("Part {} of {parts_count}", done_count + 1));
         }
+        let _progress = Progress::start("reverting");
+        let reply = client.revert(request).await.inspect_err(|_| {
+            if let Some(before) = before {
+                crate::complain(&format!(
+                    "{done_count} of {parts_count} parts were made. The same command with the \
+                     same revision in --to makes the rest, and --to={before} undoes them."
+                ));
+            }
+        })?;
+        if reply.put + reply.deleted > 0 {
+            before = before.or(reply.header.map(|it| it.revision - 1));
+            sum.header = reply.header;
+        }
+        sum.put += reply.put;
+        sum.deleted += reply.deleted;
+        sum.lease_gone += reply.lease_gone;
     }
-    request
-}
-
-fn check_size(changes: &[Change]) -> Result<(), Failure> {
-    let size = |it: &Change| key_of(it).len() + it.before.as_ref().map_or(0, |it| it.value.len());
-    if changes.len() <= KEYS_MAX && changes.iter().map(size).sum::<usize>() <= BYTES_MAX {
-        return Ok(());
-    }
-    let (count, mebibytes) = (changes.len(), BYTES_MAX >> 20);
-    let text = format!(
-        "{count} keys differ, and a revert changes at most {KEYS_MAX} keys and {mebibytes} MiB; \
-         revert longer prefixes one by one"
-    );
-    Err(Failure::new(STATUS_ERROR, text))
+    Ok((sum, before.unwrap_or_default()))
 }
 
 /// The text that says what would happen, and whether anything would.
 fn preview(
-    changes: &[Change],
+    Plan { changes, left, .. }: &Plan,
     without_lost_leases: bool,
     decoder: Option<Decoder>,
 ) -> (String, bool) {
@@ -181,6 +183,17 @@ fn preview(
         };
         text += &format!("Keys whose lease is gone: {count}. {fate}.\n");
     }
+    for (reason, counts) in left {
+        let counts = Vec::from_iter(
+            counts
+                .iter()
+                .map(|(resource, count)| format!("{count} {resource}")),
+        );
+        text += &format!(
+            "{reason}: {}. --exact reverts them too.\n",
+            counts.join(", ")
+        );
+    }
     (text, restored + changed + deleted > 0)
 }
 
@@ -193,19 +206,6 @@ async fn warn_of_rollback(client: &Client) {
              etcd's --max-request-bytes, you must raise that before a rollback; `quoinctl move \
              status` will say so.",
         );
-    }
-}
-
-/// A second revert cannot undo this loss, so each claim is named even if the preview is cut.
-fn warn_of_claims(changes: &[Change]) {
-    for pair in changes.iter().filter_map(|change| change.after.as_ref()) {
-        if Key::parse(&pair.key).is_some_and(|key| key.resource() == "persistentvolumeclaims") {
-            crate::complain(&format!(
-                "Warning: this deletes or replaces the claim {}. Kubernetes may then erase its \
-                 volume, unless the reclaim policy is Retain.",
-                plain(&pair.key)
-            ));
-        }
     }
 }
 
@@ -242,7 +242,7 @@ fn report_dry_run(
     }))
 }
 
-fn report(is_json: bool, reply: &RevertResponse) -> Result<(), Failure> {
+fn report(is_json: bool, reply: &RevertResponse, before: i64) -> Result<(), Failure> {
     let (put, deleted, lease_gone) = (reply.put, reply.deleted, reply.lease_gone);
     let revision = reply
         .header
@@ -262,7 +262,7 @@ fn report(is_json: bool, reply: &RevertResponse) -> Result<(), Failure> {
     };
     let text = format!(
         "Reverted at revision {revision}: {put} put, {deleted} deleted{lost}. --to={} undoes it.\n",
-        revision - 1
+        before
     );
     output::write(text.as_bytes())
 }

@@ -1,0 +1,47 @@
+//! Tells what fills a store, and how to make room.
+
+use quoin_client::Client;
+use quoin_client::proto::quoinapipb::TopRequest;
+
+use super::survey::{Answer, Survey};
+use crate::{output::plain, unit};
+
+pub(super) const QUOTA_PERCENT_MAX: f64 = 80.0;
+const PREFIXES_COUNT: usize = 3;
+
+/// Asks only if a store is nearly full. etcd does not answer, and Quoin only to root.
+pub(super) async fn add_prefixes(survey: &mut Survey, client: &Client) {
+    let is_full = |it: &Answer| quota_percent(it) >= Some(QUOTA_PERCENT_MAX);
+    if survey.answers().any(is_full)
+        && let Ok(top) = client.top(TopRequest::default()).await
+    {
+        for row in top.stored.iter().take(PREFIXES_COUNT) {
+            let (prefix, size) = (plain(&row.prefix), unit::size(row.bytes.unsigned_abs()));
+            survey.largest_prefixes.push(format!("{prefix} ({size})"));
+        }
+    }
+}
+
+pub(super) fn advice(survey: &Survey) -> String {
+    let headers = survey.answers().filter_map(|it| it.status.as_ref()?.header);
+    let revision = headers.map(|it| it.revision).max().unwrap_or(1);
+    let largest = match survey.largest_prefixes.join(", ") {
+        none if none.is_empty() => "On Quoin, 'quoinctl top' shows what takes the room".to_owned(),
+        some => format!("The largest prefixes, with their history, are {some}"),
+    };
+    format!(
+        "run 'quoinctl compaction {revision}', which drops the history, and 'quoinctl defrag \
+         --cluster', which learners refuse. If that frees too little, delete keys and repeat it, \
+         or raise --quota-backend-bytes. {largest}"
+    )
+}
+
+/// `None` without a quota, and for an etcd that does not report it.
+pub(super) fn quota_percent(answer: &Answer) -> Option<f64> {
+    let status = answer.status.as_ref()?;
+    let used = answer
+        .metrics
+        .value("quoin_quota_used_bytes")
+        .unwrap_or(status.db_size as f64);
+    (status.db_size_quota > 0).then(|| 100.0 * used / status.db_size_quota as f64)
+}

@@ -1,0 +1,234 @@
+//! Decides what a revert may do to an object under live controllers, for the CLI and the console.
+//!
+//! A controller derives some objects from the present: an old EndpointSlice names Pods that are
+//! gone, and an old Lease a holder that has given it up. Controllers also take a lower generation
+//! for a stale cache, and then wait for ever.
+
+use serde_json::Value;
+
+use crate::{Key, Object, Secrets, decode, generation};
+
+/// Resources without a generation, of those that API servers commonly encrypt.
+const WITHOUT_GENERATION: [&str; 10] = [
+    "configmaps",
+    "endpoints",
+    "limitranges",
+    "namespaces",
+    "persistentvolumeclaims",
+    "rolebindings",
+    "roles",
+    "secrets",
+    "serviceaccounts",
+    "services",
+];
+/// Resources whose loss or old state costs data or access.
+const DANGEROUS: [&str; 12] = [
+    "clusterrolebindings",
+    "clusterroles",
+    "customresourcedefinitions.apiextensions.k8s.io",
+    "namespaces",
+    "networkpolicies",
+    "persistentvolumeclaims",
+    "persistentvolumes",
+    "rolebindings",
+    "roles",
+    "secrets",
+    "serviceaccounts",
+    "statefulsets",
+];
+
+/// What becomes of one key.
+#[derive(Clone, PartialEq, Eq)]
+#[expect(missing_debug_implementations, reason = "secrets reach no log")]
+pub enum Verdict {
+    /// It goes back exactly.
+    Revert,
+    /// It gets this value: the old object with a new generation.
+    Rewrite(Vec<u8>),
+    /// It stays as it is. The text heads a count of such keys.
+    Leave(&'static str),
+}
+
+/// One key that differs. A side is `None` where the key does not exist.
+#[derive(Clone, Copy)]
+#[expect(missing_debug_implementations, reason = "secrets reach no log")]
+pub struct Difference<'a> {
+    /// The key.
+    pub key: &'a [u8],
+    /// The value that the revert would bring back.
+    pub past: Option<&'a [u8]>,
+    /// The value now.
+    pub present: Option<&'a [u8]>,
+}
+
+impl Difference<'_> {
+    /// A key that `is_named` alone goes back even if a controller owns it.
+    pub fn verdict(self, is_named: bool) -> Verdict {
+        let Some(resource) = Key::parse(self.key).map(|key| key.resource()) else {
+            return Verdict::Revert;
+        };
+        let sides = [self.past, self.present].map(|it| decode(it?, Secrets::Show).transpose());
+        let is_derived = |side: &Result<Object, _>| {
+            is_derived(
+                &resource,
+                side.as_ref().ok().map(Object::json),
+                self.present.is_some(),
+            )
+        };
+        if !is_named && sides.iter().flatten().any(is_derived) {
+            return Verdict::Leave("Left to Kubernetes' controllers");
+        }
+        let stuck =
+            Verdict::Leave("Left because their generation cannot be raised, as under encryption");
+        match (&sides, self.past) {
+            ([Some(Ok(past)), Some(Ok(present))], Some(value)) => {
+                let (with, now) = (
+                    |it| generation::set(value, past, it),
+                    generation::of(present),
+                );
+                if generation::of(past) >= now {
+                    Verdict::Revert
+                } else if with(now).as_deref() == self.present {
+                    Verdict::Leave("Equal but for their generation")
+                } else {
+                    with(now.saturating_add(1)).map_or(stuck, Verdict::Rewrite)
+                }
+            }
+            ([Some(_), Some(_)], _) if !WITHOUT_GENERATION.contains(&&*resource) => stuck,
+            _ => Verdict::Revert,
+        }
+    }
+
+    /// A preview shows the lowest first: dangerous kinds before others, and deletions within each.
+    pub fn rank(self) -> u8 {
+        let kind = match Key::parse(self.key).map(|key| key.resource()).as_deref() {
+            Some(resource) if DANGEROUS.contains(&resource) => 0,
+            Some("events") => 2,
+            _ => 1,
+        };
+        2 * kind + u8::from(self.past.is_some())
+    }
+
+    /// A revert in parts makes the lowest first. The garbage collector would delete an object that
+    /// returns before its owner, and a deletion is the hardest to undo.
+    pub fn stage(self) -> u8 {
+        let resource = Key::parse(self.key).map(|key| key.resource());
+        let has_owner = |value| matches!(decode(value, Secrets::Show), Ok(Some(it)) if owners(it.json()).next().is_some());
+        match (self.past, resource.as_deref()) {
+            (None, _) => 4,
+            (_, Some("namespaces" | "customresourcedefinitions.apiextensions.k8s.io")) => 0,
+            (_, Some("pods")) => 3,
+            (Some(value), Some(_)) if has_owner(value) => 2,
+            _ => 1,
+        }
+    }
+
+    /// Names a loss that a second revert cannot undo.
+    pub fn warning(self) -> Option<String> {
+        let is_claim = Key::parse(self.key)?.resource() == "persistentvolumeclaims";
+        (is_claim && self.present.is_some()).then(|| {
+            format!(
+                "Warning: this deletes or replaces the claim {}. Kubernetes may then erase its \
+                 volume, unless the reclaim policy is Retain.",
+                self.key.escape_ascii()
+            )
+        })
+    }
+}
+
+/// Whether a controller keeps the object current. It is `None` if it is encrypted.
+fn is_derived(resource: &str, object: Option<&Value>, exists: bool) -> bool {
+    // An operator cannot make an owned Secret or claim again, so ownership alone is no reason.
+    let is_controlled =
+        || object.map_or(exists, |it| owners(it).any(|it| it["controller"] == true));
+    match resource {
+        "events" | "leases" | "masterleases" | "ciliumendpoints.cilium.io" => true,
+        "endpointslices" | "pods" => is_controlled(),
+        // A deleted one returns, because it is the history of rollouts or of work.
+        "controllerrevisions" | "jobs" | "replicasets" => exists && is_controlled(),
+        // Those of a Service without a selector are the user's.
+        "endpoints" => object.map_or(exists, |it| {
+            let has_mark = |map: &str| {
+                let mut names = it["metadata"][map].as_object().into_iter().flatten();
+                names.any(|(name, _)| name.starts_with("endpoints.kubernetes.io/"))
+            };
+            let mut addresses = items(&it["subsets"]).flat_map(|it| items(&it["addresses"]));
+            has_mark("labels")
+                || has_mark("annotations")
+                || addresses.any(|it| it["targetRef"]["kind"] == "Pod")
+        }),
+        _ => false,
+    }
+}
+
+fn owners(object: &Value) -> impl Iterator<Item = &Value> {
+    items(&object["metadata"]["ownerReferences"])
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn verdict(resource: &str, past: Option<&[u8]>, present: Option<&[u8]>) -> Verdict {
+        let key = format!("/registry/{resource}/shop/web");
+        Difference {
+            key: key.as_bytes(),
+            past,
+            present,
+        }
+        .verdict(false)
+    }
+
+    #[test]
+    fn a_generation_only_rises_in_every_encoding() {
+        let json = br#"{"apiVersion":"a/v1","data":{"generation":3},"kind":"A","metadata":{"generation":3}}"#;
+        let later = br#"{"apiVersion":"a/v1","kind":"A","metadata":{"generation":299}}"#;
+        let stored: [&[u8]; 3] = [
+            include_bytes!("../testdata/deployment-1.bin"),
+            include_bytes!("../testdata/widget.bin"),
+            json,
+        ];
+        for past in stored {
+            let Verdict::Rewrite(value) = verdict("deployments", Some(past), Some(later)) else {
+                panic!("{}", past.escape_ascii());
+            };
+            let object = decode(&value, Secrets::Show).unwrap().unwrap();
+            assert_eq!(generation::of(&object), 300);
+            let original = generation::of(&decode(past, Secrets::Show).unwrap().unwrap());
+            assert_eq!(generation::set(&value, &object, original).unwrap(), past);
+            assert!(matches!(
+                verdict("deployments", Some(past), Some(&value)),
+                Verdict::Leave(_)
+            ));
+        }
+    }
+
+    #[test]
+    fn only_what_a_controller_makes_again_is_left() {
+        let plain: &[u8] = br#"{"apiVersion":"v1","kind":"A","metadata":{}}"#;
+        let owned = br#"{"apiVersion":"v1","kind":"A","metadata":{"ownerReferences":[{"controller":true}]}}"#;
+        let sealed = include_bytes!("../testdata/encrypted.bin");
+        // Whether it is left if it was deleted, and if it was changed.
+        for (resource, value, expected) in [
+            ("events", plain, [true, true]),
+            ("leases", plain, [true, true]),
+            ("leases", b"another program's", [false, false]),
+            ("endpointslices", owned, [true, true]),
+            ("endpointslices", plain, [false, false]),
+            ("services/endpoints", plain, [false, false]),
+            ("pods", owned, [true, true]),
+            ("pods", plain, [false, false]),
+            ("replicasets", owned, [false, true]),
+            ("secrets", owned, [false, false]),
+            ("secrets", sealed, [false, false]),
+            ("deployments", sealed, [false, true]),
+        ] {
+            let is_left = |present| verdict(resource, Some(value), present) != Verdict::Revert;
+            assert_eq!([None, Some(value)].map(is_left), expected, "{resource}");
+        }
+    }
+}

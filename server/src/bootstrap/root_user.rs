@@ -1,0 +1,79 @@
+//! `--root-password-file`: the member enables authentication before it serves any client.
+
+use std::io::{self, Read};
+use std::{fs::File, path::Path, time::Duration};
+
+use quoin_base::backoff::Backoff;
+use quoin_proto::etcdserverpb as pb;
+use quoin_proto::server::etcdserverpb::auth_server::Auth;
+use tonic::{Code, Request, Status};
+
+use crate::service::{AuthService, Context};
+
+const ROOT: &str = "root";
+/// bcrypt takes no more.
+const PASSWORD_BYTES_MAX: usize = 72;
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+
+/// The file's text without a final line break.
+pub(super) fn read_password(path: &Path) -> io::Result<String> {
+    let text = io::read_to_string(File::open(path)?.take(2 * PASSWORD_BYTES_MAX as u64))?;
+    let password = text.trim_end_matches(['\r', '\n']);
+    match password.len() {
+        1..=PASSWORD_BYTES_MAX => Ok(password.to_owned()),
+        _ => Err(io::Error::other(format!(
+            "the password must have 1 to {PASSWORD_BYTES_MAX} bytes"
+        ))),
+    }
+}
+
+/// Returns once authentication is on, or at once if the users are those of a source.
+pub(super) async fn enable(context: &Context, password: &str) {
+    let is_due = || {
+        let has_own_users =
+            context.closed_phase().is_none() && !context.moving.mark().has_way_back();
+        has_own_users && !context.auth.is_enforced()
+    };
+    let mut retries = RETRIES;
+    while is_due() {
+        match try_enable(&AuthService::new(context.clone()), password).await {
+            Ok(()) => tracing::info!("enabled authentication, as --root-password-file asks"),
+            Err(status) if is_due() => {
+                let error = status.message();
+                tracing::warn!(
+                    error,
+                    "clients have to wait: cannot enable authentication yet"
+                );
+                tokio::time::sleep(retries.next_pause()).await;
+            }
+            // Another member was quicker.
+            Err(_) => {}
+        }
+    }
+}
+
+async fn try_enable(auth: &AuthService, password: &str) -> Result<(), Status> {
+    // An existing root keeps its password. Any other such refusal fails a later step.
+    let unless_present = |status: Status| match status.code() {
+        Code::FailedPrecondition => Ok(()),
+        _ => Err(status),
+    };
+    let user = pb::AuthUserAddRequest {
+        name: ROOT.into(),
+        password: password.into(),
+        ..Default::default()
+    };
+    let added = auth.user_add(Request::new(user)).await;
+    added.map(drop).or_else(unless_present)?;
+    let role = pb::AuthRoleAddRequest { name: ROOT.into() };
+    let added = auth.role_add(Request::new(role)).await;
+    added.map(drop).or_else(unless_present)?;
+    let grant = pb::AuthUserGrantRoleRequest {
+        user: ROOT.into(),
+        role: ROOT.into(),
+    };
+    auth.user_grant_role(Request::new(grant)).await?;
+    auth.auth_enable(Request::new(pb::AuthEnableRequest {}))
+        .await
+        .map(drop)
+}

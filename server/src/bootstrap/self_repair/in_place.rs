@@ -1,0 +1,84 @@
+//! Runs `member repair` for a member that is in quarantine because it cannot read its own data.
+
+use std::{error::Error, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use quoin_base::telemetry::metrics::SourceKind;
+use quoin_base::{backoff::Backoff, blocking, config::ServerConfig};
+use tokio::time::sleep;
+
+use super::damage::Cause;
+use super::record::{Phase, Record};
+use crate::service::{Context, RepairService};
+
+/// Each attempt may copy the whole state.
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
+
+/// Also exports the time of the last repair of either kind.
+pub(crate) fn spawn(config: Arc<ServerConfig>, context: Context, service: Arc<RepairService>) {
+    let last = Arc::new(Mutex::new(Record::read(&config).ok().flatten()));
+    for (cause, name) in Cause::NAMED {
+        let last = Arc::clone(&last);
+        context.metrics.add_source(
+            SourceKind::Gauge,
+            "quoin_self_repair_timestamp_seconds",
+            "When the member last repaired itself, by what was damaged; 0 for the other causes.",
+            &[("cause", name)],
+            move || {
+                last.lock()
+                    .filter(|it| it.cause == cause)
+                    .map_or(0.0, |it| it.time as f64)
+            },
+        );
+    }
+    context
+        .tasks
+        .clone()
+        .spawn_until_stopped("self-repair", async move {
+            let mut pauses = PAUSES;
+            loop {
+                sleep(pauses.next_pause()).await;
+                match repair(&config, &context, &service, &last).await {
+                    Ok(()) => pauses.reset(),
+                    Err(reason) => tracing::warn!(%reason, "this member cannot repair itself"),
+                }
+            }
+        });
+}
+
+/// `Ok` if there is nothing to do, or no leader to ask.
+async fn repair(
+    config: &Arc<ServerConfig>,
+    context: &Context,
+    service: &RepairService,
+    last: &Mutex<Option<Record>>,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let own = context.member_id;
+    let run = async || {
+        service
+            .run(true)
+            .await
+            .map_err(|it| it.message().to_owned())
+    };
+    match context.quarantine.divergence() {
+        _ if !context.has_leader() => {}
+        Some(found) if found.is_unreadable => {
+            let (read, written) = (Arc::clone(config), Arc::clone(config));
+            blocking::spawn(move || Record::unfinished(&read)).await??;
+            run().await?;
+            let mut record = Record::new(context.cluster_id, own, Cause::State);
+            record.member_id = own;
+            let note = move || record.enter(&written, Phase::Done).map(|()| record);
+            let record = blocking::spawn(note).await??;
+            *last.lock() = Some(record);
+        }
+        // A restart came between the end of the quarantine and that of its alarm.
+        None if context.alarms.quarantined_since(own).is_some()
+            && context.store.damage().is_none() =>
+        {
+            run().await?;
+        }
+        _ => {}
+    }
+    Ok(())
+}

@@ -1,0 +1,73 @@
+//! A revert under Kubernetes' controllers, and one above the limits.
+
+use quoin_tests::cluster::{Cluster, Options};
+use serde_json::json;
+
+use super::ctl;
+use crate::support::{get, put};
+
+fn object(generation: u32, spec: &str) -> String {
+    let metadata = json!({"generation": generation, "ownerReferences": [{"controller": true}]});
+    json!({"apiVersion": "v1", "kind": "A", "metadata": metadata, "spec": spec}).to_string()
+}
+
+#[tokio::test]
+async fn controllers_keep_their_objects_and_deletions_are_shown_first() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    let keys = ["deployments", "endpointslices"].map(|it| format!("/registry/{it}/shop/web"));
+    let good = put(&cluster, 0, "/registry/namespaces/shop", &object(1, "")).await + 2;
+    for value in [object(1, "good"), object(2, "bad")] {
+        for key in &keys {
+            put(&cluster, 0, key, &value).await;
+        }
+    }
+    for name in (0..25)
+        .map(|n| format!("events/shop/{n}"))
+        .chain(["secrets/shop/new".into()])
+    {
+        put(&cluster, 0, &format!("/registry/{name}"), &object(0, "")).await;
+    }
+    let line = format!("revert /registry/ --namespace=shop --to={good} --yes");
+    let told = ctl(&cluster, &line).unwrap();
+    assert!(
+        told.starts_with("delete  /registry/secrets/shop/new\n"),
+        "{told}"
+    );
+    assert!(
+        told.contains("controllers: 1 endpointslices, 25 events."),
+        "{told}"
+    );
+    assert_eq!(get(&cluster, 0, &keys[0]).await.unwrap(), object(3, "good"));
+    assert_eq!(get(&cluster, 0, &keys[1]).await.unwrap(), object(2, "bad"));
+    assert!(
+        ctl(&cluster, &line)
+            .unwrap()
+            .contains("Nothing was changed")
+    );
+    ctl(&cluster, &format!("{line} --exact")).unwrap();
+    assert_eq!(get(&cluster, 0, &keys[1]).await.unwrap(), object(1, "good"));
+}
+
+#[tokio::test]
+async fn a_revert_above_the_limit_is_made_in_parts() {
+    let cluster = Cluster::start(Options::new(1)).await.unwrap();
+    for number in 0..34 {
+        put(
+            &cluster,
+            0,
+            &format!("app/{number}"),
+            &"v".repeat(1_000_000),
+        )
+        .await;
+    }
+    ctl(&cluster, "del --prefix app/").unwrap();
+    put(&cluster, 0, "app/new", "").await;
+    let line = "revert --prefix app/ --to=35 --yes";
+    assert!(ctl(&cluster, line).unwrap_err().contains("--in-parts"));
+    let told = ctl(&cluster, &format!("{line} --in-parts")).unwrap();
+    assert!(
+        told.contains("revision 42: 34 put, 1 deleted. --to=37 undoes"),
+        "{told}"
+    );
+    assert!(ctl(&cluster, line).unwrap().contains("Nothing was changed"));
+}
