@@ -29,7 +29,10 @@ pub enum Error {
         "{endpoint}: {reason}; --follow-user or --follow-cert must name a user with the role root"
     )]
     Denied { endpoint: String, reason: String },
-    #[error("{endpoint} belongs to cluster {found:x}, not to the source; correct --follow")]
+    #[error(
+        "{endpoint} belongs to cluster {found:x}, not to the source; correct --follow, or if \
+         the source was recovered there, start this cluster again from empty data directories"
+    )]
     OtherCluster { endpoint: String, found: u64 },
     #[error("no member of the source answers: {0}")]
     Unreachable(String),
@@ -59,6 +62,11 @@ pub enum Error {
          defragment it, and then run `etcdctl alarm disarm`"
     )]
     NoSpace,
+    #[error(
+        "etcd has the alarm NOSPACE beside this cluster's fence; restart its members with a \
+         larger quota or stop its writers, run `etcdctl alarm disarm`, and then make room"
+    )]
+    FencedAndFull,
     #[error(
         "etcd cannot take revision {revision}: {reason}; raise its --max-request-bytes or \
          --max-txn-ops, or stop and use `quoinctl export --to-etcd`"
@@ -101,9 +109,21 @@ pub enum Error {
     Refounded,
     #[error(
         "the old source is not deposed, so it, or the cluster that it follows, takes writes \
-         too; stop that one"
+         too; decide which side keeps the clients, and stop the other"
     )]
     NotDeposed,
+    #[error(
+        "the source is deposed, because its standby {0:x} has taken its writes over; unless that \
+         is lost too, follow it from empty data directories"
+    )]
+    DeposedBy(u64),
+    #[error(
+        "this cluster and its source follow each other, as after the return of an old volume; \
+         promote the one with the later revision"
+    )]
+    Ring,
+    #[error("loading the snapshot needs {0} bytes free on the members' volumes; make room")]
+    NoRoomToLoad(u64),
     #[error(
         "the old source does not know yet that this cluster has opened; if it is gone for good, \
          remove --follow"

@@ -102,7 +102,7 @@ impl Sender {
 }
 
 /// Runs on the leader, which has therefore stopped renewing leases when it reports a fence.
-pub(crate) async fn hear(local: &Local, standby: AnnounceRequest) -> Result<AnnounceResponse> {
+pub(crate) async fn hear(local: &Local, mut standby: AnnounceRequest) -> Result<AnnounceResponse> {
     confirm(local).await?;
     let mark = local.mark();
     if local.phase() == MovePhase::Seeding {
@@ -111,9 +111,26 @@ pub(crate) async fn hear(local: &Local, standby: AnnounceRequest) -> Result<Anno
     if standby.instance != 0 && standby.source_instance != mark.instance {
         return Err(Error::Refounded);
     }
+    if mark.phase() == MovePhase::Deposed
+        && let Some(heir) = mark
+            .standbys
+            .iter()
+            .find(|it| it.phase() == MovePhase::Open)
+        && heir.instance != standby.instance
+    {
+        return Err(Error::DeposedBy(heir.cluster_id));
+    }
     // A promoted cluster's own moves raise its epoch, and must not depose a reopened source again.
     let is_promotion = |it: &AnnounceRequest| it.instance == standby.instance && it.is_promoted;
     let is_repeated = standby.is_promoted && mark.standbys.iter().any(is_promotion);
+    let known = mark
+        .standbys
+        .iter()
+        .find(|it| it.instance == standby.instance);
+    if let Some(known) = known.filter(|_| standby.is_promoted) {
+        // A standby that has returned on an old volume counts its epochs a second time.
+        standby.epoch = standby.epoch.max(known.epoch + 1);
+    }
     if mark.phase() == MovePhase::None || mark.is_news(&standby) && !is_repeated {
         if mark.phase() == MovePhase::None {
             local.check_releases()?;

@@ -7,7 +7,7 @@ use quoin_base::blocking;
 use quoin_proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 use quoin_proto::quoinapipb::MovePhase;
 use quoin_store::mvcc::HashKv;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::Result;
 use crate::member::{Local, TICK};
@@ -25,6 +25,7 @@ pub(crate) struct Hashes {
     pub(crate) revision: i64,
     pub(crate) own: u32,
     pub(crate) theirs: u32,
+    pub(crate) their_time: Duration,
 }
 
 /// The member's hash at `revision`, or with 0 at its newest.
@@ -56,7 +57,8 @@ pub(crate) async fn compare(
             // The mirror passes a compaction on in its next round.
             sleep(TICK).await;
         }
-        let theirs = ask(member, revision).await?;
+        let began = Instant::now();
+        let (theirs, their_time) = (ask(member, revision).await?, began.elapsed());
         let (revision, compacted) = (theirs.hash_revision, theirs.compact_revision);
         let _ = timeout(CATCH_UP_TIMEOUT, local.reached(revision)).await;
         let (before, view) = (local.mark(), local.store.read());
@@ -69,6 +71,7 @@ pub(crate) async fn compare(
                 revision,
                 own: own.await??.hash,
                 theirs: theirs.hash,
+                their_time,
             }));
         }
     }

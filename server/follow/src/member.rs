@@ -1,18 +1,18 @@
 //! A member with its source, and the figures that its leader publishes.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::{ops::Deref, time::Duration};
+use std::{ops::Deref, sync::Arc, time::Duration};
 
 use quoin_base::{budget::Client, error_chain::error_chain};
 use quoin_proto::{quoinapipb::MovePhase, reason::Reason};
 use quoin_state::moving::{MoveCommand, MoveMark, MoveStep};
 use quoin_state::proposal::{Envelope, ProposalError};
-use quoin_state::{cluster::Feature, replica::Replica};
+use quoin_state::{alarm::describe, cluster::Feature, replica::Replica};
 use tokio::{sync::watch, time::Instant};
 
 use crate::error::{Error, Result};
 use crate::notes::Note;
-use crate::source::{Connection, Link, Source, has_same_auth};
+use crate::source::{Connection, Link, Source, Spool, has_same_auth};
 
 /// The interval of the leader's polls.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
@@ -32,6 +32,10 @@ pub(crate) struct Local {
     pub(crate) unconfigured: parking_lot::Mutex<Option<(u64, Instant)>>,
     /// The time spent on snapshots since one was last put to use.
     pub(crate) wasted_downloads: parking_lot::Mutex<Duration>,
+    /// A stream that a verb has opened for the next session.
+    pub(crate) next_stream: parking_lot::Mutex<Option<(Arc<Connection>, Spool)>>,
+    /// When a standby next compares hashes, in whichever session.
+    pub(crate) audit_due: parking_lot::Mutex<Option<Instant>>,
     /// The leader holds this while it has changes or a snapshot that the log still lacks.
     pub(crate) intake: tokio::sync::Mutex<()>,
     /// Written by `vigil`.
@@ -101,6 +105,8 @@ impl Local {
             unconfigured: None.into(),
             wasted_downloads: Duration::ZERO.into(),
             users: watch::Sender::new(Freshness::Fresh),
+            next_stream: None.into(),
+            audit_due: None.into(),
             intake: ().into(),
             revisions: VecDeque::new().into(),
         }
@@ -110,7 +116,7 @@ impl Local {
         self.link.as_ref().ok_or(Error::NoSource)
     }
 
-    pub(crate) fn mark(&self) -> std::sync::Arc<MoveMark> {
+    pub(crate) fn mark(&self) -> Arc<MoveMark> {
         self.moving.mark()
     }
 
@@ -229,6 +235,24 @@ impl Local {
         let text = "this cluster shows its source a certificate, but serves anybody without one; \
                     give it https client URLs, --client-cert-auth and --trusted-ca-file";
         (self.link.as_ref()?.source.admits_more && !self.auth.is_enforced()).then(|| text.into())
+    }
+
+    /// What would stop this cluster's writes. It takes its source's despite its quota and alarms.
+    pub(crate) fn own_obstacles(&self) -> Vec<String> {
+        let alarms = self.alarms.list(0).into_iter().map(|it| describe(&it));
+        let alarms =
+            alarms.map(|it| format!("this cluster has the alarm {it}; see `quoinctl alarm list`"));
+        let bytes = self.backend.charged_bytes();
+        let quota = self
+            .quota_bytes
+            .filter(|quota| bytes > quota / 10 * 9)
+            .map(|quota| {
+                format!(
+                    "this cluster uses {bytes} bytes of its quota of {quota}; raise \
+                 --quota-backend-bytes"
+                )
+            });
+        alarms.chain(quota).collect()
     }
 
     /// Whether this cluster has etcd's users and roles. If so, it may go on serving by them.

@@ -28,6 +28,10 @@ pub(crate) enum Note {
     RollbackBegun = 4,
     /// The source's revision to which a promotion has gone back from an unfinished seed.
     KeptRevision = 5,
+    /// Not empty if the promotion ran without `--follow`. Such a cluster deposes nobody.
+    Drill = 6,
+    /// The source's last change of users, as `TERM.NONCE.REVISION INDEX`.
+    UsersPoint = 7,
 }
 
 impl Note {
@@ -38,10 +42,12 @@ impl Note {
                 let is_before = mark.phase() != MovePhase::Seeding;
                 format!("{} ", mark.breaks_count + u64::from(is_before))
             }
-            Self::SourceEpoch => {
+            Self::SourceEpoch | Self::UsersPoint => {
                 format!("{}.{} ", mark.source.instance, mark.cuts_count)
             }
-            Self::KeptRevision => format!("{} ", mark.cuts_count + u64::from(mark.follows())),
+            Self::KeptRevision | Self::Drill => {
+                format!("{} ", mark.cuts_count + u64::from(mark.follows()))
+            }
             Self::SourceTimeline => format!("{} ", mark.source.instance),
             Self::ReverseReplication | Self::RollbackBegun => format!("{} ", mark.way_back_until),
         }

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::error::{Error, Result};
 use crate::source::{Connection, path};
-use crate::{inbound::is_restored_source, member::TICK, session::Session};
+use crate::{inbound::is_restored_source, member::TICK, notes::Note, session::Session};
 
 /// The pause between two looks at a source that has given the writes up.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
@@ -31,17 +31,22 @@ pub(crate) async fn run(session: &Session, on_release: impl Fn()) -> Infallible 
 }
 
 async fn release(session: &Session) -> Result<()> {
-    let announced = async { session.announce(&*session.link()?.shared().await?).await };
+    let announced = async {
+        let source = session.link()?.shared().await?;
+        if !is_drill(session) {
+            session.announce(&source).await?;
+        }
+        takes_writes(session, &source).await
+    };
     let is_split = match announced.await {
-        Ok(reply) if session.mark().is_promoted => reply.phase() != MovePhase::Deposed,
-        Ok(reply) => is_open(reply.phase()),
+        Ok(is_split) => is_split,
         Err(error) => {
             let Ok(cluster) = session.link()?.source_or_successor().await else {
                 return Err(Error::NotReleased(error.into()));
             };
             let is_replaced = error.status().and_then(Reason::of) == Some(Reason::Refounded)
                 || cluster.source.cluster_id != session.mark().source.cluster_id;
-            match takes_writes(&cluster).await {
+            match takes_writes(session, &cluster).await {
                 Ok(true) => !(is_replaced && depose_restored(session, &cluster).await?),
                 // It is deposed, or was emptied to become a standby.
                 Ok(false) if is_replaced => false,
@@ -55,7 +60,7 @@ async fn release(session: &Session) -> Result<()> {
 /// Deposes the cluster in the source's place, if it comes from the source's archive. Any other may
 /// be unrelated, and is only reported.
 async fn depose_restored(session: &Session, cluster: &Connection) -> Result<bool> {
-    if !is_restored_source(session, cluster).await? {
+    if is_drill(session) || !is_restored_source(session, cluster).await? {
         return Ok(false);
     }
     let greeted: AnnounceResponse = cluster.call(path::ANNOUNCE, &()).await?;
@@ -70,14 +75,23 @@ async fn depose_restored(session: &Session, cluster: &Connection) -> Result<bool
 }
 
 async fn is_source_open(session: &Session) -> Result<bool> {
-    takes_writes(&*session.link()?.source_or_successor().await?).await
+    takes_writes(session, &*session.link()?.source_or_successor().await?).await
 }
 
-async fn takes_writes(cluster: &Connection) -> Result<bool> {
+/// Whether `cluster` takes writes, or gets them from a third one.
+async fn takes_writes(session: &Session, cluster: &Connection) -> Result<bool> {
+    use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning, Seeding};
     let status: MoveStatusResponse = cluster.call(path::MOVE_STATUS, &()).await?;
-    Ok(is_open(status.phase()))
+    let (followed, mark) = (status.source_cluster_id, session.mark());
+    let follows_us = [0, session.cluster_id].contains(&followed)
+        || mark.standbys.iter().any(|it| it.cluster_id == followed);
+    Ok(match status.phase() {
+        MovePhase::None | Open | Returning => true,
+        Seeding | Following | Cutting => !follows_us,
+        Fenced | Deposed => false,
+    })
 }
 
-fn is_open(phase: MovePhase) -> bool {
-    matches!(phase, MovePhase::None | MovePhase::Open)
+fn is_drill(session: &Session) -> bool {
+    session.mark().is_promoted && Note::Drill.is_set(session)
 }

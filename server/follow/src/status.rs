@@ -90,9 +90,13 @@ fn next_with_way_back(local: &Local, figures: &Figures) -> String {
         true => "a rollback has begun, so the way back has no time limit; ",
         false => "",
     };
+    let fence = match Note::ReverseReplication.is_set(local) {
+        true => "etcd has no fence meanwhile; ",
+        false => "",
+    };
     format!(
-        "{limit}`quoinctl move back` returns to etcd{}; to stay, run `quoinctl move finish`, then \
-         stop etcd",
+        "{limit}{fence}`quoinctl move back` returns to etcd{}; to stay, run `quoinctl move \
+         finish`, then stop etcd",
         time.unwrap_or_default()
     )
 }
@@ -131,7 +135,7 @@ fn next(local: &Local, mark: &MoveMark, phase: MovePhase, has_problem: bool) -> 
             "correct any problem shown; `quoinctl move status --wait` waits for the copy"
         }
         (Following, SourceKind::Etcd) if is_unsettled => {
-            "the leader lifts its fence from etcd; if it cannot reach etcd, `etcdctl alarm \
+            "the leader lifts its fence from etcd; if it cannot, `etcdctl alarm \
              disarm` lifts it, with every other alarm"
         }
         (Following, _) if is_unsettled => {

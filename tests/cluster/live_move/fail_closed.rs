@@ -1,6 +1,8 @@
 //! A follower refuses what it cannot check, and says what is wrong.
 
-use quoin_proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, request_op::Request};
+use quoin_proto::etcdserverpb::{
+    CompactionRequest, LeaseGrantRequest, RangeRequest, RequestOp, TxnRequest, request_op::Request,
+};
 use quoin_proto::quoinapipb::move_request::Verb;
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving::{self, as_etcd};
@@ -83,10 +85,16 @@ async fn a_member_of_etcd_that_stands_still_is_left_before_any_timeout() {
 }
 
 #[tokio::test]
-async fn an_open_follower_of_a_closed_etcd_says_so() {
-    let etcd = Cluster::start(as_etcd(Options::new(1).tls()))
-        .await
-        .unwrap();
+async fn an_open_follower_of_a_closed_source_says_so() {
+    let closed = || Options::new(1).tls();
+    tokio::join!(
+        open_follower_of(as_etcd(closed())),
+        open_follower_of(closed())
+    );
+}
+
+async fn open_follower_of(source: Options) {
+    let etcd = Cluster::start(source).await.unwrap();
     let flags = etcd.tls().unwrap().client_flags();
     let flags = flags.iter().map(|it| it.replacen("--", "--follow-", 1));
     let options = Options::new(1).flags(flags);
@@ -151,4 +159,54 @@ async fn writes_are_forwarded_to_another_member_while_etcds_leader_hashes() {
             .ok_or(format!("{counts:?}"))
     });
     detour.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_rehearsal_beside_eager_compactions_causes_no_second_seed() {
+    let (etcd, quoin) = pair(as_etcd(Options::new(3).flags(CALM)), 1).await;
+    let mut watch = Watch::open(&quoin, 0, key("end")).await;
+    let compactions = async {
+        loop {
+            let revision = put(&etcd, 0, "k", "v").await;
+            let request = CompactionRequest {
+                revision,
+                physical: false,
+            };
+            etcd.kv(0).unwrap().compact(request).await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = force(&quoin, Verb::Rehearse) => {}
+        () = compactions => {}
+    }
+    put(&etcd, 0, "end", "seen").await;
+    assert_eq!(watch.values(1).await, ["seen"]);
+}
+
+#[tokio::test]
+async fn a_hash_that_could_outlast_a_lease_is_not_asked_of_a_single_etcd() {
+    let (etcd, quoin) = pair(
+        as_etcd(Options::new(1).flags(["--election-timeout=600"])),
+        1,
+    )
+    .await;
+    fill(&quoin, "large/", 350).await;
+    let grants = async {
+        loop {
+            let request = LeaseGrantRequest { id: 0, ttl: 1 };
+            etcd.lease(0).unwrap().lease_grant(request).await.unwrap();
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+    };
+    let named = wait::until("the obstacle", moving::DEADLINE, async || {
+        let reply = moving::act(&quoin, 0, moving::request(Verb::Rehearse)).await;
+        let text = moving::findings(&reply.unwrap());
+        text.contains("one has a TTL of 1 s")
+            .then_some(())
+            .ok_or(text)
+    });
+    tokio::select! {
+        named = named => named.unwrap(),
+        () = grants => {}
+    }
 }

@@ -6,5 +6,6 @@ mod manual;
 mod promotion;
 mod rollback;
 mod snapshots;
+mod split_brain;
 mod standby;
 mod support;

@@ -13,7 +13,7 @@ use quoin_tests::wait;
 use super::support::{
     assert_same, ctl, eventually, fill, force, grant, pair, problem, refusal, restart,
 };
-use crate::support::{get, put, put_request, revision};
+use crate::support::{Watch, get, key, put, put_request, revision};
 
 const REPLICATING_CUT: &str = "move cut --yes --force --max-pause=20s --reverse-replication";
 
@@ -188,4 +188,16 @@ async fn a_reused_lease_id_and_a_key_that_is_deleted_and_put_at_once_go_back() {
     assert_same(&etcd, &quoin).await;
     let lease = ctl(&etcd, "lease timetolive 7").unwrap();
     assert!(lease.contains("TTL(300s)"), "{lease}");
+}
+
+#[tokio::test]
+async fn reverse_replication_ends_on_time_after_a_refused_rollback() {
+    let (etcd, quoin) = pair(as_etcd(Options::new(1)), 1).await;
+    ctl(&quoin, &format!("{REPLICATING_CUT} --way-back=20s")).unwrap();
+    let _client = Watch::open(&etcd, 0, key("k")).await;
+    let refused = ctl(&quoin, "move back --yes").unwrap_err();
+    assert!(refused.contains("no time limit"), "{refused}");
+    let fenced = moving::wait_status(&quoin, "the end", |it| !it.next.contains("no fence"));
+    assert_ne!(fenced.await.unwrap().way_back_until, 0);
+    assert_eq!(refusal(&etcd).await, "etcdserver: corrupt cluster");
 }

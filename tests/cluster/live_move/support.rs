@@ -129,7 +129,12 @@ pub(super) async fn restart(cluster: &mut Cluster, flags: &[&str]) {
     cluster.terminate(0).await.unwrap();
     cluster.set_flags(0, flags).unwrap();
     cluster.start_all().unwrap();
-    cluster.wait_ready().await.unwrap();
+    wait_serving(cluster).await;
+}
+
+/// A standby serves no linearizable read.
+pub(super) async fn wait_serving(cluster: &Cluster) {
+    eventually(cluster, "get kept --consistency=s -w fields", "Revision").await;
 }
 
 /// Puts `count` keys with 100 KB each, and returns the last revision.

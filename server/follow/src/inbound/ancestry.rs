@@ -11,14 +11,16 @@ use quoin_proto::quoinapipb::{
     AncestryRequest, AncestryResponse, HistoryPoint, MovePhase, Relation,
 };
 use quoin_state::cluster::{ArchiveMark, Feature};
+use quoin_store::mvcc::change_set::{Change, Effect, Position};
 use quoin_store::mvcc::lineage::EpochId;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use crate::error::{Error, Result};
 use crate::hashes::{self, Hashes};
 use crate::member::{Concern, Local};
 use crate::notes::Note;
 use crate::source::{Connection, Spool, path};
+use crate::users::AUTH_TABLES;
 
 /// Comparisons are at least this far apart, and take at most a hundredth of the time.
 const AUDIT_PAUSE_MIN: Duration = Duration::from_secs(300);
@@ -35,6 +37,40 @@ pub(super) async fn note(local: &Local, spool: &Spool) -> Result<()> {
     Note::SourceTimeline.write(local, &spool.timeline).await
 }
 
+/// Commits where the last of `changes` that alters a user or role stands in the source's history.
+pub(super) async fn note_users(local: &Local, spool: &Spool, changes: &[Change]) -> Result<()> {
+    // Each feed begins with whole tables.
+    let alters_users = |it: &&Change| match &it.effect {
+        Some(Effect::Row(row)) => row.table().is_some_and(|table| {
+            AUTH_TABLES.contains(&table) && local.backend.read().row(table, &row.key) != row.value
+        }),
+        _ => false,
+    };
+    let (Some(epoch), Some(change)) = (spool.epoch, changes.iter().rfind(alters_users)) else {
+        return Ok(());
+    };
+    let Position { revision, index } = change.position;
+    let text = format!("{}.{}.{revision} {index}", epoch.term, epoch.nonce);
+    Note::UsersPoint.write(local, &text).await
+}
+
+/// A change of users makes no revision, and enabling authentication not even an auth revision.
+async fn has_lost_users(local: &Local, source: &Connection) -> Result<bool> {
+    let theirs: AuthStatusResponse = source.call(path::AUTH_STATUS, &()).await?;
+    let own = (local.auth.revision(), local.auth.is_enforced());
+    let noted = Note::UsersPoint
+        .read(local)
+        .split_once(' ')
+        .and_then(|(point, index)| {
+            Some(HistoryPoint {
+                index: index.parse().ok()?,
+                ..quoin_proto::parse_point(point)?
+            })
+        });
+    Ok((theirs.auth_revision.max(1), theirs.enabled) < own
+        || noted.is_some() && ask(source, noted).await?.relation() == Relation::Foreign)
+}
+
 /// Fails with `Diverged` if `source` lacks a revision that this cluster has. Returns whether it
 /// is proven to have them all.
 pub(super) async fn check(local: &Local, source: &Connection) -> Result<bool> {
@@ -43,9 +79,7 @@ pub(super) async fn check(local: &Local, source: &Connection) -> Result<bool> {
         return Ok(true);
     }
     let relation = ask(source, noted_point(local, revision)).await?.relation();
-    // A change of users makes no revision.
-    let users: AuthStatusResponse = source.call(path::AUTH_STATUS, &()).await?;
-    if users.auth_revision.max(1) < local.auth.revision() {
+    if has_lost_users(local, source).await? {
         return Err(Error::Diverged(
             "it has lost changes of users or roles".to_owned(),
         ));
@@ -73,13 +107,15 @@ pub(super) async fn check(local: &Local, source: &Connection) -> Result<bool> {
 /// Compares hashes at intervals, until they differ. Unless [`check`] has `proven` the ancestry, the
 /// first comparison comes as soon as this cluster has caught up.
 pub(super) async fn audit(local: &Local, source: &Connection, proven: bool) -> Result<Infallible> {
-    let mut pause = if proven {
-        AUDIT_PAUSE_MIN
-    } else {
-        Duration::ZERO
+    let mut due = match proven {
+        true => *local
+            .audit_due
+            .lock()
+            .get_or_insert(Instant::now() + AUDIT_PAUSE_MIN),
+        false => Instant::now(),
     };
     loop {
-        sleep(pause).await;
+        sleep_until(due).await;
         local.reached(source.revision().await?).await;
         let began = Instant::now();
         let failure = match hashes::compare(local, source, 0).await {
@@ -89,7 +125,8 @@ pub(super) async fn audit(local: &Local, source: &Connection, proven: bool) -> R
         };
         let text = |error| format!("the last comparison of hashes did not finish: {error}");
         local.set_concern(Concern::Audit, failure.map(text));
-        pause = AUDIT_PAUSE_MIN.max(began.elapsed() * AUDIT_PAUSE_FACTOR);
+        due = Instant::now() + AUDIT_PAUSE_MIN.max(began.elapsed() * AUDIT_PAUSE_FACTOR);
+        *local.audit_due.lock() = Some(due);
     }
 }
 
@@ -116,14 +153,7 @@ async fn ask(source: &Connection, point: Option<HistoryPoint>) -> Result<Ancestr
 fn noted_point(local: &Local, revision: i64) -> Option<HistoryPoint> {
     // An older release copies revisions of later epochs without noting those.
     local.require(Feature::MoveParts).ok()?;
-    let noted = Note::SourceEpoch.read(local);
-    let (term, nonce) = noted.split_once('.')?;
-    Some(HistoryPoint {
-        term: term.parse().ok()?,
-        nonce: nonce.parse().ok()?,
-        revision,
-        index: 0,
-    })
+    quoin_proto::parse_point(&format!("{}.{revision}", Note::SourceEpoch.read(local)))
 }
 
 fn require_equal(hashes: Hashes, source: &Connection) -> Result<()> {

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use super::polls::{Polls, lift_abandoned_fences};
 use super::{ancestry, batches::commit_changes, seed};
 use crate::error::{Error, Result, within};
-use crate::member::TICK;
+use crate::member::{Concern, TICK};
 use crate::session::Session;
 use crate::source::{Connection, Prefer, Spool, fence, path};
 
@@ -27,6 +27,8 @@ const STALL_MAX: Duration = Duration::from_secs(30);
 /// Polls of the leases are this many times as far apart as one takes, up to the maximum.
 const POLL_PAUSE_FACTOR: u32 = 10;
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Of a source's problem. In a ring of standbys, the text would grow with each round.
+const PROBLEM_BYTES_MAX: usize = 1000;
 /// Probes that wait for their revision.
 const PROBES_MAX: usize = 600;
 
@@ -54,7 +56,11 @@ pub(crate) async fn run(
         // Before anything else, because no client can write meanwhile.
         lift_abandoned_fences(session).await?;
     }
-    let source = session.link()?.connect(Prefer::Follower).await?;
+    let (source, opened) = session.next_stream.lock().take().unzip();
+    let source = match source {
+        Some(source) => source,
+        None => session.link()?.connect(Prefer::Follower).await?,
+    };
     let id = greet(session, &source).await?;
     while session.mark().is_halted {
         if source.is_etcd() {
@@ -66,7 +72,10 @@ pub(crate) async fn run(
     if session.wasted_downloads.lock().is_zero() {
         session.report(None);
     }
-    let spool = Box::pin(catch_up(session, &source, id, needs_snapshot)).await?;
+    let spool = match opened.filter(|_| session.phase() == MovePhase::Following) {
+        Some(spool) => spool,
+        None => Box::pin(catch_up(session, &source, id, needs_snapshot)).await?,
+    };
     let polls = source
         .is_etcd()
         .then(|| Polls::new(session.clone(), Arc::clone(&source)).into());
@@ -184,6 +193,7 @@ impl Following {
                         intake = Some(session.intake.lock().await);
                     }
                     ancestry::note(session, &spool).await?;
+                    ancestry::note_users(session, &spool, &changes).await?;
                     if let Some((place, users)) = spool.users.take() {
                         commit_changes(session, changes.drain(..place).collect()).await?;
                         let rows = users.changes_from(&session.backend.read());
@@ -254,8 +264,16 @@ impl Following {
         }
         let status: MoveStatusResponse = self.source.call(path::MOVE_STATUS, &()).await?;
         let follows = status.phase() == MovePhase::Following;
-        let problem = Some(status.problem).filter(|it| follows && !it.is_empty());
-        self.session.report(problem.map(Error::Upstream).as_ref());
+        let session = &self.session;
+        let problem = match &status.problem[..status.problem.floor_char_boundary(PROBLEM_BYTES_MAX)]
+        {
+            _ if status.source_cluster_id == session.cluster_id => Some(Error::Ring),
+            "" => None,
+            text => Some(Error::Upstream(text.to_owned())),
+        };
+        session.report(problem.filter(|_| follows).as_ref());
+        session.set_concern(Concern::OpenPort, session.open_port());
+        session.set_concern(Concern::Space, session.own_obstacles().pop());
         let lag = if follows { status.lag_millis } else { Some(0) };
         Ok((
             status.revision,

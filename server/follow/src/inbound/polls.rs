@@ -138,7 +138,7 @@ pub(super) async fn lift_abandoned_fences(session: &Session) -> Result<Vec<Alarm
     if !abandoned.is_empty() {
         if etcd.has_fragile_alarms() && others.iter().any(|it| it.alarm() == AlarmType::Nospace) {
             // Its members would take puts again, except for those that restart.
-            return Err(Error::NoSpace);
+            return Err(Error::FencedAndFull);
         }
         step(|| {
             failpoint!("move-before-unfence");

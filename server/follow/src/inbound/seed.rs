@@ -47,6 +47,8 @@ pub(super) async fn load(
             image.revision
         )));
     }
+    let (backend, shared) = (session.backend.clone(), Arc::clone(&snapshot));
+    blocking::spawn(move || shared.check_room(&backend)).await??;
     let activity = session.begin("loading the snapshot");
     let (view, shared) = (session.store.read(), Arc::clone(&snapshot));
     let tombstones = blocking::spawn(move || superseded::tombstones(&view, &shared)).await??;

@@ -2,7 +2,7 @@
 
 use std::io::{BufWriter, Write};
 use std::os::unix::fs::DirBuilderExt;
-use std::{fs, sync::Arc, time::Duration};
+use std::{fs, ops::ControlFlow, sync::Arc, time::Duration};
 
 use futures_util::StreamExt;
 use prost::Message;
@@ -10,7 +10,7 @@ use quoin_base::blocking;
 use quoin_failpoint::failpoint;
 use quoin_proto::etcdserverpb::SnapshotResponse;
 use quoin_state::moving::Rows;
-use quoin_store::backend::Table;
+use quoin_store::backend::{Backend, Table};
 use quoin_store::encryption::{BackupWriter, KeyFile};
 use quoin_store::etcd_file::{EtcdFile, Image};
 use tempfile::NamedTempFile;
@@ -35,6 +35,7 @@ pub(super) struct Snapshot {
     pub(super) image: Image,
     /// The source took it after this time.
     pub(super) asked: Instant,
+    bytes: u64,
 }
 
 impl Snapshot {
@@ -125,9 +126,27 @@ impl Snapshot {
                 image: Image::read(&file)?,
                 file,
                 asked,
+                bytes,
             }))
         })
         .await?
+    }
+
+    /// Fails if the volume cannot take the records after the store's revision. Blocks.
+    pub(super) fn check_room(&self, backend: &Backend) -> Result<()> {
+        let free_bytes = backend.available_bytes().unwrap_or(u64::MAX);
+        let with_log = |bytes: u64| bytes + bytes.min(RESERVE_BYTES) + RESERVE_BYTES / 2;
+        if with_log(self.bytes) <= free_bytes {
+            return Ok(());
+        }
+        let (after, mut bytes) = (backend.read().revision(), 0);
+        let _ = self.file.for_each_record(&mut |revision, encoded| {
+            bytes += u64::from(revision.main > after) * encoded.len() as u64;
+            ControlFlow::Continue(())
+        })?;
+        (with_log(bytes) <= free_bytes)
+            .then_some(())
+            .ok_or(Error::NoRoomToLoad(with_log(bytes) + self.bytes))
     }
 
     /// The rows to commit before the keys, which are then never here without their permissions.

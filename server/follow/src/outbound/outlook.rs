@@ -128,6 +128,10 @@ pub(super) async fn run(session: &Session) -> Infallible {
 
 async fn check_time(session: &Session, has_given_notice: &mut bool) -> Result<()> {
     match session.mark().way_back_until - unix_milliseconds() {
+        // The operator has agreed to an etcd without a fence only for this long.
+        ..=0 if Note::RollbackBegun.is_set(session) => {
+            Note::ReverseReplication.write(session, "").await?
+        }
         _ if Note::RollbackBegun.is_set(session) || !session.mark().has_way_back() => {}
         ..=0 => session.commit(MoveStep::Close(String::new())).await?,
         left @ ..NOTICE_MILLIS if !std::mem::replace(has_given_notice, true) => {

@@ -44,38 +44,20 @@ impl Verb {
                 ),
             );
         }
-        for alarm in local.alarms.list(0) {
-            self.note(
-                Kind::Obstacle,
-                format!(
-                    "this cluster has the alarm {}; see `quoinctl alarm list`",
-                    describe(&alarm)
-                ),
-            );
+        // A rollback frees this cluster's space, so only an alarm stands in its way.
+        let count = if local.mark().follows() {
+            usize::MAX
+        } else {
+            local.alarms.list(0).len()
+        };
+        for obstacle in local.own_obstacles().into_iter().take(count) {
+            self.note(Kind::Obstacle, obstacle);
         }
         Ok(())
     }
 
-    /// A follower takes its source's data beyond its own quota, and would refuse writes once open.
-    pub(super) async fn check_quotas(&mut self, source: &Connection) -> Result<()> {
-        let is_tight = |bytes: u64, quota: u64| quota > 0 && bytes > quota / 10 * 9;
-        let bytes = self.local.backend.charged_bytes();
-        if let Some(quota) = self
-            .local
-            .quota_bytes
-            .filter(|quota| is_tight(bytes, *quota))
-        {
-            self.note(
-                Kind::Obstacle,
-                format!(
-                    "this cluster uses {bytes} bytes of its quota of {quota}; raise \
-                 --quota-backend-bytes"
-                ),
-            );
-        }
-        if !source.is_etcd() {
-            return Ok(());
-        }
+    pub(super) async fn check_etcd_quota(&mut self) -> Result<()> {
+        let is_tight = |bytes: u64, quota: u64| bytes > quota / 10 * 9;
         let local = self.local.clone();
         for member in local.link()?.connect_all().await {
             let status: StatusResponse = member.call(path::STATUS, &()).await?;
@@ -96,9 +78,6 @@ impl Verb {
 
     /// Names what the cut would leave behind in etcd, or leave unprotected.
     pub(super) async fn check_left_behind(&mut self, etcd: &Connection) -> Result<()> {
-        if let Some(problem) = self.local.open_port() {
-            self.note(Kind::Obstacle, problem);
-        }
         if !etcd.has_fragile_alarms() {
             return Ok(());
         }

@@ -1,23 +1,28 @@
 //! Compares hashes with every member of an etcd, or with one of a Quoin, which compares its own.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use quoin_proto::quoinapipb::finding::Kind;
+use quoin_proto::etcdserverpb::MoveLeaderRequest;
+use quoin_proto::quoinapipb::{finding::Kind, move_request};
 use tokio::time::sleep;
 
 use super::checks::name_of;
-use super::verb::{Verb, Work};
-use crate::error::Result;
+use super::verb::{SESSION_TIMEOUT, Verb};
+use crate::error::{Result, within};
 use crate::hashes::{self, Hashes};
 use crate::member::{Local, TICK};
-use crate::source::{Connection, Link, Prefer};
+use crate::source::{Connection, Prefer, Spool, path};
+
+/// How fast a member of etcd is taken to hash until one was timed. Source: etcd 3.5 to 3.7.
+const HASHED_BYTES_PER_SECOND: f64 = 100e6;
 
 /// Keeps this cluster's calls away from a member of etcd, until it is dropped.
-struct Detour<'a>(&'a Link);
+struct Detour<'a>(&'a Local);
 
 impl Drop for Detour<'_> {
     fn drop(&mut self) {
-        self.0.avoid(0);
+        self.0.link.iter().for_each(|link| link.avoid(0));
+        *self.0.next_stream.lock() = None;
     }
 }
 
@@ -34,7 +39,13 @@ impl Verb {
             true => local.revision(),
             false => mark.mirrored_revision,
         };
+        let bytes = local.backend.sizes().in_use_bytes as f64;
+        let mut hash_time = Duration::from_secs_f64(bytes / HASHED_BYTES_PER_SECOND);
         for member in &members {
+            let other = Some(members[0].member_id).filter(|id| *id != member.member_id);
+            if !self.protect_leases(member, other, hash_time).await? {
+                continue;
+            }
             let _detour = match members.len() {
                 1 => None,
                 _ => Some(self.leave(&local, member.member_id).await?),
@@ -48,11 +59,12 @@ impl Verb {
                     revision,
                     own,
                     theirs,
+                    ..
                 }) if own != theirs => format!(
                     "HashKV at revision {revision} is {own} here and {theirs} at {endpoint}"
                 ),
                 Some(equal) => {
-                    last = Some(equal);
+                    (last, hash_time) = (Some(equal), hash_time.max(equal.their_time));
                     continue;
                 }
                 None => {
@@ -74,17 +86,65 @@ impl Verb {
         Ok(())
     }
 
+    /// Whether `member` may hash. etcd's leader renews no lease meanwhile, so where that could end
+    /// one, the `other` member has to lead first.
+    async fn protect_leases(
+        &mut self,
+        member: &Connection,
+        other: Option<u64>,
+        hash_time: Duration,
+    ) -> Result<bool> {
+        let shortest = self.local.lease_ttls().into_values().min();
+        let is_at_risk = |ttl: &i64| hash_time * 3 > Duration::from_secs(ttl.unsigned_abs());
+        let Some(ttl) = shortest
+            .filter(is_at_risk)
+            .filter(|_| member.is_etcd() && member.is_leader)
+        else {
+            return Ok(true);
+        };
+        let is_meant = self.request.verb() != move_request::Verb::Rehearse && self.may_go_on();
+        let (kind, outlook) = match other {
+            Some(target_id) if is_meant => {
+                member
+                    .call::<()>(path::MOVE_LEADER, &MoveLeaderRequest { target_id })
+                    .await?;
+                return Ok(true);
+            }
+            Some(_) => (
+                Kind::Warning,
+                "`cut` and `back` move etcd's leadership for that",
+            ),
+            None => (Kind::Obstacle, "--force goes on without it"),
+        };
+        let text = format!(
+            "the hash of {} is not compared, because etcd would renew no lease for about \
+             {hash_time:.1?}, and one has a TTL of {ttl} s; {outlook}",
+            member.endpoint
+        );
+        self.note(kind, text);
+        Ok(false)
+    }
+
     /// Moves the stream of changes and the clients' calls to etcd's other members.
     async fn leave<'a>(&mut self, local: &'a Local, member_id: u64) -> Result<Detour<'a>> {
-        let detour = Detour(local.link()?);
-        detour.0.avoid(member_id);
-        if let Work::Following(following) = &*self.work.borrow()
-            && following.source.member_id == member_id
-        {
-            following.session.ended.cancel();
-        }
+        let (link, detour) = (local.link()?, Detour(local));
+        link.avoid(member_id);
         if local.mark().follows() {
-            self.following().await?;
+            let following = self.following().await?;
+            if following.source.member_id == member_id {
+                // The two streams overlap, because a compaction of a gap would cost a new seed.
+                let next = link.connect(Prefer::Follower).await?;
+                let spool = Spool::open(&next, None, link.source.spool_bytes).await?;
+                within(
+                    SESSION_TIMEOUT,
+                    "this cluster to catch up",
+                    local.reached(spool.opened_at),
+                )
+                .await?;
+                *local.next_stream.lock() = Some((next, spool));
+                following.session.ended.cancel();
+                self.following().await?;
+            }
             // Calls under way end meanwhile. Other members ask the leader each tick.
             sleep(TICK / 4 + TICK * u32::from(local.members().len() > 1)).await;
         }
@@ -95,9 +155,10 @@ impl Verb {
     pub(super) async fn check_fenced_hashes(&mut self) -> Result<()> {
         let local = self.local.clone();
         let (_activity, mut first) = (local.begin("comparing etcd's members"), None);
-        for member in self.members_to_hash().await? {
+        let members = self.members_to_hash().await?;
+        for member in members.iter().filter(|_| members.len() > 1) {
             member.revision().await?;
-            let hash = hashes::ask(&member, 0).await?;
+            let hash = hashes::ask(member, 0).await?;
             let (other, expected) = first.get_or_insert((member.endpoint.clone(), hash));
             if hash != *expected {
                 self.note_difference(&format!("{} differs from {other}", member.endpoint));
@@ -139,6 +200,8 @@ impl Verb {
                 ),
             }
         }
+        // The followers show how long the leader will take.
+        members.sort_by_key(|it: &Arc<Connection>| it.is_leader);
         Ok(members)
     }
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use quoin_base::error_chain::error_chain;
 use quoin_failpoint::failpoint;
-use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, finding::Kind};
+use quoin_proto::quoinapipb::{MovePhase, MoveStatusResponse, finding::Kind, move_request};
 use quoin_proto::reason::{FELL_BACK, UNFENCED};
-use quoin_state::cluster::unix_milliseconds;
+use quoin_state::cluster::{Feature, unix_milliseconds};
 use quoin_state::moving::{MoveStep, Opening};
 use tokio::time::{Instant, sleep};
 
@@ -19,7 +19,7 @@ use crate::inbound::{Following, Polls};
 use crate::outbound::{Pace, renew_before_fence};
 use crate::source::fence::{self, Fence};
 use crate::source::{Connection, path};
-use crate::{member::step, notes::Note};
+use crate::{member::TICK, member::step, notes::Note};
 
 /// etcd's leader may apply a grant later than the member that lists it.
 const LEASE_RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -40,8 +40,11 @@ impl Verb {
             self.note(Kind::Obstacle, error.to_string());
         }
         self.check_alarms(source).await?;
-        self.check_quotas(source).await?;
+        if let Some(problem) = session.open_port() {
+            self.note(Kind::Obstacle, problem);
+        }
         if source.is_etcd() {
+            self.check_etcd_quota().await?;
             self.check_left_behind(source).await?;
             self.check_clients(source, Some(source.member_id)).await?;
             self.forecast_rollback(source).await?;
@@ -49,8 +52,16 @@ impl Verb {
             self.check_primary(&source.call(path::MOVE_STATUS, &()).await?);
         }
         self.estimate_pause(dry_run(&following).await?);
-        // Last, because it ends the session.
-        self.check_hashes().await
+        // This ends the session, and can take so long that the findings above are outdated.
+        let began = Instant::now();
+        self.check_hashes().await?;
+        let is_cut = self.request.verb() == move_request::Verb::Cut && self.may_go_on();
+        if is_cut && source.is_etcd() && began.elapsed() > TICK / 2 {
+            let source = &self.following().await?.source;
+            self.check_clients(source, Some(source.member_id)).await?;
+            self.check_etcd_quota().await?;
+        }
+        Ok(())
     }
 
     async fn forecast_rollback(&mut self, etcd: &Connection) -> Result<()> {
@@ -66,6 +77,14 @@ impl Verb {
                 0
             }
         };
+        if let Err(outdated) = self.local.require(Feature::MoveParts) {
+            let text = format!(
+                "member {:x} runs a release before 0.11.0, which lifts etcd's fence whenever it \
+                 leads; upgrade it first",
+                outdated[0].id
+            );
+            self.note(Kind::Obstacle, text);
+        }
         let pace = Pace::estimate(&self.local, etcd).await?;
         match pace.rollback_time(pace.write_rate * f64::from(seconds)) {
             Ok(time) => self.note(
@@ -113,6 +132,11 @@ impl Verb {
             if self.request.way_back_seconds > 0 {
                 renew_before_fence(session).await?;
             }
+        }
+        if following.source.is_etcd() {
+            // Beside NOSPACE, the fence of a cut that falls back could not be lifted.
+            let fence = Fence::of(&session.mark());
+            fence::refuse_others(&fence.sort_alarms(&following.source).await?.1)?;
         }
         catch_up(&following).await?;
         step(|| {

@@ -41,6 +41,19 @@ impl Verb {
         let _intake = local.intake.lock().await;
         let (figures, revision) = (local.figures.borrow().clone(), local.revision());
         self.note_loss(&figures)?;
+        let answers = async { local.link.as_ref()?.source_or_successor().await.ok() };
+        if !figures.problem.is_empty()
+            && matches!(timeout(SUCCESSOR_TIMEOUT, answers).await, Ok(Some(_)))
+        {
+            let text = format!(
+                "a cluster answers in the source's place: {}",
+                figures.problem
+            );
+            self.note(Kind::Warning, text);
+        }
+        for obstacle in local.own_obstacles() {
+            self.note(Kind::Warning, obstacle);
+        }
         let bump = match self.request.bump_revision {
             0 => BUMP_REVISION,
             given => given,
@@ -63,6 +76,9 @@ impl Verb {
             if local.phase() == MovePhase::Seeding {
                 old_copy::restore(&local, bump).await?;
             }
+            Note::Drill
+                .write(&local, if local.link.is_none() { "yes" } else { "" })
+                .await?;
             local.commit(MoveStep::Promote(bump)).await?;
             local.report(None);
             let revision = local.mark().cut_revision + i64::from(bump);

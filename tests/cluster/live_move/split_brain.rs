@@ -1,0 +1,157 @@
+//! Two clusters that both take writes, or that both wait for the other, are reported.
+
+use std::{fs, process::Command};
+
+use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
+use quoin_tests::cluster::{Cluster, Options};
+use quoin_tests::moving;
+
+use super::support::{assert_same, ctl, fill, force, pair, problem, restart, wait_serving};
+use crate::support::put;
+
+fn follow(source: &Cluster) -> String {
+    format!("--follow={}", source.url(0))
+}
+
+async fn standby_of(source: &Cluster) -> Cluster {
+    let started = moving::start_follower(Options::new(1), &source.urls()).await;
+    started.unwrap()
+}
+
+async fn copy_volume(cluster: &mut Cluster) {
+    cluster.terminate(0).await.unwrap();
+    let data = &cluster.member(0).unwrap().data;
+    let copied = Command::new("cp")
+        .arg("-a")
+        .args([data, &data.with_extension("old")])
+        .status();
+    assert!(copied.unwrap().success());
+    cluster.start_all().unwrap();
+    wait_serving(cluster).await;
+}
+
+fn return_on_copy(cluster: &mut Cluster) {
+    cluster.kill_all().unwrap();
+    let data = &cluster.member(0).unwrap().data;
+    fs::remove_dir_all(data).unwrap();
+    fs::rename(data.with_extension("old"), data).unwrap();
+    cluster.start_all().unwrap();
+}
+
+/// The second has taken the writes over, and has a copy of its volume from before.
+async fn switched() -> (Cluster, Cluster) {
+    let (mut a, mut b) = pair(Options::new(1), 1).await;
+    copy_volume(&mut b).await;
+    restart(&mut a, &[&follow(&b)]).await;
+    let is_well = moving::wait_status(&b, "the source", |it| it.problem.is_empty());
+    is_well.await.unwrap();
+    force(&b, Verb::Cut).await;
+    (a, b)
+}
+
+#[tokio::test]
+async fn a_lost_primary_that_returns_after_a_further_switchover_says_so() {
+    let (a, mut b) = switched().await;
+    b.kill_all().unwrap();
+    force(&a, Verb::Promote).await;
+    force(&standby_of(&a).await, Verb::Cut).await;
+    b.start_all().unwrap();
+    problem(&b, "takes writes too").await;
+}
+
+#[tokio::test]
+async fn one_of_two_clusters_that_follow_each_other_can_be_promoted() {
+    let (a, mut b) = switched().await;
+    return_on_copy(&mut b);
+    problem(&a, "follow each other").await;
+    force(&a, Verb::Promote).await;
+    put(&a, 0, "k", "v").await;
+    assert_same(&a, &b).await;
+    assert_eq!(moving::status(&a, 0).await.unwrap().problem, "");
+}
+
+#[tokio::test]
+async fn a_standby_on_an_old_volume_still_deposes_its_primary() {
+    let (mut a, mut b) = switched().await;
+    force(&a, Verb::Cut).await;
+    a.kill_all().unwrap();
+    return_on_copy(&mut b);
+    wait_serving(&b).await;
+    force(&b, Verb::Promote).await;
+    a.start_all().unwrap();
+    moving::wait_phase(&a, MovePhase::Deposed).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_second_standby_learns_that_the_first_has_taken_over() {
+    let (mut a, b) = pair(Options::new(1), 1).await;
+    let c = standby_of(&a).await;
+    a.kill_all().unwrap();
+    force(&b, Verb::Promote).await;
+    a.start_all().unwrap();
+    problem(&c, "has taken its writes over").await;
+    assert!(
+        ctl(&c, "move promote --yes")
+            .unwrap()
+            .contains("has taken its writes over")
+    );
+    problem(&c, "has taken its writes over").await;
+}
+
+#[tokio::test]
+async fn a_drill_does_not_depose_production_when_it_gets_its_flag_back() {
+    let (a, mut b) = pair(Options::new(1), 1).await;
+    restart(&mut b, &["--follow=", "--follow-user="]).await;
+    force(&b, Verb::Promote).await;
+    restart(&mut b, &[]).await;
+    problem(&b, "takes writes too").await;
+    put(&a, 0, "k", "v").await;
+}
+
+#[tokio::test]
+async fn a_standby_takes_no_older_users_at_the_same_auth_revision() {
+    for (lost, later) in [
+        ("auth enable", "get k"),
+        ("user delete app", "role add other"),
+    ] {
+        let (mut a, mut b) = pair(Options::new(1), 1).await;
+        for line in [
+            "user add root:secret",
+            "role add root",
+            "user grant-role root root",
+            "user add app:word",
+        ] {
+            ctl(&a, line).unwrap();
+        }
+        copy_volume(&mut a).await;
+        ctl(&a, lost).unwrap();
+        let line = "--user=root:secret auth status";
+        let copied = async || {
+            (ctl(&b, line) == ctl(&a, line))
+                .then_some(())
+                .ok_or("behind")
+        };
+        quoin_tests::wait::until("the users", moving::DEADLINE, copied)
+            .await
+            .unwrap();
+        b.kill_all().unwrap();
+        return_on_copy(&mut a);
+        ctl(&a, later).unwrap();
+        b.start_all().unwrap();
+        crate::managed::wait_logged(&b, "has lost changes of users").await;
+    }
+}
+
+#[tokio::test]
+async fn a_standby_that_could_take_no_write_says_so() {
+    let (mut a, mut b) = pair(Options::new(1), 1).await;
+    restart(&mut b, &["--quota-backend-bytes=1000000"]).await;
+    fill(&a, "k", 12).await;
+    problem(&b, "raise --quota-backend-bytes").await;
+    a.kill_all().unwrap();
+    assert!(
+        ctl(&b, "move promote --yes")
+            .unwrap()
+            .contains("raise --quota-backend-bytes")
+    );
+}
