@@ -170,6 +170,24 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the volume of the data does not answer, so writes will stop."
 
+      - alert: quoinMemberStalls
+        expr: quoin_stall_seconds{part!="backend"} > 30
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: {{ $labels.part }} stands still. Check the disks, and restart the member if this lasts."
+
+      - alert: quoinSelfRepaired
+        expr: quoin_self_repair_timestamp_seconds > 0 and time() - quoin_self_repair_timestamp_seconds < 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has replaced its damaged {{ $labels.cause }}. Check its disk: it makes one repair a day."
+
+      - alert: quoinHistoryCutShort
+        expr: increase(quoin_space_compactions_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the store keeps less history than its retention. Raise --quota-backend-bytes."
+
       - alert: quoinVolumeFull
         expr: quoin_volume_available_bytes < 128 * 1024 * 1024
         labels: {severity: critical}
