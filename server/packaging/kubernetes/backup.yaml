@@ -30,6 +30,11 @@ spec:
         metadata:
           labels:
             app.kubernetes.io/name: quoin-backup
+            kuma.io/sidecar-injection: disabled
+            sidecar.istio.io/inject: "false"
+          annotations:
+            consul.hashicorp.com/connect-inject: "false"
+            linkerd.io/inject: disabled
         spec:
           restartPolicy: Never
           automountServiceAccountToken: false
@@ -51,12 +56,16 @@ spec:
                   drop:
                   - ALL
                 readOnlyRootFilesystem: true
+              terminationMessagePolicy: FallbackToLogsOnError
               command:
                 - quoinctl
                 - --endpoints=quoin:2379
                 - snapshot
                 - save
                 - /backup/new.db
+              env:
+                - name: ETCDCTL_SERIES_FILE
+                  value: /backup/series
               resources:
                 limits:
                   memory: 256Mi
@@ -69,14 +78,6 @@ spec:
             # Runs only after `save` has succeeded, so a failed run deletes nothing.
             - name: rotate
               image: busybox:1.37
-              command:
-                - sh
-                - -ec
-                - |
-                  cd /backup
-                  mv new.db "quoin-`date -u +%Y%m%dT%H%M%SZ`.db"
-                  sync .
-                  ls -r quoin-*.db | tail -n +8 | xargs -r rm -v
               resources:
                 limits:
                   memory: 256Mi
@@ -89,6 +90,33 @@ spec:
                   drop:
                   - ALL
                 readOnlyRootFilesystem: true
+              terminationMessagePolicy: FallbackToLogsOnError
+              workingDir: /backup
+              command:
+                - sh
+                - -ec
+                - |
+                  # shellcheck shell=sh disable=SC2012
+                  # Gives new.db its name, and keeps as many snapshots of its series as the
+                  # argument says. quoinctl continues a series only if the cluster proves that
+                  # it has the history of the last snapshot.
+                  name=quoin-$(date -u +%Y%m%dT%H%M%SZ)
+                  if [ -s new.db.series ]; then
+                    read -r series _ <new.db.series
+                    name=$name-$series.db
+                    mv new.db.series series
+                    mv new.db "$name"
+                    sync .
+                    # The new snapshot stays, even if a wrong clock has given others later names.
+                    ls -r quoin-*-"$series".db | sed "/^$name/d" | tail -n +"$1" | xargs -r rm -v
+                  else
+                    mv new.db "$name.db"
+                    sync .
+                    echo "No snapshot is deleted: the proof needs 0.12.0 and a finalized upgrade."
+                  fi
+                  ls -l quoin-*.db
+                - rotate
+                - "7"
               volumeMounts:
                 - {name: backup, mountPath: /backup}
           volumes:

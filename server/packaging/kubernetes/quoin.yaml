@@ -13,8 +13,8 @@ spec:
   selector:
     app.kubernetes.io/name: quoin
   ports:
-    - {name: client, port: 2379}
-    - {name: peer, port: 2380}
+    - {name: client, port: 2379, targetPort: client}
+    - {name: peer, port: 2380, targetPort: peer}
 ---
 # For clients: leads to the members that are ready.
 apiVersion: v1
@@ -27,7 +27,7 @@ spec:
   selector:
     app.kubernetes.io/name: quoin
   ports:
-    - {name: client, port: 2379}
+    - {name: client, port: 2379, targetPort: client}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -59,6 +59,7 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: quoin
+        quoin/member-of: quoin
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -93,6 +94,7 @@ spec:
               drop:
               - ALL
             readOnlyRootFilesystem: true
+          terminationMessagePolicy: FallbackToLogsOnError
           command:
             - quoin
             - "--advertise-client-urls=http://$(POD).quoin-members.$(NAMESPACE).svc:2379"
@@ -115,6 +117,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - {name: ETCD_SELF_REPAIR, value: "true"}
             - name: DOMAIN
               value: quoin-members.$(NAMESPACE).svc
           ports:
@@ -128,7 +131,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 300
           livenessProbe:
-            httpGet: {path: /livez, port: metrics}
+            httpGet: {path: "/livez", port: metrics}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
@@ -146,7 +149,9 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/quoin}
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]

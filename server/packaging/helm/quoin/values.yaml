@@ -12,6 +12,11 @@ imagePullSecrets: []
 # The number of members. Change it with `helm upgrade`, not with `kubectl scale`.
 replicas: 3
 
+# A member whose files are damaged replaces them from the others.
+selfRepair: true
+# A store that nears its quota compacts history early, and clears its NOSPACE alarm itself.
+manageSpace: false
+
 # More flags of the server, without the dashes. null removes a default.
 flags:
   auto-compaction-retention: 1h
@@ -26,6 +31,9 @@ persistence:
   size: 8Gi
   # null is the default class, and "" is no class.
   storageClass: null
+# For a driver that ignores fsGroup: an init container gives each member's volume to its user.
+# It runs as root, which the restricted Pod Security Standard forbids.
+chownVolumes: false
 
 tls:
   # Where the certificates come from: helm, cert-manager, secrets, or none for plain HTTP.
@@ -50,6 +58,7 @@ auth:
   # Adds the user root and enables authentication. false leaves the cluster's users as they are.
   enabled: true
   # A Secret with the key `password`. Without one, Helm generates the Secret NAME-root.
+  # Required if there is a backup and clients have no certificates.
   existingSecret: ""
 
 encryption:
@@ -76,12 +85,15 @@ forceNewClusterFrom: ""
 backup:
   enabled: false
   schedule: "17 3 * * *"
+  # Older snapshots are deleted only if the cluster is proven to continue their history.
   keep: 7
+  # A snapshot's file name, from which the first Pod alone starts; see docs/helm.md for the steps.
+  restore: ""
   # Without a claim of yours, the chart makes one. 24Gi hold eight snapshots at the default quota.
   existingClaim: ""
   size: 24Gi
   storageClass: null
-  # Deletes old snapshots; Quoin's image has no shell.
+  # For all containers of the chart that need a shell, which Quoin's image lacks.
   image: busybox:1.37
 
 # Copies a running etcd or Quoin, for a move or as a standby.
@@ -99,6 +111,9 @@ follow:
 service:
   type: ClusterIP
   annotations: {}
+  # How the Services find the members: by a label that only they have (member), by
+  # app.kubernetes.io/name (name), or by the first where that is safe (auto). See docs/helm.md.
+  selectBy: auto
 
 # Only members reach the peer port. The lists hold NetworkPolicyPeers; an empty one admits none.
 networkPolicy:
@@ -141,6 +156,7 @@ nodeAffinity: {}
 
 # Keeps a started member unready until DNS caches have dropped its former address. Otherwise two
 # members that restart in a row may not reach each other when the third stops. At least DNS's TTL.
+# A single replica does not wait.
 readinessDelaySeconds: 30
 
 podDisruptionBudget:
@@ -173,7 +189,8 @@ extraEnvFrom: []
 extraVolumes: []
 extraVolumeMounts: []
 
-# The Pods that run quoinctl: the root user, scaling down, backups and `helm test`.
+# The Pods of hooks, backups and `helm test`. They decline the sidecars of Istio, Linkerd, Kuma and
+# Consul, unless these labels or annotations ask for one.
 jobs:
   podLabels: {}
   podAnnotations: {}

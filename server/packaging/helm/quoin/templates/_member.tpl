@@ -14,7 +14,9 @@ manage-membership: {{ empty .Values.forceNewClusterFrom }}
 {{- if .Values.forceNewClusterFrom }}
 force-new-cluster: true
 force-new-cluster-bump-amount: "1000000000"
-# If the named Pod's volume is empty, it must not found a cluster.
+{{- end }}
+{{- if include "quoin.lonePod" . }}
+# If that Pod's volume is empty, it must not found a cluster.
 initial-cluster-state: existing
 {{- end }}
 {{- if .Values.portable }}
@@ -62,11 +64,48 @@ follow-user: {{ quote .user }}
 {{- end }}
 {{- end }}
 
+{{/* The Pod that runs alone during a recovery or a restore, if there is one. */}}
+{{- define "quoin.lonePod" -}}
+{{- if .Values.backup.restore }}{{ include "quoin.name" . }}-0
+{{- else }}{{ .Values.forceNewClusterFrom | default "" }}
+{{- end }}
+{{- end }}
+
+{{/*
+Flags that older images would refuse, as variables, which those ignore. The server refuses a setting
+that is given twice, so `flags` and `extraEnv` replace them. After --reuse-values, a value that the
+former chart lacked is absent, and must mean its default.
+*/}}
+{{- define "quoin.flagVariables" -}}
+{{- $flags := dict }}
+{{- if ne (toString .Values.selfRepair) "false" }}
+{{- $_ := set $flags "self-repair" "true" }}
+{{- end }}
+{{- if .Values.manageSpace }}{{ $_ := set $flags "manage-space" "true" }}{{ end }}
+{{- if .Values.auth.enabled }}
+{{- $_ := set $flags "root-password-file" "/etc/quoin/auth/password" }}
+{{- end }}
+{{- $given := list }}
+{{- range .Values.extraEnv }}{{ $given = append $given .name }}{{ end }}
+{{- range $flag, $value := $flags }}
+{{- $variable := print "ETCD_" $flag | upper | replace "-" "_" }}
+{{- if and (kindIs "invalid" (index ($.Values.flags | default dict) $flag))
+  (not (has $variable $given)) }}
+- {name: {{ $variable }}, value: {{ quote $value }}}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* The Secrets that those flags name, for quoin.secretVolumes; quoin.credentials adds the key. */}}
 {{- define "quoin.memberSecrets" -}}
 {{- if ne .Values.tls.source "none" }}
 server: {secretName: {{ include "quoin.tlsSecret" (list . "server") | quote }}}
 peer: {secretName: {{ include "quoin.tlsSecret" (list . "peer") | quote }}}
+{{- end }}
+{{- if .Values.auth.enabled }}
+auth:
+  secretName: {{ include "quoin.passwordSecret" . | quote }}
+  items: [{key: password, path: password}]
 {{- end }}
 {{- with .Values.follow.caSecret }}
 follow-ca: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
@@ -78,7 +117,7 @@ follow: {secretName: {{ quote . }}}
 
 {{/* The members' affinity and topologySpreadConstraints. */}}
 {{- define "quoin.placement" -}}
-{{- $members := dict "matchLabels" (include "quoin.selector" . | fromYaml) }}
+{{- $members := include "quoin.members" . | fromYaml }}
 {{- $exclusive := list }}
 {{- $even := list }}
 {{- $preferred := list }}
@@ -107,5 +146,25 @@ affinity:
     {{- end }}
 {{- with $even }}
 topologySpreadConstraints: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- define "quoin.initContainers" -}}
+{{- if .Values.chownVolumes }}
+{{- $owner := .Values.podSecurityContext }}
+- name: chown
+  {{- omit (include "quoin.shellContainer" . | fromYaml) "securityContext" | toYaml | nindent 2 }}
+  command: [chown, -hR, "{{ int $owner.runAsUser }}:{{ int $owner.runAsGroup }}", /var/lib/quoin]
+  securityContext:
+    runAsNonRoot: false
+    runAsUser: 0
+    allowPrivilegeEscalation: false
+    readOnlyRootFilesystem: true
+    capabilities: {drop: [ALL], add: [CHOWN, DAC_OVERRIDE]}
+  volumeMounts:
+    - {name: data, mountPath: /var/lib/quoin}
+{{- end }}
+{{- if .Values.backup.restore }}
+{{ include "quoin.restoreContainers" . }}
 {{- end }}
 {{- end }}

@@ -6,14 +6,6 @@
 {{- .Values.fullnameOverride | default $name | replace "." "-" | trunc 45 | trimSuffix "-" -}}
 {{- end }}
 
-{{/*
-Selects the members. Selectors are immutable, and installs of the plain manifests have only this
-label, so its value is what tells releases apart.
-*/}}
-{{- define "quoin.selector" -}}
-app.kubernetes.io/name: {{ include "quoin.name" . }}
-{{- end }}
-
 {{/* (list $ SUFFIX): an object's name, namespace and labels. More labels can follow. */}}
 {{- define "quoin.metadata" -}}
 {{- $ := first . -}}
@@ -22,7 +14,7 @@ name: {{ include "quoin.name" $ }}{{ last . }}
 namespace: {{ quote $.Release.Namespace }}
 {{- end }}
 labels:
-  {{- include "quoin.selector" $ | nindent 2 }}
+  {{- include "quoin.nameLabel" $ | nindent 2 }}
   {{- if not $.Values.portable }}
   app.kubernetes.io/instance: {{ quote $.Release.Name }}
   app.kubernetes.io/managed-by: {{ $.Release.Service }}
@@ -54,4 +46,8 @@ labels:
 
 {{- define "quoin.passwordSecret" -}}
 {{ .Values.auth.existingSecret | default (print (include "quoin.name" .) "-root") }}
+{{- end }}
+
+{{- define "quoin.backupClaim" -}}
+{{ .Values.backup.existingClaim | default (print (include "quoin.name" .) "-backup") }}
 {{- end }}

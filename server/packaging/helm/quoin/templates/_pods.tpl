@@ -21,6 +21,28 @@ imagePullPolicy: {{ . }}
 {{- end }}
 {{- end }}
 securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- end }}
+
+{{/* The same for a container that needs a shell, which Quoin's image lacks. */}}
+{{- define "quoin.shellContainer" -}}
+image: {{ .Values.backup.image }}
+resources: {{- toYaml .Values.jobs.resources | nindent 2 }}
+securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- end }}
+
+{{/*
+(list $ NAME): the metadata of a Job's Pod. A service mesh's sidecar would keep the Job from ending,
+so the Pod declines it, unless the values say otherwise.
+*/}}
+{{- define "quoin.jobMetadata" -}}
+{{- $ := first . }}
+{{- $name := dict "app.kubernetes.io/name" (printf "%s-%s" (include "quoin.name" $) (last .)) }}
+{{- $labels := dict "sidecar.istio.io/inject" "false" "kuma.io/sidecar-injection" "disabled" }}
+{{- $notes := dict "linkerd.io/inject" "disabled" "consul.hashicorp.com/connect-inject" "false" -}}
+labels: {{- merge $name $.Values.jobs.podLabels $labels | toYaml | nindent 2 }}
+annotations: {{- merge (dict) $.Values.jobs.podAnnotations $notes | toYaml | nindent 2 }}
 {{- end }}
 
 {{/* A claim's spec, from values with size and storageClass. */}}
@@ -94,19 +116,15 @@ A Job's Pod template that runs quoinctl against the Service. Takes the dict of q
   name           of the Job, after the release's; the NetworkPolicy must list it
   container      the container's name, if it differs
   arguments      of quoinctl
+  env            more variables of quoinctl
   restartPolicy  Never by default
   volume         a volume source, mounted at /NAME
   then           a container that runs once quoinctl has succeeded
 */}}
 {{- define "quoin.jobPod" -}}
 {{- $ := .top }}
-{{- $credentials := include "quoin.credentials" . | fromYaml }}
-{{- $labels := dict "app.kubernetes.io/name" (printf "%s-%s" (include "quoin.name" $) .name) -}}
-metadata:
-  labels: {{- merge $labels $.Values.jobs.podLabels | toYaml | nindent 4 }}
-  {{- with $.Values.jobs.podAnnotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+{{- $credentials := include "quoin.credentials" . | fromYaml -}}
+metadata: {{- include "quoin.jobMetadata" (list $ .name) | nindent 2 }}
 spec:
   restartPolicy: {{ .restartPolicy | default "Never" }}
   {{- include "quoin.podSpec" $ | nindent 2 }}
@@ -117,7 +135,7 @@ spec:
         - quoinctl
         - --endpoints={{ include "quoin.name" $ }}:2379
         {{- toYaml .arguments | nindent 8 }}
-      {{- with $credentials.env }}
+      {{- with concat ($credentials.env | default list) (.env | default list) }}
       env: {{- toYaml . | nindent 8 }}
       {{- end }}
       resources: {{- toYaml $.Values.jobs.resources | nindent 8 }}

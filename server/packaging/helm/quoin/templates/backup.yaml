@@ -1,19 +1,31 @@
 {{- define "quoin.rotate" -}}
 # Runs only after `save` has succeeded, so a failed run deletes nothing.
 - name: rotate
-  image: {{ .Values.backup.image }}
+  {{- include "quoin.shellContainer" . | nindent 2 }}
+  workingDir: /backup
   command:
     - sh
     - -ec
-    - |
-      cd /backup
-      mv new.db "quoin-`date -u +%Y%m%dT%H%M%SZ`.db"
-      sync .
-      ls -r quoin-*.db | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm -v
-  resources: {{- toYaml .Values.jobs.resources | nindent 4 }}
-  securityContext: {{- toYaml .Values.securityContext | nindent 4 }}
+    - | {{- .Files.Get "files/rotate.sh" | trim | nindent 6 }}
+    - rotate
+    - {{ int .Values.backup.keep | quote }}
   volumeMounts:
     - {name: backup, mountPath: /backup}
+{{- end }}
+
+{{- define "quoin.listingPod" -}}
+metadata: {{- include "quoin.jobMetadata" (list . "list") | nindent 2 }}
+spec:
+  restartPolicy: Never
+  {{- include "quoin.podSpec" . | nindent 2 }}
+  containers:
+    - name: list
+      {{- include "quoin.shellContainer" . | nindent 6 }}
+      command: [ls, -l, /backup]
+      volumeMounts:
+        - {name: backup, mountPath: /backup}
+  volumes:
+    - {name: backup, persistentVolumeClaim: {claimName: {{ include "quoin.backupClaim" . }}}}
 {{- end }}
 
 {{- if .Values.backup.enabled }}
@@ -23,6 +35,17 @@ kind: PersistentVolumeClaim
 metadata: {{- include "quoin.metadata" (list . "-backup") | nindent 2 }}
   annotations: {helm.sh/resource-policy: keep}
 spec: {{- include "quoin.claim" .Values.backup | nindent 2 }}
+{{- if not (or .Values.portable .Values.backup.restore) }}
+{{- $pod := include "quoin.listingPod" . }}
+---
+# Most storage classes bind a claim when a Pod first uses it, and --wait waits for that.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "quoin.metadata" (list . (print "-list-" (sha256sum $pod | trunc 8))) | nindent 2 }}
+spec:
+  template: {{- $pod | nindent 4 }}
+{{- end }}
 {{- end }}
 ---
 apiVersion: batch/v1
@@ -36,11 +59,11 @@ spec:
       backoffLimit: 3
       # `snapshot save` waits without end for a cluster that is down.
       activeDeadlineSeconds: 1800
-      {{- $claim := .Values.backup.existingClaim | default (print (include "quoin.name" .) "-backup") }}
       {{- /* Always the same file, so that interrupted runs leave one partial file at most. */}}
       template:
         {{- include "quoin.jobPod" (dict "top" . "name" "backup" "container" "save" "key" true
           "arguments" (list "snapshot" "save" "/backup/new.db")
-          "volume" (dict "persistentVolumeClaim" (dict "claimName" $claim))
+          "env" (list (dict "name" "ETCDCTL_SERIES_FILE" "value" "/backup/series"))
+          "volume" (dict "persistentVolumeClaim" (dict "claimName" (include "quoin.backupClaim" .)))
           "then" (include "quoin.rotate" .)) | nindent 8 }}
 {{- end }}

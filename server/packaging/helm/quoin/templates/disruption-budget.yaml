@@ -4,6 +4,5 @@ kind: PodDisruptionBudget
 metadata: {{- include "quoin.metadata" (list . "") | nindent 2 }}
 spec:
   maxUnavailable: 1
-  selector:
-    matchLabels: {{- include "quoin.selector" . | nindent 6 }}
+  selector: {{- include "quoin.members" . | nindent 4 }}
 {{- end }}

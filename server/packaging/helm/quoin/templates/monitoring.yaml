@@ -7,8 +7,7 @@ kind: PodMonitor
 metadata: {{- include "quoin.metadata" (list . "") | nindent 2 }}
     {{- with .Values.podMonitor.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
-  selector:
-    matchLabels: {{- include "quoin.selector" . | nindent 6 }}
+  selector: {{- include "quoin.members" . | nindent 4 }}
   podMetricsEndpoints:
     - port: metrics
       interval: {{ .Values.podMonitor.interval }}
@@ -35,7 +34,11 @@ spec:
         {{- range .rules }}
         {{- if not (has .alert $.Values.prometheusRule.disabled) }}
         {{- $expr := replace `job=~".*etcd.*"` $matcher .expr }}
-        {{- $expr = regexReplaceAll `\b((?:quoin|etcd)_\w+)([^\w{]|$)` $expr (printf "${1}{%s}${2}" $matcher) }}
+        {{- $metric := `\b((?:quoin|etcd)_\w+)` }}
+        {{- $expr = regexReplaceAll (print $metric `\{`) $expr (printf "${1}{%s," $matcher) }}
+        {{- $expr = replace (print $matcher "," $matcher) $matcher $expr }}
+        {{- $bare := print $metric `([^\w{]|$)` }}
+        {{- $expr = regexReplaceAll $bare $expr (printf "${1}{%s}${2}" $matcher) }}
         {{- set . "expr" (trim $expr) | list | toYaml | nindent 8 }}
         {{- end }}
         {{- end }}

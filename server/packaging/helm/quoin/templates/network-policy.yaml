@@ -4,22 +4,21 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {{- include "quoin.metadata" (list . "") | nindent 2 }}
 spec:
-  podSelector:
-    matchLabels: {{- include "quoin.selector" . | nindent 6 }}
+  podSelector: {{- include "quoin.members" . | nindent 4 }}
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: 2380}]
       from:
-        - podSelector:
-            matchLabels: {{- include "quoin.selector" . | nindent 14 }}
+        - podSelector: {{- include "quoin.members" . | nindent 12 }}
     - ports: [{port: 2379}]
       from:
+        - podSelector: {{- include "quoin.members" . | nindent 12 }}
         - podSelector:
             matchExpressions:
               - key: app.kubernetes.io/name
                 operator: In
                 values:
-                  {{- range list "" "-backup" "-retain" "-root" "-test" }}
+                  {{- range list "-backup" "-founded" "-retain" "-root" "-test" }}
                   - {{ $name }}{{ . }}
                   {{- end }}
         {{- with .Values.networkPolicy.clients }}

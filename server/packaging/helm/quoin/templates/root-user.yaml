@@ -1,5 +1,10 @@
-{{- /* A follower gets its users from its source. */}}
-{{- if and .Values.auth.enabled (not .Values.follow.endpoints) }}
+{{- /*
+Members enable authentication themselves from 0.12.0 on, so only an image that may be older needs
+this Job. A follower gets its users from its source.
+*/}}
+{{- $release := .Values.image.tag | default .Chart.AppVersion | regexFind `^v?\d+\.\d+\.\d+` }}
+{{- $mayBeOlder := or .Values.image.digest (not $release) (semverCompare "<0.12.0" $release) }}
+{{- if and $mayBeOlder .Values.auth.enabled (not .Values.follow.endpoints) }}
 {{- $arguments := list "--command-timeout=10m" "auth" "init" }}
 {{- $pod := include "quoin.jobPod" (dict "top" . "name" "root" "arguments" $arguments "password" true "restartPolicy" "OnFailure") }}
 {{- $hash := print .Release.Revision $pod | sha256sum | trunc 8 -}}

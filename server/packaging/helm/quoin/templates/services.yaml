@@ -5,10 +5,10 @@ metadata: {{- include "quoin.metadata" (list . "-members") | nindent 2 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {{- include "quoin.selector" . | nindent 4 }}
+  selector: {{- include "quoin.serviceSelector" . | nindent 4 }}
   ports:
-    - {name: client, port: 2379}
-    - {name: peer, port: 2380}
+    - {name: client, port: 2379, targetPort: client}
+    - {name: peer, port: 2380, targetPort: peer}
 ---
 # For clients: leads to the members that are ready.
 apiVersion: v1
@@ -21,6 +21,6 @@ spec:
   {{- with .Values.service.type }}
   type: {{ . }}
   {{- end }}
-  selector: {{- include "quoin.selector" . | nindent 4 }}
+  selector: {{- include "quoin.serviceSelector" . | nindent 4 }}
   ports:
-    - {name: client, port: 2379}
+    - {name: client, port: 2379, targetPort: client}

@@ -7,10 +7,12 @@ kind: StatefulSet
 metadata: {{- include "quoin.metadata" (list . "") | nindent 2 }}
   {{- if not .Values.portable }}
   {{- /* For validation.yaml. The claim template will not do: the API server normalises its size. */}}
-  annotations: {quoin/claim: {{ include "quoin.claim" .Values.persistence | fromYaml | toJson | quote }}}
+  annotations:
+    quoin/claim: {{ include "quoin.claim" .Values.persistence | fromYaml | toJson | quote }}
+    quoin/chart-path: {{ dir .Template.BasePath }}
   {{- end }}
 spec:
-  {{- with .Values.forceNewClusterFrom }}
+  {{- with include "quoin.lonePod" . }}
   replicas: 1
   ordinals: {start: {{ splitList "-" . | last }}}
   {{- else }}
@@ -20,10 +22,11 @@ spec:
   # One member alone never becomes ready. Updates still replace one Pod at a time.
   podManagementPolicy: Parallel
   selector:
-    matchLabels: {{- include "quoin.selector" . | nindent 6 }}
+    matchLabels: {{- include "quoin.nameLabel" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- merge (include "quoin.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      {{- $labels := include "quoin.memberLabels" . | fromYaml }}
+      labels: {{- merge $labels .Values.podLabels | toYaml | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -33,6 +36,9 @@ spec:
       {{- end }}
       {{- include "quoin.podSpec" . | nindent 6 }}
       {{- include "quoin.placement" . | nindent 6 }}
+      {{- with include "quoin.initContainers" . | trim }}
+      initContainers: {{- . | nindent 8 }}
+      {{- end }}
       containers:
         - name: quoin
           {{- include "quoin.container" . | nindent 10 }}
@@ -47,6 +53,10 @@ spec:
           envFrom:
             {{- if not .Values.portable }}
             - configMapRef: {name: {{ $name }}-members}
+            - configMapRef: {name: {{ $name }}-retained, optional: true}
+            {{- end }}
+            {{- if include "quoin.waitsForSnapshot" . }}
+            - configMapRef: {name: {{ $name }}-founded, optional: true}
             {{- end }}
             {{- with .Values.archive.existingSecret }}
             - secretRef: {name: {{ quote . }}}
@@ -59,6 +69,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            {{- with include "quoin.flagVariables" . | trim }}
+            {{- . | nindent 12 }}
+            {{- end }}
             {{- with .Values.follow.passwordSecret }}
             - name: ETCD_FOLLOW_PASSWORD
               valueFrom: {secretKeyRef: {name: {{ quote . }}, key: password}}
@@ -77,13 +90,17 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 300
           livenessProbe:
-            httpGet: {path: /livez, port: metrics}
+            {{- /* With `rejoin`, a removed member fails; membership.yaml says what follows. */}}
+            httpGet: {path: "/livez{{ if not .Values.portable }}?rejoin{{ end }}", port: metrics}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
+            {{- /* A single member has no peer that could hold its former address. */}}
+            {{- if gt (int .Values.replicas) 1 }}
             initialDelaySeconds: {{ .Values.readinessDelaySeconds }}
+            {{- end }}
             periodSeconds: 2
             timeoutSeconds: 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
@@ -96,17 +113,23 @@ spec:
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-      {{- if or $secrets .Values.archive.existingClaim .Values.extraVolumes }}
+      {{- $hasClaims := or .Values.archive.existingClaim .Values.backup.restore }}
+      {{- if or $secrets $hasClaims .Values.extraVolumes }}
       volumes:
         {{- include "quoin.secretVolumes" $secrets | indent 8 }}
         {{- with .Values.archive.existingClaim }}
         - {name: archive, persistentVolumeClaim: {claimName: {{ quote . }}}}
+        {{- end }}
+        {{- if .Values.backup.restore }}
+        - {name: backup, persistentVolumeClaim: {claimName: {{ include "quoin.backupClaim" . }}}}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
       {{- end }}
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec: {{- include "quoin.claim" .Values.persistence | nindent 8 }}

@@ -7,6 +7,7 @@ metadata: {{- include "quoin.metadata" (list . "-test") | nindent 2 }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 1
+  activeDeadlineSeconds: 240
   template:
     {{- include "quoin.jobPod" (dict "top" . "name" "test" "arguments" (list "endpoint" "health" "--cluster")) | nindent 4 }}
 {{- end }}

@@ -17,6 +17,24 @@
 {{- end }}
 {{- end }}
 
+{{- if and .Values.backup.restore (or .Values.forceNewClusterFrom .Values.follow.endpoints) }}
+{{- fail "backup.restore cannot be combined with forceNewClusterFrom or follow" }}
+{{- else if and .Values.backup.restore
+  (not (or .Values.backup.enabled .Values.backup.existingClaim)) }}
+{{- fail "backup.restore needs backup.enabled or backup.existingClaim" }}
+{{- end }}
+
+{{- if and .Values.chownVolumes (not (.Values.podSecurityContext).runAsUser) }}
+{{- fail "chownVolumes needs podSecurityContext.runAsUser" }}
+{{- end }}
+
+{{- /* A release that has its generated password already keeps it, and NOTES.txt warns. */}}
+{{- if and (include "quoin.passwordCanBeLost" .)
+  (not (lookup "v1" "Secret" .Release.Namespace (include "quoin.passwordSecret" .))) }}
+{{- fail (print "a restored cluster has the root password of its backup, so a generated one would "
+  "lock root out: set auth.existingSecret and keep a copy, or use tls.clientAuth") }}
+{{- end }}
+
 {{- with .Values.tls }}
 {{- if and (values .secrets | compact) (ne .source "secrets") }}
 {{- fail "tls.secrets needs tls.source=secrets" }}
@@ -60,10 +78,24 @@
 {{- end }}
 {{- end }}
 
+{{- if not (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quoin.name" .)) }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
 {{- $sameChart := dig "metadata" "labels" "helm.sh/chart" "" . | regexMatch (printf `^%s-\d+\.` $.Chart.Name) }}
 {{- $sameRelease := dig "metadata" "labels" "app.kubernetes.io/instance" "" . | eq $.Release.Name }}
-{{- if and $sameChart $sameRelease (ne .metadata.name (include "quoin.name" $)) }}
+{{- $path := dir $.Template.BasePath }}
+{{- $samePath := dig "metadata" "annotations" "quoin/chart-path" $path . | eq $path }}
+{{- if and $sameChart $sameRelease $samePath (ne .metadata.name (include "quoin.name" $)) }}
 {{- fail (printf "another name would replace %s by an empty cluster; keep fullnameOverride" .metadata.name) }}
 {{- end }}
 {{- end }}
+{{- with include "quoin.foreignService" . }}
+{{- fail (printf "the Service %s would also select the members; set another fullnameOverride" .) }}
+{{- end }}
+{{- end }}
+
+{{- /* All sub-charts of a release share the map .Release. */}}
+{{- $taken := print "quoin/" (include "quoin.name" .) }}
+{{- if hasKey .Release $taken }}
+{{- fail "two sub-charts would share one cluster's objects; give each its own fullnameOverride" }}
+{{- end }}
+{{- $_ := set .Release $taken true }}

@@ -1,0 +1,68 @@
+{{/* What a release needs to come back from a backup. */}}
+
+{{/* Whether root would need a generated password after a restore into a new namespace. */}}
+{{- define "quoin.passwordCanBeLost" -}}
+{{- with .Values }}
+{{- $hasBackup := or .archive.url .archive.restoreFrom .backup.enabled .backup.restore }}
+{{- $hasCertificate := and (ne .tls.source "none") .tls.clientAuth }}
+{{- if and $hasBackup .auth.enabled (not .auth.existingSecret) (not $hasCertificate) }}true{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* Whether snapshots are the only source from which empty members could get the data. */}}
+{{- define "quoin.waitsForSnapshot" -}}
+{{- with .Values }}
+{{- $hasSource := or .archive.url .archive.restoreFrom .follow.endpoints }}
+{{- $hasState := or (include "quoin.lonePod" $)
+  (get (.flags | default dict) "initial-cluster-state") }}
+{{- if and .backup.enabled (not (or .portable $hasSource $hasState)) }}true{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* Init containers that make the first member from backup.restore. They overwrite no data. */}}
+{{- define "quoin.restoreContainers" -}}
+{{- $pod := include "quoin.lonePod" . }}
+{{- $url := printf "%s://%s.%s:2380" (include "quoin.scheme" .) $pod (include "quoin.domain" .) }}
+{{- $file := print "/backup/" .Values.backup.restore -}}
+- name: find
+  {{- include "quoin.shellContainer" . | nindent 2 }}
+  command: [sh, -c, "ls -l /backup && ls {{ $file }}"]
+  volumeMounts:
+    - {name: backup, mountPath: /backup, readOnly: true}
+- name: restore
+  {{- include "quoin.container" . | nindent 2 }}
+  command:
+    - quoinctl
+    - snapshot
+    - restore
+    - {{ $file }}
+    - --data-dir=/var/lib/quoin/data
+    - --name={{ $pod }}
+    - --initial-cluster={{ $pod }}={{ $url }}
+    - --initial-advertise-peer-urls={{ $url }}
+    # The ids derive from the token, and no two restores may share them.
+    - --initial-cluster-token=$(POD_UID)
+    - --bump-revision=1000000000
+    - --mark-compacted
+    {{- range $flag, $value := pick (.Values.flags | default dict) "backend-engine" "wal-dir" }}
+    {{- if $value }}
+    - {{ printf "--%s=%s" $flag $value | quote }}
+    {{- end }}
+    {{- end }}
+    {{- if .Values.encryption.existingSecret }}
+    - --encryption-key-file=/etc/quoin/encryption/key
+    {{- end }}
+  env:
+    - {name: POD_UID, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}
+    - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+  resources: {{- toYaml .Values.resources | nindent 4 }}
+  volumeMounts:
+    - {name: data, mountPath: /var/lib/quoin}
+    - {name: backup, mountPath: /backup, readOnly: true}
+    {{- if .Values.encryption.existingSecret }}
+    - {name: encryption, mountPath: /etc/quoin/encryption, readOnly: true}
+    {{- end }}
+    {{- with .Values.extraVolumeMounts }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+{{- end }}
