@@ -107,6 +107,19 @@ compile() (
     cargo build --locked --profile dist --target "$triple" -p quoin-server -p quoinctl "$programs"
 )
 
+# lay_out_image BINARIES FOLDER: the files of the container image, without the licences.
+lay_out_image() {
+  install -D -t "$2/usr/local/bin" "$1/quoin" "$1/quoinctl"
+  # The names in kubeadm's manifest, and in scripts that were written for etcd's image.
+  ln -s quoin "$2/usr/local/bin/etcd"
+  ln -s quoinctl "$2/usr/local/bin/etcdctl"
+  ln -s quoinctl "$2/usr/local/bin/etcdutl"
+  # Trusted when no CA file is given.
+  install -D -m644 -t "$2/etc/ssl/certs" /etc/ssl/certs/ca-certificates.crt
+  # `quoinctl recover` works on copies in /tmp. Any user can run a member in the working directory.
+  install -d -m1777 "$2/tmp" "$2/var/lib/quoin"
+}
+
 # Makes the folder $scratch, which is removed at the end of the script.
 make_scratch() {
   scratch=$(mktemp -d)

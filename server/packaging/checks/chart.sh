@@ -8,6 +8,10 @@ check_chart() {
   helm lint --strict --quiet --kube-version=1.34.0 quoin.tgz --set=image.repository=quoin
   ok "the chart passes helm lint, and the manifests are current"
   wrong_values_are_refused
+  settings_are_given_once
+  tools_accept_objects
+  sub_charts_stay_apart
+  rotation_keeps_other_series
 
   echo 'flags: {quota-backend-bytes: 8589934592, enable-grpc-gateway: false}' >flags.yaml
   same "flags" "--enable-grpc-gateway=false --quota-backend-bytes=8589934592" \
@@ -33,7 +37,7 @@ package_chart() {
 
 # rendered RELEASE OPTION...
 rendered() {
-  helm template "$1" quoin.tgz --namespace=store --kube-version=1.34.0 \
+  helm template "$1" "${chart:-quoin.tgz}" --namespace="${namespace:-store}" --kube-version=1.34.0 \
     --set=image.repository=quoin "${@:2}"
 }
 
@@ -57,6 +61,12 @@ archive.url=file:///archive/a       on no shared volume
 forceNewClusterFrom=quoin-3         must name a member
 archive.url=s3://a,archive.restoreFrom=s3://a of its own
 backup.keep=0                       keep
+backup.restore=../a.db              restore
+backup.restore=a.db                 needs backup.enabled
+backup.restore=a.db,forceNewClusterFrom=quoin-1 cannot be combined
+backup.enabled=true,tls.source=none lock root out
+archive.url=s3://a,tls.clientAuth=false lock root out
+chownVolumes=true,podSecurityContext.runAsUser=null needs podSecurityContext
 follow.caSecret=mine                need follow.endpoints
 follow.endpoints={http://etcd:2379} gets its users from its source
 END

@@ -10,7 +10,7 @@ check_image() {
 
 # container IMAGE USER VOLUMES COMMAND...: replaces the calling shell. COMMAND is process 1, on
 # a read-only root, without capabilities, and with the Dockerfile's PATH and working directory.
-# VOLUMES has words FOLDER:PATH, and $variables more of the environment, as words NAME=VALUE.
+# VOLUMES has words FOLDER:PATH.
 container() {
   local volume
   mkdir -p "$1"/{proc,dev,etc,var/lib/quoin}
@@ -24,7 +24,7 @@ container() {
     for volume in $2; do mount --bind "${volume%%:*}" "$top${volume#*:}"; done
     shift 2
     exec setpriv --no-new-privs --bounding-set=-all,+sys_chroot,+setuid,+setgid \
-      env -i PATH=/usr/local/bin $variables "$(command -v unshare)" --root="$top" \
+      env -i PATH=/usr/local/bin "$(command -v unshare)" --root="$top" \
       --wd=/var/lib/quoin --setuid="$user" --setgid="$user" "$@"' "$@"
 }
 

@@ -2,7 +2,7 @@
 # Assertions, namespaces and a cluster for the checks. The working directory is $scratch.
 
 ok() {
-  echo "ok: $*"
+  echo "ok ($SECONDS s): $*"
 }
 
 # same WHAT EXPECTED ACTUAL
@@ -27,10 +27,15 @@ refused() {
 
 # eventually COMMAND...: repeats it until it succeeds, for up to three minutes.
 eventually() {
-  local deadline=$((SECONDS + 180))
-  until "$@" >last.log 2>&1; do
-    ((SECONDS < deadline)) || fail "timed out: $*"$'\n'"$(tail last.log)"
-    sleep 0.5
+  within 180 "$@"
+}
+
+# within SECONDS COMMAND...
+within() {
+  local deadline=$((SECONDS + $1))
+  until "${@:2}" >last.log 2>&1; do
+    ((SECONDS < deadline)) || fail "timed out: ${*:2}"$'\n'"$(tail last.log)"
+    sleep 1
   done
 }
 

@@ -1,16 +1,23 @@
 # shellcheck shell=bash disable=SC2154
-# The plain manifests on the cluster of cluster.sh, applied over those of release 0.6.0.
+# The plain manifests on the node, applied over those of release 0.6.0.
 
-check_kubernetes() {
+check_manifests() {
   mkdir released
   git -C "$root" archive ed07111:server/packaging/kubernetes | tar -x -C released
-  on_cluster manifests_run
+  cp -r "$here/kubernetes" current
+  # The manifests ask for three nodes.
+  tee -a {released,current}/kustomization.yaml >/dev/null <<END
+patches:
+  - target: {kind: StatefulSet}
+    patch: '[{"op": "remove", "path": "/spec/template/spec/affinity"}]'
+END
+  [ -n "${QUOIN_OLD_BIN_DIR:-}" ] || fail "set QUOIN_OLD_BIN_DIR to an older release's programs"
+  add_quoin_image "$QUOIN_OLD_BIN_DIR" 0.6.0
+  on_node manifests_run
 }
 
 manifests_run() {
   local id
-  add_image "${QUOIN_OLD_BIN_DIR:-bin}" 0.6.0
-  install -m644 resolv.conf images/quoin-0.6.0/etc
   k apply --kustomize=released >apply.log
   settles quoin 3
   ctl quoin-0 put greeting hello >/dev/null
@@ -25,7 +32,6 @@ manifests_run() {
   eventually prints 0 k get pdb quoin --output='jsonpath={.status.disruptionsAllowed}'
   refused "disruption budget" evict quoin-2
   evict quoin-1 >/dev/null
-  revive
   settles quoin 3
   same "the id" "$id" "$(member_id quoin-1)"
   ok "no second Pod can be evicted; the first comes back under a new address"
@@ -38,25 +44,28 @@ manifests_run() {
 
   k delete statefulset/quoin configmap/quoin pvc/data-quoin-{0,1,2} >/dev/null
   apply_manifests
-  serves bin/quoinctl quoin-{0,1,2}.quoin-members:2379
+  serves quoinctl quoin-{0,1,2}.quoin-members."$namespace".svc:2379
   ok "a new install serves"
 }
 
 apply_manifests() {
-  k apply --validate=strict --warnings-as-errors --kustomize="$here/kubernetes" >>apply.log
+  k apply --validate=strict --warnings-as-errors --kustomize=current >>apply.log
   settles quoin 3
 }
 
 evict() {
   echo "{\"apiVersion\": \"policy/v1\", \"kind\": \"Eviction\", \"metadata\": {\"name\": \"$1\"}}" |
-    k create --raw="/api/v1/namespaces/store/pods/$1/eviction" --filename=-
+    k create --raw="/api/v1/namespaces/$namespace/pods/$1/eviction" --filename=-
 }
 
 backups_rotate() {
-  local folder saved
+  local folder saved series
+  ctl quoin-0 upgrade finalize --yes >/dev/null
+  back_up quoin-backup
   folder=$(volume_of quoin-backup)
-  mkdir -p "$folder/new.db.part"
-  touch "$folder"/quoin-2020010{1..8}T000000Z.db
+  read -r series _ <"$folder/series"
+  touch "$folder"/quoin-2020010{1..7}T000000Z-"$series".db
+  mkdir "$folder/new.db.part"
   # `save` fails, because a folder has the name of its partial file.
   k create job failing --from=cronjob/quoin-backup >/dev/null
   eventually k wait --for='jsonpath={.status.failed}' job/failing
@@ -68,8 +77,8 @@ backups_rotate() {
   rmdir "$folder/new.db.part"
   install -m600 -o 65532 /dev/null "$folder/new.db.part"
   back_up quoin-backup
-  saved=("$folder"/*)
-  same "files, and the oldest" "7 quoin-20200103T000000Z.db" "${#saved[@]} ${saved[0]##*/}"
-  same "keys in the backup" 1 "$(bin/quoinctl snapshot status "${saved[-1]}" -w json | jq .totalKey)"
+  saved=("$folder"/*.db*)
+  same "files, and the oldest" "7 quoin-20200103T000000Z-$series.db" "${#saved[@]} ${saved[0]##*/}"
+  same "keys in the backup" 1 "$(quoinctl snapshot status "${saved[-1]}" -w json | jq .totalKey)"
   ok "the backup job saves a whole snapshot and keeps seven; a failed run deletes none"
 }

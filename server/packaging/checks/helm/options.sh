@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# The chart's other ways to install, on the cluster of cluster.sh. The CRDs are the real ones, but
+# The chart's other ways to install, on the node. The CRDs are the real ones, but
 # their operators do not run: openssl issues what the Certificates ask for.
 
 check_helm_options() {
@@ -11,7 +11,8 @@ check_helm_options() {
   copy_crds github.com/cert-manager/cert-manager@v1.18.2 deploy/crds/crd-{certificates,issuers}.yaml
   copy_crds github.com/prometheus-operator/prometheus-operator@v0.85.0 \
     example/prometheus-operator-crd/monitoring.coreos.com_{podmonitors,prometheusrules}.yaml
-  on_cluster options_work
+  install -D -t bin "$(command -v etcd)"
+  on_node options_work
 }
 
 # copy_crds MODULE FILE...: leaves out the labels that cert-manager's own chart fills in.
@@ -27,11 +28,12 @@ options_work() {
   defaults_work
   rendered_release_scales
   release_follows_etcd
+  members_spread
+  single_member_works
 }
 
 defaults_work() {
   local password
-  k taint nodes a2 b1 c1 reserved:NoSchedule >/dev/null
   h install quoin quoin.tgz --set=image.repository=quoin --wait --wait-for-jobs
   settles quoin 3
   fetch_certificate quoin-client-root
@@ -44,7 +46,7 @@ defaults_work() {
   rendered quoin --show-only=templates/generated-secrets.yaml >secrets.yaml
   refused "immutable" k apply --filename=secrets.yaml
   k scale statefulset quoin --replicas=4 >/dev/null
-  eventually grep "^quoin-3 exited" pods.log
+  eventually last_words_have quoin-3 "initial.cluster"
   k scale statefulset quoin --replicas=3 >/dev/null
   settles quoin 3
   ok "turning TLS off and replacing the CAs are refused, and kubectl scale adds no member"
@@ -89,26 +91,33 @@ issue_certificates() {
   ] | @tsv' | while IFS=$'\t' read -ra fields; do issue "${fields[@]}"; done
 }
 
-# sync_rendered REPLICAS: the steps of Argo CD, which renders without the cluster and runs the hook
-# before every sync, the first included.
+# Argo CD renders without the cluster, and runs the hooks before every sync, the first included.
 sync_rendered() {
-  local apply=(k apply --validate=strict --warnings-as-errors --filename=-) values=(
-    "--set=replicas=$1,tls.source=cert-manager,auth.existingSecret=password"
-    --set={podMonitor,prometheusRule,dashboard}.{enabled=true,labels.team=a}
-  )
-  rendered git "${values[@]}" --show-only=templates/membership.yaml |
-    k create --dry-run=client --output=json --filename=- | jq 'select(.kind == "Job")' | "${apply[@]}"
+  run_rendered_hooks "$1"
+  apply_rendered "$1" '.metadata.annotations["helm.sh/hook"] == null'
+}
+
+run_rendered_hooks() {
+  apply_rendered "$1" '.metadata.name == "git-quoin-retain"'
   eventually k wait --for=condition=Complete job/git-quoin-retain
-  k delete job git-quoin-retain
-  rendered git "${values[@]}" --no-hooks | "${apply[@]}"
-} >>apply.log
+  k delete job git-quoin-retain >/dev/null
+  apply_rendered "$1" '.metadata.name == "git-quoin-retained"'
+}
+
+# apply_rendered REPLICAS CONDITION
+apply_rendered() {
+  rendered git "--set=replicas=$1,tls.source=cert-manager,auth.existingSecret=password" \
+    --set={podMonitor,prometheusRule,dashboard}.{enabled=true,labels.team=a} |
+    k create --dry-run=client --output=json --filename=- | jq "select($2)" |
+    k apply --validate=strict --warnings-as-errors --filename=- >>apply.log
+}
 
 rendered_release_scales() {
   sync_rendered 3
   ok "the objects for cert-manager, Prometheus and Grafana pass strict validation"
   issue_certificates
   settles git-quoin 3
-  eventually k wait --for=condition=Complete job --selector=app.kubernetes.io/instance=git
+  delayed_scale_down_holds
   sync_rendered 1
   settles git-quoin 1
   sync_rendered 3
@@ -117,10 +126,17 @@ rendered_release_scales() {
   k delete statefulset git-quoin >/dev/null
 }
 
+delayed_scale_down_holds() {
+  run_rendered_hooks 1
+  eventually last_words_have git-quoin-2 "initial.cluster"
+  same "members" "git-quoin-0 false" "$(members_and_learner_flags git-quoin-0)"
+  ok "while a scale-down is delayed after its hooks, the removed members do not return"
+}
+
 release_follows_etcd() {
-  local url=https://10.0.0.254:3379 members='DNS:*.new-quoin-members.store.svc'
-  local old=(bin/quoinctl "--endpoints=$url" --cacert=old/ca.crt --cert=old/tls.crt --key=old/tls.key)
-  issue old company old subjectAltName=IP:10.0.0.254
+  local url=https://10.0.0.1:3379 members="DNS:*.new-quoin-members.$namespace.svc"
+  local old=(quoinctl "--endpoints=$url" --cacert=old/ca.crt --cert=old/tls.crt --key=old/tls.key)
+  issue old company old subjectAltName=IP:10.0.0.1
   issue server company server "subjectAltName=$members,DNS:new-quoin,IP:127.0.0.1"
   issue peer company peer "subjectAltName=$members"
   etcd --{listen,advertise}-client-urls=$url --listen-peer-urls=http://127.0.0.1:3380 \
@@ -138,9 +154,10 @@ release_follows_etcd() {
   eventually ctl new-quoin-0 move cut --yes
   ctl new-quoin-0 move finish --yes >>move.log
   kill $!
-  deploy new --set-json='follow={"endpoints":[],"caSecret":"","certSecret":"","passwordSecret":""}' \
-    --set=replicas=1 --wait --wait-for-jobs
+  deploy new --set=replicas=1 --wait --wait-for-jobs \
+    --set-json='follow={"endpoints":[],"caSecret":"","certSecret":"","passwordSecret":""}'
   settles new-quoin 1
   same "the value" hello "$(ctl new-quoin-0 get greeting --print-value-only)"
+  h uninstall new
   ok "a release follows an etcd with TLS and users, takes over, and scales down by password"
 }
