@@ -1,6 +1,6 @@
 # For a tag vX.Y.Z: a draft release with the archive, the Debian package and the image (for
-# `docker load`) of x86-64 and ARM64, the profiles with which they can be built again, and
-# SHA256SUMS. Nothing is pushed to a registry.
+# `docker load`) of x86-64 and ARM64, the profiles with which they can be built again, the Helm
+# chart, and SHA256SUMS. Nothing is pushed to a registry.
 # Checked with actionlint; this workflow has not run on a forge.
 name: Release
 
@@ -136,9 +136,31 @@ jobs:
           overwrite: true
           retention-days: 7
 
+  chart:
+    needs: version
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Package the chart
+        run: |
+          PATH=$(tests/outside/install helm)
+          helm package server/packaging/helm/quoin
+          helm lint --strict --kube-version=1.34.0 --set=image.repository=quoin quoin-*.tgz
+      - uses: actions/upload-artifact@v7
+        with:
+          name: release-chart
+          path: quoin-*.tgz
+          if-no-files-found: error
+          overwrite: true
+          retention-days: 7
+
   # The only job that may write. It runs none of the code that was built.
   draft:
-    needs: [ci, outside, advisories, packages, image]
+    needs: [ci, outside, advisories, packages, image, chart]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
