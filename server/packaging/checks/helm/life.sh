@@ -66,6 +66,7 @@ release_scales() {
   local processes
   processes=$(containers_of quoin-{0,1,2})
   under_writes 5 deploy quoin --set=replicas=5
+  refused "in two upgrades" deploy quoin --set=replicas=3,flags.mistyped=1
   under_writes 3 deploy quoin --set=replicas=3
   under_writes 5 deploy quoin --set=replicas=5
   same "the first three processes" "$processes" "$(containers_of quoin-{0,1,2})"

@@ -154,8 +154,10 @@ release_follows_etcd() {
   eventually ctl new-quoin-0 move cut --yes
   ctl new-quoin-0 move finish --yes >>move.log
   kill $!
-  deploy new --set=replicas=1 --wait --wait-for-jobs \
+  deploy new \
     --set-json='follow={"endpoints":[],"caSecret":"","certSecret":"","passwordSecret":""}'
+  settles new-quoin 3
+  deploy new --set=replicas=1
   settles new-quoin 1
   same "the value" hello "$(ctl new-quoin-0 get greeting --print-value-only)"
   h uninstall new

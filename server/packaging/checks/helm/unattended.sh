@@ -94,13 +94,33 @@ has_restarted() {
   containers_of "$1" | grep -vx "$2"
 }
 
-# The API server refuses a limit below the request, after the hook has removed two members.
+# The API server refuses the StatefulSet, after the hook has removed two members.
 fail_scale_down() {
   local id
   id=$(member_id quoin-2)
-  refused "has been rolled back" deploy quoin --set=replicas=1,resources.limits.memory=64Mi \
-    --rollback-on-failure
+  refused "in two upgrades" deploy quoin --set=replicas=1,flags.mistyped=1
+  require_three_replicas
+  refused "has been rolled back" deploy quoin --set=replicas=1 --rollback-on-failure
   within 360 has_another_id quoin-2 "$id"
+}
+
+require_three_replicas() {
+  kubectl create --filename=- >/dev/null <<END
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: three}
+spec:
+  matchConstraints:
+    namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: $namespace}}
+    resourceRules:
+      - {apiGroups: [apps], apiVersions: [v1], operations: [UPDATE], resources: [statefulsets]}
+  validations: [{expression: object.spec.replicas >= 3}]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: three}
+spec: {policyName: three, validationActions: [Deny]}
+END
 }
 
 # Only the writes of the archive's last interval, 10 s, and of its upload may be lost.

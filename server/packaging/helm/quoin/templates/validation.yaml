@@ -71,6 +71,14 @@
 {{- if not (has $flag (first .spec.template.spec.containers).command) }}
 {{- fail "TLS cannot be turned on or off in place: keep tls.source, or install a second release that follows this one" }}
 {{- end }}
+{{- /*
+After a rollback, Kubernetes replaces a broken Pod only once the returning Pods are ready, and those
+cannot join while its member is down.
+*/}}
+{{- if and (lt (int $.Values.replicas) (int .spec.replicas))
+  (ne (include "quoin.memberPodHash" $) (dig "metadata" "annotations" "quoin/pod-hash" "" .)) }}
+{{- fail "change the Pods and scale down in two upgrades; a rollback could not undo both" }}
+{{- end }}
 {{- /* The API server would refuse this too, but only after the hook has removed members. */}}
 {{- $claim := include "quoin.claim" $.Values.persistence | fromYaml | toJson }}
 {{- if ne $claim (dig "metadata" "annotations" "quoin/claim" $claim .) }}
