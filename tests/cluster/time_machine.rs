@@ -203,7 +203,7 @@ async fn a_revert_says_what_it_does_and_does_nothing_else() {
     assert!(
         status == 1
             && preview
-                .starts_with("change  k/changed\nrestore k/kept\nleave   k/lost\ndelete  k/new\n"),
+                .starts_with("delete  k/new\nchange  k/changed\nrestore k/kept\nleave   k/lost\n"),
         "{preview}"
     );
     assert_eq!(ctl("diff k/ --from=5 --keys-only"), diff);
@@ -377,7 +377,7 @@ async fn a_dry_run_changes_nothing_and_counts_what_the_revert_then_does() {
     );
     let ctl = |more: &str| succeed(&mut command(&format!("{revert} {more}")));
     let said = ctl("--dry-run");
-    assert!(said.starts_with("change  k/a\ndelete  k/b\n"), "{said}");
+    assert!(said.starts_with("delete  k/b\nchange  k/a\n"), "{said}");
     assert!(said.ends_with("Dry run: nothing was changed.\n"), "{said}");
     let counts: Value = serde_json::from_str(&ctl("--dry-run -w json")).unwrap();
     assert!(counts["dry_run"] == true && counts["put"] == 1 && counts["deleted"] == 1);

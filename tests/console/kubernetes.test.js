@@ -57,10 +57,18 @@ check("a Deployment is YAML, with a diff in its history and before a revert", as
   await openPrefix("/", "changes", since);
   await showsDiff();
   await shot("deployment-changes");
+  const [claim, event] = ["persistentvolumeclaims", "events"].map((it) => `/registry/${it}/a/b`);
+  for (const key of [claim, event]) await cluster.put(key, recorded("deployment-1"));
+  await openPrefix("/registry/", "changes", since);
   await press(`Revert to revision ${since}\u2026`);
   await see("Running controllers", dialog());
+  await see(`deletes or replaces the claim ${claim}`, dialog());
+  await see("Left to Kubernetes' controllers: 1 key", dialog());
   await confirm("Revert");
-  assert.deepEqual((await cluster.get(DEPLOYMENT)).value, recorded("deployment-1"));
+  assert.ok(await cluster.get(event));
+  await openKey(DEPLOYMENT);
+  await see("image: nginx:1.27", value());
+  await see("generation: 3", value());
 });
 
 check("a Secret's data is in no view until it is revealed", async () => {

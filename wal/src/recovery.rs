@@ -90,6 +90,9 @@ pub(crate) fn recover(
         scan.read_segment(segment)?;
     }
     let recovered = scan.finish(segments, files.spares)?;
+    if config.refuses_cut_off {
+        recovered.check_end()?;
+    }
     if !is_new && !config.unsafe_no_fsync {
         // A frame that survived a killed process may not be on disk yet.
         recovered.rewrite_last_frame()?;
@@ -106,6 +109,25 @@ pub(crate) fn recover(
 }
 
 impl Recovered {
+    /// Fails if the file has lost its end, and with it any number of frames.
+    fn check_end(&self) -> Result<(), Error> {
+        let Segment { file, path, .. } = &*self.segment;
+        let length = file
+            .length()
+            .map_err(|source| Error::io("size", path, source))?;
+        let is_full = length < self.offset + FRAME_HEADER_BYTES as u64
+            && length > HEADER_BYTES
+            && (length == self.offset || length.is_multiple_of(HEADER_BYTES));
+        match SegmentReader::open(&self.segment)?.ends_within_frame(self.offset)? && !is_full {
+            true => Err(Error::corruption(
+                path,
+                self.offset,
+                "the file ends within a frame",
+            )),
+            false => Ok(()),
+        }
+    }
+
     /// Writes the last frame again, byte for byte. If its sync had failed, the system may
     /// hold its pages to be written, which they are not: another sync alone would do
     /// nothing, and call it durable. Source: "Can Applications Recover from fsync

@@ -4,6 +4,10 @@
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::OnceLock;
+
+/// Runs before the process ends for a panic of a storage engine that was not contained.
+pub static ON_ENGINE_PANIC: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
 
 thread_local! {
     static IS_ACTIVE: Cell<bool> = const { Cell::new(false) };

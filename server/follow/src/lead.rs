@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::error::{Error, Result};
-use crate::member::{Local, TICK, step};
+use crate::member::{Concern, Local, TICK, step};
 use crate::outbound::{self, Guarding};
 use crate::{inbound, release, session::Session, verbs::Work};
 
@@ -77,7 +77,12 @@ async fn run_session(
 ) -> Result<()> {
     local.gate.pass().await?;
     if duty(local) == Duty::None {
-        duty_ends(local, Duty::None).await;
+        let watching = Box::pin(release::watch_standby(local));
+        tokio::select! {
+            biased;
+            () = duty_ends(local, Duty::None) => local.set_concern(Concern::Split, None),
+            never = watching, if local.link.is_some() => match never {},
+        }
     }
     let session = Session::attach(local, term).await?;
     let (duty, _ends) = (duty(local), session.ended.drop_guard_ref());

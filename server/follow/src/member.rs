@@ -72,6 +72,7 @@ pub(crate) enum Freshness {
 /// The subject of a problem that does not stop the leader's work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Concern {
+    Split,
     Users,
     Alarm,
     OpenPort,

@@ -4,11 +4,13 @@ use std::{convert::Infallible, time::Duration};
 
 use quoin_proto::quoinapipb::{AnnounceRequest, AnnounceResponse, MovePhase, MoveStatusResponse};
 use quoin_proto::reason::Reason;
+use quoin_state::moving::MoveMark;
 use tokio::time::sleep;
 
 use crate::error::{Error, Result};
+use crate::member::{Concern, Local, TICK};
 use crate::source::{Connection, path};
-use crate::{inbound::is_restored_source, member::TICK, notes::Note, session::Session};
+use crate::{inbound::is_restored_source, notes::Note, session::Session};
 
 /// The pause between two looks at a source that has given the writes up.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
@@ -27,6 +29,30 @@ pub(crate) async fn run(session: &Session, on_release: impl Fn()) -> Infallible 
         while !is_source_open(session).await.unwrap_or(false) {
             sleep(WATCH_PAUSE).await;
         }
+    }
+}
+
+/// Reports a standby in `--follow` that has gone on without this primary. One that has switched
+/// over to a third cluster since its promotion no longer calls here. Runs until dropped.
+pub(crate) async fn watch_standby(local: &Local) -> Infallible {
+    let is_primary = |mark: &MoveMark| mark.phase() == MovePhase::Open && !mark.is_of_etcd();
+    loop {
+        local.moving.wait_for(is_primary).await;
+        sleep(WATCH_PAUSE).await;
+        let (mark, mut is_split) = (local.mark(), false);
+        if let Ok(link) = local.link()
+            && let Ok(other) = link.shared().await
+            && mark
+                .standbys
+                .iter()
+                .any(|it| it.cluster_id == other.source.cluster_id)
+        {
+            is_split =
+                takes_writes(local, &other).await.unwrap_or(false) && is_primary(&local.mark());
+        }
+        let text = "this cluster's standby, or a cluster that it follows now, takes writes too; \
+                    decide which side keeps the clients, and stop the other";
+        local.set_concern(Concern::Split, is_split.then(|| text.to_owned()));
     }
 }
 
@@ -50,6 +76,8 @@ async fn release(session: &Session) -> Result<()> {
                 Ok(true) => !(is_replaced && depose_restored(session, &cluster).await?),
                 // It is deposed, or was emptied to become a standby.
                 Ok(false) if is_replaced => false,
+                // It answers, so its refusal has the reason: another standby may have deposed it.
+                Ok(false) if error.status().is_some() => return Err(error),
                 _ => return Err(Error::NotReleased(error.into())),
             }
         }
@@ -79,11 +107,11 @@ async fn is_source_open(session: &Session) -> Result<bool> {
 }
 
 /// Whether `cluster` takes writes, or gets them from a third one.
-async fn takes_writes(session: &Session, cluster: &Connection) -> Result<bool> {
+async fn takes_writes(local: &Local, cluster: &Connection) -> Result<bool> {
     use MovePhase::{Cutting, Deposed, Fenced, Following, Open, Returning, Seeding};
     let status: MoveStatusResponse = cluster.call(path::MOVE_STATUS, &()).await?;
-    let (followed, mark) = (status.source_cluster_id, session.mark());
-    let follows_us = [0, session.cluster_id].contains(&followed)
+    let (followed, mark) = (status.source_cluster_id, local.mark());
+    let follows_us = [0, local.cluster_id].contains(&followed)
         || mark.standbys.iter().any(|it| it.cluster_id == followed);
     Ok(match status.phase() {
         MovePhase::None | Open | Returning => true,

@@ -28,5 +28,5 @@ pub use error::{Encoding, Error};
 pub use key::{Grouping, Key};
 pub use managers::Manager;
 pub use object::{Object, decode};
-pub use revert::{Difference, Verdict};
+pub use revert::{Difference, Scope, Verdict};
 pub use secret::Secrets;

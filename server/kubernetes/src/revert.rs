@@ -4,6 +4,8 @@
 //! gone, and an old Lease a holder that has given it up. Controllers also take a lower generation
 //! for a stale cache, and then wait for ever.
 
+use std::collections::HashSet;
+
 use serde_json::Value;
 
 use crate::{Key, Object, Secrets, decode, generation};
@@ -49,6 +51,15 @@ pub enum Verdict {
     Leave(&'static str),
 }
 
+/// What the verdict on one key must know of the whole revert.
+#[derive(Debug, Default)]
+pub struct Scope {
+    /// The revert is of this key alone, which then goes back even if a controller owns it.
+    pub is_named: bool,
+    /// The [`Difference::lost_uid`] of all keys.
+    pub lost_uids: HashSet<String>,
+}
+
 /// One key that differs. A side is `None` where the key does not exist.
 #[derive(Clone, Copy)]
 #[expect(missing_debug_implementations, reason = "secrets reach no log")]
@@ -62,8 +73,19 @@ pub struct Difference<'a> {
 }
 
 impl Difference<'_> {
-    /// A key that `is_named` alone goes back even if a controller owns it.
-    pub fn verdict(self, is_named: bool) -> Verdict {
+    /// The uid of an object that was deleted and made again, and that gets its old uid back. The
+    /// garbage collector sees an update there, and never deletes that uid's dependents.
+    pub fn lost_uid(self) -> Option<String> {
+        let uid = |value| {
+            let object = decode(value, Secrets::Show).ok()??;
+            object.json()["metadata"]["uid"].as_str().map(str::to_owned)
+        };
+        let (past, present) = self.past.zip(self.present)?;
+        uid(present).filter(|now| uid(past).as_ref() != Some(now))
+    }
+
+    /// What becomes of the key.
+    pub fn verdict(self, scope: &Scope) -> Verdict {
         let Some(resource) = Key::parse(self.key).map(|key| key.resource()) else {
             return Verdict::Revert;
         };
@@ -75,7 +97,13 @@ impl Difference<'_> {
                 self.present.is_some(),
             )
         };
-        if !is_named && sides.iter().flatten().any(is_derived) {
+        let is_lost = |owner: &Value| {
+            owner["uid"]
+                .as_str()
+                .is_some_and(|it| scope.lost_uids.contains(it))
+        };
+        let is_orphaned = matches!(&sides[1], Some(Ok(it)) if owners(it.json()).any(is_lost));
+        if !scope.is_named && !is_orphaned && sides.iter().flatten().any(is_derived) {
             return Verdict::Leave("Left to Kubernetes' controllers");
         }
         let stuck =
@@ -113,7 +141,10 @@ impl Difference<'_> {
     /// returns before its owner, and a deletion is the hardest to undo.
     pub fn stage(self) -> u8 {
         let resource = Key::parse(self.key).map(|key| key.resource());
-        let has_owner = |value| matches!(decode(value, Secrets::Show), Ok(Some(it)) if owners(it.json()).next().is_some());
+        let has_owner = |value| {
+            let object = decode(value, Secrets::Show).ok().flatten();
+            object.is_some_and(|it| owners(it.json()).next().is_some())
+        };
         match (self.past, resource.as_deref()) {
             (None, _) => 4,
             (_, Some("namespaces" | "customresourcedefinitions.apiextensions.k8s.io")) => 0,
@@ -123,16 +154,20 @@ impl Difference<'_> {
         }
     }
 
-    /// Names a loss that a second revert cannot undo.
+    /// Names a loss that a second revert cannot undo, or a step that is left to the user.
     pub fn warning(self) -> Option<String> {
-        let is_claim = Key::parse(self.key)?.resource() == "persistentvolumeclaims";
-        (is_claim && self.present.is_some()).then(|| {
-            format!(
-                "Warning: this deletes or replaces the claim {}. Kubernetes may then erase its \
-                 volume, unless the reclaim policy is Retain.",
-                self.key.escape_ascii()
-            )
-        })
+        let key = self.present.map(|_| self.key.escape_ascii())?;
+        match &*Key::parse(self.key)?.resource() {
+            "persistentvolumeclaims" => Some(format!(
+                "Warning: this deletes or replaces the claim {key}. Kubernetes may then erase its \
+                 volume, unless the reclaim policy is Retain."
+            )),
+            "statefulsets" if self.past.is_some() => Some(format!(
+                "Warning: if a Pod of {key} has never become ready, delete it afterwards. Its \
+                 controller does not replace it."
+            )),
+            _ => None,
+        }
     }
 }
 
@@ -180,12 +215,13 @@ mod tests {
             past,
             present,
         }
-        .verdict(false)
+        .verdict(&Scope::default())
     }
 
     #[test]
     fn a_generation_only_rises_in_every_encoding() {
-        let json = br#"{"apiVersion":"a/v1","data":{"generation":3},"kind":"A","metadata":{"generation":3}}"#;
+        let json = br#"{"apiVersion":"a/v1","data":{"generation":3},
+            "kind":"A","metadata":{"generation":3}}"#;
         let later = br#"{"apiVersion":"a/v1","kind":"A","metadata":{"generation":299}}"#;
         let stored: [&[u8]; 3] = [
             include_bytes!("../testdata/deployment-1.bin"),
@@ -208,9 +244,31 @@ mod tests {
     }
 
     #[test]
+    fn the_dependents_of_an_object_that_was_made_again_go_with_its_uid() {
+        let owner = Difference {
+            key: b"/registry/statefulsets/shop/db",
+            past: Some(br#"{"apiVersion":"v1","kind":"A","metadata":{"uid":"old"}}"#),
+            present: Some(br#"{"apiVersion":"v1","kind":"A","metadata":{"uid":"new"}}"#),
+        };
+        let pod = Difference {
+            key: b"/registry/pods/shop/db-0",
+            past: None,
+            present: Some(
+                br#"{"apiVersion":"v1","kind":"A",
+                "metadata":{"ownerReferences":[{"controller":true,"uid":"new"}]}}"#,
+            ),
+        };
+        let mut scope = Scope::default();
+        assert!(pod.verdict(&scope) != Verdict::Revert);
+        scope.lost_uids.extend(owner.lost_uid());
+        assert!(pod.verdict(&scope) == Verdict::Revert);
+    }
+
+    #[test]
     fn only_what_a_controller_makes_again_is_left() {
         let plain: &[u8] = br#"{"apiVersion":"v1","kind":"A","metadata":{}}"#;
-        let owned = br#"{"apiVersion":"v1","kind":"A","metadata":{"ownerReferences":[{"controller":true}]}}"#;
+        let owned = br#"{"apiVersion":"v1","kind":"A",
+            "metadata":{"ownerReferences":[{"controller":true}]}}"#;
         let sealed = include_bytes!("../testdata/encrypted.bin");
         // Whether it is left if it was deleted, and if it was changed.
         for (resource, value, expected) in [

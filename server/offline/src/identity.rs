@@ -56,12 +56,20 @@ struct Stored {
     /// Absent while it is unknown. Older builds neither write nor read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     origin: Option<StoredOrigin>,
+    /// See [`checksum`]. Older builds neither write nor read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    checksum: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 struct StoredOrigin {
     fingerprint: String,
     source: String,
+}
+
+/// Tells a changed digit from another member's file.
+fn checksum(ids: Ids, origin: &Origin) -> String {
+    format!("{:x}", ids.cluster_id ^ ids.member_id ^ origin.fingerprint)
 }
 
 fn damaged(path: &Path, reason: &impl ToString) -> IdentityError {
@@ -111,6 +119,12 @@ pub fn read(path: &Path) -> Result<Option<(Ids, Origin)>, IdentityError> {
         },
         None => Origin::default(),
     };
+    if stored
+        .checksum
+        .is_some_and(|it| it != checksum(ids, &origin))
+    {
+        return Err(damaged(path, &"its checksum does not match"));
+    }
     Ok(Some((ids, origin)))
 }
 
@@ -121,6 +135,7 @@ pub fn write(path: &Path, ids: Ids, origin: &Origin) -> Result<(), IdentityError
         cluster_id: format!("{:x}", ids.cluster_id),
         member_id: format!("{:x}", ids.member_id),
         joined: ids.joined,
+        checksum: Some(checksum(ids, origin)),
         origin: (origin.fingerprint != 0).then(|| StoredOrigin {
             fingerprint: format!("{:016x}", origin.fingerprint),
             source: origin.source.clone(),

@@ -36,10 +36,10 @@ pub fn check(member: &Path, log: &Path) -> io::Result<()> {
     Err(io::Error::new(
         io::ErrorKind::InvalidData,
         format!(
-            "the state in {} has last run with another log than that in {}, and both are left as they \
-         are. A volume is not mounted or is an older copy, or --wal-dir is wrong: put the right \
-         one in place, with its file {STARTS}. If the log is lost, replace the member, or read the \
-         state alone with `quoinctl recover --plan DATA_DIR=EMPTY_DIR`{}",
+            "the state in {} has last run with another log than that in {}, and both are left as \
+             they are. A volume is not mounted or is an older copy, or --wal-dir is wrong: put the \
+             right one in place, with its file {STARTS}. If the log is lost, replace the member, \
+             or read the state alone with `quoinctl recover --plan DATA_DIR=EMPTY_DIR`{}",
             member.display(),
             log.display(),
             hint(member, &known)?

@@ -27,13 +27,25 @@ pub(super) fn read_password(path: &Path) -> io::Result<String> {
     }
 }
 
-/// Returns once authentication is on, or at once if the users are those of a source.
-pub(super) async fn enable(context: &Context, password: &str) {
-    let is_due = || {
-        let has_own_users =
-            context.closed_phase().is_none() && !context.moving.mark().has_way_back();
-        has_own_users && !context.auth.is_enforced()
-    };
+/// Returns once authentication is on. While the users are those of a source, it leaves that to a
+/// task.
+pub(super) async fn enable(context: &Context, password: String) {
+    if has_own_users(context) {
+        return enable_now(context, &password).await;
+    }
+    let later = context.clone();
+    context.tasks.spawn_until_stopped("root user", async move {
+        later.applied.wait_until(|| has_own_users(&later)).await;
+        enable_now(&later, &password).await;
+    });
+}
+
+fn has_own_users(context: &Context) -> bool {
+    context.closed_phase().is_none() && !context.moving.mark().has_way_back()
+}
+
+async fn enable_now(context: &Context, password: &str) {
+    let is_due = || has_own_users(context) && !context.auth.is_enforced();
     let mut retries = RETRIES;
     while is_due() {
         match try_enable(&AuthService::new(context.clone()), password).await {

@@ -461,7 +461,7 @@ impl Server {
             quoin_duties::check_initial_state(context).await;
         }
         if let Some(password) = self.root_password.take() {
-            root_user::enable(context, &password).await;
+            root_user::enable(context, password).await;
         }
         context.serves_clients.store(true, Ordering::Release);
         self.held_ports.drain(..).for_each(|open| open());

@@ -89,7 +89,11 @@ impl Watchdog {
                 _ => {}
             }
         }
-        if self.has_rpc_threads && self.stalls.of(Part::Raft) >= self.raft_stall_max {
+        // Nobody replaces a lone voter, so one long step of it is no reason to refuse clients.
+        if self.has_rpc_threads
+            && self.stalls.of(Part::Raft) >= self.raft_stall_max
+            && (self.stalls.is_hung(Part::Raft) || self.node.voters().len() > 1)
+        {
             self.node.forget_leader();
         }
     }

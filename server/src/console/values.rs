@@ -3,8 +3,10 @@
 //! The page sends the values that it has read through the API. These functions see no store, so
 //! permissions and the audit log apply to those reads alone.
 
+use std::collections::HashSet;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use quoin_kubernetes::{Difference, Object, Secrets, Verdict};
+use quoin_kubernetes::{Difference, Object, Scope, Secrets, Verdict};
 use serde::{
     Deserialize, Deserializer,
     de::{Error as _, IgnoredAny},
@@ -56,6 +58,7 @@ struct YamlRequest {
 struct ReviewRequest {
     changes: Vec<Change>,
     is_named: bool,
+    lost_uids: HashSet<String>,
 }
 
 #[derive(Deserialize)]
@@ -121,7 +124,17 @@ fn diff(request: DiffRequest) -> Value {
     }})
 }
 
-fn review_revert(ReviewRequest { changes, is_named }: ReviewRequest) -> Value {
+fn review_revert(
+    ReviewRequest {
+        changes,
+        is_named,
+        lost_uids,
+    }: ReviewRequest,
+) -> Value {
+    let scope = Scope {
+        is_named,
+        lost_uids,
+    };
     let review = |change: &Change| {
         let (past, present) = (change.before.as_ref(), change.after.as_ref());
         let difference = Difference {
@@ -129,13 +142,14 @@ fn review_revert(ReviewRequest { changes, is_named }: ReviewRequest) -> Value {
             past: past.map(|pair| &*pair.value.0),
             present: present.map(|pair| &*pair.value.0),
         };
-        let (left, value) = match difference.verdict(is_named) {
+        let (left, value) = match difference.verdict(&scope) {
             Verdict::Revert => (None, None),
             Verdict::Leave(reason) => (Some(reason), None),
             Verdict::Rewrite(value) => (None, Some(STANDARD.encode(value))),
         };
         let (rank, warning) = (difference.rank(), difference.warning());
-        json!({"left": left, "value": value, "rank": rank, "warning": warning})
+        let uid = difference.lost_uid();
+        json!({"lost_uid": uid, "left": left, "value": value, "rank": rank, "warning": warning})
     };
     json!({"reviews": Vec::from_iter(changes.iter().take(CHANGES_MAX).map(review))})
 }

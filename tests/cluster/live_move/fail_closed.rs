@@ -99,7 +99,10 @@ async fn open_follower_of(source: Options) {
     let flags = flags.iter().map(|it| it.replacen("--", "--follow-", 1));
     let options = Options::new(1).flags(flags);
     let mut quoin = moving::start_follower(options, &etcd.urls()).await.unwrap();
-    ctl(&quoin, "move rehearse --max-pause=20s").unwrap();
+    let rehearse = async || ctl(&quoin, "move rehearse --max-pause=20s");
+    wait::until("a rehearsal", moving::DEADLINE, rehearse)
+        .await
+        .unwrap();
     let open = quoin.url(0).replace("127.0.0.1", "0.0.0.0");
     restart(&mut quoin, &[&format!("--listen-client-urls={open}")]).await;
     problem(&quoin, "serves anybody").await;
@@ -139,7 +142,7 @@ async fn writes_are_forwarded_to_another_member_while_etcds_leader_hashes() {
     let forwarder = (quoin.wait_leader().await.unwrap() + 1) % 3;
     let detour = wait::until("puts at two members", moving::DEADLINE, async || {
         tokio::select! {
-            () = force(&quoin, Verb::Rehearse) => {}
+            _ = moving::act(&quoin, 0, moving::request(Verb::Rehearse)) => {}
             () = async { loop { put(&quoin, forwarder, "k", "v").await; } } => {}
         }
         let mut counts = Vec::new();

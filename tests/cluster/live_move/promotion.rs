@@ -180,7 +180,7 @@ async fn restore_and_promote(is_restored_first: bool, takes_archive: bool) {
         force(&standby, Verb::Promote).await;
         if takes_archive {
             restart(&mut standby, &[&flag, "--archive-interval=200ms"]).await;
-            ctl(&standby, "archive take-over").unwrap();
+            ctl(&standby, &format!("archive take-over {url}")).unwrap();
             eventually(&standby, &format!("archive list {url}"), "1000000007").await;
         }
         source.start_all().unwrap();

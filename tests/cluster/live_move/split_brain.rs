@@ -155,3 +155,14 @@ async fn a_standby_that_could_take_no_write_says_so() {
             .contains("raise --quota-backend-bytes")
     );
 }
+
+#[tokio::test]
+async fn a_first_primary_that_returns_after_its_heir_has_switched_over_says_so() {
+    let (mut a, b) = pair(Options::new(1), 1).await;
+    a.kill_all().unwrap();
+    force(&b, Verb::Promote).await;
+    force(&standby_of(&b).await, Verb::Cut).await;
+    a.set_flags(0, &[&follow(&b)]).unwrap();
+    a.start_all().unwrap();
+    problem(&a, "takes writes too").await;
+}

@@ -100,6 +100,28 @@ async fn each_kind_of_damage_is_repaired_once_a_day_and_its_files_are_kept() {
 }
 
 #[tokio::test]
+async fn a_cut_log_a_changed_id_and_a_damaged_keyring_count_as_damage() {
+    let mut cluster = stopped(Options::new(3).encrypted()).await;
+    start(&mut cluster, &[0, 1, 2]).await;
+    for (member, name) in ["wal/0000000000000001.wal", "identity.json", "keyring"]
+        .iter()
+        .enumerate()
+    {
+        cluster.kill(member).unwrap();
+        let file = path(&cluster, member, "member").join(name);
+        let mut bytes = fs::read(&file).unwrap();
+        match memchr::memmem::find(&bytes, b"member_id") {
+            Some(at) => bytes[at + 16] = if bytes[at + 16] == b'0' { b'1' } else { b'0' },
+            None => bytes.truncate((bytes.len() / 2).min(5001)),
+        }
+        fs::write(file, bytes).unwrap();
+        start(&mut cluster, &[member]).await;
+        assert!(path(&cluster, member, "member.damaged").exists(), "{name}");
+        assert_whole(&cluster, member).await;
+    }
+}
+
+#[tokio::test]
 async fn nothing_is_renamed_before_a_quorum_has_replaced_the_member() {
     let mut cluster = stopped(Options::new(3)).await;
     damage_log(&cluster, 0);

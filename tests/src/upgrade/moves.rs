@@ -143,10 +143,11 @@ impl Pair {
         };
         let line = format!("failpoint {point}: ");
         let is_held = || self.follower.logs().iter().any(|it| it.1.contains(&line));
+        let act = |verb| complete(&self.follower, verb);
         tokio::select! {
             held = wait::until_true(point, moving::DEADLINE, is_held) => held,
-            Err(error) = complete(&self.follower, Verb::Cut), if stop.phase == Cutting => Err(error),
-            Err(error) = complete(&self.follower, Verb::Back), if stop.phase == Returning => Err(error),
+            Err(error) = act(Verb::Cut), if stop.phase == Cutting => Err(error),
+            Err(error) = act(Verb::Back), if stop.phase == Returning => Err(error),
         }
     }
 

@@ -14,7 +14,7 @@ use quoin_base::telemetry::metrics::{Metrics, SourceKind};
 use quoin_proto::etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction};
 use quoin_proto::quoinpb::command::Request;
 use quoin_state::cluster::unix_milliseconds;
-use quoin_state::replica::{Phases, Replica, TaskResult};
+use quoin_state::replica::{Phases, Replica};
 use tokio::time::sleep;
 
 use crate::{archive::Archive, auto_compaction::compact};
@@ -53,7 +53,7 @@ pub(super) async fn run(replica: Replica, archive: Option<Arc<Archive>>, metrics
     tokio::join!(
         duty.sample(),
         duty.clear_alarms(),
-        terms.while_leading("space", |_term| duty.make_room())
+        terms.under_each_leader(|leader, _term| duty.make_room(leader))
     );
 }
 
@@ -76,10 +76,12 @@ impl Duty {
         Vec::from_iter(alarms.iter().map(|it| it.member_id).filter(|id| *id != 0))
     }
 
-    async fn make_room(&self) -> TaskResult {
+    async fn make_room(&self, leader: Option<u64>) {
         let Replica {
             state, compaction, ..
         } = &self.replica;
+        let Some(leader) = leader else { return };
+        self.plan.lock().leads = leader == self.replica.member_id;
         loop {
             sleep(LOOK_INTERVAL).await;
             let compacted = state.store.compact_revision();

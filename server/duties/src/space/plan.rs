@@ -12,6 +12,8 @@ const CALM_LOOKS: usize = 20;
 
 /// From this share of the quota, each round gives up the older half of the revisions.
 const PRESSURE_PERCENT: u64 = 80;
+/// A follower begins later, and so only if it has less room than its leader.
+const FOLLOWER_PERCENT: u64 = 85;
 /// From this share, a round gives up all that it may, and an alarm stays.
 const FULL_PERCENT: u64 = 90;
 /// From this share, writes come before the archive and a rollback to etcd.
@@ -27,6 +29,7 @@ pub(super) struct Sample {
 
 #[derive(Debug)]
 pub(super) struct Plan {
+    pub(super) leads: bool,
     percent_bytes: u64,
     /// The newest first.
     samples: VecDeque<Sample>,
@@ -37,6 +40,7 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn new(quota_bytes: u64) -> Self {
         Self {
+            leads: true,
             percent_bytes: (quota_bytes / 100).max(1),
             samples: VecDeque::new(),
             resume_bytes: 0,
@@ -58,7 +62,12 @@ impl Plan {
         // Another member may have less room than this one.
         let is_stuck = self.lasts(KEPT_LOOKS, |it| it.is_refusing)
             || now.is_refusing && percent >= FULL_PERCENT;
-        if !is_stuck && (percent < PRESSURE_PERCENT || now.used_bytes < self.resume_bytes) {
+        let begin_percent = if self.leads {
+            PRESSURE_PERCENT
+        } else {
+            FOLLOWER_PERCENT
+        };
+        if !is_stuck && (percent < begin_percent || now.used_bytes < self.resume_bytes) {
             return None;
         }
         let steps = self.samples.iter().zip(self.samples.iter().skip(1));
@@ -74,7 +83,8 @@ impl Plan {
         if !is_stuck && percent < FULL_PERCENT {
             target = target.min(compacted.max(0).midpoint(now.revision));
         }
-        if percent < HOLD_PERCENT_MAX {
+        // A store that refuses writes grows no further.
+        if percent < HOLD_PERCENT_MAX && !self.lasts(KEPT_LOOKS, |it| it.is_refusing) {
             target = target.min(held);
         }
         (target > compacted.max(1)).then_some(target)
@@ -122,6 +132,7 @@ mod tests {
         assert_eq!(targets(i64::MAX), [None, Some(600), Some(960), Some(960)]);
         assert_eq!(targets(300), [None, Some(300), Some(300), Some(960)]);
         assert_eq!(targets(200), [None, None, None, Some(960)]);
+        assert_eq!(plan(|_| 92, true).target(200, 200), Some(960));
     }
 
     #[test]
@@ -138,6 +149,18 @@ mod tests {
             plan.compacted(85, 85);
             assert_eq!(plan.target(600, i64::MAX), expected);
         }
+    }
+
+    #[test]
+    fn a_follower_acts_only_if_its_leader_has_not() {
+        let follower = |percent| Plan {
+            leads: false,
+            ..plan(|_| percent, false)
+        };
+        assert_eq!(
+            [84, 85].map(|it| follower(it).target(200, i64::MAX)),
+            [None, Some(600)]
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quoin_proto::etcdserverpb::MoveLeaderRequest;
+use quoin_proto::etcdserverpb::{MoveLeaderRequest, StatusResponse};
 use quoin_proto::quoinapipb::{finding::Kind, move_request};
 use tokio::time::sleep;
 
@@ -42,7 +42,10 @@ impl Verb {
         let bytes = local.backend.sizes().in_use_bytes as f64;
         let mut hash_time = Duration::from_secs_f64(bytes / HASHED_BYTES_PER_SECOND);
         for member in &members {
-            let other = Some(members[0].member_id).filter(|id| *id != member.member_id);
+            let other = members
+                .iter()
+                .map(|it| it.member_id)
+                .find(|id| *id != member.member_id);
             if !self.protect_leases(member, other, hash_time).await? {
                 continue;
             }
@@ -96,12 +99,14 @@ impl Verb {
     ) -> Result<bool> {
         let shortest = self.local.lease_ttls().into_values().min();
         let is_at_risk = |ttl: &i64| hash_time * 3 > Duration::from_secs(ttl.unsigned_abs());
-        let Some(ttl) = shortest
-            .filter(is_at_risk)
-            .filter(|_| member.is_etcd() && member.is_leader)
-        else {
+        let Some(ttl) = shortest.filter(is_at_risk).filter(|_| member.is_etcd()) else {
             return Ok(true);
         };
+        // etcd may have had an election during the other hashes.
+        let status: StatusResponse = member.call(path::STATUS, &()).await?;
+        if status.leader != member.member_id {
+            return Ok(true);
+        }
         let is_meant = self.request.verb() != move_request::Verb::Rehearse && self.may_go_on();
         let (kind, outlook) = match other {
             Some(target_id) if is_meant => {

@@ -337,7 +337,8 @@ async fn drain_quoin(
     let fenced = session.announce(source).await?;
     if (fenced.phase(), fenced.fenced_by) != (MovePhase::Fenced, session.mark().instance) {
         return Err(Error::Fence(
-            "the source refused it; see `quoinctl move status` there",
+            "the source refused it; see `quoinctl move status` there. If this cluster is on an old \
+             volume, it takes a few attempts",
         ));
     }
     before_drain().await;

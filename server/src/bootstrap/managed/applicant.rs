@@ -221,7 +221,8 @@ impl Applicant {
         match (only_cluster(&survey)?, self.own_cluster_id) {
             (Some(found), Some(own)) if found != own => {
                 return Err(format!(
-                    "it belongs to cluster {own:x}, and the others to {found:x}; check the volumes"
+                    "it belongs to cluster {own:x}, and the others to {found:x}; check the \
+                     volumes, and if the others were recovered, move its data aside"
                 ));
             }
             (Some(found), _) => return self.join(transport, found, &survey).await,

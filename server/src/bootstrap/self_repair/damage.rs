@@ -42,6 +42,7 @@ impl Cause {
                 error.is_proven_damage().then_some(Self::State)
             }
             StartError::Identity(IdentityError::Damaged { .. }) => Some(Self::Identity),
+            StartError::Encryption(error) => error.is_damaged_keyring().then_some(Self::Identity),
             StartError::Pairing(error) if error.kind() == ErrorKind::InvalidData => {
                 has_one_volume.then_some(Self::Identity)
             }

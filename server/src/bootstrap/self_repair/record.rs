@@ -1,4 +1,4 @@
-//! `repair.json`: the repair under way, or the last one (docs/formats/identity.md). All calls block.
+//! `repair.json`: the repair under way, or the last one (docs/formats/identity.md). Calls block.
 
 use std::io::{self, Read};
 use std::{fs::File, path::PathBuf};

@@ -7,8 +7,9 @@
 //! renamed, and no release deletes them.
 
 use std::os::unix::fs::MetadataExt;
-use std::{fs, io, time::Duration};
+use std::{fs, io, sync::Arc, time::Duration};
 
+use quoin_base::contained::ON_ENGINE_PANIC;
 use quoin_base::{atomic_file, config::ServerConfig, error_chain::error_chain};
 use quoin_offline::identity::Ids;
 use quoin_raft::LogExamination;
@@ -30,7 +31,9 @@ const ROOM_INTERVAL: Duration = Duration::from_secs(1);
 const SEGMENTS_COUNT: u64 = 2;
 
 /// Goes on with what an earlier process has recorded. Comes before any file of the member is read.
-pub(crate) async fn resume(config: &ServerConfig) -> Result<(), StartError> {
+pub(crate) async fn resume(config: &Arc<ServerConfig>) -> Result<(), StartError> {
+    let own = Arc::clone(config);
+    ON_ENGINE_PANIC.get_or_init(|| Box::new(move || note_damage(&own)));
     let record = match Record::read(config) {
         // Without the record, an interrupted replacement would look like an empty disk.
         Err(_) if config.member_directory().exists() => None,
@@ -86,7 +89,13 @@ pub(crate) fn withdraw(config: &ServerConfig) {
 /// Records damage that has stopped a running member. Apply would meet it again after each start.
 pub(crate) fn note_failure(config: &ServerConfig, backend: &Backend) {
     let mut errors = backend.damage().into_iter().chain(backend.failure());
-    if config.extended().repairs_itself && errors.any(|it| it.is_proven_damage()) {
+    if errors.any(|it| it.is_proven_damage()) {
+        note_damage(config);
+    }
+}
+
+fn note_damage(config: &ServerConfig) {
+    if config.extended().repairs_itself {
         let noted = prepare(config, Cause::State).and_then(|mut it| it.enter(config, Phase::Found));
         if let Err(reason) = noted {
             tracing::error!(%reason, "this member cannot repair itself");

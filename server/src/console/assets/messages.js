@@ -7,7 +7,8 @@
  * @typedef {{kvs?: KeyValue[], more?: boolean, count?: string}} RangeReply
  * @typedef {{kv: KeyValue, deleted?: boolean, time?: string, unmarked?: boolean}} Version
  * @typedef {{before?: KeyValue, after?: KeyValue, lease_gone?: boolean}} Change
- * @typedef {{rank: number, left?: string, value?: string, warning?: string}} Review
+ * @typedef {{rank: number, left?: string, value?: string, warning?: string,
+ *   lost_uid?: string}} Review
  * @typedef {{type?: string, kv: KeyValue}} KeyEvent
  * @typedef {{permType?: string, key?: string, range_end?: string}} Permission
  * @typedef {{revision: string, member_id: string, raft_term?: string}} Header

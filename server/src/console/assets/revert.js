@@ -27,16 +27,17 @@ const keyOf = ({ before, after }) => (before ?? after)?.key;
 
 /**
  * Reads the values, and asks the server what becomes of each key.
- * @param {Diff} diff
+ * @param {Diff} diff @param {string[]} lost_uids
  */
-async function review({ range, from, to }) {
+async function review({ range, from, to }, lost_uids) {
   /** @type {Step[]} */
   const steps = [];
   const request = { ...encodeRange(range), from_revision: from, to_revision: to };
   let length = 0;
   while (request.key) {
     const { changes = [], next_key = "" } = await call("quoin/diff", request);
-    const { reviews } = await call("value/review-revert", { changes, is_named: !range.end });
+    const question = { changes, lost_uids, is_named: !range.end };
+    const { reviews } = await call("value/review-revert", question);
     changes.forEach(({ before, after, lease_gone }, at) => {
       steps.push({ before, after: after && { ...after, value: "" }, lease_gone, ...reviews[at] });
       length += before?.value?.length ?? 0;
@@ -84,7 +85,9 @@ const listing = (made) => ({
 /** @param {Diff} diff */
 export async function revert(diff) {
   const { range, from, to } = diff;
-  const all = await review(diff);
+  const alone = await review(diff, []);
+  const lost = alone.flatMap((step) => step.lost_uid ?? []);
+  const all = lost.length ? await review(diff, lost) : alone;
   const made = all.filter((step) => !step.left);
   const move = await call("quoin/move/status", {}).catch(() => null);
   const detach = input({ type: "checkbox" });
@@ -94,7 +97,7 @@ export async function revert(diff) {
     h("ul", {}, effects(made, all)),
     h("div", {}, first.map(line), made.length > SHOWN && `and ${count(made.length - SHOWN)} more`),
     made.some((step) => step.lease_gone) && field("Restore them without a lease", detach),
-    made.map(({ warning }) => warning && note(warning)),
+    ...made.flatMap(({ warning }) => (warning ? note(warning) : [])),
     move?.way_back_until && note(ROLLBACK),
     note(
       `This is one new revision. It is refused if one of the keys changed after revision ${to}.`,

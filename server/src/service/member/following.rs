@@ -27,7 +27,7 @@ impl Context {
         let has_users = self.store.revision() > 1;
         // Root can still repair the cluster. Without users here, anybody would pass for root.
         let needs_users =
-            !method.while_seeding && !(method.is_administration() && self.auth.is_enforced());
+            !(method.while_seeding || method.is_administration() && self.auth.is_enforced());
         if needs_users {
             self.mover.users_checked().await;
         }

@@ -65,6 +65,14 @@ pub enum Error {
 }
 
 impl Error {
+    pub(super) const DAMAGED: &str = "it is damaged; put a copy back, or replace the member";
+
+    /// Whether the member's keyring is damaged, although the key file may be right.
+    #[doc(hidden)]
+    pub fn is_damaged_keyring(&self) -> bool {
+        matches!(self, Self::Unreadable { reason, .. } if reason == Self::DAMAGED)
+    }
+
     /// The data in the member directory `directory` is sealed, and its keyring is not there.
     pub fn missing_keyring(directory: &Path) -> Self {
         let reason = "it is encrypted, and its file `keyring` is missing; put that back";

@@ -105,10 +105,7 @@ impl Keyring {
             }
             read => read.map_err(Error::io("read", &path))?,
         };
-        let damaged = || {
-            let reason = "it is damaged; put a copy back, or replace the member";
-            Error::unreadable(&path, reason)
-        };
+        let damaged = || Error::unreadable(&path, Error::DAMAGED);
         let stored: Stored = serde_json::from_slice(&text).map_err(|_| damaged())?;
         if stored.format != FORMAT {
             let reason = format!("it has format {}, this build reads {FORMAT}", stored.format);

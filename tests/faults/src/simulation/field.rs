@@ -102,6 +102,16 @@ impl World {
         self.run_until(self.record.now() + pause, |_| false);
     }
 
+    /// Gives the members the seconds that they take to clear a late alarm.
+    pub(super) fn outwait_full_store(&mut self) {
+        if self.around.field == Some(Situation::SmallQuota) {
+            self.run_until(self.record.now() + PROGRESS_MAX / 2, |world| {
+                let mut running = world.members.values().filter_map(|it| it.running());
+                running.all(|it| it.alarms().is_empty())
+            });
+        }
+    }
+
     /// Raises NOSPACE as `member_id` does when it is full.
     fn expect_alarm_to_end(&mut self, member_id: u64) {
         let (member, has_ended) = (&self.members[&member_id], Arc::new(AtomicBool::new(false)));

@@ -39,7 +39,7 @@ pub(super) struct Surroundings {
     /// Once it is set, members start with `--follow`.
     pub(super) dialer: Arc<OnceLock<Arc<Dialer>>>,
     /// The trouble with which the run begins. Some need other settings.
-    field: Option<Situation>,
+    pub(super) field: Option<Situation>,
     /// A member whose state's disk hangs, and until when.
     pub(super) hung_data_disk: Arc<parking_lot::Mutex<(u64, u64)>>,
     sizes: Sizes,

@@ -195,6 +195,7 @@ impl World {
         self.run_until(ended + RECOVERY_MAX, |world| {
             world.record.now() > ended && world.leader().is_some()
         });
+        self.outwait_full_store();
         self.hide_strangers();
         match settings.situation {
             Some(Situation::LatePut) => self.begin_late_put(),

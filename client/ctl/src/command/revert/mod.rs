@@ -3,6 +3,7 @@
 mod plan;
 
 use quoin_client::Client;
+use quoin_client::proto::etcdserverpb::StatusRequest;
 use quoin_client::proto::quoinapipb::{
     Change, DiffRequest, MoveStatusRequest, RevertRequest, RevertResponse,
 };
@@ -10,7 +11,7 @@ use serde_json::json;
 
 use crate::arguments::range;
 use crate::connect::{self, Patience};
-use crate::failure::Failure;
+use crate::failure::{Failure, STATUS_ERROR};
 use crate::flags::Flags;
 use crate::output::{self, plain};
 use crate::past::comparison::{compare, key_of};
@@ -20,6 +21,8 @@ use crate::past::namespace::Namespace;
 use crate::progress::Progress;
 use plan::{BYTES_MAX, Plan, difference};
 
+/// What the server charges for a put beside its key and value.
+const PUT_OVERHEAD_BYTES: usize = 256;
 /// Keys that the preview names.
 const SHOWN_COUNT: usize = 20;
 
@@ -74,21 +77,8 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
     if let Some(namespace) = &namespace {
         namespace.check(&client, &plan.changes).await?;
     }
-    let (mut text, has_work) = preview(&plan, without_lost_leases, decoder);
-    if let count @ 2.. = requests.len() {
-        text += &format!("This takes {count} revisions, and clients see the states in between.\n");
-    }
-    match is_json {
-        true => crate::complain(text.trim_end()),
-        false => output::write(text.as_bytes())?,
-    }
-    for warning in plan
-        .changes
-        .iter()
-        .filter_map(|it| difference(it).warning())
-    {
-        crate::complain(&warning);
-    }
+    let (text, has_work) = preview(&plan, without_lost_leases, decoder);
+    show(text, &plan, requests.len(), is_json)?;
     if has_work {
         warn_of_rollback(&client).await;
     }
@@ -109,6 +99,9 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
             0,
         );
     }
+    if requests.len() > 1 {
+        check_room(&client, &requests).await?;
+    }
     if !is_sure {
         crate::question::confirm("Revert?")?;
     }
@@ -118,6 +111,43 @@ pub(super) async fn run(flags: Flags<'_>) -> Result<(), Failure> {
         crate::complain("That revision is the cluster's: undo without --archive and --timeline.");
     }
     Ok(())
+}
+
+/// Prints the preview `text` of a plan that takes `count` revisions, and its warnings.
+fn show(mut text: String, plan: &Plan, count: usize, is_json: bool) -> Result<(), Failure> {
+    if count > 1 {
+        text += &format!("This takes {count} revisions, and clients see the states in between.\n");
+    }
+    match is_json {
+        true => crate::complain(text.trim_end()),
+        false => output::write(text.as_bytes())?,
+    }
+    for warning in plan
+        .changes
+        .iter()
+        .filter_map(|it| difference(it).warning())
+    {
+        crate::complain(&warning);
+    }
+    Ok(())
+}
+
+/// A store that fills half-way would need a compaction, which takes both ends of the revert away.
+async fn check_room(client: &Client, requests: &[RevertRequest]) -> Result<(), Failure> {
+    let status = client.status(StatusRequest {}).await?;
+    let pairs = requests.iter().flat_map(|request| &request.pairs);
+    let bytes: usize = pairs
+        .map(|it| it.key.len() + it.value.len() + PUT_OVERHEAD_BYTES)
+        .sum();
+    let room_bytes = status.db_size_quota - status.db_size_in_use;
+    if status.db_size_quota <= 0 || (bytes as i64) < room_bytes {
+        return Ok(());
+    }
+    let text = format!(
+        "nothing was changed: the revert needs {bytes} bytes, and the quota leaves {room_bytes}; \
+         raise --quota-backend-bytes, because a compaction would drop the old values"
+    );
+    Err(Failure::new(STATUS_ERROR, text))
 }
 
 /// Returns the sums with the last header, and the revision before the first change.
@@ -135,7 +165,8 @@ async fn send(
             if let Some(before) = before {
                 crate::complain(&format!(
                     "{done_count} of {parts_count} parts were made. The same command with the \
-                     same revision in --to makes the rest, and --to={before} undoes them."
+                     same revision in --to makes the rest, and --to={before} undoes them. Do not \
+                     compact meanwhile."
                 ));
             }
         })?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quoin_client::KeyValue;
 use quoin_client::proto::quoinapipb::{Change, RevertRequest};
-use quoin_kubernetes::{Difference, Key, Verdict};
+use quoin_kubernetes::{Difference, Key, Scope, Verdict};
 
 use crate::failure::{Failure, STATUS_ERROR};
 use crate::output::plain;
@@ -48,8 +48,16 @@ impl Plan {
 
     /// Applies the rules for Kubernetes' objects. `is_named`: the revert is of one key.
     pub(super) fn spare_controllers(&mut self, is_named: bool) {
+        let lost = self
+            .changes
+            .iter()
+            .filter_map(|it| difference(it).lost_uid());
+        let scope = Scope {
+            is_named,
+            lost_uids: lost.collect(),
+        };
         self.changes.retain_mut(|change| {
-            let verdict = difference(change).verdict(is_named);
+            let verdict = difference(change).verdict(&scope);
             self.to_revision.take_if(|_| verdict != Verdict::Revert);
             match (verdict, &mut change.before) {
                 (Verdict::Leave(reason), _) => {

@@ -265,6 +265,12 @@ impl Findings {
             let next = "give each member's HTTP URL in --metrics-endpoints; check --host-whitelist";
             self.add("unchecked", problem, next);
         }
+        self.of_upkeep(name, answer);
+    }
+
+    /// Certificates, stalls and data set aside, which only the member's metrics show.
+    fn of_upkeep(&mut self, name: &str, answer: &Answer) {
+        let metrics = &answer.metrics;
         if metrics.is_set("quoin_tls_reload_failing") {
             let problem = format!("{name} cannot load a TLS file, and would not start again");
             self.add("tls-reload", problem, "replace the file that its log names");

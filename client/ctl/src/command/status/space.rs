@@ -30,9 +30,10 @@ pub(super) fn advice(survey: &Survey) -> String {
         some => format!("The largest prefixes, with their history, are {some}"),
     };
     format!(
-        "run 'quoinctl compaction {revision}', which drops the history, and 'quoinctl defrag \
-         --cluster', which learners refuse. If that frees too little, delete keys and repeat it, \
-         or raise --quota-backend-bytes. {largest}"
+        "run 'quoinctl compaction {revision} --physical', which drops the history even if an \
+         archive or a rollback still needs it, and 'quoinctl defrag --cluster', which learners \
+         refuse. If that frees too little, delete keys and repeat it, or raise \
+         --quota-backend-bytes. {largest}"
     )
 }
 

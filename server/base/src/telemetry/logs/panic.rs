@@ -20,6 +20,9 @@ pub fn exit_on_panic() {
         if ENGINES.iter().any(|engine| place.contains(engine)) {
             let text = text_of(info);
             tracing::error!(severity = "fatal", place, "{ENGINE_GAVE_UP}: {text}");
+            if let Some(note) = crate::contained::ON_ENGINE_PANIC.get() {
+                note();
+            }
             super::flush();
             std::process::exit(FATAL_EXIT_STATUS);
         }
