@@ -180,8 +180,16 @@ async fn restore_and_promote(is_restored_first: bool, takes_archive: bool) {
         force(&standby, Verb::Promote).await;
         if takes_archive {
             restart(&mut standby, &[&flag, "--archive-interval=200ms"]).await;
-            ctl(&standby, &format!("archive take-over {url}")).unwrap();
-            eventually(&standby, &format!("archive list {url}"), "1000000007").await;
+            let list = format!("archive list {url}");
+            eventually(&standby, &list, "1000000007").await;
+            let listed = ctl(&standby, &list).unwrap();
+            let timelines = listed.lines().filter_map(|it| it.strip_prefix("Timeline "));
+            let newest = timelines.max().unwrap().split(' ').next().unwrap();
+            ctl(
+                &standby,
+                &format!("archive take-over {url} --timeline={newest}"),
+            )
+            .unwrap();
         }
         source.start_all().unwrap();
     }
