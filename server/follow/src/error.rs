@@ -78,6 +78,11 @@ pub enum Error {
     Corrupt,
     #[error("the fence did not hold: {0}")]
     Fence(&'static str),
+    #[error(
+        "the source ignored the cut, and still takes the writes; see `quoinctl move status` \
+         there, and repeat the cut"
+    )]
+    Ignored,
     #[error("etcd cannot take a replay now: {0}")]
     HeldBack(&'static str),
     #[error("lease {0:x} has a shorter TTL in etcd; revoke it, or wait until it has ended")]

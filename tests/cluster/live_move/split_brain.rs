@@ -6,8 +6,10 @@ use quoin_proto::quoinapipb::{MovePhase, move_request::Verb};
 use quoin_tests::cluster::{Cluster, Options};
 use quoin_tests::moving;
 
-use super::support::{assert_same, ctl, fill, force, pair, problem, restart, wait_serving};
-use crate::support::put;
+use super::support::{
+    assert_same, ctl, eventually, fill, force, pair, problem, restart, wait_serving,
+};
+use crate::support::{get, put};
 
 fn follow(source: &Cluster) -> String {
     format!("--follow={}", source.url(0))
@@ -80,6 +82,18 @@ async fn a_standby_on_an_old_volume_still_deposes_its_primary() {
     force(&b, Verb::Promote).await;
     a.start_all().unwrap();
     moving::wait_phase(&a, MovePhase::Deposed).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_standby_on_an_old_volume_switches_over_with_one_command() {
+    let (a, mut b) = switched().await;
+    force(&a, Verb::Cut).await;
+    return_on_copy(&mut b);
+    eventually(&b, "move status", "seen current").await;
+    put(&a, 0, "k", "last").await;
+    ctl(&b, "move cut --yes").unwrap();
+    moving::wait_phase(&a, MovePhase::Following).await.unwrap();
+    assert_eq!(get(&b, 0, "k").await.unwrap(), "last");
 }
 
 #[tokio::test]

@@ -24,6 +24,9 @@ use crate::{member::TICK, member::step, notes::Note};
 /// etcd's leader may apply a grant later than the member that lists it.
 const LEASE_RETRY_PAUSE: Duration = Duration::from_millis(10);
 
+/// Enough for a volume that is a dozen switchovers old.
+const ATTEMPTS_MAX: u32 = 16;
+
 impl Verb {
     pub(super) async fn rehearse_cut(&mut self) -> Result<()> {
         let following = self.following().await?;
@@ -119,6 +122,18 @@ impl Verb {
     }
 
     pub(super) async fn cut(&mut self) -> Result<()> {
+        // A standby on an old volume reuses epochs, so its source takes the request for a late
+        // one, and stays open. Each attempt raises the epoch.
+        for _ in 1..ATTEMPTS_MAX {
+            match self.attempt_cut().await {
+                Err(Error::Ignored) => {}
+                ended => return ended,
+            }
+        }
+        self.attempt_cut().await
+    }
+
+    async fn attempt_cut(&mut self) -> Result<()> {
         let following = self.following().await?;
         let session = &following.session;
         let _activity = session.begin("cutting");
@@ -149,6 +164,9 @@ impl Verb {
         if let Err(error) = opened {
             self.conclude(session).await?;
             if session.mark().follows() {
+                if matches!(error, Error::Ignored) {
+                    return Err(error);
+                }
                 self.note(
                     Kind::Failure,
                     format!(
@@ -335,10 +353,12 @@ async fn drain_quoin(
     }: &Following,
 ) -> Result<Opening> {
     let fenced = session.announce(source).await?;
+    if fenced.phase() == MovePhase::Open {
+        return Err(Error::Ignored);
+    }
     if (fenced.phase(), fenced.fenced_by) != (MovePhase::Fenced, session.mark().instance) {
         return Err(Error::Fence(
-            "the source refused it; see `quoinctl move status` there. If this cluster is on an old \
-             volume, it takes a few attempts",
+            "the source refused it; see `quoinctl move status` there",
         ));
     }
     before_drain().await;
