@@ -1,4 +1,4 @@
-//! What the chart relies on: authentication from the start, and snapshots that prove their series.
+//! Authentication from the start, and snapshots that prove their series. The chart needs both.
 
 use std::fs;
 
