@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quoin_proto::etcdserverpb::{
     AlarmRequest, AlarmResponse, AlarmType, DeleteRangeRequest, DeleteRangeResponse, RangeRequest,
-    RangeResponse, alarm_request::AlarmAction,
+    RangeResponse, StatusRequest, StatusResponse, alarm_request::AlarmAction,
 };
 use quoin_raft::storage::Loss;
 use quoin_server::service::Loopback;
@@ -102,14 +102,26 @@ impl World {
         self.run_until(self.record.now() + pause, |_| false);
     }
 
-    /// Gives the members the seconds that they take to clear a late alarm.
+    /// Gives the members the seconds that they take to clear a late alarm. It rightly stays where
+    /// live data fills the store, so an operator disarms it there, and nowhere else.
     pub(super) fn outwait_full_store(&mut self) {
-        if self.around.field == Some(Situation::SmallQuota) {
-            self.run_until(self.record.now() + PROGRESS_MAX / 2, |world| {
-                let mut running = world.members.values().filter_map(|it| it.running());
-                running.all(|it| it.alarms().is_empty())
-            });
+        let is_calm = |world: &Self| {
+            let mut running = world.members.values().filter_map(|it| it.running());
+            running.all(|it| it.alarms().is_empty())
+        };
+        if self.around.field != Some(Situation::SmallQuota)
+            || self.run_until(self.record.now() + PROGRESS_MAX / 2, is_calm)
+        {
+            return;
         }
+        for member in self.members.values() {
+            if let Some(running) = member.running()
+                && running.store().finished_compact_revision() == running.store().revision()
+            {
+                member.spawn(disarm_if_full(running.client(Some("root")), member.id));
+            }
+        }
+        self.run_until(self.record.now() + PROGRESS_MAX / 4, is_calm);
     }
 
     /// Raises NOSPACE as `member_id` does when it is full.
@@ -210,3 +222,25 @@ pub(super) const FAR: u64 = 175;
 const DATA_DISK_HANG: u64 = 20_000;
 /// Milliseconds within which members must serve. A follower may need a snapshot on a slow disk.
 const PROGRESS_MAX: u64 = 40_000;
+
+/// Disarms the NOSPACE of `member_id` if its data takes 90 % of its quota.
+async fn disarm_if_full(client: Loopback, member_id: u64) {
+    /// The quota also counts the one free page of an empty store.
+    const FREE_BYTES: i64 = 4 << 10;
+    let status = client
+        .unary("/etcdserverpb.Maintenance/Status", StatusRequest {})
+        .await;
+    if status.is_ok_and(|it: StatusResponse| {
+        it.db_size_in_use + FREE_BYTES >= it.db_size_quota / 100 * 90
+    }) {
+        let request = AlarmRequest {
+            action: AlarmAction::Deactivate.into(),
+            member_id,
+            alarm: AlarmType::Nospace.into(),
+        };
+        // After a failure the alarm stays, which the final check reports.
+        let _: Result<AlarmResponse, _> = client
+            .unary("/etcdserverpb.Maintenance/Alarm", request)
+            .await;
+    }
+}

@@ -109,6 +109,11 @@ fn a_connected_quorum_makes_progress_on_real_links_and_disks() {
 }
 
 #[test]
+fn nospace_may_stay_where_no_history_is_left_to_compact() {
+    assert_eq!(run(660_000_142, &Settings::default()).violation, None);
+}
+
+#[test]
 fn fresh_seeds_keep_their_promises() {
     let since = SystemTime::UNIX_EPOCH.elapsed().unwrap();
     let fresh = since.as_secs() & 0xff_ffff;
