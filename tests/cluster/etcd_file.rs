@@ -332,6 +332,7 @@ async fn a_restored_member_is_refused_by_an_older_cluster_that_was_founded_empty
     for member in 0..3 {
         let (path, mut stored) = identity(&cluster, member);
         stored.as_object_mut().unwrap().remove("origin").unwrap();
+        stored.as_object_mut().unwrap().remove("checksum").unwrap();
         std::fs::write(path, stored.to_string()).unwrap();
     }
     cluster.start_all().unwrap();
