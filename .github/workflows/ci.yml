@@ -46,6 +46,12 @@ jobs:
         run: |
           ulimit -Sn "$(ulimit -Hn)"
           .ci/run
+      - name: Keep the manual's site
+        uses: actions/upload-artifact@v7
+        with:
+          name: manual-${{ github.run_attempt }}
+          path: target/manual/site
+          retention-days: 7
       - name: Keep the logs of failed tests
         if: failure()
         uses: actions/upload-artifact@v7
