@@ -18,6 +18,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: {{ $value }} member(s) cannot be reached."
+          runbook: docs/runbook.md#etcdmembersdown
 
       - alert: etcdInsufficientMembers
         expr: >
@@ -27,6 +28,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: only {{ $value }} member(s) answer, which is no quorum."
+          runbook: docs/runbook.md#etcdinsufficientmembers
 
       - alert: etcdNoLeader
         expr: etcd_server_has_leader{job=~".*etcd.*"} == 0
@@ -34,6 +36,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} knows no leader, so it cannot write."
+          runbook: docs/runbook.md#etcdnoleader
 
       - alert: etcdHighNumberOfLeaderChanges
         expr: >
@@ -45,6 +48,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} keeps electing leaders. Check disks, network and CPU."
+          runbook: docs/runbook.md#etcdhighnumberofleaderchanges
 
       - alert: etcdHighNumberOfFailedGRPCRequests
         expr: >
@@ -55,6 +59,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} fails over 1% of its {{ $labels.grpc_method }} calls."
+          runbook: docs/runbook.md#etcdhighnumberoffailedgrpcrequests
 
       - alert: etcdHighNumberOfFailedGRPCRequests
         expr: >
@@ -65,6 +70,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} fails over 5% of its {{ $labels.grpc_method }} calls."
+          runbook: docs/runbook.md#etcdhighnumberoffailedgrpcrequests
 
       # Members export this histogram only with --metrics=extensive.
       - alert: etcdGRPCRequestsSlow
@@ -76,6 +82,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: one {{ $labels.grpc_method }} in 100 takes {{ $value | humanizeDuration }}."
+          runbook: docs/runbook.md#etcdgrpcrequestsslow
 
       - alert: etcdMemberCommunicationSlow
         expr: histogram_quantile(0.99, rate(etcd_network_peer_round_trip_time_seconds_bucket{job=~".*etcd.*"}[5m])) > 0.15
@@ -83,6 +90,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: round trips to {{ $labels.To }} take up to {{ $value | humanizeDuration }}."
+          runbook: docs/runbook.md#etcdmembercommunicationslow
 
       - alert: etcdHighNumberOfFailedProposals
         expr: rate(etcd_server_proposals_failed_total{job=~".*etcd.*"}[15m]) > 5
@@ -90,6 +98,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanize }} writes a second end without an outcome."
+          runbook: docs/runbook.md#etcdhighnumberoffailedproposals
 
       - alert: etcdHighFsyncDurations
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".*etcd.*"}[5m])) > 0.5
@@ -97,6 +106,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: one sync of the log in 100 takes over half a second."
+          runbook: docs/runbook.md#etcdhighfsyncdurations
 
       - alert: etcdHighFsyncDurations
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".*etcd.*"}[5m])) > 1
@@ -104,6 +114,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: one sync of the log in 100 takes over a second."
+          runbook: docs/runbook.md#etcdhighfsyncdurations
 
       - alert: etcdHighCommitDurations
         expr: histogram_quantile(0.99, rate(etcd_disk_backend_commit_duration_seconds_bucket{job=~".*etcd.*"}[5m])) > 0.25
@@ -111,6 +122,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: commits of the backend take up to {{ $value | humanizeDuration }}."
+          runbook: docs/runbook.md#etcdhighcommitdurations
 
       - alert: etcdDatabaseQuotaLowSpace
         expr: >
@@ -121,6 +133,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is about to refuse writes. Compact, or raise --quota-backend-bytes."
+          runbook: docs/runbook.md#etcddatabasequotalowspace
 
       # Drop this rule if the quota is disabled: the metric is -1 then.
       - alert: etcdExcessiveDatabaseGrowth
@@ -132,6 +145,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} will reach its quota within four hours at this rate."
+          runbook: docs/runbook.md#etcdexcessivedatabasegrowth
 
       - alert: etcdDatabaseHighFragmentationRatio
         expr: >
@@ -142,6 +156,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses less than half of its files. Run `quoinctl defrag`."
+          runbook: docs/runbook.md#etcddatabasehighfragmentationratio
 
   - name: quoin
     rules:
@@ -150,6 +165,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has a wrong state and serves nothing. Run `quoinctl member repair`."
+          runbook: docs/runbook.md#quoinmemberquarantined
 
       - alert: quoinBackendDamaged
         expr: quoin_backend_damaged == 1 unless quoin_state_digest_quarantined == 1
@@ -157,48 +173,56 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot read all its data, and no member can take over. Bring the others back, or restore a backup."
+          runbook: docs/runbook.md#quoinbackenddamaged
 
       - alert: quoinDiskStalls
         expr: increase(quoin_raft_disk_stalls_total[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: a write of the log took longer than the election timeout."
+          runbook: docs/runbook.md#quoindiskstalls
 
       - alert: quoinBackendStalls
         expr: quoin_backend_step_seconds > 30
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: the volume of the data does not answer, so writes will stop."
+          runbook: docs/runbook.md#quoinbackendstalls
 
       - alert: quoinMemberStalls
         expr: quoin_stall_seconds{part!="backend"} > 30
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: {{ $labels.part }} stands still. Check the disks, and restart the member if this lasts."
+          runbook: docs/runbook.md#quoinmemberstalls
 
       - alert: quoinSelfRepaired
         expr: quoin_self_repair_timestamp_seconds > 0 and time() - quoin_self_repair_timestamp_seconds < 86400
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has replaced its damaged {{ $labels.cause }}. Check its disk: it makes one repair a day."
+          runbook: docs/runbook.md#quoinselfrepaired
 
       - alert: quoinHistoryCutShort
         expr: increase(quoin_space_compactions_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the store keeps less history than its retention. Raise --quota-backend-bytes."
+          runbook: docs/runbook.md#quoinhistorycutshort
 
       - alert: quoinVolumeFull
         expr: quoin_volume_available_bytes < 128 * 1024 * 1024
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: a volume has {{ $value | humanize1024 }}B free, and the member stops when it is full."
+          runbook: docs/runbook.md#quoinvolumefull
 
       - alert: quoinCertificateExpiresSoon
         expr: quoin_tls_certificate_expiry_days < 30
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: a {{ $labels.side }} certificate expires in {{ $value | humanize }} days."
+          runbook: docs/runbook.md#quoincertificateexpiressoon
 
       - alert: quoinTlsReloadFailing
         expr: quoin_tls_reload_failing > 0
@@ -206,12 +230,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot load a {{ $labels.side }} TLS file, and would not start again. Its log names the file."
+          runbook: docs/runbook.md#quointlsreloadfailing
+
+      - alert: quoinAuditLinesLost
+        expr: increase(quoin_audit_lost_lines_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has dropped lines of its audit log."
+          runbook: docs/runbook.md#quoinauditlineslost
 
       - alert: quoinHistoryForked
         expr: quoin_forked_peers > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: a peer has another history, and each side may lack acknowledged writes. `quoinctl endpoint status` names it."
+          runbook: docs/runbook.md#quoinhistoryforked
 
       - alert: quoinDataSetAside
         expr: quoin_set_aside_bytes > 0
@@ -219,13 +252,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: {{ $labels.path }} may have writes that the cluster lacks. Run `quoinctl recover --plan` on it."
+          runbook: docs/runbook.md#quoindatasetaside
 
       - alert: quoinUpgradeNotFinalized
         expr: max by (job) (quoin_upgrade_finalized) == 0
         for: 7d
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: the upgrade is not finalized, so some checks for forked histories are off. Run `quoinctl upgrade status`."
+          summary: "{{ $labels.job }}: the upgrade is not finalized, so its new formats and checks are off. Run `quoinctl upgrade status`."
+          runbook: docs/runbook.md#quoinupgradenotfinalized
 
       # Keep the threshold well above --archive-interval. A member without a leader is left out,
       # because it does not learn of uploads.
@@ -235,6 +270,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: the archive is {{ $value | humanizeDuration }} behind. See the leader's log."
+          runbook: docs/runbook.md#quoinarchivelags
 
       # The count is replicated. increase() would read a member that replays its log as a new gap.
       - alert: quoinArchiveGap
@@ -245,6 +281,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: some revisions cannot be restored. Run `quoinctl archive list`."
+          runbook: docs/runbook.md#quoinarchivegap
 
       - alert: quoinArchiveDoesNotRestore
         expr: max by (job) (quoin_archive_check_failing and etcd_server_has_leader == 1) == 1
@@ -252,6 +289,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: an unattended restore would not bring this cluster back. See the members' logs, and run `quoinctl archive verify`."
+          runbook: docs/runbook.md#quoinarchivedoesnotrestore
 
       # The hour covers the first base and its check.
       - alert: quoinArchiveUnchecked
@@ -262,6 +300,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: no check has read the archive back in two intervals. See the leader's log."
+          runbook: docs/runbook.md#quoinarchiveunchecked
 
       # Also finds bases and expiry that fail while segments succeed, which causes no lag.
       - alert: quoinArchiveFails
@@ -270,6 +309,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: requests to the archive keep failing. See the leader's log."
+          runbook: docs/runbook.md#quoinarchivefails
 
       # A member without a leader is left out, because it does not learn the leader's figures.
       - alert: quoinMoveLags
@@ -278,6 +318,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: the copy is {{ $value | humanizeDuration }} behind. Run `quoinctl move status`."
+          runbook: docs/runbook.md#quoinmovelags
 
       # The window spans the leader's new attempts, each of which clears the problem for a while.
       - alert: quoinMoveHasProblem
@@ -285,13 +326,15 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: the move or standby has a problem. Run `quoinctl move status`."
+          summary: "{{ $labels.job }}: the migration or standby has a problem. Run `quoinctl move status`."
+          runbook: docs/runbook.md#quoinmovehasproblem
 
       - alert: quoinMoveStrayRevisions
         expr: max by (job) (quoin_move_stray_revisions) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: etcd made {{ $value }} revisions after the cut. Run `quoinctl move status`."
+          summary: "{{ $labels.job }}: etcd made {{ $value }} revisions after the cutover. Run `quoinctl move status`."
+          runbook: docs/runbook.md#quoinmovestrayrevisions
 
       # 3 is cutting, 5 returning, 6 fenced and 7 deposed.
       - alert: quoinMoveBlocksWrites
@@ -300,3 +343,4 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} stays in a phase without writes. Run `quoinctl move status`."
+          runbook: docs/runbook.md#quoinmoveblockswrites

@@ -1,8 +1,8 @@
-//! The metric names and selectors in the dashboard and the alert rules.
+//! The metric names and selectors in the dashboard and the alert rules, and the runbook's entries.
 //!
 //! `cluster/every_metric` holds the list of names to what members export.
 
-use std::fs;
+use std::{collections::BTreeSet, fs};
 
 use serde_json::Value;
 
@@ -10,6 +10,9 @@ use crate::tree::{none, root};
 
 /// A selector without these labels would mix clusters.
 const OF_CLUSTER: &str = r#"{job="$cluster", namespace="$namespace""#;
+
+/// Exported only with `--audit-log`, so `cluster/audit/file` checks it and the list lacks it.
+const AUDIT_METRIC: &str = "quoin_audit_lost_lines_total";
 
 fn read(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap()
@@ -26,7 +29,8 @@ fn metrics(text: &str) -> impl Iterator<Item = &str> {
 fn the_dashboard_and_the_alerts_name_only_exported_metrics() {
     let exported = read("tests/testdata/metric_names.txt");
     let is_exported = |name: &str| {
-        let mut suffixes = exported.lines().filter_map(|it| name.strip_prefix(it));
+        let names = exported.lines().chain([AUDIT_METRIC]);
+        let mut suffixes = names.filter_map(|it| name.strip_prefix(it));
         suffixes.any(|suffix| ["", "_bucket", "_count", "_sum"].contains(&suffix))
     };
     for path in ["docs/dashboard.json", "docs/alerts.yml"] {
@@ -35,6 +39,24 @@ fn the_dashboard_and_the_alerts_name_only_exported_metrics() {
         assert!(unknown.is_empty(), "{path}: not exported: {unknown:?}");
         assert!(!known.is_empty(), "{path} names no metric");
     }
+}
+
+#[test]
+fn every_alert_links_to_its_entry_in_the_runbook() {
+    let (rules, runbook) = (read("docs/alerts.yml"), read("docs/runbook.md"));
+    let mut alerts = BTreeSet::new();
+    for rule in rules.split("- alert: ").skip(1) {
+        let name = rule.lines().next().unwrap();
+        let link = format!("runbook: docs/runbook.md#{}", name.to_lowercase());
+        let is_linked = rule.lines().any(|line| line.trim() == link);
+        assert!(is_linked, "{name} lacks the annotation `{link}`");
+        alerts.insert(name);
+    }
+    let headings = runbook.lines().filter_map(|it| it.strip_prefix("### "));
+    let entries: BTreeSet<_> = headings.collect();
+    let odd: Vec<_> = alerts.symmetric_difference(&entries).collect();
+    assert!(odd.is_empty(), "lacks its rule or its entry: {odd:?}");
+    assert!(!alerts.is_empty(), "found no alert");
 }
 
 #[test]
