@@ -4,7 +4,7 @@
 //! checks and `raft/leadership/progress` act on its figures. Simulated members do not run it.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::{io, time::Duration};
+use std::{io, thread::JoinHandle, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use quoin_base::config::ServerConfig;
@@ -43,17 +43,32 @@ pub(super) fn spawn(config: &ServerConfig, context: &Context) -> io::Result<()> 
         applied_index: 0,
     };
     let (running, stopped) = mpsc::sync_channel::<()>(0);
-    context.tasks.spawn_until_stopped("watchdog", async move {
-        let _running = running;
-        std::future::pending().await
-    });
     let watch = move || {
         while stopped.recv_timeout(LOOK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             watchdog.look();
         }
     };
     let thread = std::thread::Builder::new().name("quoin-watchdog".to_owned());
-    thread.spawn(watch).map(drop)
+    let running = Running(Some((running, thread.spawn(watch)?)));
+    context.tasks.spawn_until_stopped("watchdog", async move {
+        let _running = running;
+        std::future::pending().await
+    });
+    Ok(())
+}
+
+/// Ends the thread and waits for it. The thread holds the node, and with it the log's lock, which a
+/// member that is started again in this process needs.
+struct Running(Option<(mpsc::SyncSender<()>, JoinHandle<()>)>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let Some((running, thread)) = self.0.take() {
+            drop(running);
+            // The panic hook has reported a panic of the thread already.
+            let _ = thread.join();
+        }
+    }
 }
 
 struct Watchdog {

@@ -108,7 +108,7 @@ async fn dropping_a_cluster_deletes_its_data_even_in_a_partition() {
 #[tokio::test]
 async fn a_crash_loses_no_write_and_leaves_no_file_open() {
     let mut cluster = Cluster::start(1).await.unwrap();
-    for round in ["one", "two"] {
+    for round in ["one", "two", "three", "four"] {
         put(&cluster.client(), round).await;
         cluster.pause(0).await;
         cluster.crash(0).await;
